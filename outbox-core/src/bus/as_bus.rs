@@ -1,4 +1,4 @@
-//! The bound with which the engine's public types accept the bus of users.
+//! Defines the bound with which the engine's public types accept the bus of users.
 
 use super::Bus;
 use crate::store::Store;

@@ -1,18 +1,18 @@
-//! Settings of a bus.
+//! Collects the settings of a bus, and builds the bus.
 
 use std::{fmt, sync::Arc};
 
 use super::{
     Bus, Inner,
-    encoder::{DEFAULT_MAX_MESSAGE_BYTES, EventEncoder, TraceSource},
+    encoder::{EncoderSettings, EventEncoder},
     hooks::TestHooks,
-    routes::Routes,
+    routes::{RouteSpec, TargetRoutes},
 };
 use crate::{
     message::{envelope::TraceContext, headers},
     name,
     store::{DEFAULT_TARGET, Store},
-    wake::signal::Signals,
+    wake::signal::WakeSignals,
 };
 
 /// Builds a [`Bus`].
@@ -23,37 +23,29 @@ pub struct BusBuilder<S: Store> {
     environment: Option<String>,
     store: S,
     target: Arc<str>,
-    routes: Vec<(String, Vec<Arc<str>>)>,
-    source: String,
-    limit: usize,
-    verify: bool,
-    trace: Option<TraceSource>,
-    forwarded: Vec<String>,
+    routes: Vec<RouteSpec>,
+    encoder: EncoderSettings,
     hooks: TestHooks,
 }
 
 impl<S: Store> BusBuilder<S> {
-    /// `store` must see only what belongs to `service`.
+    /// Creates a builder. `store` must see only what belongs to `service`.
     pub fn new(service: String, store: S, hooks: TestHooks) -> Self {
         Self {
             store,
             hooks,
             target: Arc::from(DEFAULT_TARGET),
             routes: Vec::new(),
-            source: service.clone(),
+            encoder: EncoderSettings::new(service.clone()),
             service,
             version: None,
             environment: None,
-            limit: DEFAULT_MAX_MESSAGE_BYTES,
-            verify: true,
-            trace: None,
-            forwarded: Vec::new(),
         }
     }
 
     /// The CloudEvents `source` of published events.
     pub fn source(mut self, source: impl Into<String>) -> Self {
-        self.source = source.into();
+        self.encoder.source = source.into();
         self
     }
 
@@ -82,19 +74,26 @@ impl<S: Store> BusBuilder<S> {
         targets: impl IntoIterator<Item = T>,
     ) -> Self {
         let targets = targets.into_iter().map(Into::into).collect();
-        self.routes.push((subject.into(), targets));
+        self.routes.push(RouteSpec {
+            filter: subject.into(),
+            targets,
+        });
         self
     }
 
     /// The largest message (headers and payload) in bytes.
     pub const fn max_message_bytes(mut self, bytes: usize) -> Self {
-        self.limit = bytes;
+        self.encoder.max_message_bytes = bytes;
         self
     }
 
-    /// Whether `publish` deserialises each payload before it writes the event.
+    /// Sets whether `publish` deserialises each payload before it writes the event.
+    #[expect(
+        clippy::fn_params_excessive_bools,
+        reason = "the method's name says what the switch means"
+    )]
     pub const fn verify_payloads(mut self, verify: bool) -> Self {
-        self.verify = verify;
+        self.encoder.verify_payloads = verify;
         self
     }
 
@@ -103,31 +102,34 @@ impl<S: Store> BusBuilder<S> {
         mut self,
         source: impl Fn() -> TraceContext + Send + Sync + 'static,
     ) -> Self {
-        self.trace = Some(Arc::new(source));
+        self.encoder.trace_source = Some(Arc::new(source));
         self
     }
 
     /// Copies this header from a handled message to each event that its handler publishes.
     pub fn forward_header(mut self, name: impl Into<String>) -> Self {
         let name = name.into();
-        self.forwarded.retain(|it| !it.eq_ignore_ascii_case(&name));
-        self.forwarded.push(name);
+        self.encoder
+            .forwarded_headers
+            .retain(|known| !known.eq_ignore_ascii_case(&name));
+        self.encoder.forwarded_headers.push(name);
         self
     }
 
     /// Builds the bus.
     pub fn build(self) -> Bus<S> {
-        let name_error = name::check(&self.service)
-            .map_err(|why| format!("the service {why}"))
-            .and_then(|()| self.forwarded.iter().try_for_each(|it| check_forwarded(it)));
-        let encoder = EventEncoder::new(&self.source, self.limit, self.verify, self.trace)
-            .forwarding(self.forwarded);
-        let signals = Signals::default();
+        let name_error = self.check_names().err();
+        let encoder = EventEncoder::new(self.encoder);
+        let signals = WakeSignals::default();
         Bus {
-            own: signals.outlet(self.target),
-            routes: Arc::new(Routes::new(self.routes, &signals, &self.store.targets())),
+            own: signals.outbox(self.target),
+            routes: Arc::new(TargetRoutes::new(
+                self.routes,
+                &signals,
+                &self.store.targets(),
+            )),
             inner: Arc::new(Inner {
-                name_error: name_error.err(),
+                name_error,
                 service: self.service.into(),
                 version: self.version,
                 environment: self.environment,
@@ -140,6 +142,12 @@ impl<S: Store> BusBuilder<S> {
                 budget: std::sync::OnceLock::new(),
             }),
         }
+    }
+
+    fn check_names(&self) -> Result<(), String> {
+        name::check(&self.service).map_err(|why| format!("the service {why}"))?;
+        let mut forwarded = self.encoder.forwarded_headers.iter();
+        forwarded.try_for_each(|name| check_forwarded(name))
     }
 }
 
@@ -156,9 +164,9 @@ impl<S: Store> fmt::Debug for BusBuilder<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BusBuilder")
             .field("target", &self.target)
-            .field("source", &self.source)
-            .field("max_message_bytes", &self.limit)
-            .field("verify_payloads", &self.verify)
+            .field("source", &self.encoder.source)
+            .field("max_message_bytes", &self.encoder.max_message_bytes)
+            .field("verify_payloads", &self.encoder.verify_payloads)
             .finish_non_exhaustive()
     }
 }

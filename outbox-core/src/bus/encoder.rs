@@ -1,4 +1,7 @@
-//! From an event to a row: serialised once, and checked inside the user's transaction.
+//! Encodes an event as a record for the outbox.
+//!
+//! The event is serialised once, and checked before it is written. So the publisher gets the error for an event that could
+//! never be delivered, and can still roll its transaction back.
 
 use std::sync::Arc;
 
@@ -20,62 +23,77 @@ use crate::{
     telemetry,
 };
 
-/// The longest ordering key in bytes: the narrowest column of the databases.
+/// The longest ordering key in bytes. A longer key would not fit into its column on every database.
 pub(crate) const MAX_KEY: usize = 255;
 /// The longest event type in bytes.
 const MAX_TYPE: usize = 255;
 /// The most bytes of the `ce-` headers and `Nats-Msg-Id` that the relay adds, without their values.
 const ADDED_HEADERS: usize = 320;
+/// Percent-encoding turns one byte of an ordering key into at most three bytes of its header.
+const MAX_KEY_EXPANSION: usize = 3;
 
 /// The largest message by default, in bytes: NATS' default `max_payload` of 1 MiB for headers and payload, less 16 KiB
 /// for headers that the relay and dead letters add.
-pub(super) const DEFAULT_MAX_MESSAGE_BYTES: usize = 1024 * 1024 - 16 * 1024;
+const DEFAULT_MAX_MESSAGE_BYTES: usize = 1024 * 1024 - 16 * 1024;
 
+/// The user's function that returns the current trace context.
 pub(super) type TraceSource = Arc<dyn Fn() -> TraceContext + Send + Sync>;
 
-/// The values that all events of a bus share.
-pub(crate) struct EventEncoder {
-    source_line: String,
-    source: String,
-    limit: usize,
-    verify: bool,
-    trace: Option<TraceSource>,
+/// The settings of a bus that apply to the encoding of each event.
+pub(super) struct EncoderSettings {
+    /// The CloudEvents `source` of the events.
+    pub(super) source: String,
+    pub(super) max_message_bytes: usize,
+    pub(super) verify_payloads: bool,
+    pub(super) trace_source: Option<TraceSource>,
     /// The names of the headers that are copied from the handled message.
-    forwarded: Vec<String>,
+    pub(super) forwarded_headers: Vec<String>,
+}
+
+impl EncoderSettings {
+    pub(super) const fn new(source: String) -> Self {
+        Self {
+            source,
+            max_message_bytes: DEFAULT_MAX_MESSAGE_BYTES,
+            verify_payloads: true,
+            trace_source: None,
+            forwarded_headers: Vec::new(),
+        }
+    }
+}
+
+/// The encoder that turns the events of one bus into records.
+pub(crate) struct EventEncoder {
+    settings: EncoderSettings,
+    /// The header line `ce-source`, which is equal for all events.
+    source_line: String,
 }
 
 impl EventEncoder {
-    pub(super) fn new(
-        source: &str,
-        limit: usize,
-        verify: bool,
-        trace: Option<TraceSource>,
-    ) -> Self {
+    pub(super) fn new(mut settings: EncoderSettings) -> Self {
         // CloudEvents does not allow an empty source.
-        let source = if source.is_empty() { "outbox" } else { source };
+        if settings.source.is_empty() {
+            settings.source = "outbox".to_owned();
+        }
         let mut source_line = String::new();
-        headers::push_line(&mut source_line, wire::SOURCE, &wire::encode(source));
+        headers::push_line(
+            &mut source_line,
+            wire::SOURCE,
+            &wire::encode(&settings.source),
+        );
         Self {
+            settings,
             source_line,
-            source: source.to_owned(),
-            limit,
-            verify,
-            trace,
-            forwarded: Vec::new(),
         }
     }
 
-    pub(super) fn forwarding(self, forwarded: Vec<String>) -> Self {
-        Self { forwarded, ..self }
-    }
-
-    /// For handlers that are called by unit tests.
+    /// Creates an encoder for a handler that a unit test calls without a bus.
     pub(crate) fn for_tests() -> Self {
-        Self::new("test", DEFAULT_MAX_MESSAGE_BYTES, true, None)
+        Self::new(EncoderSettings::new("test".to_owned()))
     }
 
     pub(crate) fn source(&self) -> &str {
-        &self.source
+        &self.settings.source
     }
 
     /// Serialises and checks `event`.
@@ -87,16 +105,7 @@ impl EventEncoder {
     ) -> Result<OutboxRecord, PublishError> {
         let subject = event.subject()?;
         subject::validate(&subject)?;
-        if E::TYPE.is_empty() || E::TYPE.len() > MAX_TYPE {
-            return Err(PublishError::new(
-                PublishErrorKind::Payload,
-                format!(
-                    "the type name of an event must have 1 to {MAX_TYPE} bytes, that of subject `{}` has {}",
-                    E::SUBJECT,
-                    E::TYPE.len()
-                ),
-            ));
-        }
+        check_type::<E>()?;
         let key = event.key().map(|key| key.into_owned());
         if let Some(key) = &key {
             check_key(E::TYPE, key)?;
@@ -105,52 +114,17 @@ impl EventEncoder {
             timer_name::check(E::TYPE, name)?;
         }
         let id = options.id.unwrap_or_else(Uuid::now_v7);
-        let mut headers = self.header_lines(
-            options.headers,
-            options.correlation_id.as_deref(),
-            options.trace,
-            || telemetry::publishing(E::TYPE, &subject),
-            provenance,
-        )?;
-        let content_type = <E::Codec as Codec<E>>::CONTENT_TYPE;
-        if content_type != media_type::JSON {
-            headers::push_line(
-                &mut headers,
-                wire::DATA_CONTENT_TYPE,
-                &wire::encode(content_type),
-            );
-        }
-        if subject != E::SUBJECT {
-            headers::push_line(&mut headers, SUBJECT_FILTER, E::SUBJECT);
-        }
+        let trace = options
+            .trace
+            .unwrap_or_else(|| self.current_trace(E::TYPE, &subject, provenance));
+        let correlation_id = options.correlation_id.as_deref();
+        let mut headers = self.header_lines(options.headers, correlation_id, &trace, provenance)?;
+        push_event_headers::<E>(&mut headers, &subject);
         let payload = serialise(event)?;
-        if self.verify {
-            wire::decode_payload::<E>(E::VERSION, &payload).map_err(|error| {
-                PublishError::new(
-                    PublishErrorKind::Payload,
-                    format!("event `{}` would not read back from its own payload, so no consumer could handle it: {error}", E::TYPE),
-                )
-            })?;
+        if self.settings.verify_payloads {
+            check_readable::<E>(&payload)?;
         }
-        let size = payload.len()
-            + headers.len()
-            + subject.len()
-            + E::TYPE.len()
-            + 3 * key.as_ref().map_or(0, String::len)
-            + ADDED_HEADERS;
-        if size > self.limit {
-            return Err(PublishError::new(
-                PublishErrorKind::TooLarge,
-                format!(
-                    "event `{}` takes {size} bytes with its headers, over the limit of {} bytes; store the body \
-                     elsewhere and publish a reference to it",
-                    E::TYPE,
-                    self.limit
-                ),
-            ));
-        }
-        provenance.note_publish();
-        Ok(OutboxRecord {
+        let record = OutboxRecord {
             id,
             event_type: E::TYPE.to_owned(),
             version: E::VERSION,
@@ -160,44 +134,67 @@ impl EventEncoder {
             payload,
             delay: options.delay.filter(|delay| !delay.is_zero()),
             name: options.name,
-        })
+        };
+        self.check_size(&record)?;
+        provenance.note_publish();
+        Ok(record)
     }
 
+    /// Returns the first trace context that exists: from the user's function, from the publish's span, or from the handled
+    /// message.
+    fn current_trace(
+        &self,
+        event_type: &str,
+        subject: &str,
+        provenance: &Provenance,
+    ) -> TraceContext {
+        if let Some(trace_source) = &self.settings.trace_source {
+            let from_user = trace_source();
+            if !from_user.is_empty() {
+                return from_user;
+            }
+        }
+        let from_span = telemetry::publishing(event_type, subject);
+        if !from_span.is_empty() {
+            return from_span;
+        }
+        provenance
+            .cause()
+            .map(|cause| cause.trace.clone())
+            .unwrap_or_default()
+    }
+
+    /// Builds the column `headers`: the CloudEvents attributes, the forwarded headers, and the publisher's `own` headers.
     fn header_lines(
         &self,
         own: Vec<(String, String)>,
         correlation_id: Option<&str>,
-        trace: Option<TraceContext>,
-        published: impl FnOnce() -> TraceContext,
+        trace: &TraceContext,
         provenance: &Provenance,
     ) -> Result<String, PublishError> {
         let mut lines = String::with_capacity(self.source_line.len() + 32 * own.len());
         lines.push_str(&self.source_line);
         let cause = provenance.cause();
-        if let Some(correlation) = correlation_id.or(cause.map(|it| it.correlation_id.as_str())) {
+        if let Some(correlation) =
+            correlation_id.or(cause.map(|cause| cause.correlation_id.as_str()))
+        {
             headers::push_line(&mut lines, wire::CORRELATION_ID, &wire::encode(correlation));
         }
         if let Some(cause) = cause {
             headers::push_line(&mut lines, wire::CAUSATION_ID, &cause.id.to_string());
         }
-        let trace = trace
-            .or_else(|| {
-                self.trace
-                    .as_ref()
-                    .map(|source| source())
-                    .filter(|trace| !trace.is_empty())
-            })
-            .or_else(|| Some(published()).filter(|trace| !trace.is_empty()))
-            .or_else(|| cause.map(|cause| cause.trace.clone()))
-            .unwrap_or_default();
         if let Some(parent) = &trace.traceparent {
             headers::push_line(&mut lines, wire::TRACEPARENT, &wire::encode(parent));
         }
         if let Some(state) = &trace.tracestate {
             headers::push_line(&mut lines, wire::TRACESTATE, &wire::encode(state));
         }
-        for name in &self.forwarded {
-            if own.iter().any(|(own, _)| own.eq_ignore_ascii_case(name)) {
+        for name in &self.settings.forwarded_headers {
+            // The publisher's own header replaces a forwarded header of the same name.
+            if own
+                .iter()
+                .any(|(own_name, _)| own_name.eq_ignore_ascii_case(name))
+            {
                 continue;
             }
             for value in provenance.header(name)? {
@@ -210,6 +207,66 @@ impl EventEncoder {
             headers::push_line(&mut lines, &name, &value);
         }
         Ok(lines)
+    }
+
+    /// Refuses a record whose message can exceed the limit, once the relay has added its headers.
+    fn check_size(&self, record: &OutboxRecord) -> Result<(), PublishError> {
+        let size = record.payload.len()
+            + record.headers.len()
+            + record.subject.len()
+            + record.event_type.len()
+            + MAX_KEY_EXPANSION * record.key.as_ref().map_or(0, String::len)
+            + ADDED_HEADERS;
+        if size > self.settings.max_message_bytes {
+            return Err(PublishError::new(
+                PublishErrorKind::TooLarge,
+                format!(
+                    "event `{}` takes {size} bytes with its headers, over the limit of {} bytes; store the body \
+                     elsewhere and publish a reference to it",
+                    record.event_type, self.settings.max_message_bytes
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Adds the media type unless it is JSON, and the subject's filter if the subject has fields.
+fn push_event_headers<E: IntegrationEvent>(lines: &mut String, subject: &str) {
+    let content_type = <E::Codec as Codec<E>>::CONTENT_TYPE;
+    if content_type != media_type::JSON {
+        headers::push_line(lines, wire::DATA_CONTENT_TYPE, &wire::encode(content_type));
+    }
+    if subject != E::SUBJECT {
+        headers::push_line(lines, SUBJECT_FILTER, E::SUBJECT);
+    }
+}
+
+fn check_type<E: IntegrationEvent>() -> Result<(), PublishError> {
+    if E::TYPE.is_empty() || E::TYPE.len() > MAX_TYPE {
+        return Err(PublishError::new(
+            PublishErrorKind::Payload,
+            format!(
+                "the type name of an event must have 1 to {MAX_TYPE} bytes, that of subject `{}` has {}",
+                E::SUBJECT,
+                E::TYPE.len()
+            ),
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a payload that its own type cannot decode. For example, JSON writes `f64::NAN` as `null`, which is no `f64`.
+fn check_readable<E: IntegrationEvent>(payload: &[u8]) -> Result<(), PublishError> {
+    match wire::decode_payload::<E>(E::VERSION, payload) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(PublishError::new(
+            PublishErrorKind::Payload,
+            format!(
+                "event `{}` would not read back from its own payload, so no consumer could handle it: {error}",
+                E::TYPE
+            ),
+        )),
     }
 }
 
@@ -231,7 +288,7 @@ fn serialise<E: IntegrationEvent>(event: &E) -> Result<Bytes, PublishError> {
     let payload = E::Codec::encode(event).map_err(|error| {
         let reason = match error.0 {
             CodecFailure::Text(reason) => format!(": {reason}"),
-            // The error of a `Serialize` implementation can quote values.
+            // The error of a `Serialize` implementation can quote values of the event, which must stay out of logs.
             CodecFailure::Json(_) => String::new(),
         };
         PublishError::new(
@@ -279,7 +336,10 @@ mod tests {
     }
 
     fn encoder() -> EventEncoder {
-        EventEncoder::new("svc", 10_000, true, None)
+        EventEncoder::new(EncoderSettings {
+            max_message_bytes: 10_000,
+            ..EncoderSettings::new("svc".to_owned())
+        })
     }
 
     fn kind_of(event: &Event, options: PublishOptions) -> PublishErrorKind {
@@ -373,7 +433,8 @@ mod tests {
         Numbers(Numbers),
     }
 
-    /// Some shapes cannot carry all numbers: serde buffers them, and its buffer has no 128 bits. If any crate switches
+    /// Flattened and tagged types cannot carry all numbers, because serde's buffer has no 128-bit integers.
+    /// If any crate switches
     /// on `arbitrary_precision` of `serde_json`, no buffered number can be read.
     #[test]
     fn numbers_arrive_exactly_or_are_refused() {

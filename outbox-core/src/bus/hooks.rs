@@ -1,4 +1,4 @@
-//! How a test changes the behaviour of a bus.
+//! Lets the test kit change the behaviour of a bus.
 
 use std::{
     fmt,
@@ -9,14 +9,15 @@ use tokio::time::sleep;
 
 use crate::store::MessageKey;
 
+/// A function of a consumer's name and its handled messages, which returns whether to roll the success back.
 type LosesSuccess = Box<dyn Fn(&str, &[MessageKey]) -> bool + Send + Sync>;
 
-/// The default changes nothing.
+/// The hooks of the test kit. The default value changes nothing.
 #[derive(Default)]
 pub struct TestHooks {
     /// Reads the store's clock, if a test sets that clock.
     pub clock: Option<Box<dyn Fn() -> SystemTime + Send + Sync>>,
-    /// Whether a consumer's successful call is rolled back, as after a crash before the commit.
+    /// Decides whether a consumer's successful call is rolled back, as after a crash before the commit.
     pub loses_success: Option<LosesSuccess>,
 }
 

@@ -1,12 +1,12 @@
-//! Publishing: an event becomes a row in the caller's own transaction.
+//! Publishes events. The bus encodes an event, and inserts its row in the caller's own transaction.
 
 mod as_bus;
 mod builder;
 mod encoder;
+mod future;
 mod hooks;
 mod options;
 mod provenance;
-mod publishing;
 mod routes;
 mod timer_name;
 
@@ -18,7 +18,7 @@ use std::{
 use futures_util::{FutureExt, future::BoxFuture};
 use uuid::Uuid;
 
-use self::routes::Routes;
+use self::routes::{RoutedRecords, TargetRoutes};
 use crate::{
     calls::BusCalls,
     error::{PublishError, StoreError, StoreErrorKind},
@@ -27,43 +27,49 @@ use crate::{
         BusTx, Cancellation, ConnectionBudget, InboxStore, OpenTx, OutboxRecord, Store, TimerRef,
         UnitOfWork,
     },
-    wake::signal::{Outlet, Signals},
+    wake::{
+        signal::{
+            LeaderLocation, TargetOutbox, WakeSignal, WakeSignals, WriteSnapshot, wake_after_commit,
+        },
+        unread::CommitKind,
+    },
 };
 
 pub(crate) use self::{
     encoder::{EventEncoder, MAX_KEY},
     provenance::Provenance,
 };
-pub(crate) use crate::wake::signal::{Seen, Signal, Written};
 pub use as_bus::AsBus;
 pub use builder::BusBuilder;
+pub use future::Publishing;
 pub use hooks::TestHooks;
 pub use options::PublishOptions;
-pub use publishing::Publishing;
 
 /// The bus for any store. `outbox::Bus` has the documentation of its methods.
 pub struct Bus<S: Store> {
     inner: Arc<Inner<S>>,
-    own: Outlet,
-    routes: Arc<Routes>,
+    /// The outbox for the events that no route matches.
+    own: TargetOutbox,
+    routes: Arc<TargetRoutes>,
 }
 
 struct Inner<S> {
     service: Arc<str>,
-    /// Why the name of the service, or that of a forwarded header, is not allowed.
+    /// The reason why the name of the service or of a forwarded header is not allowed. Building a bus cannot fail, so the
+    /// calls of the bus report the reason.
     name_error: Option<String>,
     version: Option<String>,
     environment: Option<String>,
     store: S,
     encoder: Arc<EventEncoder>,
-    signals: Signals,
+    signals: WakeSignals,
     calls: Arc<BusCalls>,
     id: BusId,
     hooks: TestHooks,
     budget: OnceLock<ConnectionBudget>,
 }
 
-/// The same for a bus and its clones.
+/// The identity that a bus shares with its clones.
 pub(crate) type BusId = Uuid;
 
 impl<S: Store> Bus<S> {
@@ -72,7 +78,7 @@ impl<S: Store> Bus<S> {
     pub fn with_target(&self, name: impl Into<Arc<str>>) -> Self {
         Self {
             inner: Arc::clone(&self.inner),
-            own: self.inner.signals.outlet(name.into()),
+            own: self.inner.signals.outbox(name.into()),
             routes: Arc::default(),
         }
     }
@@ -127,17 +133,17 @@ impl<S: Store> Bus<S> {
         &self.inner.store
     }
 
-    /// Refuses targets for which the store has no outbox: waiting would not change that.
+    /// Refuses invalid routes, and targets for which the store has no outbox. Retries cannot repair these errors.
     pub(crate) fn check_targets(&self) -> Result<(), StoreError> {
-        if let Some(problem) = routes::unknown(self.target(), &self.store().targets()) {
-            return Err(routes::refused(problem));
+        if let Some(problem) = routes::unknown_target(self.target(), &self.store().targets()) {
+            return Err(routes::configuration_error(problem));
         }
         self.routes.check()
     }
 
-    /// All outboxes that this bus writes to.
-    fn outlets(&self) -> impl Iterator<Item = &Outlet> {
-        std::iter::once(&self.own).chain(self.routes.outlets())
+    /// Returns all outboxes that this bus writes to.
+    fn outboxes(&self) -> impl Iterator<Item = &TargetOutbox> {
+        std::iter::once(&self.own).chain(self.routes.outboxes())
     }
 
     pub(crate) fn hooks(&self) -> &TestHooks {
@@ -148,6 +154,7 @@ impl<S: Store> Bus<S> {
         &self.inner.calls
     }
 
+    /// Wraps `work` in the future that `publish` returns, and tracks its failures for the health report.
     fn publishing<'a, T: Send + 'a>(
         &'a self,
         work: impl Future<Output = Result<T, PublishError>> + Send + 'a,
@@ -159,18 +166,19 @@ impl<S: Store> Bus<S> {
         self.inner.id
     }
 
-    /// The handlers' connections, which all runtimes of this bus share.
+    /// Returns the budget of the handlers' connections, which all runtimes of this bus share.
     pub(crate) fn budget(&self) -> &ConnectionBudget
     where
         S: InboxStore,
     {
         self.inner.budget.get_or_init(|| {
             let store = self.store();
-            ConnectionBudget::new(if store.has_single_writer() {
+            let connections = if store.has_single_writer() {
                 1
             } else {
                 store.handler_connections()
-            })
+            };
+            ConnectionBudget::new(connections)
         })
     }
 
@@ -178,7 +186,7 @@ impl<S: Store> Bus<S> {
         &self.inner.encoder
     }
 
-    pub(crate) const fn signal(&self) -> &Arc<Signal> {
+    pub(crate) const fn signal(&self) -> &Arc<WakeSignal> {
         &self.own.signal
     }
 
@@ -217,15 +225,15 @@ impl<S: Store> Bus<S> {
         events: impl IntoIterator<Item = &'e E>,
     ) -> Publishing<'a, Vec<Uuid>> {
         let provenance = Provenance::current();
-        let records = events.into_iter().map(|event| {
+        let encoded = events.into_iter().map(|event| {
             let options = PublishOptions::new();
             self.encoder().record(event, options, &provenance)
         });
-        let records: Result<Vec<_>, _> = records.collect();
-        let open = tx.for_bus();
+        let records: Result<Vec<_>, _> = encoded.collect();
+        let bus_tx = tx.for_bus();
         self.publishing(async move {
             let records = records?;
-            self.insert(open, &records).await?;
+            self.insert(bus_tx, &records).await?;
             Ok(records.iter().map(|record| record.id).collect())
         })
     }
@@ -236,62 +244,66 @@ impl<S: Store> Bus<S> {
         tx: &'a impl OpenTx<S>,
         timer: impl Into<TimerRef>,
     ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
-        let open = tx.for_bus();
+        let bus_tx = tx.for_bus();
         let timer = timer.into();
         async move {
             self.check_service()?;
-            match &timer {
-                // No event of the caller has such a name.
-                TimerRef::Name(name) if !timer_name::is_allowed(name) => Ok(Cancellation::TooLate),
-                _ => {
-                    let call = self.calls().cancel.start();
-                    call.end(self.cancel_timer(&open?, &timer).await)
-                }
+            // `publish` refuses such a name, so no event of the caller has it. This also protects the timers of schedules.
+            if let TimerRef::Name(name) = &timer
+                && !timer_name::is_allowed(name)
+            {
+                return Ok(Cancellation::TooLate);
             }
+            let call = self.calls().cancel.start();
+            call.end(self.cancel_timer(&bus_tx?, &timer).await)
         }
         .boxed()
     }
 
-    /// Writes one record, if it could be prepared.
+    /// Writes one encoded event. If the encoding has failed, the returned future reports that error.
     pub(crate) fn write<'a>(
         &'a self,
         tx: &'a impl OpenTx<S>,
         record: Result<OutboxRecord, PublishError>,
     ) -> Publishing<'a> {
-        let open = tx.for_bus();
+        let bus_tx = tx.for_bus();
         self.publishing(async move {
             let record = record?;
             if record.delay.is_some() {
-                let set = self.set_timer(open, &record).await;
+                let set = self.set_timer(bus_tx, &record).await;
                 set.map_err(|error| PublishError::store(&record.event_type, error))?;
                 return Ok(record.id);
             }
-            if let (Some(name), Ok(open)) = (&record.name, &open) {
-                let cancelled = self.cancel_timer(open, &name.into()).await;
+            // A named event without a delay replaces the delayed event of that name.
+            if let (Some(name), Ok(bus_tx)) = (&record.name, &bus_tx) {
+                let cancelled = self.cancel_timer(bus_tx, &name.into()).await;
                 cancelled.map_err(|error| PublishError::store(&record.event_type, error))?;
             }
-            self.insert(open, std::slice::from_ref(&record)).await?;
+            self.insert(bus_tx, std::slice::from_ref(&record)).await?;
             Ok(record.id)
         })
     }
 
     async fn cancel_timer(
         &self,
-        open: &BusTx<'_, S>,
+        bus_tx: &BusTx<'_, S>,
         timer: &TimerRef,
     ) -> Result<Cancellation, StoreError> {
-        open.watch(self.store().cancel_timer(open.tx, timer)).await
+        bus_tx
+            .watch(self.store().cancel_timer(bus_tx.tx, timer))
+            .await
     }
 
     async fn set_timer(
         &self,
-        open: Result<BusTx<'_, S>, StoreError>,
+        bus_tx: Result<BusTx<'_, S>, StoreError>,
         record: &OutboxRecord,
     ) -> Result<(), StoreError> {
         self.check_service()?;
         let targets = self.targets_of(&record.subject)?;
-        let open = open?;
-        open.watch(self.store().set_timer(open.tx, &targets, record))
+        let bus_tx = bus_tx?;
+        bus_tx
+            .watch(self.store().set_timer(bus_tx.tx, &targets, record))
             .await?;
         tracing::debug!(
             message_id = %record.id, event_type = record.event_type, subject = record.subject,
@@ -300,16 +312,16 @@ impl<S: Store> Bus<S> {
         Ok(())
     }
 
-    /// The targets that the events of a subject go to.
+    /// Returns the targets that the events of a subject go to.
     pub(crate) fn targets_of(&self, subject: &str) -> Result<Vec<&str>, StoreError> {
-        let routed = self.routes.of(subject)?;
-        let outlets = routed.unwrap_or(std::slice::from_ref(&self.own));
-        Ok(outlets.iter().map(|outlet| &*outlet.target).collect())
+        let routed = self.routes.find(subject)?;
+        let outboxes = routed.unwrap_or(std::slice::from_ref(&self.own));
+        Ok(outboxes.iter().map(|outbox| &*outbox.target).collect())
     }
 
     async fn insert(
         &self,
-        open: Result<BusTx<'_, S>, StoreError>,
+        bus_tx: Result<BusTx<'_, S>, StoreError>,
         records: &[OutboxRecord],
     ) -> Result<(), PublishError> {
         let Some(first) = records.first() else {
@@ -317,10 +329,10 @@ impl<S: Store> Bus<S> {
         };
         let failed = |error| PublishError::store(&first.event_type, error);
         self.check_service().map_err(failed)?;
-        let open = open.map_err(failed)?;
+        let bus_tx = bus_tx.map_err(failed)?;
         let routed = self.routes.divide(records, &self.own).map_err(failed)?;
-        for (outlet, records) in routed {
-            let inserted = open.watch(self.insert_into(outlet, &open, &records));
+        for RoutedRecords { outbox, records } in routed {
+            let inserted = bus_tx.watch(self.insert_into(outbox, &bus_tx, &records));
             inserted.await.map_err(failed)?;
         }
         tracing::debug!(
@@ -332,25 +344,29 @@ impl<S: Store> Bus<S> {
 
     async fn insert_into(
         &self,
-        outlet: &Outlet,
-        open: &BusTx<'_, S>,
+        outbox: &TargetOutbox,
+        bus_tx: &BusTx<'_, S>,
         records: &[OutboxRecord],
     ) -> Result<(), StoreError> {
-        let Outlet { target, signal } = outlet;
-        // Before the INSERT, since this future may be dropped when the row has been written.
-        signal.touch(records.iter().map(|record| record.id), open.unit.is_some());
-        let row = match (open.unit, records) {
+        let TargetOutbox { target, signal } = outbox;
+        let commit = match bus_tx.unit {
+            Some(_) => CommitKind::Notifying,
+            None => CommitKind::Silent,
+        };
+        // The write is recorded before the INSERT, because this future can be dropped after the database has got the row.
+        signal.record_write(records.iter().map(|record| record.id), commit);
+        let row = match (bus_tx.unit, records) {
             (Some(unit), [record]) if unit.can_keep(signal, record) => {
                 self.store()
-                    .insert_returning(open.tx, target, record)
+                    .insert_returning(bus_tx.tx, target, record)
                     .await?
             }
             _ => {
-                self.store().insert(open.tx, target, records).await?;
+                self.store().insert(bus_tx.tx, target, records).await?;
                 None
             }
         };
-        if let Some(unit) = open.unit {
+        if let Some(unit) = bus_tx.unit {
             unit.inserted(signal, row);
         }
         Ok(())
@@ -361,15 +377,18 @@ impl<S: Store> Bus<S> {
         &self,
         begin: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<(T, UnitOfWork), StoreError> {
-        let written = Written::since_now(self.outlets().map(|outlet| &outlet.signal));
+        let writes_at_begin = WriteSnapshot::take(self.outboxes().map(|outbox| &outbox.signal));
         let tx = self.calls().begin.start().end(begin.await)?;
-        Ok((tx, UnitOfWork::new(written, Arc::clone(self.calls()))))
+        Ok((
+            tx,
+            UnitOfWork::new(writes_at_begin, Arc::clone(self.calls())),
+        ))
     }
 
     /// Notifies the relays that events were committed.
     pub fn notify_relay(&self) {
-        let others = self.outlets().filter(|outlet| outlet.signal.committed());
-        if others.count() > 0 {
+        let signals = self.outboxes().map(|outbox| &*outbox.signal);
+        if wake_after_commit(signals) == LeaderLocation::Elsewhere {
             self.store().notify();
         }
     }

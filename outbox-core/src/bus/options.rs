@@ -1,4 +1,4 @@
-//! Options of one published event.
+//! Defines the options of one published event.
 
 use std::{fmt, time::Duration};
 
@@ -30,7 +30,7 @@ pub struct PublishOptions {
 }
 
 impl PublishOptions {
-    /// No options.
+    /// Creates the default options.
     pub const fn new() -> Self {
         Self {
             id: None,
@@ -48,7 +48,7 @@ impl PublishOptions {
         self
     }
 
-    /// Publishes the event this long after its row is written. The database's clock counts.
+    /// Publishes the event this long after its row is written. The delay is measured by the database's clock.
     ///
     /// The event is published after the events of its key that were written before it is due.
     pub const fn delay(mut self, delay: Duration) -> Self {

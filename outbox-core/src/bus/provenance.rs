@@ -1,4 +1,5 @@
-//! The handled messages that an event follows from.
+//! Links an event to the messages whose handler publishes it. The event inherits their correlation id, their trace context
+//! and their forwarded headers.
 
 use std::sync::{
     Arc,
@@ -13,16 +14,17 @@ use crate::{
 };
 
 tokio::task_local! {
-    /// Set while a handler is polled. So code that has only a `Bus` publishes as `Context::publish` does.
+    /// The provenance of the handler that is being polled. It gives events of `Bus::publish` the same links as events of
+    /// `Context::publish`.
     static CURRENT: Provenance;
 }
 
 /// Where an event comes from: the handled messages, if it is published by a handler.
 #[derive(Debug, Clone)]
 pub(crate) struct Provenance {
-    /// Several for a batch.
+    /// The handled messages. Only the handler of a batch has more than one.
     messages: Vec<Arc<Envelope<Bytes>>>,
-    /// Tells the inbox to notify the relay after the handler's commit.
+    /// A flag that each publish sets. The inbox then notifies the relay after the handler's commit.
     published: Option<Arc<AtomicBool>>,
 }
 
@@ -41,17 +43,17 @@ impl Provenance {
         Self::new(Vec::new(), None)
     }
 
-    /// That of the handler whose code is running, if any.
+    /// Returns the provenance of the running handler. Outside a handler, the provenance is empty.
     pub(crate) fn current() -> Self {
         CURRENT.try_with(Self::clone).unwrap_or(Self::none())
     }
 
-    /// Makes this the [current](Self::current) one for `handler`. Tasks that the handler spawns do not inherit it.
+    /// Makes this provenance [current](Self::current) for `handler`. Tasks that the handler spawns do not inherit it.
     pub(crate) fn scope<F: Future>(self, handler: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, handler)
     }
 
-    /// The message that gives the correlation id, the causation id and the trace context.
+    /// Returns the message that gives the correlation id, the causation id and the trace context.
     pub(super) fn cause(&self) -> Option<&Envelope<Bytes>> {
         self.messages.first().map(Arc::as_ref)
     }
@@ -62,9 +64,10 @@ impl Provenance {
         }
     }
 
-    /// The values of a header that is forwarded.
+    /// Returns the values of a forwarded header in the handled messages.
     ///
-    /// If the messages of a batch differ, no value is right. The error fails the batch, and its parts run again.
+    /// If the messages of a batch have different values, no value is right. The error fails the batch, and the consumer runs
+    /// the messages again in smaller batches.
     pub(super) fn header<'a>(&'a self, name: &str) -> Result<Vec<&'a str>, PublishError> {
         let mut values = self.messages.iter().map(|message| {
             let headers = message.headers.iter();

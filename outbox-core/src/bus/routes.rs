@@ -1,4 +1,4 @@
-//! Where events go: to the outbox of the bus, or to those that a route names.
+//! Chooses the outboxes of an event: the targets of the first route that matches its subject, or else the bus's own target.
 
 use std::{borrow::Cow, slice, sync::Arc};
 
@@ -6,121 +6,161 @@ use crate::{
     error::{StoreError, StoreErrorKind},
     message::subject,
     store::OutboxRecord,
-    wake::signal::{Outlet, Signals},
+    wake::signal::{TargetOutbox, WakeSignals},
 };
 
-/// The outboxes for the events of some subjects.
-struct Route {
-    subject: String,
-    outlets: Vec<Outlet>,
+/// A route as the user has passed it to the builder.
+pub(super) struct RouteSpec {
+    pub(super) filter: String,
+    pub(super) targets: Vec<Arc<str>>,
 }
 
-/// An outbox with its records.
-type Part<'a> = (&'a Outlet, Cow<'a, [OutboxRecord]>);
+/// The outboxes for the events whose subjects match a filter.
+struct TargetRoute {
+    filter: String,
+    outboxes: Vec<TargetOutbox>,
+}
 
-/// The routes of a bus.
+/// The records that go to one outbox.
+pub(super) struct RoutedRecords<'a> {
+    pub(super) outbox: &'a TargetOutbox,
+    pub(super) records: Cow<'a, [OutboxRecord]>,
+}
+
+/// The routes of a bus, in the order in which they are tried.
 #[derive(Default)]
-pub(super) struct Routes {
-    routes: Vec<Route>,
-    /// The reason why the routes are invalid.
+pub(super) struct TargetRoutes {
+    routes: Vec<TargetRoute>,
+    /// The reason why the routes are invalid. Building a bus cannot fail, so each use of the routes reports the reason.
     problem: Option<String>,
 }
 
-impl Routes {
-    /// `known` are the targets of the store.
+impl TargetRoutes {
     pub(super) fn new(
-        routes: Vec<(String, Vec<Arc<str>>)>,
-        signals: &Signals,
-        known: &[String],
+        specs: Vec<RouteSpec>,
+        signals: &WakeSignals,
+        known_targets: &[String],
     ) -> Self {
-        let mut problem = routes.iter().enumerate().find_map(|(place, (narrow, _))| {
-            let (wide, _) = routes
-                .iter()
-                .take(place)
-                .find(|(wide, _)| subject::covers(wide, narrow))?;
-            Some(format!(
-                "the route for `{narrow}` never applies: put it before that for `{wide}`"
-            ))
+        let problem = find_problem(&specs, known_targets);
+        let routes = specs.into_iter().map(|spec| TargetRoute {
+            filter: spec.filter,
+            outboxes: spec
+                .targets
+                .into_iter()
+                .map(|target| signals.outbox(target))
+                .collect(),
         });
-        let route = |(subject, targets): (String, Vec<Arc<str>>)| {
-            if targets.is_empty() {
-                problem = Some(format!("the route for `{subject}` has no target"));
-            } else if !can_match(&subject) {
-                problem = Some(format!("the route for `{subject}` matches no subject"));
-            }
-            let unknown = targets.iter().find_map(|target| unknown(target, known));
-            problem = problem.take().or(unknown);
-            let outlets = targets.into_iter().map(|target| signals.outlet(target));
-            Route {
-                subject,
-                outlets: outlets.collect(),
-            }
-        };
         Self {
-            routes: routes.into_iter().map(route).collect(),
+            routes: routes.collect(),
             problem,
         }
     }
 
-    /// The outboxes of the first route for this subject.
-    pub(super) fn of(&self, subject: &str) -> Result<Option<&[Outlet]>, StoreError> {
+    /// Returns the outboxes of the first route that matches `subject`.
+    pub(super) fn find(&self, subject: &str) -> Result<Option<&[TargetOutbox]>, StoreError> {
         self.check()?;
         let mut routes = self.routes.iter();
-        let route = routes.find(|route| subject::matches(&route.subject, subject));
-        Ok(route.map(|route| route.outlets.as_slice()))
+        let route = routes.find(|route| subject::matches(&route.filter, subject));
+        Ok(route.map(|route| route.outboxes.as_slice()))
     }
 
-    /// The records of each outbox, in their order. A record goes to the outboxes of its first route, or else to `own`.
+    /// Groups `records` by outbox, and keeps their order. A record without a route goes to `own`.
     ///
     /// Events of one type can have different routes, if their subject has fields.
     pub(super) fn divide<'a>(
         &'a self,
         records: &'a [OutboxRecord],
-        own: &'a Outlet,
-    ) -> Result<Vec<Part<'a>>, StoreError> {
+        own: &'a TargetOutbox,
+    ) -> Result<Vec<RoutedRecords<'a>>, StoreError> {
         self.check()?;
         if self.routes.is_empty() {
-            return Ok(vec![(own, Cow::Borrowed(records))]);
+            return Ok(vec![RoutedRecords {
+                outbox: own,
+                records: Cow::Borrowed(records),
+            }]);
         }
-        let mut parts: Vec<Part<'a>> = Vec::new();
+        let mut groups: Vec<RoutedRecords<'a>> = Vec::new();
         for record in records {
-            for outlet in self.of(&record.subject)?.unwrap_or(slice::from_ref(own)) {
-                match parts.iter_mut().find(|(it, _)| it.target == outlet.target) {
-                    Some((_, records)) => records.to_mut().push(record.clone()),
-                    None => parts.push((outlet, Cow::Borrowed(slice::from_ref(record)))),
+            for outbox in self.find(&record.subject)?.unwrap_or(slice::from_ref(own)) {
+                match groups
+                    .iter_mut()
+                    .find(|group| group.outbox.target == outbox.target)
+                {
+                    Some(group) => group.records.to_mut().push(record.clone()),
+                    None => groups.push(RoutedRecords {
+                        outbox,
+                        records: Cow::Borrowed(slice::from_ref(record)),
+                    }),
                 }
             }
         }
-        Ok(parts)
+        Ok(groups)
     }
 
-    pub(super) fn outlets(&self) -> impl Iterator<Item = &Outlet> {
-        self.routes.iter().flat_map(|route| &route.outlets)
+    pub(super) fn outboxes(&self) -> impl Iterator<Item = &TargetOutbox> {
+        self.routes.iter().flat_map(|route| &route.outboxes)
     }
 
     pub(super) fn check(&self) -> Result<(), StoreError> {
-        self.problem
-            .clone()
-            .map_or(Ok(()), |problem| Err(refused(problem)))
+        match &self.problem {
+            Some(problem) => Err(configuration_error(problem.clone())),
+            None => Ok(()),
+        }
     }
 }
 
-/// Why the store cannot write to this target.
-pub(super) fn unknown(target: &str, known: &[String]) -> Option<String> {
-    let is_known = known.is_empty() || known.iter().any(|known| known == target);
-    (!is_known).then(|| {
-        format!(
-            "the store does not know the target {target:?}: add it where the store is built (it has {})",
-            known.join(", ")
-        )
+/// Returns one reason why the routes are invalid, if there is any.
+fn find_problem(specs: &[RouteSpec], known_targets: &[String]) -> Option<String> {
+    let mut targets = specs.iter().flat_map(|spec| &spec.targets);
+    specs
+        .iter()
+        .rev()
+        .find_map(unusable_route)
+        .or_else(|| shadowed_route(specs))
+        .or_else(|| targets.find_map(|target| unknown_target(target, known_targets)))
+}
+
+/// Describes a route that has no target, or whose filter matches no subject.
+fn unusable_route(spec: &RouteSpec) -> Option<String> {
+    let filter = &spec.filter;
+    if spec.targets.is_empty() {
+        Some(format!("the route for `{filter}` has no target"))
+    } else if !can_match(filter) {
+        Some(format!("the route for `{filter}` matches no subject"))
+    } else {
+        None
+    }
+}
+
+/// Describes the first route whose subjects all match an earlier route.
+fn shadowed_route(specs: &[RouteSpec]) -> Option<String> {
+    let filters = || specs.iter().map(|spec| &spec.filter);
+    filters().enumerate().find_map(|(position, narrow)| {
+        let wide = filters()
+            .take(position)
+            .find(|wide| subject::covers(wide, narrow))?;
+        Some(format!(
+            "the route for `{narrow}` never applies: put it before that for `{wide}`"
+        ))
     })
 }
 
-pub(super) fn refused(problem: String) -> StoreError {
+/// Describes a target for which the store has no outbox. A store that cannot list its targets accepts any target.
+pub(super) fn unknown_target(target: &str, known_targets: &[String]) -> Option<String> {
+    if known_targets.is_empty() || known_targets.iter().any(|known| known == target) {
+        return None;
+    }
+    Some(format!(
+        "the store does not know the target {target:?}: add it where the store is built (it has {})",
+        known_targets.join(", ")
+    ))
+}
+
+pub(super) fn configuration_error(problem: String) -> StoreError {
     StoreError::new(StoreErrorKind::Configuration, "find the outbox", problem)
 }
 
-/// Whether a filter matches a subject that `publish` accepts. For example, `$SYS.>` does not.
+/// Returns whether a filter matches any subject that `publish` accepts. For example, `$SYS.>` does not.
 fn can_match(filter: &str) -> bool {
     subject::is_filter(filter) && subject::validate(&filter.replace(['*', '>'], "x")).is_ok()
 }

@@ -1,15 +1,15 @@
-//! Which names a delayed event can have.
+//! Checks the names of delayed events.
 
 use crate::{
     error::{PublishError, PublishErrorKind},
     store::SCHEDULE_PREFIX,
 };
 
-/// In bytes: the narrowest column of the databases.
-const LONGEST: usize = 255;
+/// The longest name in bytes. A longer name would not fit into its column on every database.
+const MAX_NAME_BYTES: usize = 255;
 
 pub(super) fn is_allowed(name: &str) -> bool {
-    (1..=LONGEST).contains(&name.len())
+    (1..=MAX_NAME_BYTES).contains(&name.len())
         && !name.chars().any(char::is_control)
         && !name.starts_with(SCHEDULE_PREFIX)
 }
@@ -21,8 +21,8 @@ pub(super) fn check(event_type: &str, name: &str) -> Result<(), PublishError> {
     Err(PublishError::new(
         PublishErrorKind::Name,
         format!(
-            "the timer name of event `{event_type}` is not allowed: use 1 to {LONGEST} bytes without control characters, \
-             and do not begin with `{SCHEDULE_PREFIX}`"
+            "the timer name of event `{event_type}` is not allowed: use 1 to {MAX_NAME_BYTES} bytes without control \
+             characters, and do not begin with `{SCHEDULE_PREFIX}`"
         ),
     ))
 }

@@ -1,13 +1,18 @@
-//! Circuit breakers. Each subject has one, because one stream can be full while others work.
+//! Pauses the subjects whose stream takes no events. Each subject has its own circuit breaker, because one stream can be full
+//! while others work.
 //!
-//! A circuit opens when a publish fails and the event is not the cause. After a pause it is half-open: one row is sent,
-//! then two, then four. It closes when enough of them are confirmed, or when no row waits for it.
+//! | state | the subject's rows | next state |
+//! |---|---|---|
+//! | closed | are sent | open, when a publish fails and the event is not the cause |
+//! | open | wait in memory | half-open, after a pause |
+//! | half-open | are sent as canaries: 1, 2, 4, .. | open after a failure; closed after enough answers, or without rows |
+//! | unroutable | wait in the held table | closed, at the first answer |
 //!
-//! An unroutable subject can stay so for days. Its rows wait in the held table, where the first row of each key has the reason. Each walk returns
-//! one of them, and the first answer closes the circuit.
+//! A subject is unroutable if the broker has no destination for it, which can last for days. Each walk over the held table
+//! requeues one row of such a subject as a canary.
 //!
 //! A subject with fields has one circuit per value, because each tenant can have its own stream. The number of circuits is
-//! limited. A failed row for which there is no circuit moves to the held table, and a walk returns it.
+//! limited. A failed row that gets no circuit moves to the held table, until a walk requeues the row.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -16,59 +21,79 @@ use std::{
 
 use tokio::time::Instant;
 
+use super::row_origin::RowOrigin;
 use crate::{policy::Backoff, store::OutboxRow};
 
-/// How long a circuit stays open after a failure.
-const PAUSE: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
-/// How long a circuit stays open without rows.
-const EMPTY: Duration = Duration::from_secs(5);
-/// The circuit closes once so many rows may try it at the same time.
-const TRUSTED: usize = 64;
-/// Circuits that are open at the same time, at most.
-const MOST: usize = 256;
-/// The same for the subjects of one filter, so that other events still find a circuit.
-const MOST_PER_FILTER: usize = 32;
-/// Subjects whose last answer is remembered, at most.
-const REMEMBERED: usize = 10_000;
+/// The time for which a circuit stays open after a failure.
+const OPEN_PAUSE: Backoff =
+    Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
+/// The time for which a circuit stays open while it has no rows in memory.
+const OPEN_WITHOUT_ROWS: Duration = Duration::from_secs(5);
+/// A half-open circuit closes when its limit of canaries grows beyond this number.
+const MAX_CANARIES: usize = 64;
+/// The most circuits that are open at the same time.
+const MAX_OPEN: usize = 256;
+/// The most open circuits for the subjects of one filter, so that circuits remain for other kinds of events.
+const MAX_OPEN_PER_FILTER: usize = 32;
+/// The most subjects whose last answer is remembered.
+const MAX_ANSWERED_SUBJECTS: usize = 10_000;
 
-/// The open circuit of a subject.
+/// The circuit of a subject, in any state but closed.
 #[derive(Debug)]
 struct Circuit {
     /// The subject with `*` for its fields.
     filter: String,
+    /// The text of the failure, for operators.
     reason: String,
-    since: Instant,
-    /// Half-open from then on.
-    until: Instant,
-    /// Failures without a success in between.
-    rounds: u32,
-    /// The `sent` number of its first row that timed out.
-    silent_since: Option<u64>,
-    /// Rows that wait for it, in their order.
-    queue: VecDeque<i64>,
-    /// Those that timed out. They are tried last, as one of them may be the cause.
-    late: VecDeque<i64>,
-    /// The rows that test the half-open circuit now.
+    opened_at: Instant,
+    half_open_at: Instant,
+    /// The number of failures since the stream's last answer.
+    failures: u32,
+    /// The send number of the subject's first row that has timed out.
+    first_timeout: Option<u64>,
+    /// The rows that wait for the circuit to close, in their order.
+    waiting: VecDeque<i64>,
+    /// The waiting rows that have timed out. They are tried last, because one of them may be the cause.
+    timed_out: VecDeque<i64>,
+    /// The rows in flight that test the half-open circuit.
     canaries: Vec<i64>,
-    /// How many may do so at the same time.
-    allowed: usize,
-    /// Its rows wait in the held table.
+    /// The most canaries that may be in flight. Each answer raises the limit by one.
+    canary_limit: usize,
     is_unroutable: bool,
 }
 
 impl Circuit {
-    fn waiting(&self) -> usize {
-        self.queue.len() + self.late.len()
+    fn new(filter: &str, now: Instant) -> Self {
+        Self {
+            filter: filter.to_owned(),
+            reason: String::new(),
+            opened_at: now,
+            half_open_at: now,
+            failures: 0,
+            first_timeout: None,
+            waiting: VecDeque::new(),
+            timed_out: VecDeque::new(),
+            canaries: Vec::new(),
+            canary_limit: 1,
+            is_unroutable: false,
+        }
+    }
+
+    fn waiting_len(&self) -> usize {
+        self.waiting.len() + self.timed_out.len()
     }
 
     fn is_empty(&self) -> bool {
-        self.waiting() + self.canaries.len() == 0
+        self.waiting_len() + self.canaries.len() == 0
     }
 
-    fn takes_a_canary(&self) -> bool {
-        self.canaries.len() < self.allowed && self.waiting() > 0
+    /// Returns when the next canary may be sent, or `None` if no row waits or enough canaries are in flight.
+    fn canary_due(&self) -> Option<Instant> {
+        let can_send = self.canaries.len() < self.canary_limit && self.waiting_len() > 0;
+        can_send.then_some(self.half_open_at)
     }
 
+    /// Records that a row is no longer in flight. Returns whether the row was a canary.
     fn end_canary(&mut self, seq: i64) -> bool {
         let before = self.canaries.len();
         self.canaries.retain(|canary| *canary != seq);
@@ -76,29 +101,45 @@ impl Circuit {
     }
 }
 
+/// The circuits' decision about a row that is ready to be sent.
+#[derive(Debug)]
+pub(super) enum CircuitDecision {
+    /// The row is sent now.
+    Send,
+    /// The row waits for its turn as a probe, because another subject of its filter has timed out.
+    Probe,
+    /// The subject's circuit has queued the row.
+    Queued,
+    /// The subject is unroutable, so the row moves to the held table.
+    Hold { reason: String },
+}
+
+/// The circuits of all subjects. A subject without an entry has a closed circuit.
 #[derive(Debug, Default)]
 pub(super) struct Circuits {
     open: BTreeMap<String, Circuit>,
-    /// For each subject, the highest `sent` number that its stream has confirmed or refused.
-    answered: HashMap<String, u64>,
+    /// The highest send number of each subject that the subject's stream has confirmed or refused.
+    last_answered: HashMap<String, u64>,
 }
 
 impl Circuits {
+    /// Returns whether the subject's circuit is open, half-open or unroutable.
     pub(super) fn is_open(&self, subject: &str) -> bool {
         self.open.contains_key(subject)
     }
 
-    /// Whether another subject of this filter can get a circuit.
+    /// Returns whether another subject of this filter can get a circuit.
     pub(super) fn has_room_for(&self, filter: &str) -> bool {
-        self.open.len() < MOST && self.count(filter) < MOST_PER_FILTER
+        self.open.len() < MAX_OPEN && self.count_open(filter) < MAX_OPEN_PER_FILTER
     }
 
-    fn count(&self, filter: &str) -> usize {
+    fn count_open(&self, filter: &str) -> usize {
         let circuits = self.open.values();
         circuits.filter(|circuit| circuit.filter == filter).count()
     }
 
-    /// One entry per filter for operators, with a reason. It names the subject if only one is unavailable.
+    /// Returns a name and a reason per filter, for the relay's status. The name is the subject if only one subject of the
+    /// filter is unavailable, and otherwise the filter.
     pub(super) fn unavailable(&self) -> impl Iterator<Item = (String, String)> {
         let mut by_filter = BTreeMap::new();
         for (subject, circuit) in &self.open {
@@ -111,148 +152,168 @@ impl Circuits {
         entries.map(|(name, reason)| (name.clone(), reason.clone()))
     }
 
-    /// The subjects with an open circuit, each with the reason.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.open
-            .iter()
-            .map(|(subject, circuit)| (subject.as_str(), circuit.reason.as_str()))
+    pub(super) fn open_subjects(&self) -> Vec<String> {
+        self.open.keys().cloned().collect()
     }
 
-    /// Whether the stream has confirmed or refused a row of this subject that was sent later.
-    pub(super) fn answered_since(&self, subject: &str, sent: u64) -> bool {
-        self.answered.get(subject).is_some_and(|last| *last > sent)
+    /// Returns whether the stream has confirmed or refused a row of this subject that was sent after `send_number`.
+    pub(super) fn has_answered_since(&self, subject: &str, send_number: u64) -> bool {
+        self.last_answered
+            .get(subject)
+            .is_some_and(|last| *last > send_number)
     }
 
-    /// Whether another subject of the row's filter has timed out, and the row's subject has not answered since.
-    pub(super) fn needs_probe(&self, row: &OutboxRow) -> bool {
-        let silent = self.open.values().filter_map(|circuit| {
-            let since = circuit.silent_since?;
-            (circuit.filter == row.subject_filter()).then_some(since)
+    /// Returns whether another subject of the row's filter has timed out, and the row's subject has not answered since.
+    fn needs_probe(&self, row: &OutboxRow) -> bool {
+        let timeouts = self.open.values().filter_map(|circuit| {
+            let timeout = circuit.first_timeout?;
+            (circuit.filter == row.subject_filter()).then_some(timeout)
         });
-        silent
+        timeouts
             .max()
-            .is_some_and(|since| !self.answered_since(&row.subject, since))
+            .is_some_and(|timeout| !self.has_answered_since(&row.subject, timeout))
     }
 
-    /// A subject that has no circuit does not answer any more.
-    pub(super) fn forget_answer(&mut self, subject: &str) {
-        self.answered.remove(subject);
+    /// Forgets the earlier answers of a subject that has failed and got no circuit, so that they no longer exempt the subject
+    /// from probing.
+    pub(super) fn forget_answers(&mut self, subject: &str) {
+        self.last_answered.remove(subject);
     }
 
-    /// A row that is to try a circuit.
+    /// Returns a waiting row that may test its half-open circuit now.
     pub(super) fn next_canary(&mut self, now: Instant) -> Option<i64> {
-        let mut half_open = self
-            .open
-            .values_mut()
-            .filter(|circuit| circuit.until <= now);
-        let circuit = half_open.find(|circuit| circuit.takes_a_canary())?;
+        let mut circuits = self.open.values_mut();
+        let circuit =
+            circuits.find(|circuit| circuit.canary_due().is_some_and(|due_at| due_at <= now))?;
         let seq = circuit
-            .queue
+            .waiting
             .pop_front()
-            .or_else(|| circuit.late.pop_front())?;
+            .or_else(|| circuit.timed_out.pop_front())?;
         circuit.canaries.push(seq);
         Some(seq)
     }
 
-    /// When a row may try a circuit next.
+    /// Returns the earliest time at which a row may test its circuit.
     pub(super) fn next_canary_at(&self) -> Option<Instant> {
-        let waiting = self
-            .open
-            .values()
-            .filter(|circuit| circuit.takes_a_canary());
-        waiting.map(|circuit| circuit.until).min()
+        self.open.values().filter_map(Circuit::canary_due).min()
     }
 
-    /// The reason, if a row of this subject is to be held now. A row that has `returned` tries the circuit instead.
-    pub(super) fn holds(&mut self, subject: &str, returned: bool, now: Instant) -> Option<String> {
-        let circuit = self.open.get_mut(subject).filter(|it| it.is_unroutable)?;
-        if circuit.is_empty() && (returned || circuit.until <= now) {
-            circuit.until = now;
-            return None;
+    /// Decides whether a ready row is sent now. If the row has to wait for its circuit, the circuit queues the row.
+    pub(super) fn admit(
+        &mut self,
+        row: &OutboxRow,
+        origin: RowOrigin,
+        now: Instant,
+    ) -> CircuitDecision {
+        let Some(circuit) = self.open.get_mut(&row.subject) else {
+            return if self.needs_probe(row) {
+                CircuitDecision::Probe
+            } else {
+                CircuitDecision::Send
+            };
+        };
+        if circuit.is_unroutable {
+            // A requeued row needs no pause, because the walk has requeued that row to test the circuit.
+            let is_canary = circuit.is_empty()
+                && (origin == RowOrigin::Requeued || circuit.half_open_at <= now);
+            if !is_canary {
+                return CircuitDecision::Hold {
+                    reason: circuit.reason.clone(),
+                };
+            }
+            circuit.half_open_at = now;
         }
-        Some(circuit.reason.clone())
+        circuit.waiting.push_back(row.seq);
+        CircuitDecision::Queued
     }
 
-    /// Whether a held row of this subject may return. An unroutable subject gets one row at a time.
-    pub(super) fn takes_held(&mut self, subject: &str, now: Instant) -> bool {
+    /// Returns whether a held row of this subject may be requeued. An unroutable subject gets one row, and then pauses again.
+    pub(super) fn permit_requeue(&mut self, subject: &str, now: Instant) -> bool {
         let Some(circuit) = self.open.get_mut(subject) else {
             return true;
         };
-        let takes = circuit.is_unroutable && circuit.is_empty() && circuit.until <= now;
-        if takes {
-            circuit.until = now + EMPTY;
+        let needs_canary =
+            circuit.is_unroutable && circuit.is_empty() && circuit.half_open_at <= now;
+        if needs_canary {
+            circuit.half_open_at = now + OPEN_WITHOUT_ROWS;
         }
-        takes
+        needs_canary
     }
 
     /// Closes the circuits of unroutable subjects for which a whole walk has found no row.
     pub(super) fn close_unused(&mut self, walk_began: Instant) {
-        self.open
-            .retain(|_, it| !it.is_unroutable || !it.is_empty() || it.until > walk_began);
+        self.open.retain(|_, circuit| {
+            !circuit.is_unroutable || !circuit.is_empty() || circuit.half_open_at > walk_began
+        });
     }
 
-    /// Keeps a row if its circuit is open.
-    pub(super) fn keep(&mut self, subject: &str, seq: i64) -> bool {
-        let circuit = self.open.get_mut(subject);
-        circuit
-            .map(|circuit| circuit.queue.push_back(seq))
-            .is_some()
-    }
-
-    /// The stream has answered a row. If that closes the circuit, returns the rows that waited.
-    pub(super) fn answered(
+    /// Records that the stream has confirmed or refused a row. If the circuit closes, returns the rows that waited for it.
+    pub(super) fn on_answered(
         &mut self,
         subject: &str,
         seq: i64,
-        sent: u64,
+        send_number: u64,
         now: Instant,
     ) -> Option<VecDeque<i64>> {
-        match self.answered.get_mut(subject) {
-            Some(last) => *last = sent.max(*last),
-            None => {
-                if self.answered.len() >= REMEMBERED {
-                    self.answered.clear();
-                }
-                self.answered.insert(subject.to_owned(), sent);
-            }
-        }
+        self.remember_answer(subject, send_number);
         let circuit = self.open.get_mut(subject)?;
         circuit.end_canary(seq);
-        circuit.allowed += 1;
-        circuit.rounds = 0;
-        let done = circuit.is_unroutable || circuit.allowed > TRUSTED || circuit.is_empty();
-        done.then(|| self.close(subject, now)).flatten()
+        circuit.canary_limit += 1;
+        circuit.failures = 0;
+        if circuit.is_unroutable || circuit.canary_limit > MAX_CANARIES || circuit.is_empty() {
+            return self.close(subject, now);
+        }
+        None
     }
 
-    /// A row has left without an answer. Returns the rows that waited if no row is left to try the circuit.
-    pub(super) fn left(&mut self, subject: &str, seq: i64, now: Instant) -> Option<VecDeque<i64>> {
+    fn remember_answer(&mut self, subject: &str, send_number: u64) {
+        if let Some(last) = self.last_answered.get_mut(subject) {
+            *last = send_number.max(*last);
+            return;
+        }
+        if self.last_answered.len() >= MAX_ANSWERED_SUBJECTS {
+            self.last_answered.clear();
+        }
+        self.last_answered.insert(subject.to_owned(), send_number);
+    }
+
+    /// Records that a row is no longer in flight, although its stream has not answered. Closes the circuit if no row is left
+    /// to test it, and then returns its empty queue.
+    pub(super) fn on_unanswered(
+        &mut self,
+        subject: &str,
+        seq: i64,
+        now: Instant,
+    ) -> Option<VecDeque<i64>> {
         let circuit = self.open.get_mut(subject)?;
         circuit.end_canary(seq);
-        circuit
-            .is_empty()
-            .then(|| self.close(subject, now))
-            .flatten()
+        if circuit.is_empty() {
+            return self.close(subject, now);
+        }
+        None
     }
 
     fn close(&mut self, subject: &str, now: Instant) -> Option<VecDeque<i64>> {
         let mut circuit = self.open.remove(subject)?;
-        if self.count(&circuit.filter) == 0 {
-            tracing::info!(subject, paused_for = ?(now - circuit.since), "the stream takes events again");
+        if self.count_open(&circuit.filter) == 0 {
+            tracing::info!(subject, paused_for = ?(now - circuit.opened_at), "the stream takes events again");
         }
-        circuit.queue.append(&mut circuit.late);
-        Some(circuit.queue)
+        circuit.waiting.append(&mut circuit.timed_out);
+        Some(circuit.waiting)
     }
 
-    /// A publish failed, and the event is not the cause. The row waits. After a time-out, `timed_out` has its `sent` number.
-    pub(super) fn failed(
+    /// Opens the circuit after a failure that the event has not caused, and queues the row. If the publish has timed out,
+    /// `timeout` is its send number.
+    pub(super) fn on_failed(
         &mut self,
         row: &OutboxRow,
-        timed_out: Option<u64>,
+        timeout: Option<u64>,
         reason: &str,
         now: Instant,
     ) {
-        let (seq, subject, filter) = (row.seq, row.subject.as_str(), row.subject_filter());
-        if !self.is_open(subject) && self.count(filter) == 0 {
+        let subject = row.subject.as_str();
+        let filter = row.subject_filter();
+        if !self.is_open(subject) && self.count_open(filter) == 0 {
             tracing::warn!(
                 subject,
                 reason,
@@ -262,82 +323,75 @@ impl Circuits {
         let circuit = self
             .open
             .entry(subject.to_owned())
-            .or_insert_with(|| Circuit {
-                filter: filter.to_owned(),
-                reason: String::new(),
-                since: now,
-                until: now,
-                rounds: 0,
-                silent_since: None,
-                queue: VecDeque::new(),
-                late: VecDeque::new(),
-                canaries: Vec::new(),
-                allowed: 1,
-                is_unroutable: false,
-            });
-        // Rows that were sent together fail together, and count as one failure.
-        if circuit.end_canary(seq) || circuit.rounds == 0 {
-            circuit.rounds = circuit.rounds.saturating_add(1);
-            circuit.until = now + PAUSE.delay(circuit.rounds);
+            .or_insert_with(|| Circuit::new(filter, now));
+        // Rows that were sent together fail together. Only the first of them and the canaries lengthen the pause.
+        if circuit.end_canary(row.seq) || circuit.failures == 0 {
+            circuit.failures = circuit.failures.saturating_add(1);
+            circuit.half_open_at = now + OPEN_PAUSE.delay(circuit.failures);
             reason.clone_into(&mut circuit.reason);
         }
-        (circuit.allowed, circuit.is_unroutable) = (1, false);
-        circuit.silent_since = circuit.silent_since.or(timed_out);
-        if timed_out.is_some() {
-            circuit.late.push_back(seq);
-        } else {
-            circuit.queue.push_back(seq);
+        circuit.canary_limit = 1;
+        circuit.is_unroutable = false;
+        circuit.first_timeout = circuit.first_timeout.or(timeout);
+        match timeout {
+            Some(_) => circuit.timed_out.push_back(row.seq),
+            None => circuit.waiting.push_back(row.seq),
         }
     }
 
-    /// The broker has no destination for the row's subject. Returns the rows to hold, this one included.
-    pub(super) fn unroutable(&mut self, row: &OutboxRow, reason: &str, now: Instant) -> Vec<i64> {
-        self.failed(row, None, reason, now);
+    /// Records that the broker has no destination for the row's subject. Returns the rows to hold, including `row`.
+    pub(super) fn on_unroutable(
+        &mut self,
+        row: &OutboxRow,
+        reason: &str,
+        now: Instant,
+    ) -> Vec<i64> {
+        self.on_failed(row, None, reason, now);
         let Some(circuit) = self.open.get_mut(&row.subject) else {
             return Vec::new();
         };
         circuit.is_unroutable = true;
         reason.clone_into(&mut circuit.reason);
         circuit
-            .queue
+            .waiting
             .drain(..)
-            .chain(circuit.late.drain(..))
+            .chain(circuit.timed_out.drain(..))
             .collect()
     }
 
-    /// The rows that wait for a circuit.
+    /// Returns the rows that wait for any circuit.
     pub(super) fn waiting(&self) -> Vec<i64> {
-        let rows = |circuit: &Circuit| {
-            circuit
-                .queue
-                .iter()
-                .chain(&circuit.late)
-                .copied()
-                .collect::<Vec<_>>()
-        };
-        self.open.values().flat_map(rows).collect()
+        let circuits = self.open.values();
+        let rows = circuits.flat_map(|circuit| circuit.waiting.iter().chain(&circuit.timed_out));
+        rows.copied().collect()
     }
 
-    /// Takes all waiting rows out of memory. Their circuits stay open for a while, so that the rows do not come back at once.
+    /// Removes and returns all waiting rows. Their circuits stay open for a while, so that the rows are not requeued at once.
     pub(super) fn take_all(&mut self, now: Instant) -> Vec<i64> {
         for circuit in self.open.values_mut() {
-            circuit.until = now + EMPTY;
+            circuit.half_open_at = now + OPEN_WITHOUT_ROWS;
         }
         self.take_all_but(0)
     }
 
-    /// Closes the circuits whose rows were taken out of memory some time ago.
+    /// Closes the circuits whose pause has ended and that have no row in memory, so that their held rows can be requeued.
     pub(super) fn close_empty(&mut self, now: Instant) {
-        self.open
-            .retain(|_, it| it.is_unroutable || !it.is_empty() || it.until > now);
+        self.open.retain(|_, circuit| {
+            circuit.is_unroutable || !circuit.is_empty() || circuit.half_open_at > now
+        });
     }
 
-    /// Takes the rows out of memory that wait behind the first `few` of each circuit, the last ones first.
-    pub(super) fn take_all_but(&mut self, few: usize) -> Vec<i64> {
+    /// Removes and returns the waiting rows, last rows first, until each circuit has at most `keep` rows left.
+    pub(super) fn take_all_but(&mut self, keep: usize) -> Vec<i64> {
         let mut taken = Vec::new();
         for circuit in self.open.values_mut() {
-            while circuit.waiting() > few {
-                taken.extend(circuit.late.pop_back().or_else(|| circuit.queue.pop_back()));
+            while circuit.waiting_len() > keep {
+                taken.extend(
+                    circuit
+                        .timed_out
+                        .pop_back()
+                        .or_else(|| circuit.waiting.pop_back()),
+                );
             }
         }
         taken

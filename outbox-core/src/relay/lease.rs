@@ -1,4 +1,12 @@
-//! Taking, keeping and giving up the lease.
+//! Acquires the lease, runs an engine while the relay is the leader, and releases the lease.
+//!
+//! | state | the relay | next state |
+//! |---|---|---|
+//! | standby | tries to acquire the lease at intervals | leader, when it gets the lease |
+//! | leader | runs one engine after another | standby, when it loses the lease; yielding, when it cannot reach the broker |
+//! | yielding | leaves the lease to other relays | standby, when the broker is reachable or a lease's duration has passed |
+//!
+//! A stop or an operator's pause ends each of these states.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -9,7 +17,7 @@ use uuid::Uuid;
 
 use super::{
     Relay,
-    engine::{End, Engine, Mode, Parts},
+    engine::{Engine, EngineExit, EngineMode, EngineParts, UndeletedRows},
     status::RelayState,
 };
 use crate::{
@@ -21,216 +29,167 @@ use crate::{
     telemetry::{self, OutageLog},
 };
 
+/// The pause before the relay tries again to acquire the lease, or restarts its engine.
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
-/// How long the last deletions and the release may take.
-const LAST_STATEMENTS: Duration = Duration::from_secs(3);
-/// A database that is silent for so long is a problem.
-const SILENCE: Duration = Duration::from_secs(5);
+/// The time-out of each final statement, such as the last deletion and the release of the lease.
+const FINAL_STATEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The relay's status reports a database that has not answered for this time.
+const SLOW_ANSWER: Duration = Duration::from_secs(5);
+/// The interval at which a relay without an engine checks its connection to the broker.
+const CONNECTION_POLL: Duration = Duration::from_millis(20);
 const BROKER_UNAVAILABLE: &str = "it has no connection, and lets another process try";
 
-/// The result of [`Relay::dispatch_batch`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Dispatched {
-    /// Rows that the broker confirmed.
-    pub published: u64,
-    /// Events that the broker refused.
-    pub failed: u64,
-    /// Those of the refused events that became dead letters.
-    pub dead: u64,
+pub(super) struct AcquiredLease {
+    pub(super) lease: Lease,
+    /// The time just before the statement was sent. Counted from this time, the lease never ends later here than in the
+    /// database.
+    pub(super) sent_at: Instant,
 }
 
-/// The error of [`Relay::dispatch_batch`].
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DispatchError {
-    /// A setting is out of range, or cannot apply. The text names it.
-    #[error("{0}")]
-    Setting(&'static str),
-    /// Another relay holds the lease.
-    #[error(
-        "another relay is the leader for target `{target}`: it publishes the events, or its lease will expire"
-    )]
-    NotLeader {
-        /// The target.
-        target: String,
-    },
-    /// The lease was lost on the way: what was published is settled or will be published again.
-    #[error("the lease of target `{target}` was lost on the way")]
-    LeaseLost {
-        /// The target.
-        target: String,
-    },
-    /// The broker is out of reach; nothing was lost.
-    #[error("the broker of target `{target}` cannot be reached; the rows wait")]
-    BrokerUnavailable {
-        /// The target.
-        target: String,
-    },
-    /// The database reported an error.
-    #[error("the relay of target `{target}` could not use its database")]
-    Store {
-        /// The target.
-        target: String,
-        /// The cause, if it is known.
-        #[source]
-        source: Option<StoreError>,
-    },
-    /// The broker's configuration is wrong.
-    #[error("the relay of target `{target}` could not open a publisher")]
-    Broker {
-        /// The target.
-        target: String,
-        /// The cause.
-        #[source]
-        source: BrokerError,
-    },
+/// The way in which a relay's time as the leader has ended.
+enum LeadershipEnd {
+    /// The relay was asked to stop. If the lease is not `released`, the next leader waits until the lease expires.
+    Stopped { released: bool },
+    /// The relay has lost the lease, and tries to acquire it again.
+    LeaseLost,
+    /// The relay cannot use the broker, and leaves the lease to other relays for a while.
+    Yielded,
 }
 
 impl<S: RelayStore> Relay<S> {
-    /// Relays until `stop` is cancelled, then waits for what is in flight, settles it, and releases the lease, so that the
-    /// next relay starts at once. Returns whether the lease was released.
+    /// Relays until `stop` is cancelled. Then completes the rows in flight and releases the lease, so that the next relay can
+    /// take over at once. Returns `false` if the relay may still hold the lease.
     pub(crate) async fn run_until(&self, stop: CancellationToken) -> bool {
-        run(self, &stop).await
+        let target = self.bus.target();
+        let mut outage = OutageLog::new("taking the relay's lease");
+        let mut released = true;
+        let mut has_logged_standby = false;
+        while !stop.is_cancelled() {
+            telemetry::relay_is_not_leader(target);
+            let acquired = tokio::select! {
+                acquired = report_if_slow(self, acquire(self)) => acquired,
+                () = stop_overdue(&stop) => {
+                    // The abandoned statement can still acquire the lease.
+                    released = false;
+                    break;
+                }
+            };
+            let pause = match acquired {
+                Ok(Some(AcquiredLease { lease, .. })) => {
+                    on_database_answered(self, &mut outage);
+                    has_logged_standby = false;
+                    match lead(self, lease, &stop).await {
+                        LeadershipEnd::Stopped {
+                            released: is_released,
+                        } => {
+                            released = is_released;
+                            break;
+                        }
+                        LeadershipEnd::LeaseLost => {}
+                        LeadershipEnd::Yielded => yield_to_others(self, &stop).await,
+                    }
+                    continue;
+                }
+                Ok(None) => {
+                    on_database_answered(self, &mut outage);
+                    if !has_logged_standby {
+                        log_standby(self);
+                        has_logged_standby = true;
+                    }
+                    self.status.update(|status| status.problem = None);
+                    self.options.standby_poll
+                }
+                Err(error) => {
+                    on_database_failed(self, &mut outage, &error);
+                    RETRY.delay(outage.failures())
+                }
+            };
+            tokio::select! {
+                () = stop.cancelled() => break,
+                () = sleep(pause) => {}
+            }
+        }
+        self.status
+            .update(|status| status.state = RelayState::Stopped);
+        telemetry::relay_is_not_leader(target);
+        released
     }
 
-    /// The same, but not while an operator has paused this relay.
+    /// Relays until `stop` is cancelled, except while an operator has paused the relay. Returns `false` if the relay may still
+    /// hold the lease.
     pub(crate) async fn run_unless_paused(
         &self,
         pauses: &Pauses,
         stop: &CancellationToken,
     ) -> bool {
-        let part = Component::Relay(self.bus.target().to_owned()).to_string();
+        let component = Component::Relay(self.bus.target().to_owned()).to_string();
         loop {
-            if let Some(by) = pauses.of(&part) {
+            if let Some(operator) = pauses.of(&component) {
                 self.status.update(|status| {
-                    status.paused_by = Some(by);
+                    status.paused_by = Some(operator);
                     status.problem = None;
                     status.store_error = None;
                     status.unavailable.clear();
                 });
                 tokio::select! {
-                    () = pauses.until_resumed(&part) => {}
+                    () = pauses.until_resumed(&component) => {}
                     () = stop.cancelled() => return true,
                 }
                 self.status.update(|status| status.paused_by = None);
             }
-            let until_paused = stop.child_token();
-            let running = self.run_until(until_paused.clone());
-            let pausing = async {
-                pauses.until_paused(&part).await;
-                until_paused.cancel();
+            let stop_or_pause = stop.child_token();
+            let running = self.run_until(stop_or_pause.clone());
+            // This future never completes, so that `running` is not dropped before it has released the lease.
+            let cancel_on_pause = async {
+                pauses.until_paused(&component).await;
+                stop_or_pause.cancel();
                 std::future::pending().await
             };
             let released = tokio::select! {
                 released = running => released,
-                released = pausing => released,
+                released = cancel_on_pause => released,
             };
             if stop.is_cancelled() {
                 return released;
             }
         }
     }
-
-    /// Publishes one batch of waiting events, and returns when the broker has answered. For tests and scheduled jobs,
-    /// which have no runtime.
-    ///
-    /// # Errors
-    ///
-    /// [`DispatchError::NotLeader`] if another relay is the leader. [`DispatchError`] has the other cases.
-    pub async fn dispatch_batch(&self) -> Result<Dispatched, DispatchError> {
-        dispatch_batch(self).await
-    }
 }
 
-/// How a relay's time as the leader ended.
-enum Next {
-    /// Asked to stop; whether the lease was given up.
-    Stop(bool),
-    Standby,
-    YieldToOthers,
+fn on_database_answered<S: RelayStore>(relay: &Relay<S>, outage: &mut OutageLog) {
+    outage.worked(relay.bus.target());
+    relay.status.update(|status| {
+        status.state = RelayState::Standby;
+        status.broker_connected = false;
+        status.store_error = None;
+        status.unavailable.clear();
+    });
 }
 
-/// Returns whether the lease was released.
-pub(super) async fn run<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToken) -> bool {
-    let target = relay.bus.target().to_owned();
-    let mut outage = OutageLog::new("taking the relay's lease");
-    let mut released = true;
-    let mut is_standby = false;
-    while !stop.is_cancelled() {
-        telemetry::relay_is_not_leader(&target);
-        let taken = tokio::select! {
-            taken = watched(relay, acquire(relay)) => taken,
-            // The statement may still take the lease.
-            () = overdue(stop) => {
-                released = false;
-                break;
-            }
-        };
-        let wait = match taken {
-            Ok(taken) => {
-                outage.worked(&target);
-                relay.status.update(|status| {
-                    status.state = RelayState::Standby;
-                    status.broker_connected = false;
-                    status.store_error = None;
-                    status.unavailable.clear();
-                });
-                if taken.is_none() && !is_standby {
-                    tracing::info!(
-                        target_name = %target,
-                        "another relay holds the lease, or has crashed with it; this one takes over when the lease ends, at \
-                         most {:?} after a crash",
-                        relay.options.lease
-                    );
-                }
-                is_standby = taken.is_none();
-                match taken {
-                    None => {
-                        relay.status.update(|status| status.problem = None);
-                        relay.options.standby_poll
-                    }
-                    Some((lease, _)) => match lead(relay, lease, stop).await {
-                        Next::Stop(gone) => {
-                            released = gone;
-                            break;
-                        }
-                        Next::Standby => continue,
-                        Next::YieldToOthers => {
-                            yield_to_others(relay, stop).await;
-                            continue;
-                        }
-                    },
-                }
-            }
-            Err(error) => {
-                outage.failed(&target, &error);
-                relay.status.update(|status| {
-                    status.state = RelayState::Standby;
-                    status.store_error = Some(telemetry::Chain(&error).to_string());
-                });
-                RETRY.delay(outage.failures())
-            }
-        };
-        tokio::select! {
-            () = stop.cancelled() => break,
-            () = sleep(wait) => {}
-        }
-    }
-    relay
-        .status
-        .update(|status| status.state = RelayState::Stopped);
-    telemetry::relay_is_not_leader(&target);
-    released
+fn on_database_failed<S: RelayStore>(relay: &Relay<S>, outage: &mut OutageLog, error: &StoreError) {
+    outage.failed(relay.bus.target(), error);
+    relay.status.update(|status| {
+        status.state = RelayState::Standby;
+        status.store_error = Some(telemetry::Chain(error).to_string());
+    });
 }
 
-/// Completes some time after `stop` was cancelled: a locked database must not delay the stop.
-async fn overdue(stop: &CancellationToken) {
+fn log_standby<S: RelayStore>(relay: &Relay<S>) {
+    tracing::info!(
+        target_name = %relay.bus.target(),
+        "another relay holds the lease, or has crashed with it; this one takes over when the lease ends, at \
+         most {:?} after a crash",
+        relay.options.lease
+    );
+}
+
+/// Completes a few seconds after `stop` was cancelled. A locked database must not delay the stop for longer.
+async fn stop_overdue(stop: &CancellationToken) {
     stop.cancelled().await;
-    sleep(LAST_STATEMENTS).await;
+    sleep(FINAL_STATEMENT_TIMEOUT).await;
 }
 
-/// Leaves the lease to others for as long as one lasts, or until the broker can be reached again.
+/// Leaves the lease to other relays for one lease's duration, or until this relay can reach the broker again.
 async fn yield_to_others<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToken) {
     let reachable = async {
         match relay.broker.publisher().await {
@@ -245,84 +204,86 @@ async fn yield_to_others<S: RelayStore>(relay: &Relay<S>, stop: &CancellationTok
     }
 }
 
-async fn until_connected(publisher: &dyn Publisher) {
+pub(super) async fn until_connected(publisher: &dyn Publisher) {
     while publisher.connection().is_none() {
-        sleep(Duration::from_millis(20)).await;
+        sleep(CONNECTION_POLL).await;
     }
 }
 
-async fn acquire<S: RelayStore>(relay: &Relay<S>) -> Result<Option<(Lease, Instant)>, StoreError> {
-    // The lease is measured from before the statement was sent, so that it never seems longer here
-    // than it is there.
-    let acquired = Instant::now();
-    let (target, owner, length) = (relay.bus.target(), Uuid::new_v4(), relay.options.lease);
-    let taken = relay.bus.store().acquire(target, owner, length).await?;
-    let target = target.to_owned();
-    Ok(taken.then(|| {
-        let lease = Lease {
-            target,
-            owner,
-            length,
-            per_minute: 0,
-            first_seq: 0,
-        };
-        (lease, acquired)
-    }))
+/// Tries to acquire the lease. Returns `None` if another relay holds it.
+pub(super) async fn acquire<S: RelayStore>(
+    relay: &Relay<S>,
+) -> Result<Option<AcquiredLease>, StoreError> {
+    let sent_at = Instant::now();
+    let target = relay.bus.target();
+    let owner = Uuid::new_v4();
+    let length = relay.options.lease;
+    if !relay.bus.store().acquire(target, owner, length).await? {
+        return Ok(None);
+    }
+    let lease = Lease {
+        target: target.to_owned(),
+        owner,
+        length,
+        per_minute: 0,
+        first_seq: 0,
+    };
+    Ok(Some(AcquiredLease { lease, sent_at }))
 }
 
-/// Waits for the database, and says so if that takes long: a server that is frozen reports no error.
-async fn watched<S: RelayStore, T>(relay: &Relay<S>, work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
+/// Awaits a statement, and shows an error in the relay's status if the statement is slow. A frozen server reports no error.
+async fn report_if_slow<S: RelayStore, T>(
+    relay: &Relay<S>,
+    statement: impl Future<Output = T>,
+) -> T {
+    let mut statement = pin!(statement);
     tokio::select! {
         biased;
-        done = &mut work => return done,
-        () = sleep(SILENCE) => {}
+        result = &mut statement => return result,
+        () = sleep(SLOW_ANSWER) => {}
     }
-    let text = format!("no answer for {} s", SILENCE.as_secs());
+    let text = format!("no answer for {} s", SLOW_ANSWER.as_secs());
     relay
         .status
         .update(|status| status.store_error = Some(text));
-    work.await
+    statement.await
 }
 
-/// Opens a publisher within half a lease.
-async fn open<S: RelayStore>(relay: &Relay<S>) -> Result<Arc<dyn Publisher>, BrokerError> {
-    let late = || {
-        BrokerError::new(
+/// Opens a publisher. Gives up after half of the lease's duration, because nothing renews the lease meanwhile.
+pub(super) async fn open_publisher<S: RelayStore>(
+    relay: &Relay<S>,
+) -> Result<Arc<dyn Publisher>, BrokerError> {
+    match timeout(relay.options.lease / 2, relay.broker.publisher()).await {
+        Ok(opened) => opened,
+        Err(_) => Err(BrokerError::new(
             BrokerErrorKind::Unavailable,
             "no connection to the broker within half a lease",
-        )
-    };
-    timeout(relay.options.lease / 2, relay.broker.publisher())
-        .await
-        .unwrap_or_else(|_| Err(late()))
+        )),
+    }
 }
 
-/// Works while the lease lasts.
-async fn lead<S: RelayStore>(relay: &Relay<S>, lease: Lease, stop: &CancellationToken) -> Next {
+/// Opens a publisher, and publishes for as long as the relay is the leader.
+async fn lead<S: RelayStore>(
+    relay: &Relay<S>,
+    lease: Lease,
+    stop: &CancellationToken,
+) -> LeadershipEnd {
     let store = relay.bus.store();
     let opened = tokio::select! {
-        opened = open(relay) => opened,
-        () = stop.cancelled() => return Next::Stop(release(store, &lease).await),
+        opened = open_publisher(relay) => opened,
+        () = stop.cancelled() => return LeadershipEnd::Stopped { released: release(store, &lease).await },
     };
     let publisher = match opened {
         Ok(publisher) => publisher,
         Err(error) => {
-            tracing::error!(target_name = %lease.target, error = %telemetry::Chain(&error), "the relay cannot open a publisher");
-            let text = format!(
-                "the relay cannot open a publisher: {}",
-                telemetry::Chain(&error)
-            );
-            relay
-                .status
-                .update(|status| (status.problem, status.broker_error) = (Some(text), None));
+            report_publisher_error(relay, &lease, &error);
             release(store, &lease).await;
-            return Next::YieldToOthers;
+            return LeadershipEnd::Yielded;
         }
     };
-    // Opening may have taken long: from here on the lease counts anew.
-    let Some(mut acquired) = renew(store, &lease).await else {
-        return Next::Standby;
+    // Opening the publisher can use up half of the lease.
+    let Some(renewed_at) = renew(store, &lease).await else {
+        return LeadershipEnd::LeaseLost;
     };
     relay.status.update(|status| {
         status.state = RelayState::Leader;
@@ -331,99 +292,136 @@ async fn lead<S: RelayStore>(relay: &Relay<S>, lease: Lease, stop: &Cancellation
     });
     telemetry::relay_is_leader(&lease.target);
     tracing::info!(target_name = %lease.target, "the relay is the leader");
-    let signal = relay.bus.signal();
-    let _leading = signal.lead();
-    let mut publisher = Some(publisher);
-    let mut rebuilds = 0_u32;
-    while let Some(shared) = publisher.clone() {
-        let began = Instant::now();
-        let mut engine = Engine::new(parts(relay, shared), lease.clone(), acquired, Mode::Run);
-        let span = tracing::info_span!("relay", target_name = %lease.target);
-        let end = tokio::select! {
-            end = engine.run(stop).instrument(span) => end,
-            never = store.listen(|| signal.hear_notification()) => match never {},
-        };
-        let undeleted = engine.into_undeleted();
-        if matches!(end, End::LeaseLost | End::BrokerUnavailable) {
-            // Before anything else: what it still has queued must not outlive the lease.
-            publisher = None;
-        }
-        match end {
-            End::Stopped | End::Rebuild | End::EventsLost => {}
-            End::LeaseLost => step_down(relay, &lease, None),
-            End::BrokerUnavailable => step_down(relay, &lease, Some(BROKER_UNAVAILABLE)),
-        }
-        let settled = timeout(LAST_STATEMENTS, undeleted.delete()).await.is_ok();
-        tracing::debug!(target_name = %lease.target, ?end, settled, "the relay's engine ended");
-        match end {
-            End::Stopped => {
-                let released = release(store, &lease).await;
-                tracing::info!(target_name = %lease.target, released, "the relay has stopped");
-                return Next::Stop(released);
-            }
-            End::LeaseLost => {
-                tracing::warn!(target_name = %lease.target, "the relay has lost its lease and is a standby now");
-                return if stop.is_cancelled() {
-                    Next::Stop(false)
-                } else {
-                    Next::Standby
-                };
-            }
-            End::BrokerUnavailable => {
-                tracing::warn!(target_name = %lease.target, "the relay cannot reach its broker and lets another host try");
-                release(store, &lease).await;
-                return Next::YieldToOthers;
-            }
-            End::Rebuild | End::EventsLost => {
-                // A statement that fails again and again must not become a loop of publishing.
-                rebuilds = if began.elapsed() > relay.options.lease {
-                    1
-                } else {
-                    rebuilds.saturating_add(1)
-                };
-                tokio::select! {
-                    () = sleep(RETRY.delay(rebuilds)) => {}
-                    () = stop.cancelled() => return Next::Stop(release(store, &lease).await),
-                }
-            }
-        }
-        match renew(store, &lease).await {
-            Some(at) => acquired = at,
-            None => {
-                step_down(relay, &lease, None);
-                return Next::Standby;
-            }
-        }
-    }
-    Next::Standby
+    let _leading = relay.bus.signal().lead();
+    run_engines(relay, &lease, publisher, renewed_at, stop).await
 }
 
-/// Says that this relay is not the leader any more, before another one can be.
+fn report_publisher_error<S: RelayStore>(relay: &Relay<S>, lease: &Lease, error: &BrokerError) {
+    tracing::error!(target_name = %lease.target, error = %telemetry::Chain(error), "the relay cannot open a publisher");
+    let text = format!(
+        "the relay cannot open a publisher: {}",
+        telemetry::Chain(error)
+    );
+    relay.status.update(|status| {
+        status.problem = Some(text);
+        status.broker_error = None;
+    });
+}
+
+/// Runs an engine, and replaces it with a new engine each time that its memory has to be rebuilt.
+async fn run_engines<S: RelayStore>(
+    relay: &Relay<S>,
+    lease: &Lease,
+    publisher: Arc<dyn Publisher>,
+    mut renewed_at: Instant,
+    stop: &CancellationToken,
+) -> LeadershipEnd {
+    let store = relay.bus.store();
+    let signal = relay.bus.signal();
+    let mut restarts = 0_u32;
+    loop {
+        let began = Instant::now();
+        let parts = engine_parts(relay, Arc::clone(&publisher));
+        let mut engine = Engine::new(parts, lease.clone(), renewed_at, EngineMode::Continuous);
+        let span = tracing::info_span!("relay", target_name = %lease.target);
+        let exit = tokio::select! {
+            exit = engine.run(stop).instrument(span) => exit,
+            never = store.listen(|| signal.on_notification()) => match never {},
+        };
+        let undeleted = engine.into_undeleted();
+        match exit {
+            EngineExit::Stopped => {
+                delete_last_rows(undeleted, lease, &exit).await;
+                let released = release(store, lease).await;
+                tracing::info!(target_name = %lease.target, released, "the relay has stopped");
+                return LeadershipEnd::Stopped { released };
+            }
+            EngineExit::LeaseLost => {
+                // The publisher is dropped first, because the messages that it has queued must not outlive the lease.
+                drop(publisher);
+                step_down(relay, lease, None);
+                delete_last_rows(undeleted, lease, &exit).await;
+                tracing::warn!(target_name = %lease.target, "the relay has lost its lease and is a standby now");
+                if stop.is_cancelled() {
+                    return LeadershipEnd::Stopped { released: false };
+                }
+                return LeadershipEnd::LeaseLost;
+            }
+            EngineExit::BrokerUnavailable => {
+                drop(publisher);
+                step_down(relay, lease, Some(BROKER_UNAVAILABLE));
+                delete_last_rows(undeleted, lease, &exit).await;
+                tracing::warn!(target_name = %lease.target, "the relay cannot reach its broker and lets another host try");
+                release(store, lease).await;
+                return LeadershipEnd::Yielded;
+            }
+            EngineExit::Rebuild | EngineExit::EventsLost => {
+                delete_last_rows(undeleted, lease, &exit).await
+            }
+        }
+        // The pause grows while engines end quickly. A statement that always fails would otherwise republish rows in a loop.
+        let ran_long = began.elapsed() > relay.options.lease;
+        restarts = if ran_long {
+            1
+        } else {
+            restarts.saturating_add(1)
+        };
+        tokio::select! {
+            () = sleep(RETRY.delay(restarts)) => {}
+            () = stop.cancelled() => return LeadershipEnd::Stopped { released: release(store, lease).await },
+        }
+        let Some(renewed) = renew(store, lease).await else {
+            step_down(relay, lease, None);
+            return LeadershipEnd::LeaseLost;
+        };
+        renewed_at = renewed;
+    }
+}
+
+/// Deletes the confirmed rows of an engine that has ended. Rows that remain after the time-out are published again.
+async fn delete_last_rows<S: RelayStore>(
+    undeleted: UndeletedRows<S>,
+    lease: &Lease,
+    exit: &EngineExit,
+) {
+    let settled = timeout(FINAL_STATEMENT_TIMEOUT, undeleted.delete())
+        .await
+        .is_ok();
+    tracing::debug!(target_name = %lease.target, end = ?exit, settled, "the relay's engine ended");
+}
+
+/// Reports that this relay is no longer the leader. Call this function before another relay can take over.
 fn step_down<S: RelayStore>(relay: &Relay<S>, lease: &Lease, problem: Option<&str>) {
     relay.status.update(|status| {
         status.state = RelayState::Standby;
         status.broker_connected = false;
-        // The engine can know the reason.
+        // If the engine has already stored a more precise reason, that reason stays.
         status.problem = problem.map(|text| status.problem.take().unwrap_or(text.to_owned()));
         status.unavailable.clear();
     });
     telemetry::relay_is_not_leader(&lease.target);
 }
 
-/// Renews the lease. Returns from when it counts, or `None` if it is not certainly ours.
-async fn renew<S: RelayStore>(store: &S, lease: &Lease) -> Option<Instant> {
-    let before = Instant::now();
+/// Renews the lease. Returns the time from which the lease counts, or `None` if the relay may have lost the lease.
+pub(super) async fn renew<S: RelayStore>(store: &S, lease: &Lease) -> Option<Instant> {
+    let sent_at = Instant::now();
     match store.renew(lease).await {
-        Ok(()) => Some(before),
+        Ok(()) => Some(sent_at),
         Err(error) => {
-            tracing::warn!(target_name = %lease.target, error = %telemetry::Chain(&error), "the relay could not renew its lease and is a standby now");
+            tracing::warn!(
+                target_name = %lease.target, error = %telemetry::Chain(&error),
+                "the relay could not renew its lease and is a standby now"
+            );
             None
         }
     }
 }
 
-fn parts<S: RelayStore>(relay: &Relay<S>, publisher: Arc<dyn Publisher>) -> Parts<S> {
-    Parts {
+pub(super) fn engine_parts<S: RelayStore>(
+    relay: &Relay<S>,
+    publisher: Arc<dyn Publisher>,
+) -> EngineParts<S> {
+    EngineParts {
         store: relay.bus.store().clone(),
         publisher,
         signal: Arc::clone(relay.bus.signal()),
@@ -433,66 +431,20 @@ fn parts<S: RelayStore>(relay: &Relay<S>, publisher: Arc<dyn Publisher>) -> Part
     }
 }
 
-/// Gives the lease up; whether that is certain.
-async fn release<S: RelayStore>(store: &S, lease: &Lease) -> bool {
-    match timeout(LAST_STATEMENTS, store.release(lease)).await {
+/// Releases the lease. Returns whether the database has confirmed the release.
+pub(super) async fn release<S: RelayStore>(store: &S, lease: &Lease) -> bool {
+    match timeout(FINAL_STATEMENT_TIMEOUT, store.release(lease)).await {
         Ok(Ok(())) => true,
         Ok(Err(error)) => {
-            tracing::warn!(target_name = %lease.target, error = %telemetry::Chain(&error), "the relay's lease could not be given up and has to run out");
+            tracing::warn!(
+                target_name = %lease.target, error = %telemetry::Chain(&error),
+                "the relay's lease could not be given up and has to run out"
+            );
             false
         }
         Err(_) => {
             tracing::warn!(target_name = %lease.target, "the relay's lease could not be given up in time and has to run out");
             false
         }
-    }
-}
-
-pub(super) async fn dispatch_batch<S: RelayStore>(
-    relay: &Relay<S>,
-) -> Result<Dispatched, DispatchError> {
-    let target = relay.bus.target().to_owned();
-    relay.options.check().map_err(DispatchError::Setting)?;
-    let store_error = |source| DispatchError::Store {
-        target: target.clone(),
-        source,
-    };
-    let Some((lease, acquired)) = acquire(relay)
-        .await
-        .map_err(|error| store_error(Some(error)))?
-    else {
-        return Err(DispatchError::NotLeader { target });
-    };
-    let publisher = match open(relay).await {
-        Ok(publisher) => publisher,
-        Err(source) => {
-            release(relay.bus.store(), &lease).await;
-            return Err(DispatchError::Broker { target, source });
-        }
-    };
-    let reachable = timeout(relay.options.lease / 2, until_connected(&*publisher))
-        .await
-        .is_ok();
-    let acquired = renew(relay.bus.store(), &lease).await.unwrap_or(acquired);
-    let mut engine = Engine::new(parts(relay, publisher), lease.clone(), acquired, Mode::Once);
-    let end = if reachable {
-        engine.run(&CancellationToken::new()).await
-    } else {
-        End::BrokerUnavailable
-    };
-    let tally = engine.tally();
-    engine.into_undeleted().delete().await;
-    release(relay.bus.store(), &lease).await;
-    match end {
-        End::Stopped => Ok(Dispatched {
-            published: tally.published,
-            failed: tally.failed,
-            dead: tally.dead,
-        }),
-        End::LeaseLost => Err(DispatchError::LeaseLost { target }),
-        End::BrokerUnavailable | End::EventsLost => {
-            Err(DispatchError::BrokerUnavailable { target })
-        }
-        End::Rebuild => Err(store_error(None)),
     }
 }

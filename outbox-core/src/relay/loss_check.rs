@@ -16,76 +16,79 @@ use crate::{
     telemetry::Chain,
 };
 
-/// How long a stream's answer is valid. A restart after a power failure takes longer. A confirmation is an answer, too,
-/// so a busy stream gets no extra requests.
+/// The time for which the result of a check stays valid. A broker's restart after a power failure takes longer than this time.
+/// Each confirmation counts as a passed check, so a busy stream gets no extra requests.
 const VALID_FOR: Duration = Duration::from_millis(100);
-/// Subjects whose stream is remembered, at most.
+/// The most subjects whose stream is remembered.
 const MAX_SUBJECTS: usize = 10_000;
 
 pub(super) struct LossCheck {
     publisher: Arc<dyn Publisher>,
     timeout: Duration,
-    state: Mutex<State>,
-    /// Cancelled when a stream has lost a message.
+    state: Mutex<WatchedStreams>,
+    /// The token that is cancelled when a stream has lost a message. The engine then ends.
     pub(super) lost: CancellationToken,
 }
 
 #[derive(Default)]
-struct State {
-    streams: HashMap<Arc<str>, Stream>,
+struct WatchedStreams {
+    streams: HashMap<Arc<str>, WatchedStream>,
     stream_by_subject: HashMap<String, Arc<str>>,
 }
 
-struct Stream {
-    last: Confirmed,
-    answer: Option<Answer>,
-    /// Locked during a request, so that all waiting events share its answer.
+struct WatchedStream {
+    last_confirmed: Confirmed,
+    last_check: Option<CheckResult>,
+    /// The lock that is held during a request to the broker, so that all waiting events share one answer.
     request: Arc<tokio::sync::Mutex<()>>,
 }
 
-struct Answer {
+struct CheckResult {
     at: Instant,
+    /// The publisher's connection at the time of the check. A reconnect makes the result invalid.
     connection: Option<u64>,
     result: Result<(), String>,
 }
 
-impl Stream {
-    /// Whether the stream has passed its last check. `None` if a check is due.
+impl WatchedStream {
+    /// Returns whether the stream has passed its last check, or `None` if the stream has no result.
     fn passed(&self) -> Option<bool> {
-        self.answer.as_ref().map(|answer| answer.result.is_ok())
+        self.last_check.as_ref().map(|answer| answer.result.is_ok())
     }
 }
 
-impl State {
-    /// After a failure, the subject's stream may be gone, and the subject may belong to another stream.
-    fn failed(&mut self, subject: &str) {
+impl WatchedStreams {
+    /// Forgets the subject's stream and its passed check. After a failed publish, the stream may have been deleted, and the
+    /// subject may belong to another stream.
+    fn on_publish_failed(&mut self, subject: &str) {
         let name = self.stream_by_subject.remove(subject);
         if let Some(stream) = name.and_then(|name| self.streams.get_mut(&name)) {
-            stream.answer.take_if(|answer| answer.result.is_ok());
+            stream.last_check.take_if(|answer| answer.result.is_ok());
         }
     }
 
-    /// Whether a confirmation can count without another check. A stream can be deleted and created again between two
-    /// messages. It then repeats its sequences.
-    fn is_expected(&mut self, receipt: &PublishAck) -> bool {
-        let Some(stream) = self.streams.get_mut(&receipt.stream) else {
+    /// Returns whether a confirmation can count without another check. A sequence that does not grow needs a check, because the
+    /// stream may have been deleted and created again.
+    fn is_expected(&mut self, ack: &PublishAck) -> bool {
+        let Some(stream) = self.streams.get_mut(&ack.stream) else {
             return true;
         };
-        if !receipt.duplicate && receipt.sequence <= stream.last.sequence {
-            stream.answer = None;
+        if !ack.duplicate && ack.sequence <= stream.last_confirmed.sequence {
+            stream.last_check = None;
         }
         stream.passed() == Some(true)
     }
 
-    fn watch(&mut self, message: Confirmed) -> &mut Stream {
-        let stream = self.streams.entry(message.stream.as_str().into());
-        let stream = stream.or_insert_with(|| Stream {
-            last: message.clone(),
-            answer: None,
+    /// Records a confirmed message, and returns the state of its stream.
+    fn watch(&mut self, message: Confirmed) -> &mut WatchedStream {
+        let entry = self.streams.entry(message.stream.as_str().into());
+        let stream = entry.or_insert_with(|| WatchedStream {
+            last_confirmed: message.clone(),
+            last_check: None,
             request: Arc::default(),
         });
-        if message.sequence > stream.last.sequence {
-            stream.last = message;
+        if message.sequence > stream.last_confirmed.sequence {
+            stream.last_confirmed = message;
         }
         stream
     }
@@ -111,7 +114,8 @@ impl LossCheck {
         self: Arc<Self>,
         message: WireMessage,
     ) -> Result<PublishAck, PublishFailure> {
-        let (id, subject) = (message.id.unwrap_or_default(), message.subject.clone());
+        let id = message.id.unwrap_or_default();
+        let subject = message.subject.clone();
         let connection = self.publisher.connection();
         let checked = self.check_subject(&subject).await;
         if connection.is_none() || self.publisher.connection() != connection {
@@ -125,9 +129,9 @@ impl LossCheck {
             Ok(()) => self.publisher.publish(message).await,
             Err(reason) => Err(unavailable(reason)),
         };
-        let receipt = published.inspect_err(|_| self.state().failed(&subject))?;
-        if !self.state().is_expected(&receipt) {
-            self.check(&receipt.stream).await.map_err(unavailable)?;
+        let ack = published.inspect_err(|_| self.state().on_publish_failed(&subject))?;
+        if !self.state().is_expected(&ack) {
+            self.check(&ack.stream).await.map_err(unavailable)?;
         }
         let mut state = self.state();
         if state.stream_by_subject.len() >= MAX_SUBJECTS {
@@ -135,20 +139,21 @@ impl LossCheck {
         }
         state
             .stream_by_subject
-            .insert(subject, Arc::clone(&receipt.stream));
+            .insert(subject, Arc::clone(&ack.stream));
         let stream = state.watch(Confirmed {
             id,
-            stream: receipt.stream.to_string(),
-            sequence: receipt.sequence,
+            stream: ack.stream.to_string(),
+            sequence: ack.sequence,
         });
-        stream.answer = Some(Answer {
+        stream.last_check = Some(CheckResult {
             at: Instant::now(),
             connection,
             result: Ok(()),
         });
-        Ok(receipt)
+        Ok(ack)
     }
 
+    /// Checks the subject's stream. If that stream is unknown, checks all streams.
     async fn check_subject(&self, subject: &str) -> Result<(), String> {
         let known = self.state().stream_by_subject.get(subject).cloned();
         if let Some(stream) = known {
@@ -175,7 +180,8 @@ impl LossCheck {
         results.into_iter().collect()
     }
 
-    /// Returns the reason if the relay cannot rely on the stream now.
+    /// Checks that a stream still has its last confirmed message. The error says why the relay cannot rely on the stream now.
+    /// If the stream has lost the message, the future never completes.
     pub(super) async fn check(&self, name: &str) -> Result<(), String> {
         let request = self
             .state()
@@ -189,13 +195,13 @@ impl LossCheck {
         let connection = self.publisher.connection();
         let last = match self.state().streams.get(name) {
             None => return Ok(()),
-            Some(Stream {
-                answer: Some(answer),
+            Some(WatchedStream {
+                last_check: Some(answer),
                 ..
             }) if answer.connection == connection && answer.at.elapsed() < VALID_FOR => {
                 return answer.result.clone();
             }
-            Some(stream) => stream.last.clone(),
+            Some(stream) => stream.last_confirmed.clone(),
         };
         let lost = self.has_lost(&last).await;
         if lost == Ok(true) {
@@ -205,7 +211,7 @@ impl LossCheck {
         }
         let result = lost.map(drop);
         if let Some(stream) = self.state().streams.get_mut(name) {
-            stream.answer = Some(Answer {
+            stream.last_check = Some(CheckResult {
                 at: Instant::now(),
                 connection,
                 result: result.clone(),
@@ -214,7 +220,7 @@ impl LossCheck {
         result
     }
 
-    /// Asks the broker. The error is a text for operators.
+    /// Asks the broker whether it has lost a confirmed message. The error is a text for operators.
     pub(super) async fn has_lost(&self, message: &Confirmed) -> Result<bool, String> {
         let cause = match timeout(self.timeout, self.publisher.has_lost(message)).await {
             Ok(Ok(lost)) => return Ok(lost),
@@ -227,7 +233,7 @@ impl LossCheck {
         ))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WatchedStreams> {
         self.state.lock()
     }
 }

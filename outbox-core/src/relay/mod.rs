@@ -1,27 +1,30 @@
-//! The relay: publishes the events of committed transactions.
+//! Publishes the events of committed transactions.
 //!
-//! One relay per outbox is the leader, because it holds a lease in the database. The others are standbys. The parts:
+//! One relay per outbox is the leader, because it holds a lease in the database. The other relays are standbys.
 //!
-//! * `lease`: taking, keeping and giving up the lease around an engine;
-//! * `engine`: the task that overlaps reading, publishing and settling;
-//! * `scheduler`, `circuits`: the rows in memory, and what becomes of each, as a state machine without I/O;
-//! * `returning`: which held rows come back to the outbox, and when;
-//! * `poll`: when to read; `skip`: what reads may pass over;
-//! * `loss_check`: notices that a stream has lost confirmed messages.
-//! * `resend`: what the broker has lost after it had confirmed it.
+//! | module | part |
+//! |---|---|
+//! | `lease`, `dispatch` | acquire the lease, run an engine, and release the lease |
+//! | `engine` | reads, publishes and deletes rows, and does all I/O for that |
+//! | `scheduler` | decides what becomes of each row in memory, and keeps the order of each key |
+//! | `circuits`, `probes` | keep a stream that fails from stopping the other streams |
+//! | `requeue` | decides which held rows return to the outbox, and when |
+//! | `poll`, `skip` | decide when to read, and which numbers a read can skip |
+//! | `loss_check`, `resend` | notice that a stream has lost confirmed events, and publish those events again |
 //!
-//! Each read also gets the lowest held number of each key that it finds. Later rows of that key are held, too. A read and a move
-//! never run at the same time, so this number is still correct when the rows are sent.
+//! The *number* of a row is its `seq`, which the database assigns at the INSERT. A *held* row is a row of `outbox_held`.
 
 mod circuits;
+mod dispatch;
 mod engine;
 mod lease;
 mod loss_check;
 mod options;
 mod poll;
 mod probes;
+mod requeue;
 mod resend;
-mod returning;
+mod row_origin;
 mod scheduler;
 mod skip;
 mod status;
@@ -30,7 +33,7 @@ mod tests;
 
 use std::fmt;
 
-pub use lease::{DispatchError, Dispatched};
+pub use dispatch::{DispatchError, Dispatched};
 pub use options::RelayOptions;
 pub(crate) use status::SharedStatus;
 pub use status::{RelayState, RelayStatus};

@@ -1,4 +1,4 @@
-//! Options of a relay.
+//! Defines the options of a relay, with their defaults and their ranges.
 
 use std::time::Duration;
 
@@ -21,10 +21,14 @@ use crate::{
 #[must_use = "options do nothing until they are passed to a relay"]
 pub struct RelayOptions {
     pub(crate) lease: Duration,
+    /// The most rows of one read.
     pub(crate) batch: u32,
+    /// The most payload bytes of one read.
     pub(crate) batch_bytes: usize,
+    /// The most rows in memory.
     pub(crate) buffered: usize,
     pub(crate) buffered_bytes: usize,
+    /// The most rows in flight.
     pub(crate) window: usize,
     pub(crate) idle_poll: Duration,
     pub(crate) standby_poll: Duration,
@@ -32,6 +36,14 @@ pub struct RelayOptions {
     pub(crate) backoff: Backoff,
     pub(crate) on_dead_event: DeadKeyPolicy,
     pub(crate) keep_confirmed: Option<Duration>,
+}
+
+/// The most held rows that are requeued before one read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RequeueLimits {
+    pub(super) rows: u32,
+    /// The limit for the rows' payloads together.
+    pub(super) bytes: usize,
 }
 
 impl Default for RelayOptions {
@@ -83,9 +95,17 @@ impl RelayOptions {
         self
     }
 
-    /// Payload bytes read with one statement.
+    /// Returns the most payload bytes that one statement reads.
     pub(super) fn read_bytes(&self) -> usize {
         self.batch_bytes.min(self.buffered_bytes)
+    }
+
+    /// Returns the limits for requeued rows. They may fill half of a read, so that new events keep the other half.
+    pub(super) fn requeue_limits(&self) -> RequeueLimits {
+        RequeueLimits {
+            rows: (self.batch / 2).max(1),
+            bytes: self.read_bytes() / 2,
+        }
     }
 
     /// The maximum number of messages that are published and not yet confirmed. Default 512, at most 4000.
@@ -135,7 +155,8 @@ impl RelayOptions {
     /// minutes, unless you change `sync_interval`. Choose a longer time than this interval, for example five minutes.
     ///
     /// The relay publishes exactly the lost events again, in their order, with their ids, and before any new event of the
-    /// stream. While it cannot check a stream, the stream's new events wait, its kept events stay, and health names it.
+    /// stream. While the relay cannot check a stream, the stream's new events wait and its kept events stay. The health
+    /// report names such a stream.
     ///
     /// RabbitMQ and Kafka cannot be checked, so the runtime refuses this option for them.
     pub const fn keep_confirmed(mut self, time: Duration) -> Self {

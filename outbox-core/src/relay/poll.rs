@@ -1,45 +1,50 @@
-//! When to read next: at once after a notification, often while commits without a notification are likely, and at least
-//! once per idle interval.
+//! Decides when the relay reads the outbox next: at once after a notification, and at least once per idle interval.
 //!
-//! | a commit without a notification is likely | the gap between two reads |
+//! A commit is silent if it does not wake the relay. The relay polls more often while a silent commit is likely:
+//!
+//! | a silent commit is likely | the gap between two reads |
 //! |---|---|
 //! | in this process, which has written an event and may commit it at any moment | 2 ms, doubled after each read |
-//! | in another process, which has done so a short time ago | the store's poll interval |
+//! | in another process, which has committed silently a short time ago | the store's poll interval |
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::{
-    bus::{Seen, Signal},
     periods::Periods,
     store::OutboxRow,
+    wake::signal::{SignalCounts, WakeSignal},
 };
 
-/// The first gap of dense polling; it doubles up to the idle interval.
-const DENSE: Duration = Duration::from_millis(2);
-/// A read can find an event so long before its notification arrives.
+/// The first gap after a write whose commit is silent. The gap doubles up to the idle interval.
+const SHORTEST_GAP: Duration = Duration::from_millis(2);
+/// The longest time by which a read is expected to find an event before the event's notification arrives.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(250);
 
+/// The time of the relay's next read, and the observations that decide it.
 #[derive(Debug)]
-pub(super) struct Poll {
-    idle: Duration,
+pub(super) struct PollTimer {
+    idle_interval: Duration,
+    /// The pause after the next read that catches up with the outbox.
     gap: Duration,
-    next: Instant,
-    seen: Seen,
-    /// The signals when the last read began.
-    seen_at_read: Seen,
-    cause: Cause,
+    next_read_at: Instant,
+    /// The signal's counters as this timer has last seen them.
+    counts: SignalCounts,
+    /// The signal's counters when the last read began.
+    counts_at_read: SignalCounts,
+    cause: ReadCause,
     silent_writer: Option<SilentWriter>,
 }
 
-/// Why the last read began.
+/// The reason why the last read began. It says which rows the read can find without a silent writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum ReadCause {
+    /// The gap had passed.
     Timer,
-    /// A commit of this process.
-    Commit,
-    /// A notification of another process, the relay's start, or the return of held rows.
+    /// This process has committed events.
+    LocalCommit,
+    /// Rows from elsewhere are expected: another process has notified, the relay has started, or held rows were requeued.
     OtherRows,
 }
 
@@ -50,115 +55,119 @@ struct SilentWriter {
     expected_until: Instant,
 }
 
-impl Poll {
-    pub(super) const fn new(idle: Duration, seen: Seen, now: Instant) -> Self {
+impl PollTimer {
+    pub(super) const fn new(idle_interval: Duration, counts: SignalCounts, now: Instant) -> Self {
         Self {
-            idle,
-            gap: idle,
-            next: now,
-            seen,
-            seen_at_read: seen,
-            cause: Cause::Timer,
+            idle_interval,
+            gap: idle_interval,
+            next_read_at: now,
+            counts,
+            counts_at_read: counts,
+            cause: ReadCause::Timer,
             silent_writer: None,
         }
     }
 
-    pub(super) fn due(&self, now: Instant) -> bool {
-        now >= self.next
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        now >= self.next_read_at
     }
 
-    pub(super) const fn next(&self) -> Instant {
-        self.next
+    pub(super) const fn next_read_at(&self) -> Instant {
+        self.next_read_at
     }
 
     pub(super) const fn read_at_once(&mut self, now: Instant) {
-        self.next = now;
+        self.next_read_at = now;
     }
 
-    /// Something was signalled.
-    pub(super) fn signalled(&mut self, seen: Seen, now: Instant) {
-        if seen.wakes != self.seen.wakes {
-            self.next = now;
+    /// Brings the next read forward for the commits and writes that the signal has counted since the last call.
+    pub(super) fn on_signal(&mut self, counts: SignalCounts, now: Instant) {
+        if counts.wakes != self.counts.wakes {
+            self.next_read_at = now;
         }
-        if seen.notifications != self.seen.notifications {
+        if counts.notifications != self.counts.notifications {
+            // A writer that was just seen is not silent after all. The read was only faster than the writer's notification.
             self.silent_writer
                 .take_if(|writer| now < writer.first_seen + NOTIFICATION_DELAY);
         }
-        if seen.silent_touches != self.seen.silent_touches {
-            self.gap = DENSE;
-            self.next = self.next.min(now + DENSE);
+        if counts.silent_writes != self.counts.silent_writes {
+            self.gap = SHORTEST_GAP;
+            self.next_read_at = self.next_read_at.min(now + SHORTEST_GAP);
         }
-        self.seen = seen;
+        self.counts = counts;
     }
 
-    /// A read begins: what was signalled before it, it will see.
-    pub(super) fn reading(&mut self, seen: Seen, now: Instant) {
-        self.signalled(seen, now);
-        let before = std::mem::replace(&mut self.seen_at_read, seen);
-        self.cause = if seen.notifications != before.notifications {
-            Cause::OtherRows
-        } else if seen.wakes != before.wakes {
-            Cause::Commit
+    /// Records why a read begins. The read sees all commits that were signalled so far, so they cause no further read.
+    pub(super) fn on_read_started(&mut self, counts: SignalCounts, now: Instant) {
+        self.on_signal(counts, now);
+        let before = std::mem::replace(&mut self.counts_at_read, counts);
+        self.cause = if counts.notifications != before.notifications {
+            ReadCause::OtherRows
+        } else if counts.wakes != before.wakes {
+            ReadCause::LocalCommit
         } else {
-            Cause::Timer
+            ReadCause::Timer
         };
     }
 
-    /// The read that has begun is the first one, or gets held rows. So its rows are no sign of a silent writer.
+    /// Records that the current read is the first read or follows a requeue, so its rows are no sign of a silent writer.
     pub(super) const fn expect_rows(&mut self) {
-        self.cause = Cause::OtherRows;
+        self.cause = ReadCause::OtherRows;
     }
 
-    /// Chooses the gap after a read that has found rows.
-    pub(super) fn found(&mut self, rows: &[OutboxRow], signal: &Signal, now: Instant) {
+    /// Chooses the gap after a read that has found rows. Rows that no signal explains reveal a silent writer.
+    pub(super) fn on_rows_found(&mut self, rows: &[OutboxRow], signal: &WakeSignal, now: Instant) {
         let mut unread = signal.unread.lock();
-        let own = unread.remove(rows.iter().map(|row| row.id), now);
+        let own_rows = unread.remove(rows.iter().map(|row| row.id), now);
         let is_explained = match self.cause {
-            Cause::Timer => own == rows.len(),
-            // The application also calls `notify_relay` for rows that it has inserted in another way.
-            Cause::Commit => own == rows.len() || own == 0,
-            Cause::OtherRows => true,
+            ReadCause::Timer => own_rows == rows.len(),
+            // The application also calls `notify_relay` for rows that it has inserted without the bus.
+            ReadCause::LocalCommit => own_rows == rows.len() || own_rows == 0,
+            ReadCause::OtherRows => true,
         };
         if !is_explained {
-            let known = self
-                .silent_writer
-                .take()
-                .filter(|writer| now < writer.expected_until);
-            self.silent_writer = Some(SilentWriter {
-                first_seen: known.map_or(now, |writer| writer.first_seen),
-                expected_until: now + Periods::current().flow,
-            });
+            self.expect_silent_writer(now);
         }
-        self.gap = match unread.needs_polling() {
-            true => DENSE.min(self.idle),
-            false => self.idle,
+        self.gap = if unread.needs_polling() {
+            SHORTEST_GAP.min(self.idle_interval)
+        } else {
+            self.idle_interval
         };
     }
 
-    /// A read is done. One that is not full has seen everything that was committed when it began.
-    pub(super) fn read(&mut self, full: bool, began: Instant, now: Instant) {
-        if full {
-            self.next = now;
-            return;
-        }
-        if self.next <= began {
-            self.next = now + self.gap;
-            self.gap = (self.gap * 2).min(self.idle);
+    fn expect_silent_writer(&mut self, now: Instant) {
+        let first_seen = self
+            .expected_silent_writer(now)
+            .map_or(now, |writer| writer.first_seen);
+        self.silent_writer = Some(SilentWriter {
+            first_seen,
+            expected_until: now + Periods::current().flow,
+        });
+    }
+
+    fn expected_silent_writer(&self, now: Instant) -> Option<&SilentWriter> {
+        self.silent_writer
+            .as_ref()
+            .filter(|writer| now < writer.expected_until)
+    }
+
+    /// Schedules the next read after a read that has returned all waiting rows. If a signal has already scheduled a read since
+    /// `read_began`, that earlier time stays.
+    pub(super) fn on_caught_up(&mut self, read_began: Instant, now: Instant) {
+        if self.next_read_at <= read_began {
+            self.next_read_at = now + self.gap;
+            self.gap = (self.gap * 2).min(self.idle_interval);
         }
     }
 
-    /// While a silent writer is expected, the next read begins after `interval` at the latest.
+    /// Limits the time until the next read to `interval`, while a silent writer is expected.
     pub(super) fn follow_silent_writer(
         &mut self,
         interval: impl FnOnce() -> Duration,
         now: Instant,
     ) {
-        if self
-            .silent_writer
-            .as_ref()
-            .is_some_and(|writer| now < writer.expected_until)
-        {
-            self.next = self.next.min(now + interval());
+        if self.expected_silent_writer(now).is_some() {
+            self.next_read_at = self.next_read_at.min(now + interval());
         }
     }
 }
@@ -169,19 +178,29 @@ mod tests {
 
     use uuid::Uuid;
 
+    use self::Wakeup::{Polling, Woken};
     use super::*;
+    use crate::wake::unread::CommitKind::{self, Notifying, Silent};
 
     const IDLE: Duration = Duration::from_secs(1);
     const FLOWING: Duration = Duration::from_millis(60);
 
-    /// The pause after a read that finds the events `found`. This process has `written` some, with or without a notification.
-    fn pause(written: &[(u128, bool)], is_woken: bool, found: &[u128]) -> Duration {
-        let (signal, now) = (Arc::<Signal>::default(), Instant::now());
-        let (_leader, mut poll) = (signal.lead(), Poll::new(IDLE, signal.seen(), now));
-        for (id, notifies) in written {
-            signal.touch([Uuid::from_u128(*id)].into_iter(), *notifies);
+    #[derive(Clone, Copy, PartialEq)]
+    enum Wakeup {
+        Woken,
+        Polling,
+    }
+
+    /// Returns the pause after a read that finds the events `found`, when this process has written the events `written`.
+    fn pause(written: &[(u128, CommitKind)], wakeup: Wakeup, found: &[u128]) -> Duration {
+        let signal = Arc::<WakeSignal>::default();
+        let now = Instant::now();
+        let _leader = signal.lead();
+        let mut poll = PollTimer::new(IDLE, signal.counts(), now);
+        for (id, commit) in written {
+            signal.record_write([Uuid::from_u128(*id)].into_iter(), *commit);
         }
-        if is_woken {
+        if wakeup == Woken {
             signal.wake();
         }
         let row = |id: &u128| OutboxRow {
@@ -196,20 +215,20 @@ mod tests {
             occurred_at: SystemTime::now(),
             attempts: 0,
         };
-        poll.reading(signal.seen(), now);
-        poll.found(&Vec::from_iter(found.iter().map(row)), &signal, now);
-        poll.read(false, now, now);
+        poll.on_read_started(signal.counts(), now);
+        poll.on_rows_found(&Vec::from_iter(found.iter().map(row)), &signal, now);
+        poll.on_caught_up(now, now);
         poll.follow_silent_writer(|| FLOWING, now);
-        poll.next() - now
+        poll.next_read_at() - now
     }
 
     #[test]
     fn polls_are_frequent_only_while_a_silent_commit_is_likely() {
-        assert_eq!(pause(&[(1, true), (2, true)], true, &[1]), IDLE);
-        assert_eq!(pause(&[(1, false)], false, &[1]), IDLE);
-        assert_eq!(pause(&[], true, &[9]), IDLE);
-        assert_eq!(pause(&[(1, false)], true, &[9]), DENSE);
-        assert_eq!(pause(&[], false, &[9]), FLOWING);
-        assert_eq!(pause(&[(1, true)], true, &[1, 9]), FLOWING);
+        assert_eq!(pause(&[(1, Notifying), (2, Notifying)], Woken, &[1]), IDLE);
+        assert_eq!(pause(&[(1, Silent)], Polling, &[1]), IDLE);
+        assert_eq!(pause(&[], Woken, &[9]), IDLE);
+        assert_eq!(pause(&[(1, Silent)], Woken, &[9]), SHORTEST_GAP);
+        assert_eq!(pause(&[], Polling, &[9]), FLOWING);
+        assert_eq!(pause(&[(1, Notifying)], Woken, &[1, 9]), FLOWING);
     }
 }

@@ -1,92 +1,111 @@
-//! Limits the publishes to subjects that may not answer.
+//! Limits the publishes to subjects that may never answer.
 //!
-//! A publish that is never answered keeps its place in the window until its time-out. A circuit stops that for one subject, but
-//! a filter has any number of subjects. So when one of them times out, the others are probed: their rows share half of the window,
-//! until their subject has answered.
+//! A publish without an answer keeps its place in the window until its time-out. A circuit prevents more such publishes for one
+//! subject, but a subject with fields can have any number of values. So after one value has timed out, the other subjects of its
+//! filter are probed: until a subject has answered, its rows share half of the window with the other probes.
 
 use std::{
     collections::{HashSet, VecDeque},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 
-/// A row, and the hash of its subject.
-type Waiting = (i64, u64);
+use super::row_origin::RowOrigin;
 
+/// A row that waits to be sent as a probe.
 #[derive(Debug)]
-pub(super) struct Probes {
-    /// The most rows in flight.
-    limit: usize,
-    in_flight: HashSet<i64>,
-    new: VecDeque<Waiting>,
-    /// Rows that came back from the held table. They take turns with the new ones.
-    returned: VecDeque<Waiting>,
-    returned_first: bool,
+struct WaitingProbe {
+    seq: i64,
+    subject_hash: u64,
 }
 
-impl Probes {
+/// The rows that probe their subjects, waiting or in flight.
+#[derive(Debug)]
+pub(super) struct SubjectProbes {
+    max_in_flight: usize,
+    in_flight: HashSet<i64>,
+    new: VecDeque<WaitingProbe>,
+    /// The waiting rows that come from the held table. They take turns with the new rows, so that neither kind starves.
+    requeued: VecDeque<WaitingProbe>,
+    /// The kind of row that had the last turn.
+    turn: RowOrigin,
+}
+
+impl SubjectProbes {
     pub(super) fn new(window: usize) -> Self {
         Self {
-            limit: window.div_ceil(2),
+            max_in_flight: window.div_ceil(2),
             in_flight: HashSet::new(),
             new: VecDeque::new(),
-            returned: VecDeque::new(),
-            returned_first: false,
+            requeued: VecDeque::new(),
+            turn: RowOrigin::New,
         }
     }
 
-    pub(super) fn push(&mut self, seq: i64, subject: &str, returned: bool) {
-        let queue = match returned {
-            true => &mut self.returned,
-            false => &mut self.new,
-        };
-        queue.push_back((seq, hash(subject)));
+    pub(super) fn push(&mut self, seq: i64, subject: &str, origin: RowOrigin) {
+        let subject_hash = hash(subject);
+        self.queue(origin)
+            .push_back(WaitingProbe { seq, subject_hash });
     }
 
-    /// The next row to send, if there is a place for it.
-    pub(super) fn next(&mut self) -> Option<i64> {
-        if self.in_flight.len() >= self.limit {
+    const fn queue(&mut self, origin: RowOrigin) -> &mut VecDeque<WaitingProbe> {
+        match origin {
+            RowOrigin::New => &mut self.new,
+            RowOrigin::Requeued => &mut self.requeued,
+        }
+    }
+
+    /// Returns the next probe to send, if the probes' share of the window has room.
+    pub(super) fn next_to_send(&mut self) -> Option<i64> {
+        if self.in_flight.len() >= self.max_in_flight {
             return None;
         }
-        self.returned_first = !self.returned_first;
-        let (first, second) = match self.returned_first {
-            true => (&mut self.returned, &mut self.new),
-            false => (&mut self.new, &mut self.returned),
+        let last_turn = self.turn;
+        self.turn = match last_turn {
+            RowOrigin::New => RowOrigin::Requeued,
+            RowOrigin::Requeued => RowOrigin::New,
         };
-        let (seq, _) = first.pop_front().or_else(|| second.pop_front())?;
-        self.in_flight.insert(seq);
-        Some(seq)
+        let preferred = self.queue(self.turn).pop_front();
+        let probe = preferred.or_else(|| self.queue(last_turn).pop_front())?;
+        self.in_flight.insert(probe.seq);
+        Some(probe.seq)
     }
 
-    /// A row is no longer in flight. Returns whether it was a probe.
-    pub(super) fn ended(&mut self, seq: i64) -> bool {
+    /// Records that a row is no longer in flight. Returns whether the row was a probe.
+    pub(super) fn end(&mut self, seq: i64) -> bool {
         self.in_flight.remove(&seq)
     }
 
-    /// Takes the waiting rows of a subject.
+    /// Removes and returns the waiting rows of a subject.
     pub(super) fn take_subject(&mut self, subject: &str) -> Vec<i64> {
-        let (wanted, mut taken) = (hash(subject), Vec::new());
-        for queue in [&mut self.returned, &mut self.new] {
-            queue.retain(|(seq, subject)| {
-                taken.extend((*subject == wanted).then_some(*seq));
-                *subject != wanted
+        let subject_hash = hash(subject);
+        let mut taken = Vec::new();
+        for queue in [&mut self.requeued, &mut self.new] {
+            queue.retain(|probe| {
+                let is_of_subject = probe.subject_hash == subject_hash;
+                if is_of_subject {
+                    taken.push(probe.seq);
+                }
+                !is_of_subject
             });
         }
         taken
     }
 
-    /// Takes the rows that wait behind the first ones of each queue.
-    pub(super) fn take_all_but(&mut self, new: usize, returned: usize) -> Vec<i64> {
-        let new = self.new.drain(new.min(self.new.len())..);
-        let returned = self.returned.drain(returned.min(self.returned.len())..);
-        new.chain(returned).map(|(seq, _)| seq).collect()
+    /// Removes and returns the waiting rows, except the first `keep_new` new rows and the first `keep_requeued` requeued rows.
+    pub(super) fn take_all_but(&mut self, keep_new: usize, keep_requeued: usize) -> Vec<i64> {
+        let new = self.new.drain(keep_new.min(self.new.len())..);
+        let requeued = self
+            .requeued
+            .drain(keep_requeued.min(self.requeued.len())..);
+        new.chain(requeued).map(|probe| probe.seq).collect()
     }
 
     pub(super) fn waiting(&self) -> impl Iterator<Item = i64> {
-        self.new.iter().chain(&self.returned).map(|(seq, _)| *seq)
+        self.new.iter().chain(&self.requeued).map(|probe| probe.seq)
     }
 
-    pub(super) fn has_returned(&self) -> bool {
-        !self.returned.is_empty()
+    pub(super) fn has_requeued_rows(&self) -> bool {
+        !self.requeued.is_empty()
     }
 }
 

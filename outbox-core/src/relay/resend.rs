@@ -1,8 +1,8 @@
-//! Publishing again what the broker has lost.
+//! Returns the events that the broker has lost to the outbox, so that the relay publishes them again.
 //!
 //! A broker can lose messages that it has confirmed, for example in a power failure. So a relay can keep confirmed events
-//! for some minutes. When it starts, and when `loss_check` has noticed a loss, the events from the first lost one on
-//! return to the outbox under their old numbers.
+//! for some minutes. Each new engine searches each stream for its first lost event. That event and all later kept events
+//! of the stream return to the outbox under their old numbers. When `loss_check` notices a loss, a new engine starts.
 
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
@@ -14,13 +14,13 @@ use crate::{
     store::{Lease, RelayStore},
 };
 
-/// Events that return to the outbox in one transaction.
-const ROWS: u32 = 1000;
+/// The most events that return to the outbox in one transaction.
+const ROWS_PER_TRANSACTION: u32 = 1000;
 
-/// Puts what the broker has lost back into the outbox. Returns the time of the last renewal of the lease.
+/// Moves the events that the broker has lost back into the outbox, and renews the lease. Returns the time of the renewal.
 ///
-/// Afterwards `check` watches each stream, so it notices the loss of a stream that does not answer now.
-pub(super) async fn return_lost<S: RelayStore>(
+/// Afterwards, `check` watches each stream. So the relay also notices the loss of a stream that does not answer now.
+pub(super) async fn restore_lost_events<S: RelayStore>(
     store: &S,
     check: &LossCheck,
     lease: &Lease,
@@ -32,7 +32,7 @@ pub(super) async fn return_lost<S: RelayStore>(
     let found = try_join_all(searches).await?;
     for (stream, first) in streams.into_iter().zip(found) {
         if let Some(first) = first {
-            let events = return_from(store, lease, &stream, first).await?;
+            let events = restore_from(store, lease, &stream, first).await?;
             tracing::warn!(
                 target_name = %lease.target, stream, events,
                 "the stream has lost events that it had confirmed; they are published again"
@@ -51,19 +51,21 @@ pub(super) async fn return_lost<S: RelayStore>(
     Ok(renewed)
 }
 
-/// The lowest sequence at which the stream has lost a message that it had confirmed. `None` if it has lost nothing, or
-/// does not answer.
+/// Returns the lowest sequence at which the stream has lost a confirmed message. Returns `None` if the stream has lost nothing,
+/// or does not answer.
 ///
-/// A stream loses its latest messages, so the search goes by halves.
+/// A stream loses only its latest messages, so a binary search finds the first lost message.
 async fn first_lost<S: RelayStore>(
     store: &S,
     check: &LossCheck,
     lease: &Lease,
     stream: &str,
 ) -> Result<Option<u64>, StoreError> {
-    // The stream has what it confirmed up to `present`, and has lost it from `lost` on.
-    let (mut present, mut lost) = (0, None);
+    // The stream still has its messages up to the sequence `present`, and has lost those from `lost` on.
+    let mut present = 0;
+    let mut lost = None;
     loop {
+        // The first round asks for the latest kept event. If the stream has that event, it has lost nothing.
         let middle = lost.map_or(u64::MAX, |lost: u64| present + (lost - present) / 2);
         if middle == present {
             return Ok(lost);
@@ -89,7 +91,8 @@ async fn first_lost<S: RelayStore>(
     }
 }
 
-async fn return_from<S: RelayStore>(
+/// Moves the kept events of a stream back into the outbox, from the sequence `first` on. Returns their number.
+async fn restore_from<S: RelayStore>(
     store: &S,
     lease: &Lease,
     stream: &str,
@@ -97,9 +100,11 @@ async fn return_from<S: RelayStore>(
 ) -> Result<u64, StoreError> {
     let mut events = 0;
     loop {
-        let returned = store.return_kept(lease, stream, first, ROWS).await?;
+        let returned = store
+            .return_kept(lease, stream, first, ROWS_PER_TRANSACTION)
+            .await?;
         events += returned;
-        if returned < u64::from(ROWS) {
+        if returned < u64::from(ROWS_PER_TRANSACTION) {
             return Ok(events);
         }
     }

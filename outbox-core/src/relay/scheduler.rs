@@ -1,24 +1,36 @@
-//! The rows that the relay has in memory, and what becomes of each. A state machine without I/O.
+//! Decides what becomes of each row that the relay has in memory. The scheduler is a state machine without I/O.
 //!
 //! ```text
-//!              read               next               confirmed
+//!              admit           next_to_send          on_confirmed
 //! outbox ─┬──────────► ready ─────────────► in flight ─────────► deleted from the outbox
 //!         │             ▲ ▲                  │ │ │ refused
 //!         ├► key's ─────┘ │ circuit closes   │ │ └─────────────► moved to the held table,
-//!         │  queue        └─ circuit's ◄─────┘ │                 and back when it may go
+//!         │  queue        └─ circuit's ◄─────┘ │                 and requeued later
 //!         │                  queue             │ disconnected
 //!         │                                    └───────────────► ready
-//!         └ a lower row of its key is held ────────────────────► moved to the held table
+//!         └ an earlier row of its key is held ─────────────────► moved to the held table
 //! ```
 //!
-//! When memory is full, rows that wait in a queue move to the held table as well.
+//! The state of a row is the collection that has the row's number:
+//!
+//! | state | collection | the row waits for |
+//! |---|---|---|
+//! | behind its key | `KeyState::followers` | the confirmation of the key's previous row |
+//! | ready | `ready` | room in the window |
+//! | behind a circuit | `circuits` | its stream to take events again |
+//! | waiting as a probe | `probes` | room in the probes' share of the window |
+//! | in flight | the engine's window | the broker's answer |
+//! | confirmed | `confirmed` | the statement that deletes the row |
+//! | moving | `moves` | the statement that moves the row to the held table |
+//!
+//! When memory is full, rows that wait behind a key, behind a circuit or as probes also move to the held table.
 //!
 //! The order of a key rests on three rules:
 //!
-//! * One row of a key is in flight at a time. The next one goes when that one is confirmed, or stored as dead. If the broker is in
-//!   the outbox's database, the row can take its followers along, because they are stored in the same commit.
-//! * When a row moves to the held table, the rows of its key that wait in memory follow.
-//! * A row that is read moves as well while a lower row of its key is held, or is on its way there.
+//! * Only one row of a key is in flight at a time. The next row is sent when that row is confirmed, or is stored as dead. If
+//!   the broker is in the outbox's database, a row can take its followers along, because one commit stores them all.
+//! * When a row moves to the held table, the rows of its key that wait in memory move too.
+//! * A row that is read moves to the held table if an earlier row of its key is held, or is moving there.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet, VecDeque},
@@ -29,139 +41,198 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{circuits::Circuits, options::RelayOptions, probes::Probes};
+use super::{
+    circuits::{CircuitDecision, Circuits},
+    options::RelayOptions,
+    probes::SubjectProbes,
+    row_origin::RowOrigin,
+};
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
     store::{HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns, Settled},
 };
 
-/// When memory is full, so many rows stay to try each circuit with; if that is not enough, fewer.
-const CANARIES: [usize; 3] = [64, 8, 1];
-/// And so many rows of each key.
-const KEY_QUEUE: usize = 64;
-/// How long a row is held at which the connection ended.
-const CONNECTION_PAUSE: Backoff =
+/// The numbers of rows that each circuit keeps when memory is full. The scheduler tries them in turn, until half of the
+/// memory is free.
+const KEPT_PER_CIRCUIT: [usize; 3] = [64, 8, 1];
+/// The number of followers that each key keeps when memory is full.
+const KEPT_PER_KEY: usize = 64;
+/// The time for which a row is held if the row may have broken the connection to the broker.
+const BROKEN_CONNECTION_PAUSE: Backoff =
     Backoff::exponential(Duration::from_secs(5), Duration::from_mins(5));
-/// Keys whose last row is dead, and rows at which the connection ended, that are remembered at most.
-const REMEMBERED: usize = 10_000;
+/// The most entries in `keys_with_dead_event` and in `broken_connections`. A full collection is cleared.
+const MAX_REMEMBERED: usize = 10_000;
 
-/// A row that is to be published.
+/// A row that is still to be published.
 #[derive(Debug)]
-struct Row {
+struct PendingRow {
     data: OutboxRow,
     key: Option<Arc<str>>,
-    /// When it was sent last, counted in rows.
-    sent: u64,
-    /// It timed out while later rows of its subject were confirmed.
-    timed_out: bool,
-    /// It came back from the held table.
-    returned: bool,
+    origin: RowOrigin,
+    /// The position of the row's latest send among all sends of this scheduler.
+    send_number: u64,
+    /// `true` if the row has timed out before, although its stream has answered later rows of its subject.
+    has_timed_out_alone: bool,
 }
 
-/// An ordering key of which rows are in memory, or on their way to the held table.
+/// The state of an ordering key that has rows in memory.
 #[derive(Debug, Default)]
-struct Key {
-    /// A row of it is on its way, so that the others wait.
-    busy: bool,
-    /// The rows that wait for that one, in order.
-    queue: VecDeque<i64>,
-    /// Rows on their way to the held table that later ones must wait for.
+struct KeyState {
+    /// `true` while a row of the key has its turn: the row is ready, in flight, or waits for its stream.
+    has_active_row: bool,
+    /// The rows that wait behind the active row, in their order.
+    followers: VecDeque<i64>,
+    /// The number of the key's rows that are moving to the held table, and that later rows must wait for.
     moving: usize,
-    /// Its held rows stay where they are until those in memory are published.
-    held_stay: bool,
+    /// `true` if the key's held rows wait for its rows in memory. The key is freed for a search when those are published.
+    defers_held_rows: bool,
 }
 
-/// A move to the held table, and the key that it belongs to.
+/// A row that is to be moved to the held table.
 #[derive(Debug)]
-pub(super) struct Move {
+pub(super) struct PendingMove {
     pub(super) hold: HoldMove,
     pub(super) key: Option<Arc<str>>,
-    /// The subject and its filter, if the row waits for its stream.
-    waits_for: Option<(String, String)>,
+    /// The row's subject, if the subject's stream took no events when the move was decided.
+    paused_subject: Option<PausedSubject>,
 }
 
-/// The counts of published, failed and dead rows.
+#[derive(Debug)]
+struct PausedSubject {
+    subject: String,
+    filter: String,
+}
+
+/// The reason why a row moves to the held table, with the details that operators see.
+struct HoldCause {
+    reason: HeldReason,
+    due_in: Duration,
+    error: Option<String>,
+}
+
+impl HoldCause {
+    /// The cause for a row that has not failed, and only waits for its key or its stream.
+    const BLOCKED: Self = Self {
+        reason: HeldReason::Blocked,
+        due_in: Duration::ZERO,
+        error: None,
+    };
+}
+
+/// The scheduler's reaction to a publish that the broker has not confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FailureReaction {
+    /// The connection or the answer was lost. The row becomes ready again, and no attempt counts.
+    Resend,
+    /// The row is the cause, so an attempt counts.
+    CountAttempt,
+    /// The stream is the cause. The row waits behind the subject's circuit.
+    OpenCircuit,
+    /// The stream is the cause, but no circuit is left for the subject. The row is held until the next walk.
+    HoldWithoutCircuit,
+    /// The broker has no destination for the subject. All waiting rows of the subject are held until the next walk.
+    HoldSubject,
+}
+
+/// The ways in which a failure that a row has caused can end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RowFault {
+    /// The broker has refused the row or never answers it. The row is retried until it has no attempts left.
+    Refused,
+    /// The row cannot be encoded, so another attempt cannot help.
+    Unencodable,
+}
+
+/// The numbers of published rows, of failed attempts, and of rows that have become dead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct PublishCounts {
     pub(super) published: u64,
     pub(super) failed: u64,
     pub(super) dead: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Scheduler {
+pub(super) struct RelayScheduler {
     max_attempts: u32,
     backoff: Backoff,
     pub(super) on_dead_event: DeadKeyPolicy,
-    capacity: usize,
-    capacity_bytes: usize,
-    /// The numbers of all rows that were read and are neither deleted nor moved. Reads leave them out.
-    numbers: BTreeSet<i64>,
-    /// Those of them that are still to be published.
-    rows: HashMap<i64, Row>,
+    max_rows: usize,
+    max_bytes: usize,
+
+    /// The numbers of all rows that were read and are not yet deleted or moved. Reads leave these numbers out.
+    in_memory: BTreeSet<i64>,
+    /// The rows that are still to be published, by their numbers.
+    rows: HashMap<i64, PendingRow>,
+    /// The total size of `rows`.
     bytes: usize,
+    keys: HashMap<Arc<str>, KeyState>,
     ready: VecDeque<i64>,
-    keys: HashMap<Arc<str>, Key>,
-    /// Keys whose last row is dead: their next rows come back one by one, as the cause may be the same.
-    doubtful: HashSet<Arc<str>>,
-    /// How often the connection ended while only this row was in flight.
-    lost_connections: HashMap<i64, u32>,
     pub(super) circuits: Circuits,
-    pub(super) probes: Probes,
-    sent: u64,
+    pub(super) probes: SubjectProbes,
     confirmed: Vec<Settled>,
-    moves: VecDeque<Move>,
-    next_due: Option<Instant>,
-    may_return: bool,
-    /// Keys whose next held rows may come back.
-    free_keys: Vec<Arc<str>>,
-    pub(super) tally: Tally,
-    /// The subjects of the rows that were confirmed since the last report.
-    pub(super) subjects: HashSet<String>,
+    moves: VecDeque<PendingMove>,
+
+    /// The keys whose latest row has become dead. Their held rows are requeued one by one, because the next row may fail
+    /// for the same reason.
+    keys_with_dead_event: HashSet<Arc<str>>,
+    /// The number of connections that have ended while a row was the only row in flight, by the row's number.
+    broken_connections: HashMap<i64, u32>,
+    /// The number of sends so far, which is also the latest send number.
+    sends: u64,
+
+    /// The earliest time at which a newly held row is due for a retry.
+    next_retry_at: Option<Instant>,
+    /// `true` if a stream takes events again, so that a walk should requeue the rows that wait for that stream.
+    wants_walk: bool,
+    /// The keys whose next held rows can be requeued.
+    freed_keys: Vec<Arc<str>>,
+
+    pub(super) counts: PublishCounts,
+    /// The subject filters of the rows that were confirmed since the engine's last report.
+    pub(super) confirmed_subjects: HashSet<String>,
 }
 
-impl Scheduler {
+impl RelayScheduler {
     pub(super) fn new(options: &RelayOptions) -> Self {
         Self {
             max_attempts: options.max_attempts,
             backoff: options.backoff,
             on_dead_event: options.on_dead_event,
-            capacity: options.buffered.max(2 * options.batch as usize),
-            capacity_bytes: options.buffered_bytes.max(1),
-            numbers: BTreeSet::new(),
+            max_rows: options.buffered.max(2 * options.batch as usize),
+            max_bytes: options.buffered_bytes.max(1),
+            in_memory: BTreeSet::new(),
             rows: HashMap::new(),
             bytes: 0,
-            ready: VecDeque::new(),
             keys: HashMap::new(),
-            doubtful: HashSet::new(),
-            lost_connections: HashMap::new(),
+            ready: VecDeque::new(),
             circuits: Circuits::default(),
-            probes: Probes::new(options.window),
-            sent: 0,
+            probes: SubjectProbes::new(options.window),
             confirmed: Vec::new(),
             moves: VecDeque::new(),
-            next_due: None,
-            may_return: false,
-            free_keys: Vec::new(),
-            tally: Tally::default(),
-            subjects: HashSet::new(),
+            keys_with_dead_event: HashSet::new(),
+            broken_connections: HashMap::new(),
+            sends: 0,
+            next_retry_at: None,
+            wants_walk: false,
+            freed_keys: Vec::new(),
+            counts: PublishCounts::default(),
+            confirmed_subjects: HashSet::new(),
         }
     }
 
-    /// Whether `more` rows fit into memory.
+    /// Returns whether `more` rows fit into memory.
     pub(super) fn has_room_for(&self, more: usize) -> bool {
-        self.numbers.len() + more <= self.capacity && self.bytes < self.capacity_bytes
+        self.in_memory.len() + more <= self.max_rows && self.bytes < self.max_bytes
     }
 
-    /// The numbers that a read is to leave out.
-    pub(super) fn numbers(&self) -> SeqRuns {
-        SeqRuns::of(self.numbers.iter().copied())
+    /// Returns the numbers of all rows in memory, which a read leaves out.
+    pub(super) fn in_memory(&self) -> SeqRuns {
+        SeqRuns::of(self.in_memory.iter().copied())
     }
 
-    /// Whether the row of this number is in memory.
     pub(super) fn contains(&self, seq: i64) -> bool {
-        self.numbers.contains(&seq)
+        self.in_memory.contains(&seq)
     }
 
     pub(super) fn has_ready(&self) -> bool {
@@ -172,286 +243,300 @@ impl Scheduler {
         !self.moves.is_empty()
     }
 
-    /// Nothing waits to be deleted or moved.
-    pub(super) fn settled_all(&self) -> bool {
-        self.confirmed.is_empty() && self.moves.is_empty()
+    /// Returns whether any row waits to be deleted or moved.
+    pub(super) fn has_pending_writes(&self) -> bool {
+        !self.confirmed.is_empty() || self.has_moves()
     }
 
-    /// The keys whose next held rows may come back, since those in memory are through.
-    pub(super) fn take_free_keys(&mut self) -> Vec<Arc<str>> {
-        mem::take(&mut self.free_keys)
+    /// Returns the keys whose rows in memory are published, so that their next held rows can be requeued.
+    pub(super) fn take_freed_keys(&mut self) -> Vec<Arc<str>> {
+        mem::take(&mut self.freed_keys)
     }
 
-    /// Whether a stream takes events again, so that those that waited for it may come back.
-    pub(super) const fn take_may_return(&mut self) -> bool {
-        mem::replace(&mut self.may_return, false)
+    /// Returns whether a stream has recovered since the last call, so that the held table needs a walk.
+    pub(super) const fn take_walk_request(&mut self) -> bool {
+        mem::replace(&mut self.wants_walk, false)
     }
 
-    /// When the next row that was refused is due.
-    pub(super) const fn take_next_due(&mut self) -> Option<Instant> {
-        self.next_due.take()
+    /// Returns the earliest retry of the rows that have failed since the last call.
+    pub(super) const fn take_next_retry_at(&mut self) -> Option<Instant> {
+        self.next_retry_at.take()
     }
 
-    // ===== rows come in =====
+    /// Returns a row that is still to be published.
+    pub(super) fn row(&self, seq: i64) -> Option<&OutboxRow> {
+        self.rows.get(&seq).map(|row| &row.data)
+    }
 
-    /// Takes rows that were read, in the order of their numbers. `lowest` has the lowest held number of each key,
-    /// `returned` the numbers that have just come back.
+    /// Returns the state of the key of the row `seq`, if the row has a key.
+    fn key_of(&mut self, seq: i64) -> Option<&mut KeyState> {
+        let name = self.rows.get(&seq)?.key.as_ref()?;
+        self.keys.get_mut(name)
+    }
+
+    // ===== admitting rows =====
+
+    /// Takes the rows of a read into memory, in their order. `lowest_held` has the lowest held number of each key, and
+    /// `requeued` has the numbers that were requeued just before the read.
     pub(super) fn admit(
         &mut self,
         rows: Vec<OutboxRow>,
-        lowest: &HashMap<String, i64>,
-        returned: &HashSet<i64>,
+        lowest_held: &HashMap<String, i64>,
+        requeued: &HashSet<i64>,
     ) {
-        for data in rows {
-            let seq = data.seq;
-            if !self.numbers.insert(seq) {
+        for row in rows {
+            if !self.in_memory.insert(row.seq) {
                 continue;
             }
-            self.bytes += data.size();
-            let follows = data.key.as_ref().and_then(|key| lowest.get(key));
-            let follows = follows.is_some_and(|lowest| *lowest < seq);
-            let key = data.key.as_deref().map(|name| {
-                let known = self.keys.get_key_value(name);
-                known.map_or_else(|| Arc::from(name), |(name, _)| Arc::clone(name))
-            });
-            let row = Row {
-                data,
-                key: key.clone(),
-                sent: 0,
-                timed_out: false,
-                returned: returned.contains(&seq),
-            };
-            self.rows.insert(seq, row);
-            let Some(name) = key else {
-                self.ready.push_back(seq);
-                continue;
-            };
-            let key = self.keys.entry(name).or_default();
-            key.held_stay |= returned.contains(&seq);
-            if follows || key.moving > 0 {
-                self.move_out(seq, HeldReason::Blocked, Duration::ZERO, None);
-            } else if key.busy {
-                key.queue.push_back(seq);
+            let origin = if requeued.contains(&row.seq) {
+                RowOrigin::Requeued
             } else {
-                key.busy = true;
-                self.ready.push_back(seq);
-            }
+                RowOrigin::New
+            };
+            let lowest_held_of_key = row
+                .key
+                .as_ref()
+                .and_then(|key| lowest_held.get(key))
+                .copied();
+            self.admit_row(row, origin, lowest_held_of_key);
         }
     }
 
-    /// Whether held rows of this subject and key may come back.
-    pub(super) fn takes(&mut self, head: &HeldSummary, now: Instant) -> bool {
-        let shut = head.key.as_deref().and_then(|key| self.keys.get(key));
-        !shut.is_some_and(|key| key.held_stay) && self.circuits.takes_held(&head.subject, now)
+    fn admit_row(&mut self, data: OutboxRow, origin: RowOrigin, lowest_held: Option<i64>) {
+        let seq = data.seq;
+        self.bytes += data.size();
+        let key_name = data.key.as_deref().map(|name| self.intern_key(name));
+        let row = PendingRow {
+            data,
+            key: key_name.clone(),
+            origin,
+            send_number: 0,
+            has_timed_out_alone: false,
+        };
+        self.rows.insert(seq, row);
+        let Some(key_name) = key_name else {
+            self.ready.push_back(seq);
+            return;
+        };
+        let key = self.keys.entry(key_name).or_default();
+        key.defers_held_rows |= origin == RowOrigin::Requeued;
+        if lowest_held.is_some_and(|lowest| lowest < seq) || key.moving > 0 {
+            self.hold_row(seq, HoldCause::BLOCKED);
+        } else if key.has_active_row {
+            key.followers.push_back(seq);
+        } else {
+            key.has_active_row = true;
+            self.ready.push_back(seq);
+        }
     }
 
-    /// Whether this row is to come back alone, since the next one of its key may fail as well.
-    pub(super) fn comes_alone(&self, head: &HeldSummary) -> bool {
-        let key = head.key.as_deref();
-        // An unroutable subject gets one row per walk. A later row of this key would be that row, and be held again unsent.
-        self.circuits.is_open(&head.subject)
-            || head.attempts > 0
-            || key.is_some_and(|key| self.doubtful.contains(key))
+    /// Returns the name of a key, and shares the allocation with the key's other rows.
+    fn intern_key(&self, name: &str) -> Arc<str> {
+        match self.keys.get_key_value(name) {
+            Some((known, _)) => Arc::clone(known),
+            None => Arc::from(name),
+        }
     }
 
-    // ===== rows go out =====
+    /// Returns whether the state of its key and of its circuit allows a held row to be requeued.
+    pub(super) fn permit_requeue(&mut self, held: &HeldSummary, now: Instant) -> bool {
+        let key = held.key.as_deref().and_then(|name| self.keys.get(name));
+        let is_deferred = key.is_some_and(|key| key.defers_held_rows);
+        !is_deferred && self.circuits.permit_requeue(&held.subject, now)
+    }
 
-    /// The next row to send, if one may go now.
-    pub(super) fn next(&mut self, now: Instant) -> Option<i64> {
+    /// Returns whether a held row is requeued without the later rows of its key. The row is likely to fail, and its followers
+    /// would then move back to the held table unsent.
+    pub(super) fn must_requeue_alone(&self, held: &HeldSummary) -> bool {
+        let key = held.key.as_deref();
+        self.circuits.is_open(&held.subject)
+            || held.attempts > 0
+            || key.is_some_and(|key| self.keys_with_dead_event.contains(key))
+    }
+
+    // ===== sending rows =====
+
+    /// Returns the next row that may be sent now: a canary, a ready row, or else a probe.
+    pub(super) fn next_to_send(&mut self, now: Instant) -> Option<i64> {
         if let Some(seq) = self.circuits.next_canary(now) {
             return Some(seq);
         }
         while let Some(seq) = self.ready.pop_front() {
             let row = self.rows.get(&seq)?;
-            if let Some(reason) = self.circuits.holds(&row.data.subject, row.returned, now) {
-                self.hold_until_walk(seq, Some(reason));
-                continue;
+            match self.circuits.admit(&row.data, row.origin, now) {
+                CircuitDecision::Send => return Some(seq),
+                CircuitDecision::Probe => self.probes.push(seq, &row.data.subject, row.origin),
+                CircuitDecision::Queued => {}
+                CircuitDecision::Hold { reason } => self.hold_until_walk(seq, Some(reason)),
             }
-            if self.circuits.keep(&row.data.subject, seq) {
-                continue;
-            }
-            if !self.circuits.needs_probe(&row.data) {
-                return Some(seq);
-            }
-            self.probes.push(seq, &row.data.subject, row.returned);
         }
+        // A row that a circuit has just queued can be that circuit's next canary.
         self.circuits
             .next_canary(now)
-            .or_else(|| self.probes.next())
+            .or_else(|| self.probes.next_to_send())
     }
 
-    /// Takes up to `limit` rows that wait behind the row `first` for their key. An open circuit is tried with single rows.
+    /// Removes and returns up to `limit` rows that wait behind the row `first` for their key. The run ends before a row whose
+    /// circuit is open, because only single rows test a circuit.
     pub(super) fn take_followers(&mut self, first: i64, limit: usize) -> Vec<i64> {
-        let is_closed = |seq: &i64| {
+        let has_closed_circuit = |seq: &i64| {
             let row = self.rows.get(seq);
             row.is_some_and(|row| !self.circuits.is_open(&row.data.subject))
         };
         let name = self.rows.get(&first).and_then(|row| row.key.as_ref());
         match name.and_then(|name| self.keys.get_mut(name)) {
-            Some(key) if is_closed(&first) => {
-                let count = key
-                    .queue
-                    .iter()
-                    .take(limit)
-                    .take_while(|seq| is_closed(seq))
-                    .count();
-                key.queue.drain(..count).collect()
+            Some(key) if has_closed_circuit(&first) => {
+                let candidates = key.followers.iter().take(limit);
+                let count = candidates.take_while(|seq| has_closed_circuit(seq)).count();
+                key.followers.drain(..count).collect()
             }
             _ => Vec::new(),
         }
     }
 
-    /// These followers were not stored, and wait for their key again.
+    /// Puts followers that were not stored back at the front of their key's queue.
     pub(super) fn return_followers(&mut self, followers: &[i64]) {
-        for seq in followers.iter().rev() {
-            let name = self.rows.get(seq).and_then(|row| row.key.as_ref());
-            if let Some(key) = name.and_then(|name| self.keys.get_mut(name)) {
-                key.queue.push_front(*seq);
+        for &seq in followers.iter().rev() {
+            if let Some(key) = self.key_of(seq) {
+                key.followers.push_front(seq);
             }
         }
     }
 
-    /// A row that is to be published.
-    pub(super) fn row(&self, seq: i64) -> Option<&OutboxRow> {
-        self.rows.get(&seq).map(|row| &row.data)
-    }
-
-    /// Notes that a row is in flight.
-    pub(super) fn sent(&mut self, seq: i64) {
-        self.sent += 1;
+    /// Gives a row that is now in flight its send number.
+    pub(super) fn on_sent(&mut self, seq: i64) {
+        self.sends += 1;
         if let Some(row) = self.rows.get_mut(&seq) {
-            row.sent = self.sent;
+            row.send_number = self.sends;
         }
     }
 
-    /// A row cannot be encoded as a message.
-    pub(super) fn unsendable(&mut self, seq: i64, error: String, now: Instant) {
-        if let Some(row) = self.rows.get(&seq) {
-            let waited = self.circuits.left(&row.data.subject, seq, now);
-            self.ready_again(waited);
-        }
-        self.refused(seq, error, true, now);
+    /// Makes a row dead that cannot be encoded as a message.
+    pub(super) fn on_unencodable(&mut self, seq: i64, error: String, now: Instant) {
+        self.end_without_answer(seq, now);
+        self.count_attempt(seq, error, RowFault::Unencodable, now);
     }
 
-    // ===== answers =====
+    // ===== the broker's answers =====
 
-    /// The broker confirmed a row.
-    pub(super) fn confirmed(&mut self, seq: i64, receipt: &PublishAck, now: Instant) {
-        let Some(row) = self.published(seq, now) else {
+    /// Schedules the deletion of a row that the broker has confirmed, and lets the next row of its key go.
+    pub(super) fn on_confirmed(&mut self, seq: i64, ack: &PublishAck, now: Instant) {
+        let Some(row) = self.remove_published(seq, now) else {
             return;
         };
         self.confirmed.push(Settled {
             seq,
             id: row.data.id,
-            stream: Arc::clone(&receipt.stream),
-            stream_seq: receipt.sequence,
+            stream: Arc::clone(&ack.stream),
+            stream_seq: ack.sequence,
         });
         if let Some(key) = row.key {
-            self.advance(&key);
+            self.advance_key(&key);
         }
     }
 
-    /// A row and its followers are in the queues of the database, and no longer in the outbox.
-    pub(super) fn queued(&mut self, run: &[i64], now: Instant) {
+    /// Forgets a run that the queue writer has stored. The writer has also deleted the run's rows from the outbox.
+    pub(super) fn on_run_stored(&mut self, run: &[i64], now: Instant) {
         let mut key = None;
         for seq in run {
-            key = self.published(*seq, now).and_then(|row| row.key);
-            self.numbers.remove(seq);
+            key = self.remove_published(*seq, now).and_then(|row| row.key);
+            self.in_memory.remove(seq);
         }
         if let Some(key) = key {
-            self.advance(&key);
+            self.advance_key(&key);
         }
     }
 
-    /// Counts a row that the broker has stored, and returns it.
-    fn published(&mut self, seq: i64, now: Instant) -> Option<Row> {
+    /// Counts a row that the broker has stored, and removes it from the pending rows.
+    fn remove_published(&mut self, seq: i64, now: Instant) -> Option<PendingRow> {
         self.end_probe(seq);
-        self.stream_answered(seq, now);
+        self.end_with_answer(seq, now);
         let row = self.remove(seq)?;
-        self.tally.published += 1;
+        self.counts.published += 1;
         let filter = row.data.subject_filter();
-        if !self.subjects.contains(filter) {
-            self.subjects.insert(filter.to_owned());
+        if !self.confirmed_subjects.contains(filter) {
+            self.confirmed_subjects.insert(filter.to_owned());
         }
-        self.lost_connections.remove(&seq);
+        self.broken_connections.remove(&seq);
         if let Some(key) = &row.key {
-            self.doubtful.remove(key);
+            self.keys_with_dead_event.remove(key);
         }
         Some(row)
     }
 
-    /// The broker did not confirm a row.
-    pub(super) fn failed(&mut self, seq: i64, failure: &PublishFailure, now: Instant) {
+    /// Reacts to a publish that the broker has not confirmed.
+    pub(super) fn on_failed(&mut self, seq: i64, failure: &PublishFailure, now: Instant) {
         self.end_probe(seq);
         let Some(row) = self.rows.get_mut(&seq) else {
             return;
         };
-        let subject = &row.data.subject;
-        let mut kind = failure.kind();
-        if kind == FailureKind::TimedOut && self.circuits.answered_since(subject, row.sent) {
-            // Later rows were confirmed meanwhile. The first time, the answer may have been lost. After that it is the row.
-            let again = mem::replace(&mut row.timed_out, true) || row.data.attempts > 0;
-            kind = if again {
-                FailureKind::Rejected
-            } else {
-                FailureKind::Disconnected
-            };
-        }
-        match kind {
-            FailureKind::Disconnected => {
-                let waited = self.circuits.left(subject, seq, now);
-                self.ready_again(waited);
-                // In order. Otherwise, a row at which the connection ends might never be the only one in flight.
-                let later = self.ready.iter().position(|other| *other > seq);
-                self.ready.insert(later.unwrap_or(self.ready.len()), seq);
+        let reaction = choose_reaction(row, failure.kind(), &self.circuits);
+        row.has_timed_out_alone |= timed_out_alone(row, failure.kind(), &self.circuits);
+        match reaction {
+            FailureReaction::Resend => {
+                self.end_without_answer(seq, now);
+                self.make_ready_in_order(seq);
             }
-            FailureKind::Rejected => {
-                self.stream_answered(seq, now);
-                self.refused(seq, failure.to_string(), false, now);
+            FailureReaction::CountAttempt => {
+                self.end_with_answer(seq, now);
+                self.count_attempt(seq, failure.to_string(), RowFault::Refused, now);
             }
-            _ if !self.circuits.is_open(subject)
-                && !self.circuits.has_room_for(row.data.subject_filter()) =>
-            {
-                self.circuits.forget_answer(subject);
+            FailureReaction::OpenCircuit => {
+                let timeout = (failure.kind() == FailureKind::TimedOut).then_some(row.send_number);
+                self.circuits
+                    .on_failed(&row.data, timeout, &failure.to_string(), now);
+            }
+            FailureReaction::HoldWithoutCircuit => {
+                self.circuits.forget_answers(&row.data.subject);
                 self.hold_until_walk(seq, Some(failure.to_string()));
             }
-            FailureKind::Unroutable => {
+            FailureReaction::HoldSubject => {
                 let reason = failure.to_string();
-                for seq in self.circuits.unroutable(&row.data, &reason, now) {
+                for seq in self.circuits.on_unroutable(&row.data, &reason, now) {
                     self.hold_until_walk(seq, Some(reason.clone()));
                 }
-            }
-            FailureKind::Unavailable | FailureKind::NoStream | FailureKind::TimedOut => {
-                let late = (kind == FailureKind::TimedOut).then_some(row.sent);
-                self.circuits
-                    .failed(&row.data, late, &failure.to_string(), now);
             }
         }
     }
 
-    /// The connection ended while only this row was in flight, so the row may be the cause. It is held for a while, and the
-    /// others go first. This is not a failed attempt, because an outage may be the cause.
-    pub(super) fn ended_connection(&mut self, seq: i64, failure: &PublishFailure, now: Instant) {
+    /// Makes a row ready, ahead of the rows with higher numbers. A row that breaks the connection thus reaches the front, where
+    /// slow start sends the row alone.
+    fn make_ready_in_order(&mut self, seq: i64) {
+        let first_later = self.ready.iter().position(|other| *other > seq);
+        self.ready
+            .insert(first_later.unwrap_or(self.ready.len()), seq);
+    }
+
+    /// Holds a row for a while, because the connection has ended while only this row was in flight. The other rows go first.
+    /// No attempt counts, because an outage can also be the cause.
+    pub(super) fn on_connection_broken_by(
+        &mut self,
+        seq: i64,
+        failure: &PublishFailure,
+        now: Instant,
+    ) {
         let Some(row) = self.rows.get(&seq) else {
             return;
         };
         let error =
             format!("the connection to the broker ended while this event was sent: {failure}");
-        tracing::warn!(seq, message_id = %row.data.id, subject = %row.data.subject, error, "an event is held, and others go first");
-        let waited = self.circuits.left(&row.data.subject, seq, now);
-        self.ready_again(waited);
-        if self.lost_connections.len() >= REMEMBERED {
-            self.lost_connections.clear();
+        tracing::warn!(
+            seq, message_id = %row.data.id, subject = %row.data.subject, error,
+            "an event is held, and others go first"
+        );
+        self.end_without_answer(seq, now);
+        if self.broken_connections.len() >= MAX_REMEMBERED {
+            self.broken_connections.clear();
         }
-        let times = self.lost_connections.entry(seq).or_default();
+        let times = self.broken_connections.entry(seq).or_default();
         *times += 1;
-        let pause = CONNECTION_PAUSE.delay(*times);
+        let pause = BROKEN_CONNECTION_PAUSE.delay(*times);
         self.retry_after(pause, seq, error, now);
     }
 
-    /// The result of a probe decides about the other rows of its subject, so they are looked at again.
+    /// If the row was a probe, makes the waiting rows of its subject ready again. The probe's result decides where they go next.
     fn end_probe(&mut self, seq: i64) {
-        if self.probes.ended(seq)
+        if self.probes.end(seq)
             && let Some(row) = self.rows.get(&seq)
         {
             let others = self.probes.take_subject(&row.data.subject);
@@ -459,223 +544,267 @@ impl Scheduler {
         }
     }
 
-    fn stream_answered(&mut self, seq: i64, now: Instant) {
-        if let Some(row) = self.rows.get(&seq) {
-            let waited = self
-                .circuits
-                .answered(&row.data.subject, seq, row.sent, now);
-            self.ready_again(waited);
+    /// Informs the row's circuit that the stream has confirmed or refused the row.
+    fn end_with_answer(&mut self, seq: i64, now: Instant) {
+        if let Some(row) = self.rows.get(&seq)
+            && let Some(released) =
+                self.circuits
+                    .on_answered(&row.data.subject, seq, row.send_number, now)
+        {
+            self.on_circuit_closed(released);
         }
     }
 
-    /// A circuit has closed: the rows that waited for it go first, and held ones may come back.
-    fn ready_again(&mut self, waited: Option<VecDeque<i64>>) {
-        if let Some(mut waited) = waited {
-            waited.append(&mut self.ready);
-            self.ready = waited;
-            self.may_return = true;
+    /// Informs the row's circuit that the stream will not answer the row.
+    fn end_without_answer(&mut self, seq: i64, now: Instant) {
+        if let Some(row) = self.rows.get(&seq)
+            && let Some(released) = self.circuits.on_unanswered(&row.data.subject, seq, now)
+        {
+            self.on_circuit_closed(released);
         }
     }
 
-    /// The next row of a key may go.
-    fn advance(&mut self, name: &Arc<str>) {
+    /// Puts the rows that waited for a circuit ahead of the ready rows, and requests a walk for the subject's held rows.
+    fn on_circuit_closed(&mut self, mut released: VecDeque<i64>) {
+        released.append(&mut self.ready);
+        self.ready = released;
+        self.wants_walk = true;
+    }
+
+    /// Makes the next row of a key ready.
+    fn advance_key(&mut self, name: &Arc<str>) {
         let Some(key) = self.keys.get_mut(name) else {
             return;
         };
-        let next = key.queue.pop_front();
-        key.busy = next.is_some();
+        let next = key.followers.pop_front();
+        key.has_active_row = next.is_some();
         match next {
             Some(seq) => self.ready.push_back(seq),
-            None => self.forget_idle(name),
+            None => self.forget_key_if_idle(name),
         }
     }
 
-    /// Forgets a key of which nothing is in memory or on its way to the held table.
-    fn forget_idle(&mut self, name: &Arc<str>) {
+    /// Forgets a key that has no active row and no moving rows. If the key has deferred its held rows, frees the key for
+    /// a search.
+    fn forget_key_if_idle(&mut self, name: &Arc<str>) {
         if let Some(key) = self.keys.get(name)
-            && !key.busy
+            && !key.has_active_row
             && key.moving == 0
         {
-            if key.held_stay {
-                self.free_keys.push(Arc::clone(name));
+            if key.defers_held_rows {
+                self.freed_keys.push(Arc::clone(name));
             }
             self.keys.remove(name);
         }
     }
 
-    /// A failure that concerns this row.
-    fn refused(&mut self, seq: i64, error: String, fatal: bool, now: Instant) {
+    /// Counts a failure that the row has caused. The row is held for a retry, or as dead.
+    fn count_attempt(&mut self, seq: i64, error: String, fault: RowFault, now: Instant) {
         let Some(row) = self.rows.get_mut(&seq) else {
             return;
         };
         row.data.attempts = row.data.attempts.saturating_add(1);
         let attempts = row.data.attempts;
-        let dead = fatal || attempts >= self.max_attempts;
-        tracing::warn!(seq, message_id = %row.data.id, subject = %row.data.subject, attempts, dead, error, "an event could not be published");
-        self.tally.failed += 1;
+        let dead = fault == RowFault::Unencodable || attempts >= self.max_attempts;
+        tracing::warn!(
+            seq, message_id = %row.data.id, subject = %row.data.subject, attempts, dead, error,
+            "an event could not be published"
+        );
+        self.counts.failed += 1;
         if dead {
-            self.tally.dead += 1;
-            self.hold(seq, HeldReason::Dead, Duration::ZERO, Some(error));
+            self.counts.dead += 1;
+            let cause = HoldCause {
+                reason: HeldReason::Dead,
+                due_in: Duration::ZERO,
+                error: Some(error),
+            };
+            self.hold_with_followers(seq, cause);
         } else {
             self.retry_after(self.backoff.delay(attempts), seq, error, now);
         }
     }
 
     fn retry_after(&mut self, due_in: Duration, seq: i64, error: String, now: Instant) {
-        let due = now + due_in;
-        self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
-        self.hold(seq, HeldReason::Retrying, due_in, Some(error));
+        let due_at = now + due_in;
+        self.next_retry_at = Some(self.next_retry_at.map_or(due_at, |next| next.min(due_at)));
+        let cause = HoldCause {
+            reason: HeldReason::Retrying,
+            due_in,
+            error: Some(error),
+        };
+        self.hold_with_followers(seq, cause);
     }
 
-    // ===== rows move to the held table =====
+    // ===== moving rows to the held table =====
 
-    /// Moves the row of its key that is out, and all that wait for it.
-    fn hold(&mut self, seq: i64, reason: HeldReason, due_in: Duration, error: Option<String>) {
-        let Some(name) = self.move_out(seq, reason, due_in, error) else {
+    /// Holds the active row of a key, and the followers that must wait for that row.
+    fn hold_with_followers(&mut self, seq: i64, cause: HoldCause) {
+        let reason = cause.reason;
+        let Some(name) = self.hold_row(seq, cause) else {
             return;
         };
-        if !self.blocks(reason) {
-            // The key goes on when the death is stored. Otherwise another relay could publish the dead row after those.
+        if !self.blocks_key(reason) {
+            // The followers continue in `on_moved`, when the row is stored as dead. Until then, the row is in the outbox, and
+            // a relay that takes over would publish the row after its followers.
             return;
         }
         if let Some(key) = self.keys.get_mut(&name) {
-            key.busy = false;
-            for follower in mem::take(&mut key.queue) {
-                self.move_out(follower, HeldReason::Blocked, Duration::ZERO, None);
+            key.has_active_row = false;
+            for follower in mem::take(&mut key.followers) {
+                self.hold_row(follower, HoldCause::BLOCKED);
             }
         }
     }
 
-    /// Holds a row that no circuit keeps in memory. A search for its key would return it at once, again and again.
+    /// Holds a row that only a walk should requeue. A search for the row's key would requeue the row at once, again and again.
     fn hold_until_walk(&mut self, seq: i64, error: Option<String>) {
-        let name = self.rows.get(&seq).and_then(|row| row.key.as_ref());
-        if let Some(key) = name.and_then(|name| self.keys.get_mut(name)) {
-            key.held_stay = false;
+        if let Some(key) = self.key_of(seq) {
+            key.defers_held_rows = false;
         }
-        self.hold(seq, HeldReason::Blocked, Duration::ZERO, error);
+        self.hold_with_followers(
+            seq,
+            HoldCause {
+                error,
+                ..HoldCause::BLOCKED
+            },
+        );
     }
 
-    /// Whether later rows of its key wait for a row that is held for this reason.
-    fn blocks(&self, reason: HeldReason) -> bool {
+    /// Returns whether the later rows of a key must wait for a row that is held for this reason.
+    fn blocks_key(&self, reason: HeldReason) -> bool {
         reason != HeldReason::Dead || self.on_dead_event == DeadKeyPolicy::Block
     }
 
-    /// Takes a row out of memory, to the held table. Returns its key.
-    fn move_out(
-        &mut self,
-        seq: i64,
-        reason: HeldReason,
-        due_in: Duration,
-        error: Option<String>,
-    ) -> Option<Arc<str>> {
+    /// Schedules the move of one row to the held table. Returns the row's key.
+    fn hold_row(&mut self, seq: i64, cause: HoldCause) -> Option<Arc<str>> {
         let row = self.remove(seq)?;
-        if self.blocks(reason)
+        if self.blocks_key(cause.reason)
             && let Some(key) = row.key.as_ref().and_then(|name| self.keys.get_mut(name))
         {
             key.moving += 1;
         }
-        let (subject, filter) = (&row.data.subject, row.data.subject_filter());
-        let waits = reason == HeldReason::Blocked && self.waits_for_stream(subject, filter);
-        let waits_for = waits.then(|| (subject.clone(), filter.to_owned()));
+        let subject = &row.data.subject;
+        let filter = row.data.subject_filter();
+        let waits_for_stream =
+            cause.reason == HeldReason::Blocked && self.is_paused(subject, filter);
+        let paused_subject = waits_for_stream.then(|| PausedSubject {
+            subject: subject.clone(),
+            filter: filter.to_owned(),
+        });
         let hold = HoldMove {
             seq,
             id: row.data.id,
-            reason,
-            due_in,
+            reason: cause.reason,
+            due_in: cause.due_in,
             attempts: row.data.attempts,
-            error,
+            error: cause.error,
         };
-        let key = row.key.clone();
-        self.moves.push_back(Move {
+        self.moves.push_back(PendingMove {
             hold,
-            key: row.key,
-            waits_for,
+            key: row.key.clone(),
+            paused_subject,
         });
-        key
+        row.key
     }
 
-    /// Whether the subject's circuit is open, or would be if there were room for it.
-    fn waits_for_stream(&self, subject: &str, filter: &str) -> bool {
+    /// Returns whether the subject's circuit is open, or whether no circuit is left for the subject.
+    fn is_paused(&self, subject: &str, filter: &str) -> bool {
         self.circuits.is_open(subject) || !self.circuits.has_room_for(filter)
     }
 
-    fn remove(&mut self, seq: i64) -> Option<Row> {
-        self.probes.ended(seq);
+    fn remove(&mut self, seq: i64) -> Option<PendingRow> {
+        self.probes.end(seq);
         let row = self.rows.remove(&seq)?;
         self.bytes = self.bytes.saturating_sub(row.data.size());
         Some(row)
     }
 
-    /// Called when memory is full and nothing is ready: rows that cannot go now move to the held table, so that others
-    /// find a place. A few stay to try each circuit with. If that is not enough, none stay.
+    /// Moves waiting rows to the held table, so that rows which can be sent fit into memory. The engine calls this method when
+    /// memory is full and no row is ready.
+    ///
+    /// A few rows stay in memory to test each circuit. If even those rows take too much memory, they move too.
     pub(super) fn make_room(&mut self, now: Instant) {
-        let quarter = self.capacity / 4;
-        for seq in self.probes.take_all_but(quarter / 4, quarter) {
-            self.hold_until_walk(seq, None);
-        }
-        for few in CANARIES {
-            for seq in self.circuits.take_all_but(few) {
-                self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
+        let quarter = self.max_rows / 4;
+        self.hold_probes_beyond(quarter / 4, quarter);
+        for keep in KEPT_PER_CIRCUIT {
+            for seq in self.circuits.take_all_but(keep) {
+                self.hold_with_followers(seq, HoldCause::BLOCKED);
             }
-            for seq in self.waiting() {
-                if let Some(name) = self.rows.get(&seq).and_then(|row| row.key.clone()) {
-                    self.shorten(&name, 0);
-                }
-            }
-            if self.is_at_most_half(self.rows.len(), self.bytes) {
+            self.hold_followers_of_paused_rows();
+            if self.is_below_half(self.rows.len(), self.bytes) {
                 return;
             }
         }
-        let long = |(name, key): (&Arc<str>, &Key)| {
-            (key.queue.len() > KEY_QUEUE).then(|| Arc::clone(name))
-        };
-        let mut names: Vec<_> = self.keys.iter().filter_map(long).collect();
-        // So that a history can be repeated.
+        self.shorten_long_keys();
+        let paused = self.paused_rows();
+        let paused_bytes = paused
+            .iter()
+            .filter_map(|seq| self.row(*seq))
+            .map(OutboxRow::size)
+            .sum();
+        if !self.is_below_half(paused.len(), paused_bytes) {
+            for seq in self.circuits.take_all(now) {
+                self.hold_with_followers(seq, HoldCause::BLOCKED);
+            }
+            self.hold_probes_beyond(0, 0);
+        }
+    }
+
+    fn hold_probes_beyond(&mut self, keep_new: usize, keep_requeued: usize) {
+        for seq in self.probes.take_all_but(keep_new, keep_requeued) {
+            self.hold_until_walk(seq, None);
+        }
+    }
+
+    fn hold_followers_of_paused_rows(&mut self) {
+        for seq in self.paused_rows() {
+            if let Some(name) = self.rows.get(&seq).and_then(|row| row.key.clone()) {
+                self.hold_followers_beyond(&name, 0);
+            }
+        }
+    }
+
+    fn shorten_long_keys(&mut self) {
+        let long_keys = self
+            .keys
+            .iter()
+            .filter(|(_, key)| key.followers.len() > KEPT_PER_KEY);
+        let mut names: Vec<_> = long_keys.map(|(name, _)| Arc::clone(name)).collect();
+        // The order of a hash map is random. Sorting lets the simulation reproduce a run from its seed.
         names.sort_unstable();
         for name in names {
-            self.shorten(&name, KEY_QUEUE);
-        }
-        let waiting = self.waiting();
-        let rows = waiting.iter().filter_map(|seq| self.rows.get(seq));
-        let bytes = rows.map(|row| row.data.size()).sum();
-        if !self.is_at_most_half(waiting.len(), bytes) {
-            for seq in self.circuits.take_all(now) {
-                self.hold(seq, HeldReason::Blocked, Duration::ZERO, None);
-            }
-            for seq in self.probes.take_all_but(0, 0) {
-                self.hold_until_walk(seq, None);
-            }
+            self.hold_followers_beyond(&name, KEPT_PER_KEY);
         }
     }
 
-    /// The rows that wait for a circuit, or to be sent as a probe.
-    fn waiting(&self) -> Vec<i64> {
-        let mut waiting = self.circuits.waiting();
-        waiting.extend(self.probes.waiting());
-        waiting
+    /// Returns the rows that wait for a circuit, or for their turn as a probe.
+    fn paused_rows(&self) -> Vec<i64> {
+        let mut paused = self.circuits.waiting();
+        paused.extend(self.probes.waiting());
+        paused
     }
 
-    /// Whether so many rows take less than half of the memory.
-    const fn is_at_most_half(&self, rows: usize, bytes: usize) -> bool {
-        2 * rows < self.capacity && 2 * bytes < self.capacity_bytes
+    /// Returns whether this number of rows and of bytes takes less than half of the memory.
+    const fn is_below_half(&self, rows: usize, bytes: usize) -> bool {
+        2 * rows < self.max_rows && 2 * bytes < self.max_bytes
     }
 
-    /// Moves the rows of a key that wait behind the first `few`.
-    fn shorten(&mut self, name: &Arc<str>, few: usize) {
+    /// Holds the followers of a key, except the first `keep` followers.
+    fn hold_followers_beyond(&mut self, name: &Arc<str>, keep: usize) {
         let Some(key) = self.keys.get_mut(name) else {
             return;
         };
-        if key.queue.len() > few {
-            key.held_stay = true;
-            for seq in key.queue.split_off(few) {
-                self.move_out(seq, HeldReason::Blocked, Duration::ZERO, None);
+        if key.followers.len() > keep {
+            key.defers_held_rows = true;
+            for seq in key.followers.split_off(keep) {
+                self.hold_row(seq, HoldCause::BLOCKED);
             }
         }
     }
 
-    // ===== statements =====
+    // ===== the engine's statements =====
 
-    /// How many confirmed rows are to be deleted.
+    /// Returns the number of confirmed rows that wait for their deletion.
     pub(super) const fn confirmed_len(&self) -> usize {
         self.confirmed.len()
     }
@@ -684,46 +813,78 @@ impl Scheduler {
         mem::take(&mut self.confirmed)
     }
 
-    /// Gives confirmed rows back whose deletion failed.
-    pub(super) fn return_confirmed(&mut self, mut rows: Vec<Settled>) {
+    /// Takes back the rows of a failed deletion, so that the next deletion includes them.
+    pub(super) fn on_deletion_failed(&mut self, mut rows: Vec<Settled>) {
         rows.append(&mut self.confirmed);
         self.confirmed = rows;
     }
 
-    /// These rows are deleted.
-    pub(super) fn deleted(&mut self, rows: &[Settled]) {
+    pub(super) fn on_deleted(&mut self, rows: &[Settled]) {
         for row in rows {
-            self.numbers.remove(&row.seq);
+            self.in_memory.remove(&row.seq);
         }
     }
 
-    /// Up to `limit` moves.
-    pub(super) fn take_moves(&mut self, limit: usize) -> Vec<Move> {
+    /// Removes and returns up to `limit` moves, oldest first.
+    pub(super) fn take_moves(&mut self, limit: usize) -> Vec<PendingMove> {
         let count = self.moves.len().min(limit);
         self.moves.drain(..count).collect()
     }
 
-    /// These rows are held.
-    pub(super) fn moved(&mut self, moves: &[Move]) {
-        for done in moves {
-            self.numbers.remove(&done.hold.seq);
-            // The stream may have recovered meanwhile.
-            if let Some((subject, filter)) = &done.waits_for {
-                self.may_return |= !self.waits_for_stream(subject, filter);
+    /// Forgets rows that are now stored in the held table, and updates their keys.
+    pub(super) fn on_moved(&mut self, moves: &[PendingMove]) {
+        for moved in moves {
+            self.in_memory.remove(&moved.hold.seq);
+            // If the stream has recovered during the move, the walk for that recovery may have missed the row.
+            if let Some(paused) = &moved.paused_subject {
+                self.wants_walk |= !self.is_paused(&paused.subject, &paused.filter);
             }
-            let Some(name) = &done.key else { continue };
-            if !self.blocks(done.hold.reason) {
-                if self.doubtful.len() >= REMEMBERED {
-                    self.doubtful.clear();
+            let Some(name) = &moved.key else { continue };
+            if self.blocks_key(moved.hold.reason) {
+                if let Some(key) = self.keys.get_mut(name) {
+                    key.moving = key.moving.saturating_sub(1);
                 }
-                self.doubtful.insert(Arc::clone(name));
-                self.advance(name);
-                continue;
+                self.forget_key_if_idle(name);
+            } else {
+                self.remember_dead_event(name);
+                self.advance_key(name);
             }
-            if let Some(key) = self.keys.get_mut(name) {
-                key.moving = key.moving.saturating_sub(1);
-            }
-            self.forget_idle(name);
+        }
+    }
+
+    fn remember_dead_event(&mut self, key: &Arc<str>) {
+        if self.keys_with_dead_event.len() >= MAX_REMEMBERED {
+            self.keys_with_dead_event.clear();
+        }
+        self.keys_with_dead_event.insert(Arc::clone(key));
+    }
+}
+
+/// Returns whether a row has timed out although its stream has answered a later row of the same subject.
+fn timed_out_alone(row: &PendingRow, kind: FailureKind, circuits: &Circuits) -> bool {
+    kind == FailureKind::TimedOut && circuits.has_answered_since(&row.data.subject, row.send_number)
+}
+
+/// Decides whether the connection, the row or the stream has caused a failure, and so what becomes of the row.
+fn choose_reaction(row: &PendingRow, kind: FailureKind, circuits: &Circuits) -> FailureReaction {
+    if timed_out_alone(row, kind, circuits) {
+        // The stream works. The first time-out can be a lost answer, but a repeated failure points to the row.
+        let has_failed_before = row.has_timed_out_alone || row.data.attempts > 0;
+        return if has_failed_before {
+            FailureReaction::CountAttempt
+        } else {
+            FailureReaction::Resend
+        };
+    }
+    let gets_circuit =
+        || circuits.is_open(&row.data.subject) || circuits.has_room_for(row.data.subject_filter());
+    match kind {
+        FailureKind::Disconnected => FailureReaction::Resend,
+        FailureKind::Rejected => FailureReaction::CountAttempt,
+        _ if !gets_circuit() => FailureReaction::HoldWithoutCircuit,
+        FailureKind::Unroutable => FailureReaction::HoldSubject,
+        FailureKind::Unavailable | FailureKind::NoStream | FailureKind::TimedOut => {
+            FailureReaction::OpenCircuit
         }
     }
 }

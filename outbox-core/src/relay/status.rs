@@ -1,11 +1,11 @@
-//! The status of a relay.
+//! Shares the status of a relay with the health report.
 
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 
-/// So many subjects are listed. Each heartbeat carries the list.
-const SUBJECTS: usize = 100;
+/// The most subjects in a status. The list is limited, because each heartbeat of the process stores it.
+const MAX_SUBJECTS: usize = 100;
 
 /// The status of a relay in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct RelayStatus {
     pub state: RelayState,
     /// Whether the relay is connected to its broker. `false` while it is not the leader.
     pub broker_connected: bool,
-    /// Why the last publish has lost the broker. `None` after the broker has confirmed an event.
+    /// The error with which a publish has lost the connection to the broker. `None` after the broker has confirmed an event.
     pub broker_error: Option<String>,
     /// When the relay last read the outbox.
     pub last_read: Option<Instant>,
@@ -23,7 +23,7 @@ pub struct RelayStatus {
     pub last_published: Option<Instant>,
     /// The first 100 subjects of which the broker has confirmed an event. A subject with fields counts as one, with `*`.
     pub subjects: BTreeSet<String>,
-    /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check. Each with
+    /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check, each with
     /// the reason. Several subjects that differ in their fields are one entry, with `*`.
     pub unavailable: Vec<(String, String)>,
     /// The operator who has paused the relay, and why.
@@ -36,7 +36,7 @@ pub struct RelayStatus {
 
 impl RelayStatus {
     pub(super) fn add_subject(&mut self, subject: String) {
-        if self.subjects.len() < SUBJECTS {
+        if self.subjects.len() < MAX_SUBJECTS {
             self.subjects.insert(subject);
         }
     }
@@ -46,15 +46,15 @@ impl RelayStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RelayState {
-    /// Not started, or stopped.
+    /// The relay has not started yet, or has stopped.
     Stopped,
     /// Another relay is the leader, or this one cannot reach its database or broker.
     Standby,
-    /// Holds the lease and publishes.
+    /// The relay holds the lease and publishes.
     Leader,
 }
 
-/// Shared between a relay and those who ask about it.
+/// The status that a relay updates and the health report reads.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedStatus(Arc<Mutex<RelayStatus>>);
 

@@ -1,4 +1,5 @@
-//! What a bus knows about one transaction of `bus.begin()`: its events, and whether its statements have succeeded.
+//! Tracks one transaction of `bus.begin()`: which events the transaction has written, and whether its statements have
+//! succeeded. After the commit, the tracked events go to the relay.
 
 use std::{
     fmt,
@@ -14,42 +15,43 @@ use crate::{
     calls::BusCalls,
     error::StoreError,
     message::row::{OutboxRecord, OutboxRow},
-    wake::signal::{Signal, Written},
+    wake::signal::{LeaderLocation, WakeSignal, WriteSnapshot},
 };
 
-/// The most rows that a transaction keeps for the relay, and the largest payload. The relay reads other rows from the table.
+/// The most rows that a transaction keeps in memory for the relay. The relay reads further rows from the table.
 const KEPT_ROWS: usize = 100;
+/// The largest payload, in bytes, of a row that a transaction keeps in memory for the relay.
 const KEPT_PAYLOAD: usize = 64 << 10;
 
 /// The bus's part of a transaction. The store's transaction type owns it.
 pub struct UnitOfWork {
-    written: Written,
+    writes_at_begin: WriteSnapshot,
     calls: Arc<BusCalls>,
-    /// The calls that have failed, were cancelled, or still run.
+    /// The number of watched statements that have failed, were cancelled, or still run.
     unfinished: AtomicUsize,
     inserts: Mutex<Vec<Insert>>,
 }
 
 /// An INSERT into the outbox of one relay.
 struct Insert {
-    signal: Arc<Signal>,
-    /// `None` if the relay has to read the table.
+    signal: Arc<WakeSignal>,
+    /// The inserted row, or `None` if the relay has to read the row from the table.
     row: Option<OutboxRow>,
 }
 
 /// How much of a transaction its [`UnitOfWork`] has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Coverage {
-    /// It has seen each event, and no savepoint can have rolled one back.
+    /// The unit of work has seen each event, and no savepoint can have rolled an event back.
     Complete,
-    /// The transaction can have more events, or fewer.
+    /// The transaction can contain more or fewer events than the unit of work has seen.
     Partial,
 }
 
 impl UnitOfWork {
-    pub(crate) fn new(written: Written, calls: Arc<BusCalls>) -> Self {
+    pub(crate) fn new(writes_at_begin: WriteSnapshot, calls: Arc<BusCalls>) -> Self {
         Self {
-            written,
+            writes_at_begin,
             calls,
             unfinished: AtomicUsize::new(0),
             inserts: Mutex::default(),
@@ -64,25 +66,25 @@ impl UnitOfWork {
         Ok(value)
     }
 
-    /// Whether each call of [`watch`](Self::watch) has succeeded.
+    /// Returns whether each call of [`watch`](Self::watch) has succeeded.
     #[must_use]
     pub fn has_succeeded(&self) -> bool {
         self.unfinished.load(Ordering::SeqCst) == 0
     }
 
-    /// Whether the row of this event can go to the relay without a read.
-    pub(crate) fn can_keep(&self, signal: &Signal, record: &OutboxRecord) -> bool {
+    /// Returns whether the transaction should keep the row of this event, so that the relay needs no read.
+    pub(crate) fn can_keep(&self, signal: &WakeSignal, record: &OutboxRecord) -> bool {
         signal.wants_row()
             && record.payload.len() <= KEPT_PAYLOAD
             && self.inserts.lock().len() < KEPT_ROWS
     }
 
-    pub(crate) fn inserted(&self, signal: &Arc<Signal>, row: Option<OutboxRow>) {
+    pub(crate) fn inserted(&self, signal: &Arc<WakeSignal>, row: Option<OutboxRow>) {
         let signal = Arc::clone(signal);
         self.inserts.lock().push(Insert { signal, row });
     }
 
-    /// Awaits the store's `commit`, and tells the relays of this process. Calls `notify` if the leader is in another process.
+    /// Awaits the store's `commit`, and wakes the relays of this process. Calls `notify` if the leader is in another process.
     pub async fn commit(
         &self,
         coverage: Coverage,
@@ -90,18 +92,29 @@ impl UnitOfWork {
         notify: impl FnOnce(),
     ) -> Result<(), StoreError> {
         self.calls.commit.start().end(commit.await)?;
-        let is_complete = coverage == Coverage::Complete && self.has_succeeded();
-        let mut has_remote_leader = !is_complete && self.written.committed();
-        for Insert { signal, row } in std::mem::take(&mut *self.inserts.lock()) {
-            has_remote_leader |= match row {
-                Some(row) if is_complete => signal.offer(row),
-                _ => signal.committed(),
-            };
-        }
-        if has_remote_leader {
+        if self.wake_relays(coverage) == LeaderLocation::Elsewhere {
             notify();
         }
         Ok(())
+    }
+
+    /// Offers the kept rows to the relays, and wakes the relays for all other rows.
+    fn wake_relays(&self, coverage: Coverage) -> LeaderLocation {
+        // Without complete knowledge, a kept row may have been rolled back, and other outboxes may have got rows.
+        let is_complete = coverage == Coverage::Complete && self.has_succeeded();
+        let mut leaders = if is_complete {
+            LeaderLocation::ThisProcess
+        } else {
+            self.writes_at_begin.on_commit()
+        };
+        for Insert { signal, row } in std::mem::take(&mut *self.inserts.lock()) {
+            let leader = match row {
+                Some(row) if is_complete => signal.offer(row),
+                _ => signal.on_commit(),
+            };
+            leaders = leaders.max(leader);
+        }
+        leaders
     }
 }
 

@@ -1,4 +1,4 @@
-//! How the publishers of a process wake its relay.
+//! Wakes the relay of this process when a transaction has committed events.
 
 mod publish_rate;
 pub(crate) mod signal;

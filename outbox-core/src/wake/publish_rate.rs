@@ -1,16 +1,17 @@
 //! Decides whether this process publishes so few events that their rows should go to the relay without a read.
 //!
-//! An INSERT that returns its row costs the database twice as much as a plain one. It saves the relay a round trip. At a high
-//! rate, one read serves dozens of events, and is cheaper.
+//! An INSERT that returns its row costs the database twice as much as a plain INSERT, and saves the relay a round trip. At a
+//! high rate, one read serves dozens of events, so the read is cheaper.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 const WINDOW: Duration = Duration::from_millis(100);
-/// The most events per window at a low rate, which is 400 per second.
+/// The rate is low up to this number of events per window, which makes 400 events per second.
 const MAX_EVENTS: u32 = 40;
 
+/// The numbers of events in the current window of time and in the previous window.
 #[derive(Debug, Default)]
 pub(super) struct PublishRate {
     window_end: Option<Instant>,

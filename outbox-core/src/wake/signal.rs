@@ -1,4 +1,7 @@
-//! How publishers tell the relay that there is something to do.
+//! Carries the news of writes and commits from the publishers of a process to its relay.
+//!
+//! Each target has one [`WakeSignal`]. Publishers increase its counters. The relay compares the counters with their earlier
+//! values to learn what has happened.
 
 use std::{
     collections::HashMap,
@@ -12,87 +15,107 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 use uuid::Uuid;
 
-use super::{publish_rate::PublishRate, unread::Unread};
+use super::{
+    publish_rate::PublishRate,
+    unread::{CommitKind, UnreadEvents},
+};
 use crate::message::row::OutboxRow;
 
-/// The most rows that wait for the relay to take them.
-const OFFERED_ROWS: usize = 256;
+/// The most offered rows that can wait for the relay. The relay reads further rows from the table.
+const MAX_OFFERED_ROWS: usize = 256;
 
-/// One target's signal.
+/// The state that the publishers of one target share with the target's relay in this process.
 #[derive(Debug, Default)]
-pub(crate) struct Signal {
+pub(crate) struct WakeSignal {
     notify: Notify,
+    /// The number of commits that have woken the relay, from any process.
     wakes: AtomicU64,
-    /// Those wakes that other processes have caused.
+    /// The number of wakes that other processes have caused.
     notifications: AtomicU64,
-    /// All writes, and those whose commit does not notify.
-    touches: AtomicU64,
-    silent_touches: AtomicU64,
-    pub(crate) unread: Mutex<Unread>,
-    /// Whether the relay of this process is the leader.
+    /// The number of writes to the outbox by this process, committed or not.
+    writes: AtomicU64,
+    /// The number of writes in transactions whose commit does not wake the relay.
+    silent_writes: AtomicU64,
+    pub(crate) unread: Mutex<UnreadEvents>,
+    /// `true` while the relay of this process is the leader.
     is_leader: AtomicBool,
-    /// Committed rows that the relay can take without a read. `None` while it takes none.
+    /// The committed rows that the relay can take without a read. The value is `None` while the relay accepts no offers.
     offered: Mutex<Option<Vec<OutboxRow>>>,
     publish_rate: Mutex<PublishRate>,
 }
 
-/// The signals so far. The relay compares them with those that it has seen.
+/// The counters of a [`WakeSignal`] at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct SignalCounts {
     pub(crate) wakes: u64,
     pub(crate) notifications: u64,
-    pub(crate) silent_touches: u64,
+    pub(crate) silent_writes: u64,
 }
 
-impl Signal {
-    /// Something was committed in this process. Returns whether other processes have to know, since none of this one's
-    /// relays is the leader.
-    #[must_use]
-    pub(crate) fn committed(&self) -> bool {
+/// Where the leading relay runs. The larger value wins when a commit concerns several relays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[must_use = "a leader in another process needs a notification"]
+pub(crate) enum LeaderLocation {
+    /// The leader runs in this process, and has been woken.
+    ThisProcess,
+    /// The leader, if there is one, runs in another process. Only a notification through the database wakes that leader.
+    Elsewhere,
+}
+
+impl WakeSignal {
+    /// Wakes the relay of this process after a commit of this process.
+    pub(crate) fn on_commit(&self) -> LeaderLocation {
         self.wake();
-        !self.is_leader.load(Ordering::Relaxed)
+        if self.is_leader.load(Ordering::Relaxed) {
+            LeaderLocation::ThisProcess
+        } else {
+            LeaderLocation::Elsewhere
+        }
     }
 
-    /// The relay of this process is the leader until the result is dropped.
+    /// Marks the relay of this process as the leader, until the returned guard is dropped.
     pub(crate) fn lead(self: &Arc<Self>) -> impl Drop + Send + use<> {
-        struct Leading(Arc<Signal>);
-        impl Drop for Leading {
+        struct LeaderGuard(Arc<WakeSignal>);
+        impl Drop for LeaderGuard {
             fn drop(&mut self) {
                 self.0.is_leader.store(false, Ordering::Relaxed);
             }
         }
         self.is_leader.store(true, Ordering::Relaxed);
-        Leading(Arc::clone(self))
+        LeaderGuard(Arc::clone(self))
     }
 
-    /// Transactions of this process [offer](Self::offer) their rows until the result is dropped.
-    pub(crate) fn take_rows(self: &Arc<Self>) -> impl Drop + Send + use<> {
-        struct Taking(Arc<Signal>);
-        impl Drop for Taking {
+    /// Lets the transactions of this process [offer](Self::offer) their rows, until the returned guard is dropped.
+    pub(crate) fn accept_offers(self: &Arc<Self>) -> impl Drop + Send + use<> {
+        struct OfferGuard(Arc<WakeSignal>);
+        impl Drop for OfferGuard {
             fn drop(&mut self) {
                 *self.0.offered.lock() = None;
             }
         }
         *self.offered.lock() = Some(Vec::new());
-        Taking(Arc::clone(self))
+        OfferGuard(Arc::clone(self))
     }
 
-    /// Counts an event that is about to be inserted, and returns whether the relay wants its row.
+    /// Counts an event that is about to be inserted, and returns whether the relay wants to be offered its row.
     pub(crate) fn wants_row(&self) -> bool {
-        let is_taking = self.offered.lock().is_some();
-        is_taking && self.publish_rate.lock().is_low_after_event(Instant::now())
+        let accepts_offers = self.offered.lock().is_some();
+        accepts_offers && self.publish_rate.lock().is_low_after_event(Instant::now())
     }
 
-    /// As [`committed`](Self::committed), for a row that the relay need not read.
-    #[must_use]
-    pub(crate) fn offer(&self, row: OutboxRow) -> bool {
+    /// Passes a committed row to the relay, which saves the relay a read. If the relay cannot take the row, wakes the relay
+    /// to read the table.
+    pub(crate) fn offer(&self, row: OutboxRow) -> LeaderLocation {
         let mut offered = self.offered.lock();
-        let Some(rows) = offered.as_mut().filter(|rows| rows.len() < OFFERED_ROWS) else {
-            return self.committed();
+        let Some(rows) = offered
+            .as_mut()
+            .filter(|rows| rows.len() < MAX_OFFERED_ROWS)
+        else {
+            return self.on_commit();
         };
         rows.push(row);
         self.notify.notify_one();
-        false
+        LeaderLocation::ThisProcess
     }
 
     pub(crate) fn take_offered(&self) -> Vec<OutboxRow> {
@@ -103,86 +126,96 @@ impl Signal {
             .unwrap_or_default()
     }
 
-    /// Another process has told of a commit.
-    pub(crate) fn hear_notification(&self) {
+    /// Wakes the relay, because another process has sent a notification of a commit.
+    pub(crate) fn on_notification(&self) {
         self.notifications.fetch_add(1, Ordering::Release);
         self.wake();
     }
 
-    /// Something was committed.
+    /// Makes the relay read the outbox as soon as it can.
     pub(crate) fn wake(&self) {
         self.wakes.fetch_add(1, Ordering::Release);
         self.notify.notify_one();
     }
 
-    /// These events are written in a transaction. `notifies` says whether its commit wakes the relay.
-    pub(crate) fn touch(&self, ids: impl Iterator<Item = Uuid>, notifies: bool) {
-        self.touches.fetch_add(1, Ordering::Release);
+    /// Records that an open transaction writes these events. If its commit is silent, the relay begins to poll for them.
+    pub(crate) fn record_write(&self, ids: impl Iterator<Item = Uuid>, commit: CommitKind) {
+        self.writes.fetch_add(1, Ordering::Release);
         if self.is_leader.load(Ordering::Relaxed) {
-            self.unread.lock().add(ids, notifies);
+            self.unread.lock().add(ids, commit);
         }
-        if !notifies {
-            self.silent_touches.fetch_add(1, Ordering::Release);
+        if commit == CommitKind::Silent {
+            self.silent_writes.fetch_add(1, Ordering::Release);
             self.notify.notify_one();
         }
     }
 
-    pub(crate) fn seen(&self) -> Seen {
-        Seen {
+    pub(crate) fn counts(&self) -> SignalCounts {
+        SignalCounts {
             wakes: self.wakes.load(Ordering::Acquire),
             notifications: self.notifications.load(Ordering::Acquire),
-            silent_touches: self.silent_touches.load(Ordering::Acquire),
+            silent_writes: self.silent_writes.load(Ordering::Acquire),
         }
     }
 
-    /// Resolves after the next signal, or at once if there was one since the last call.
+    /// Resolves after the next signal, or at once if a signal has arrived since the last call.
     pub(crate) async fn notified(&self) {
         self.notify.notified().await;
     }
 }
 
-/// The outbox of a target, and the signal to its relay.
-#[derive(Clone)]
-pub(crate) struct Outlet {
-    pub(crate) target: Arc<str>,
-    pub(crate) signal: Arc<Signal>,
+/// Wakes each of these relays after a commit. Returns `Elsewhere` if any of them is not the leader.
+pub(crate) fn wake_after_commit<'a>(
+    signals: impl Iterator<Item = &'a WakeSignal>,
+) -> LeaderLocation {
+    let leaders = signals.map(WakeSignal::on_commit);
+    leaders.max().unwrap_or(LeaderLocation::ThisProcess)
 }
 
-/// The signals of all targets of a bus.
-#[derive(Debug, Default)]
-pub(crate) struct Signals(Mutex<HashMap<Arc<str>, Arc<Signal>>>);
+/// The name of a target, and the signal to the relay of the target's outbox.
+#[derive(Clone)]
+pub(crate) struct TargetOutbox {
+    pub(crate) target: Arc<str>,
+    pub(crate) signal: Arc<WakeSignal>,
+}
 
-impl Signals {
-    pub(crate) fn outlet(&self, target: Arc<str>) -> Outlet {
+/// The signals of all targets of a bus, by the name of the target.
+#[derive(Debug, Default)]
+pub(crate) struct WakeSignals(Mutex<HashMap<Arc<str>, Arc<WakeSignal>>>);
+
+impl WakeSignals {
+    pub(crate) fn outbox(&self, target: Arc<str>) -> TargetOutbox {
         let mut signals = self.0.lock();
         let signal = Arc::clone(signals.entry(Arc::clone(&target)).or_default());
-        Outlet { target, signal }
+        TargetOutbox { target, signal }
     }
 }
 
-/// The relays for which a transaction has written events.
-pub(crate) struct Written(Vec<(Arc<Signal>, u64)>);
+/// The number of writes to each outbox when a transaction began. At the commit, a higher number shows that the transaction
+/// may have written to that outbox.
+pub(crate) struct WriteSnapshot(Vec<WriteCount>);
 
-impl Written {
-    /// None so far.
-    pub(crate) fn since_now<'a>(signals: impl Iterator<Item = &'a Arc<Signal>>) -> Self {
-        let touches = |signal: &Arc<Signal>| signal.touches.load(Ordering::Acquire);
-        Self(
-            signals
-                .map(|signal| (Arc::clone(signal), touches(signal)))
-                .collect(),
-        )
+struct WriteCount {
+    signal: Arc<WakeSignal>,
+    writes: u64,
+}
+
+impl WriteSnapshot {
+    pub(crate) fn take<'a>(signals: impl Iterator<Item = &'a Arc<WakeSignal>>) -> Self {
+        let counts = signals.map(|signal| WriteCount {
+            signal: Arc::clone(signal),
+            writes: signal.writes.load(Ordering::Acquire),
+        });
+        Self(counts.collect())
     }
 
-    /// The transaction was committed. Returns whether other processes have to know.
-    #[must_use]
-    pub(crate) fn committed(&self) -> bool {
-        // Transactions at the same time may have touched a signal as well: its relay looks once too often then.
-        let written = self
-            .0
-            .iter()
-            .filter(|(signal, touches)| signal.touches.load(Ordering::Acquire) != *touches);
-        let others = written.filter(|(signal, _)| signal.committed());
-        others.count() > 0
+    /// Wakes the relay of each outbox that has been written to since the snapshot.
+    ///
+    /// The write can also come from a concurrent transaction. The relay then makes one needless read.
+    pub(crate) fn on_commit(&self) -> LeaderLocation {
+        let has_changed =
+            |count: &&WriteCount| count.signal.writes.load(Ordering::Acquire) != count.writes;
+        let changed = self.0.iter().filter(has_changed);
+        wake_after_commit(changed.map(|count| &*count.signal))
     }
 }

@@ -1,26 +1,31 @@
-//! The relay's engine: one task that reads, publishes and settles, overlapping all three.
+//! Runs the leader's work: one task that reads rows, publishes them and deletes them, all at the same time.
 //!
-//! This file has the loop and the sending. `statements` starts statements, `results` takes their results. `queues` has the shortcuts
-//! for the broker in the database.
+//! Each turn of the loop starts everything that is due, and then waits for the next result or deadline. Statements run in
+//! separate tasks. Publishes are futures of the engine's task, and a window limits their number. No transaction is open and no
+//! row is locked while the broker is called.
 //!
-//! Statements run in separate tasks; publishes are futures of this task, bounded by a window. No transaction is open
-//! and no row locked while the broker is called.
+//! | file | part |
+//! |---|---|
+//! | `deadlines` | says when each statement is due, and so how long the engine sleeps |
+//! | `statements`, `results` | start the statements, and apply their results |
+//! | `sending`, `slow_start` | fill the window, and apply the broker's answers |
+//! | `queues` | has the shortcuts for the broker in the database |
 //!
-//! Deletions overlap everything. Reads and moves take turns: a read asks whether lower rows of its keys are held, and
-//! the answer must still be true when its rows are taken.
+//! A deletion can overlap any other statement. A read never overlaps a move to or from the held table. The read finds out
+//! which keys have earlier rows that are held, and a concurrent move would make that answer wrong.
 
-mod done;
+mod deadlines;
+mod deletion;
+mod outcomes;
 mod queues;
 mod results;
+mod running;
+mod sending;
+mod slow_start;
 mod statements;
+mod throughput;
 
-use std::{
-    collections::VecDeque,
-    panic::{AssertUnwindSafe, catch_unwind},
-    pin::pin,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{
@@ -28,249 +33,200 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
 
-use self::done::Done;
+use self::{
+    deletion::Disposal,
+    outcomes::{StatementOutcome, UncheckedStream},
+    running::RunningStatements,
+    slow_start::SlowStart,
+    throughput::ThroughputMeter,
+};
 use super::{
     loss_check::LossCheck,
     options::RelayOptions,
-    poll::Poll,
+    poll::PollTimer,
+    requeue::Requeuer,
     resend,
-    returning::Returning,
-    scheduler::{Scheduler, Tally},
-    skip::Skipped,
+    scheduler::{PublishCounts, RelayScheduler},
+    skip::SkippedRanges,
     status::SharedStatus,
 };
 use crate::{
-    broker::{FailureKind, PublishAck, PublishFailure, Publisher, WireMessage},
-    bus::Signal,
-    message::wire,
-    store::{EncodedRow, Lease, OutboxRow, QueueWriter, RelayStore, WriteOutcome},
+    broker::{FailureKind, PublishFailure, Publisher},
+    store::{Lease, QueueWriter, RelayStore},
     telemetry::{self, OutageLog},
+    wake::signal::WakeSignal,
 };
 
-pub(super) use self::done::Undeleted;
+pub(super) use self::deletion::UndeletedRows;
 
-/// How long the relay sends slowly over a new connection. The first row may be one that its stream never answers.
-const SLOWLY: Duration = Duration::from_millis(500);
-/// How often the connection is looked at while it is down.
+/// The interval at which the engine checks whether a lost connection to the broker is back.
 const BROKER_POLL: Duration = Duration::from_millis(50);
 
-/// Why an engine ended.
+/// The reason why an engine has ended.
 #[derive(Debug)]
-pub(super) enum End {
-    /// It was asked to, and everything in flight is settled.
+pub(super) enum EngineExit {
+    /// The engine was asked to stop or has finished its one batch, and no row is in flight.
     Stopped,
-    /// The lease ran out or was taken over.
+    /// The lease is about to expire, or another relay has taken it.
     LeaseLost,
-    /// The broker was out of reach for longer than a lease.
+    /// The broker was unreachable for longer than the lease's duration.
     BrokerUnavailable,
-    /// The outcome of a statement is unknown: memory is to be rebuilt from the tables.
+    /// The rows in memory may differ from the tables. A new engine has to read the tables again.
     Rebuild,
     /// A stream has lost events. The next engine returns them to the outbox.
     EventsLost,
 }
 
 /// The dependencies of an engine.
-pub(super) struct Parts<S> {
+pub(super) struct EngineParts<S> {
     pub(super) store: S,
     pub(super) publisher: Arc<dyn Publisher>,
-    pub(super) signal: Arc<Signal>,
+    pub(super) signal: Arc<WakeSignal>,
     pub(super) options: RelayOptions,
+    /// The CloudEvents `source` for rows whose headers name none.
     pub(super) source_name: String,
     pub(super) status: SharedStatus,
 }
 
-/// How much an engine is to do.
+/// The amount of work that an engine does before it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    /// Go on until stopped.
-    Run,
-    /// One read with the due held rows, all answers awaited.
-    Once,
-}
-
-/// The broker's answer for rows in flight.
-enum Answer {
-    Published {
-        seq: i64,
-        result: Result<PublishAck, PublishFailure>,
-    },
-    Written {
-        run: Vec<i64>,
-        result: Result<WriteOutcome, PublishFailure>,
-    },
-}
-
-/// The statements that are running.
-#[derive(Debug, Default)]
-struct Busy {
-    read_or_move: bool,
-    delete: bool,
-    search: bool,
-    renew: bool,
-    watermark: bool,
-    prune: bool,
+pub(super) enum EngineMode {
+    /// The engine runs until it is stopped.
+    Continuous,
+    /// The engine requeues the held rows that are due, reads once, and waits for all answers of the broker.
+    OneBatch,
 }
 
 pub(super) struct Engine<S: RelayStore> {
-    parts: Parts<S>,
-    /// Set if the broker is in the outbox's database. It replaces the publisher's `publish`.
-    queue_writer: Option<Arc<dyn QueueWriter>>,
-    /// The rows that are sent and not answered.
-    in_flight: usize,
+    parts: EngineParts<S>,
+    mode: EngineMode,
+    /// `true` after the request to stop. The engine then only completes the rows in flight.
+    stopping: bool,
+
     lease: Lease,
-    /// Until when the lease is certainly ours, by the local monotonic clock.
+    /// The earliest time at which the lease can expire, by the local monotonic clock.
     lease_until: Instant,
-    scheduler: Scheduler,
-    returning: Returning,
-    skip: Skipped,
-    poll: Poll,
-    mode: Mode,
-    busy: Busy,
-    tasks: JoinSet<Done>,
-    reads: u32,
-    /// Whether rows were lost that the store had received. They are found in the table.
-    reread: bool,
-    watermark_at: Instant,
-    /// When kept events are pruned next.
-    prune_at: Instant,
-    /// Used only with `keep_confirmed`.
-    loss_check: Arc<LossCheck>,
-    /// The streams with kept events that could not be checked, each with the reason.
-    unchecked: Vec<(String, String)>,
-    /// Ends the checks in tasks, which would delay a stop and keep the publisher alive.
-    end_checks: CancellationToken,
-    /// How many rows may be in flight, and until when that holds. One after a lost connection, and one more with each
-    /// confirmation, so that a row at which the connection ends is found.
-    allowed: usize,
-    slowly_until: Instant,
-    /// The row that was sent last while no other was in flight, and the connection that it was sent over.
-    alone: Option<(i64, u64)>,
-    /// Confirmed rows collect until then.
-    delete_at: Instant,
-    store_retry_at: Option<Instant>,
-    store_outage: OutageLog,
+
+    scheduler: RelayScheduler,
+    requeuer: Requeuer,
+    skipped: SkippedRanges,
+    poll_timer: PollTimer,
+
+    /// The number of rows that are sent to the broker and not yet answered.
+    in_flight: usize,
+    slow_start: SlowStart,
+    /// The replacement for the publisher, if the broker is in the outbox's database.
+    queue_writer: Option<Arc<dyn QueueWriter>>,
     broker_down_since: Option<Instant>,
     broker_outage: OutageLog,
-    stopping: bool,
-    reported: Tally,
-    /// How many events were published at some moments of the last minute.
-    published: VecDeque<(u64, Instant)>,
+
+    running: RunningStatements,
+    tasks: JoinSet<StatementOutcome>,
+    /// The number of reads that this engine has started.
+    reads: u32,
+    /// `true` if the engine may lack rows that the store has already passed on from replication. Only a read of the table
+    /// finds such rows.
+    must_read_table: bool,
+    next_deletion_at: Instant,
+    next_watermark_probe_at: Instant,
+    next_pruning_at: Instant,
+    /// The end of the backoff after a failed statement. No statement starts while the value is set.
+    store_retry_at: Option<Instant>,
+    store_outage: OutageLog,
+
+    /// The check for events that the broker has lost. The engine uses the check only with `keep_confirmed`.
+    loss_check: Arc<LossCheck>,
+    unchecked_streams: Vec<UncheckedStream>,
+    /// Cancels the loss checks that run in tasks. They would otherwise delay a stop, and keep the publisher alive.
+    cancel_checks: CancellationToken,
+
+    /// The counts that the metrics already include.
+    reported: PublishCounts,
+    throughput: ThroughputMeter,
 }
 
 impl<S: RelayStore> Engine<S> {
-    pub(super) fn new(parts: Parts<S>, lease: Lease, acquired: Instant, mode: Mode) -> Self {
+    /// Creates an engine. `renewed_at` is the time just before the lease was last acquired or renewed.
+    pub(super) fn new(
+        parts: EngineParts<S>,
+        lease: Lease,
+        renewed_at: Instant,
+        mode: EngineMode,
+    ) -> Self {
         let now = Instant::now();
         let options = &parts.options;
-        // A writer deletes the rows that `keep_confirmed` would keep.
+        // A queue writer deletes the rows that `keep_confirmed` must keep.
         let queue_writer = match options.keep_confirmed {
             None => parts.store.queue_writer(&lease.target, &*parts.publisher),
             Some(_) => None,
         };
+        let loss_check = LossCheck::new(Arc::clone(&parts.publisher), lease.length / 3);
         Self {
-            queue_writer,
-            in_flight: 0,
-            scheduler: Scheduler::new(options),
-            returning: Returning::new(now),
-            poll: Poll::new(options.idle_poll, parts.signal.seen(), now),
-            lease_until: acquired + lease.length,
-            loss_check: Arc::new(LossCheck::new(
-                Arc::clone(&parts.publisher),
-                lease.length / 3,
-            )),
-            lease,
-            skip: Skipped::default(),
             mode,
-            busy: Busy::default(),
-            tasks: JoinSet::new(),
-            reads: 0,
-            reread: true,
-            watermark_at: now,
-            prune_at: now,
-            unchecked: Vec::new(),
-            end_checks: CancellationToken::new(),
-            allowed: usize::MAX,
-            slowly_until: now,
-            alone: None,
-            delete_at: now,
-            store_retry_at: None,
-            store_outage: OutageLog::new("the relay's database"),
+            stopping: false,
+            lease_until: renewed_at + lease.length,
+            lease,
+            scheduler: RelayScheduler::new(options),
+            requeuer: Requeuer::new(now),
+            skipped: SkippedRanges::default(),
+            poll_timer: PollTimer::new(options.idle_poll, parts.signal.counts(), now),
+            in_flight: 0,
+            slow_start: SlowStart::inactive(),
+            queue_writer,
             broker_down_since: None,
             broker_outage: OutageLog::new("the relay's broker connection"),
-            stopping: false,
-            reported: Tally::default(),
-            published: VecDeque::from([(0, now)]),
+            running: RunningStatements::default(),
+            tasks: JoinSet::new(),
+            reads: 0,
+            must_read_table: true,
+            next_deletion_at: now,
+            next_watermark_probe_at: now,
+            next_pruning_at: now,
+            store_retry_at: None,
+            store_outage: OutageLog::new("the relay's database"),
+            loss_check: Arc::new(loss_check),
+            unchecked_streams: Vec::new(),
+            cancel_checks: CancellationToken::new(),
+            reported: PublishCounts::default(),
+            throughput: ThroughputMeter::new(now),
             parts,
         }
     }
 
-    /// Called after a lost connection.
-    fn start_slowly(&mut self) {
-        self.allowed = 1;
-        self.slowly_until = Instant::now() + SLOWLY;
-    }
-
-    /// Runs until something ends it.
-    pub(super) async fn run(&mut self, stop: &CancellationToken) -> End {
-        // The engine before this one may have ended during an outage.
-        self.parts.status.update(|status| {
-            (status.broker_connected, status.problem) = (true, None);
-            status.broker_error = None;
-        });
-        if !self.connected() {
-            self.broker_down(Instant::now(), None);
-        }
-        let mut window: FuturesUnordered<_> = FuturesUnordered::new();
+    /// Reads, publishes and deletes rows until the engine has to end. An engine runs only once.
+    pub(super) async fn run(&mut self, stop: &CancellationToken) -> EngineExit {
+        self.reset_broker_status();
+        let mut window = FuturesUnordered::new();
         let mut timer = pin!(sleep_until(Instant::now()));
-        self.end_checks = stop.child_token();
-        let _end_checks = self.end_checks.clone().drop_guard();
-        let mut lost = pin!(self.loss_check.lost.clone().cancelled_owned());
-        let takes_rows = self.queue_writer.is_some() && self.mode == Mode::Run;
-        let _taking = takes_rows.then(|| self.parts.signal.take_rows());
-        if self.keeps() {
-            let returned = tokio::select! {
-                returned = self.return_lost() => returned,
-                () = stop.cancelled() => return End::Stopped,
-            };
-            if let Err(end) = returned {
-                return end;
-            }
+        self.cancel_checks = stop.child_token();
+        let _cancel_checks = self.cancel_checks.clone().drop_guard();
+        let mut events_lost = pin!(self.loss_check.lost.clone().cancelled_owned());
+        let _accepting_offers = self
+            .accepts_offers()
+            .then(|| self.parts.signal.accept_offers());
+        if let Err(exit) = self.restore_lost_events(stop).await {
+            return exit;
         }
         loop {
             let now = Instant::now();
-            if now >= self.publish_until() {
-                return End::LeaseLost;
-            }
-            if self.broker_is_unavailable(now) {
-                return End::BrokerUnavailable;
-            }
-            if now >= self.slowly_until {
-                self.allowed = usize::MAX;
-            }
-            self.start_statements(now);
-            while self.window_room() > 0
-                && let Some(row) = self.next_message(now)
+            if let Err(exit) = self
+                .check_lease(now)
+                .and_then(|()| self.check_connection(now))
             {
-                if self.allowed == 1 && window.is_empty() {
-                    self.alone = self
-                        .parts
-                        .publisher
-                        .connection()
-                        .map(|link| (row.seq, link));
-                }
-                self.in_flight += 1;
-                window.push(match self.queue_writer.clone() {
-                    Some(writer) => self.send_run(&*writer, row).left_future(),
-                    None => self.publish(row).right_future(),
-                });
+                return exit;
             }
-            // Choosing the next message can hold rows.
-            if self.scheduler.has_moves() && self.store_retry_at.is_none() {
+            self.slow_start.end_if_due(now);
+            self.start_statements(now);
+            while let Some(row) = self.next_to_send(now) {
+                window.push(self.send(row));
+            }
+            // While it chooses the rows to send, the scheduler can decide to hold others.
+            if self.scheduler.has_moves() {
                 self.start_move(now);
             }
-            if self.finished(window.is_empty()) {
-                return End::Stopped;
+            if self.is_finished() {
+                return EngineExit::Stopped;
             }
             let wake_at = self.next_wake(now);
             if timer.deadline() != wake_at {
@@ -278,39 +234,35 @@ impl<S: RelayStore> Engine<S> {
             }
             tokio::select! {
                 biased;
-                () = lost.as_mut(), if self.keeps() => return End::EventsLost,
-                Some(answer) = window.next(), if !window.is_empty() => {
-                    let now = Instant::now();
-                    let others = std::iter::from_fn(|| window.next().now_or_never().flatten());
-                    let mut answers = std::iter::once(answer).chain(others);
-                    let answered = answers.try_for_each(|answer| self.answered(answer, now));
-                    self.report();
-                    if let Err(end) = answered {
-                        return end;
+                () = events_lost.as_mut(), if self.keeps_confirmed() => return EngineExit::EventsLost,
+                Some(first) = window.next(), if !window.is_empty() => {
+                    let also_ready = std::iter::from_fn(|| window.next().now_or_never().flatten());
+                    if let Err(exit) = self.apply_answers(std::iter::once(first).chain(also_ready)) {
+                        return exit;
                     }
                 }
-                Some(done) = self.tasks.join_next(), if !self.tasks.is_empty() => {
-                    let Ok(done) = done else { return End::Rebuild };
-                    if let Err(end) = self.done(done, Instant::now()) {
-                        return end;
+                Some(joined) = self.tasks.join_next(), if !self.tasks.is_empty() => {
+                    // If the task has panicked, the effect of its statement is unknown.
+                    let Ok(outcome) = joined else { return EngineExit::Rebuild };
+                    if let Err(exit) = self.apply_outcome(outcome, Instant::now()) {
+                        return exit;
                     }
                 }
                 () = stop.cancelled(), if !self.stopping => self.stopping = true,
-                () = self.parts.signal.notified() => self.poll.signalled(self.parts.signal.seen(), Instant::now()),
+                () = self.parts.signal.notified() => self.poll_timer.on_signal(self.parts.signal.counts(), Instant::now()),
                 () = timer.as_mut() => {}
             }
         }
     }
 
-    /// The counts of published, failed and dead rows.
-    pub(super) const fn tally(&self) -> Tally {
-        self.scheduler.tally
+    pub(super) const fn counts(&self) -> PublishCounts {
+        self.scheduler.counts
     }
 
-    /// Drops the publisher and everything in flight, and keeps what is confirmed and not deleted.
-    pub(super) fn into_undeleted(self) -> Undeleted<S> {
-        Undeleted {
-            keep: self.keeps(),
+    /// Drops the engine with its publisher, and keeps only the confirmed rows that are still to be deleted.
+    pub(super) fn into_undeleted(self) -> UndeletedRows<S> {
+        UndeletedRows {
+            disposal: self.disposal(),
             store: self.parts.store,
             target: self.lease.target,
             scheduler: self.scheduler,
@@ -318,222 +270,156 @@ impl<S: RelayStore> Engine<S> {
         }
     }
 
-    fn keeps(&self) -> bool {
+    fn keeps_confirmed(&self) -> bool {
         self.parts.options.keep_confirmed.is_some()
     }
 
-    async fn return_lost(&mut self) -> Result<(), End> {
-        let returned = resend::return_lost(&self.parts.store, &self.loss_check, &self.lease).await;
-        let renewed = self.store_result(returned, Instant::now())?;
-        self.lease_until = renewed.ok_or(End::Rebuild)? + self.lease.length;
+    fn disposal(&self) -> Disposal {
+        if self.keeps_confirmed() {
+            Disposal::Keep
+        } else {
+            Disposal::Delete
+        }
+    }
+
+    /// Returns whether the engine takes rows from this process's transactions without a read. Only a queue writer can check
+    /// that such a row really is in the table.
+    fn accepts_offers(&self) -> bool {
+        self.queue_writer.is_some() && self.mode == EngineMode::Continuous
+    }
+
+    /// Returns whether one more read fits into memory.
+    fn has_room(&self) -> bool {
+        self.scheduler
+            .has_room_for(self.parts.options.batch as usize)
+    }
+
+    fn is_finished(&self) -> bool {
+        let is_idle =
+            self.in_flight == 0 && !self.scheduler.has_pending_writes() && self.tasks.is_empty();
+        let has_sent_its_batch =
+            self.mode == EngineMode::OneBatch && self.reads > 0 && !self.scheduler.has_ready();
+        is_idle && (self.stopping || has_sent_its_batch)
+    }
+
+    /// With `keep_confirmed`, moves the events that the broker has lost back into the outbox before any new event is published.
+    async fn restore_lost_events(&mut self, stop: &CancellationToken) -> Result<(), EngineExit> {
+        if !self.keeps_confirmed() {
+            return Ok(());
+        }
+        let restored = tokio::select! {
+            restored = resend::restore_lost_events(&self.parts.store, &self.loss_check, &self.lease) => restored,
+            () = stop.cancelled() => return Err(EngineExit::Stopped),
+        };
+        let Some(renewed_at) = self.check_store_result(restored, Instant::now())? else {
+            return Err(EngineExit::Rebuild);
+        };
+        self.lease_until = renewed_at + self.lease.length;
         Ok(())
     }
 
-    /// Publishing stops this long before the lease ends, so that no publish outlives it.
-    fn publish_until(&self) -> Instant {
-        self.lease_until - self.lease.length / 5
-    }
-
-    /// Whether the broker has been unavailable for longer than a lease, so that another host, which may
-    /// reach it, gets its turn.
-    fn broker_is_unavailable(&mut self, now: Instant) -> bool {
-        match self.broker_down_since {
-            Some(since) if self.connected() && now - since >= BROKER_POLL => {
-                self.broker_down_since = None;
-                self.start_slowly();
-                self.broker_outage.worked(&self.lease.target);
-                self.parts
-                    .status
-                    .update(|status| (status.broker_connected, status.problem) = (true, None));
-                tracing::debug!(down_for = ?(now - since), "the broker is connected again");
-                false
-            }
-            Some(since) => now - since > self.lease.length || self.mode == Mode::Once,
-            None => {
-                if !self.connected() {
-                    self.broker_down(now, None);
-                }
-                false
-            }
+    fn check_lease(&self, now: Instant) -> Result<(), EngineExit> {
+        if now >= self.publish_until() {
+            return Err(EngineExit::LeaseLost);
         }
+        Ok(())
     }
 
-    fn connected(&self) -> bool {
+    /// Notices that the connection to the broker is lost or back. Ends the engine after an outage that outlasts the lease's
+    /// duration, because a relay on another host may be able to reach the broker.
+    fn check_connection(&mut self, now: Instant) -> Result<(), EngineExit> {
+        let Some(down_since) = self.broker_down_since else {
+            if !self.is_connected() {
+                self.on_broker_down(now, None);
+            }
+            return Ok(());
+        };
+        let down_for = now - down_since;
+        if self.is_connected() && down_for >= BROKER_POLL {
+            self.on_broker_up(down_for);
+        } else if down_for > self.lease.length || self.mode == EngineMode::OneBatch {
+            return Err(EngineExit::BrokerUnavailable);
+        }
+        Ok(())
+    }
+
+    fn is_connected(&self) -> bool {
         self.parts.publisher.connection().is_some()
     }
 
-    fn broker_down(&mut self, now: Instant, failure: Option<&PublishFailure>) {
-        if self.broker_down_since.is_none() {
-            self.broker_down_since = Some(now);
-
-            self.parts.status.update(|status| {
-                status.broker_connected = false;
-                status.problem = self.parts.publisher.outage().map(|it| it.to_string());
-                status.broker_error = failure.map(|it| crate::telemetry::Chain(it).to_string());
-            });
-            let unknown =
-                PublishFailure::new(FailureKind::Disconnected, "the broker is not connected");
-            self.broker_outage
-                .failed(&self.lease.target, failure.unwrap_or(&unknown));
+    /// Replaces the broker's status from the previous engine, which may have ended during an outage.
+    fn reset_broker_status(&mut self) {
+        self.parts.status.update(|status| {
+            status.broker_connected = true;
+            status.problem = None;
+            status.broker_error = None;
+        });
+        if !self.is_connected() {
+            self.on_broker_down(Instant::now(), None);
         }
     }
 
-    fn finished(&self, window_empty: bool) -> bool {
-        let settled = window_empty && self.scheduler.settled_all() && self.tasks.is_empty();
-        if self.stopping {
-            return settled;
+    fn on_broker_up(&mut self, down_for: Duration) {
+        self.broker_down_since = None;
+        self.slow_start.begin(Instant::now());
+        self.broker_outage.worked(&self.lease.target);
+        self.parts.status.update(|status| {
+            status.broker_connected = true;
+            status.problem = None;
+        });
+        tracing::debug!(?down_for, "the broker is connected again");
+    }
+
+    fn on_broker_down(&mut self, now: Instant, failure: Option<&PublishFailure>) {
+        if self.broker_down_since.is_some() {
+            return;
         }
-        self.mode == Mode::Once && self.reads > 0 && settled && !self.scheduler.has_ready()
+        self.broker_down_since = Some(now);
+        self.parts.status.update(|status| {
+            status.broker_connected = false;
+            status.problem = self
+                .parts
+                .publisher
+                .outage()
+                .map(|outage| outage.to_string());
+            status.broker_error = failure.map(|failure| telemetry::Chain(failure).to_string());
+        });
+        let not_connected =
+            PublishFailure::new(FailureKind::Disconnected, "the broker is not connected");
+        self.broker_outage
+            .failed(&self.lease.target, failure.unwrap_or(&not_connected));
     }
 
-    /// How many more rows may be in flight.
-    fn window_room(&self) -> usize {
-        self.parts
-            .options
-            .window
-            .min(self.allowed)
-            .saturating_sub(self.in_flight)
-    }
-
-    /// The next row to publish.
-    fn next_message(&mut self, now: Instant) -> Option<EncodedRow> {
-        if self.stopping || self.broker_down_since.is_some() {
-            return None;
-        }
-        loop {
-            let seq = self.scheduler.next(now)?;
-            match self.encode(self.scheduler.row(seq)?) {
-                Ok(message) => {
-                    self.scheduler.sent(seq);
-                    return Some(EncodedRow { seq, message });
-                }
-                Err(error) => self.scheduler.unsendable(seq, error, now),
-            }
-        }
-    }
-
-    /// A row that was edited by hand may hold anything, so even a panic only concerns that row.
-    fn encode(&self, row: &OutboxRow) -> Result<WireMessage, String> {
-        let encode = AssertUnwindSafe(|| wire::outgoing(row, &self.parts.source_name));
-        match catch_unwind(encode) {
-            Ok(encoded) => encoded.map_err(|error| error.to_string()),
-            Err(_) => Err("the row's encoding panicked".to_owned()),
-        }
-    }
-
-    fn publish(&self, row: EncodedRow) -> impl Future<Output = Answer> + use<S> {
-        let EncodedRow { seq, message } = row;
-        let span = telemetry::sending(&message);
-        let publish = if self.keeps() {
-            Arc::clone(&self.loss_check).publish(message).boxed()
-        } else {
-            self.parts.publisher.publish(message)
-        };
-        publish
-            .instrument(span)
-            .map(move |result| Answer::Published { seq, result })
-    }
-
-    fn answered(&mut self, answer: Answer, now: Instant) -> Result<(), End> {
-        match answer {
-            Answer::Published { seq, result } => {
-                self.in_flight -= 1;
-                match result {
-                    Ok(receipt) => {
-                        self.count_confirmation(seq);
-                        self.scheduler.confirmed(seq, &receipt, now);
-                    }
-                    Err(failure) => self.publish_failed(seq, &failure, now),
-                }
-                Ok(())
-            }
-            Answer::Written { run, result } => {
-                self.in_flight -= run.len();
-                self.run_written(&run, result, now)
-            }
-        }
-    }
-
-    fn count_confirmation(&mut self, seq: i64) {
-        self.allowed = self.allowed.saturating_add(1);
-        if cfg!(feature = "metrics")
-            && let Some(row) = self.scheduler.row(seq)
-            && let Ok(lag) = SystemTime::now().duration_since(row.occurred_at)
-        {
-            telemetry::publish_lag(&self.lease.target, lag);
-        }
-    }
-
-    fn publish_failed(&mut self, seq: i64, failure: &PublishFailure, now: Instant) {
-        if failure.kind() == FailureKind::Disconnected {
-            self.broker_down(now, Some(failure));
-            let alone = self
-                .alone
-                .filter(|(alone, _)| self.allowed == 1 && *alone == seq);
-            if alone.is_some_and(|(_, link)| self.parts.publisher.connection() != Some(link)) {
-                return self.scheduler.ended_connection(seq, failure, now);
-            }
-        }
-        self.scheduler.failed(seq, failure, now);
-    }
-
+    /// Updates the metrics and the relay's status with the changes since the last report.
     fn report(&mut self) {
-        let tally = self.scheduler.tally;
-        let published = tally.published - self.reported.published;
+        let counts = self.scheduler.counts;
+        let published = counts.published - self.reported.published;
         if published > 0 {
             telemetry::published(&self.lease.target, published);
             self.parts.status.update(|status| {
                 status.last_published = Some(std::time::Instant::now());
                 status.broker_error = None;
-                for subject in self.scheduler.subjects.drain() {
+                for subject in self.scheduler.confirmed_subjects.drain() {
                     status.add_subject(subject);
                 }
             });
         }
-        if tally.failed > self.reported.failed {
-            telemetry::publish_failed(&self.lease.target, tally.failed - self.reported.failed);
+        if counts.failed > self.reported.failed {
+            telemetry::publish_failed(&self.lease.target, counts.failed - self.reported.failed);
         }
-        let unavailable = self.scheduler.circuits.unavailable();
-        let unavailable = unavailable.chain(self.unchecked.iter().cloned()).collect();
+        let unchecked = self
+            .unchecked_streams
+            .iter()
+            .map(|stream| (stream.name.clone(), stream.reason.clone()));
+        let unavailable = self
+            .scheduler
+            .circuits
+            .unavailable()
+            .chain(unchecked)
+            .collect();
         self.parts
             .status
             .update(|status| status.unavailable = unavailable);
-        self.reported = tally;
-    }
-
-    fn next_wake(&self, now: Instant) -> Instant {
-        let mut wake = self.publish_until();
-        if !self.busy.renew && self.store_retry_at.is_none() {
-            wake = wake.min(self.lease_until - self.lease.length * 2 / 3);
-        }
-        let mut at = |instant: Instant| wake = wake.min(instant);
-        if self.allowed < usize::MAX {
-            at(self.slowly_until);
-        }
-        if self.broker_down_since.is_some() {
-            at(now + BROKER_POLL);
-        } else if let Some(canary) = self.scheduler.circuits.next_canary_at() {
-            at(canary);
-        }
-        if let Some(retry) = self.store_retry_at {
-            at(retry);
-        } else if !self.stopping {
-            if !self.busy.read_or_move
-                && self.has_room()
-                && (self.mode == Mode::Run || self.reads == 0)
-            {
-                at(self.poll.next());
-            }
-            if self.searches_now() && self.returning.may_search() {
-                at(self.returning.next());
-            }
-            if self.prunes_now() {
-                at(self.prune_at);
-            }
-            if !self.busy.delete && self.scheduler.confirmed_len() > 0 {
-                at(self.delete_at);
-            }
-        }
-        wake.max(now + Duration::from_millis(1))
+        self.reported = counts;
     }
 }

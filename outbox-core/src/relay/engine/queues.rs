@@ -1,14 +1,14 @@
-//! The two shortcuts of a relay whose broker is in its own database.
+//! Implements the two shortcuts of a relay whose broker is in its own database.
 //!
 //! - The waiting rows of an ordering key go together, as a run. The [`QueueWriter`] moves all rows of a run or none.
-//! - The rows that this process has committed are admitted without a read. The writer checks that they are in the table.
+//! - The rows that this process has committed are admitted without a read. The writer checks that the rows are in the table.
 
 use std::collections::{HashMap, HashSet};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
 
-use super::{Answer, End, Engine};
+use super::{Engine, EngineExit, outcomes::BrokerAnswer, running::StatementKind};
 use crate::{
     broker::PublishFailure,
     store::{EncodedRow, OutboxRow, QueueWriter, RelayStore, WriteOutcome},
@@ -16,12 +16,12 @@ use crate::{
 };
 
 impl<S: RelayStore> Engine<S> {
-    /// Sends `first` together with the rows that wait behind it for their key.
+    /// Sends `first` together with the rows of its key that wait behind it.
     pub(super) fn send_run(
         &mut self,
         writer: &dyn QueueWriter,
         first: EncodedRow,
-    ) -> BoxFuture<'static, Answer> {
+    ) -> BoxFuture<'static, BrokerAnswer> {
         let mut followers = self.scheduler.take_followers(first.seq, self.window_room());
         let mut rows = vec![first];
         let encoded = followers.iter().map_while(|&seq| {
@@ -29,7 +29,7 @@ impl<S: RelayStore> Engine<S> {
             Some(EncodedRow { seq, message })
         });
         rows.extend(encoded);
-        // A row that cannot be encoded is refused when it is the first one of its key.
+        // The run ends before a row that cannot be encoded. That row fails later, when it is the first row of its key.
         let unsent = followers.split_off(rows.len() - 1);
         self.scheduler.return_followers(&unsent);
         self.in_flight += followers.len();
@@ -40,30 +40,30 @@ impl<S: RelayStore> Engine<S> {
         async move {
             let result = written.await;
             drop(spans);
-            Answer::Written { run, result }
+            BrokerAnswer::Written { run, result }
         }
         .boxed()
     }
 
-    pub(super) fn run_written(
+    pub(super) fn on_run_written(
         &mut self,
         run: &[i64],
         result: Result<WriteOutcome, PublishFailure>,
         now: Instant,
-    ) -> Result<(), End> {
+    ) -> Result<(), EngineExit> {
         match (result, run) {
             (Ok(WriteOutcome::Moved), _) => {
                 for &seq in run {
                     self.count_confirmation(seq);
                 }
-                self.scheduler.queued(run, now);
-                self.skip.deleted(run.iter().copied());
+                self.scheduler.on_run_stored(run, now);
+                self.skipped.on_deleted(run.iter().copied());
             }
             // Another relay has moved rows, or the answer to an earlier commit was lost.
-            (Ok(WriteOutcome::RowMissing), _) => return Err(End::Rebuild),
+            (Ok(WriteOutcome::RowMissing), _) => return Err(EngineExit::Rebuild),
             (Err(failure), [first, followers @ ..]) => {
                 self.scheduler.return_followers(followers);
-                self.publish_failed(*first, &failure, now);
+                self.on_publish_failed(*first, &failure, now);
             }
             (Err(_), []) => {}
         }
@@ -72,7 +72,7 @@ impl<S: RelayStore> Engine<S> {
 
     /// Admits the rows that transactions of this process have committed, or lets the next read find them.
     pub(super) fn admit_offered(&mut self, now: Instant) {
-        if self.busy.read_or_move || !self.has_room() {
+        if !self.can_start(StatementKind::ReadOrMove) || self.stopping || !self.has_room() {
             return;
         }
         let mut rows = self.parts.signal.take_offered();
@@ -80,19 +80,19 @@ impl<S: RelayStore> Engine<S> {
             return;
         }
         rows.sort_by_key(|row| row.seq);
-        if self.poll.due(now) || !self.can_skip_read(&rows) {
-            self.poll.read_at_once(now);
+        if self.poll_timer.is_due(now) || !self.can_skip_read(&rows) {
+            self.poll_timer.read_at_once(now);
             return;
         }
         let ids = rows.iter().map(|row| row.id);
         self.parts.signal.unread.lock().remove(ids, now);
-        self.skip.admitted(&rows);
+        self.skipped.on_admitted(&rows);
         self.scheduler.admit(rows, &HashMap::new(), &HashSet::new());
     }
 
-    /// Whether these rows, which ascend, are new and cannot overtake an earlier row of their key.
+    /// Returns whether `rows`, which are sorted by number, are new and cannot overtake an earlier row of their key.
     fn can_skip_read(&self, rows: &[OutboxRow]) -> bool {
-        if rows.iter().any(|row| self.skip.contains(row.seq)) {
+        if rows.iter().any(|row| self.skipped.contains(row.seq)) {
             return false;
         }
         let Some(last_with_key) = rows.iter().rfind(|row| row.key.is_some()) else {
@@ -101,6 +101,7 @@ impl<S: RelayStore> Engine<S> {
         let is_offered = |seq| rows.binary_search_by_key(&seq, |row| row.seq).is_ok();
         let is_known = |seq| is_offered(seq) || self.scheduler.contains(seq);
         // An unknown number can be an earlier event of the key, from another process or from a slower task.
-        !self.returning.keys_held() && !self.skip.has_unknown_before(last_with_key.seq, is_known)
+        !self.requeuer.keys_may_be_held()
+            && !self.skipped.has_unknown_before(last_with_key.seq, is_known)
     }
 }

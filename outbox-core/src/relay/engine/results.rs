@@ -1,173 +1,231 @@
-//! Applies the results of statements.
+//! Applies the results of the engine's statements.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::{
-    End, Engine, Mode,
-    done::{Done, Found, PRUNE_ROWS, Read},
+    Engine, EngineExit, EngineMode,
+    outcomes::{
+        FoundHeldRows, PRUNE_ROWS, PrunedEvents, ReadOutcome, ReadRows, RowSource, StatementOutcome,
+    },
 };
 use crate::{
     error::{StoreError, StoreErrorKind},
     policy::Backoff,
-    relay::returning::Search,
-    store::{OutboxRow, RelayStore},
+    relay::{requeue::HeldSearch, scheduler::PendingMove},
+    store::{OutboxRow, RelayStore, Settled, WatermarkProbe},
     telemetry,
 };
 
-/// How long to wait before a failed statement is tried again.
+/// The pause of all statements after a statement has failed.
 const STORE_RETRY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
-/// How often a low watermark is probed while the relay is busy.
-const WATERMARK_EVERY: Duration = Duration::from_secs(1);
-/// When a new candidate is looked at first: most transactions are short.
-const WATERMARK_SOON: Duration = Duration::from_millis(20);
-/// The pause between two statements that delete kept events.
-const PRUNE_PAUSE: Duration = Duration::from_millis(100);
-/// How often a stream without new events is checked for a loss.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// The usual time between two probes of the low watermark.
+const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time until a new candidate for the low watermark is probed again. Most open transactions have ended by then.
+const NEW_CANDIDATE_DELAY: Duration = Duration::from_millis(20);
+/// The shortest pause between two prunings of kept events.
+const MIN_PRUNING_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause between two prunings. Each pruning also checks the streams, so an idle relay notices a loss.
+const MAX_PRUNING_PAUSE: Duration = Duration::from_secs(5);
 
 impl<S: RelayStore> Engine<S> {
-    pub(super) fn done(&mut self, done: Done, now: Instant) -> Result<(), End> {
-        match done {
-            Done::Read {
-                began,
-                from_table,
-                returned,
-                read,
-            } => {
-                self.busy.read_or_move = false;
-                self.returning.arrived();
-                self.reread |= read.is_err();
-                if let Some(Read { rows, lowest }) = self.store_result(read, now)? {
-                    let full =
-                        rows.len() >= self.parts.options.batch as usize || self.is_cut(rows.iter());
-                    if from_table {
-                        self.skip.read(began, &rows, now);
-                        // A limit can cut off rows that have just come back.
-                        let back = rows.iter().filter(|row| returned.contains(&row.seq));
-                        self.reread = back.count() < returned.len();
-                    }
-                    self.parts
-                        .status
-                        .update(|status| status.last_read = Some(std::time::Instant::now()));
-                    if !rows.is_empty() {
-                        self.poll.found(&rows, &self.parts.signal, now);
-                    }
-                    self.poll.read(full, began.at, now);
-                    let interval = || self.parts.store.poll_interval(&self.lease.target);
-                    self.poll.follow_silent_writer(interval, now);
-                    self.scheduler.admit(rows, &lowest, &returned);
-                }
-            }
-            Done::Moved(moves, result) => {
-                self.busy.read_or_move = false;
-                // After an error it is unknown which rows were moved.
-                self.store_result(result, now)?.ok_or(End::Rebuild)?;
-                self.returning.held(&moves, now);
-                self.scheduler.moved(&moves);
-            }
-            Done::Deleted(rows, result) => {
-                self.busy.delete = false;
-                match self.store_result(result, now)? {
-                    Some(deleted) => {
-                        if deleted == rows.len() as u64 {
-                            self.skip.deleted(rows.iter().map(|row| row.seq));
-                        }
-                        self.scheduler.deleted(&rows);
-                    }
-                    None => self.scheduler.return_confirmed(rows),
-                }
-            }
-            Done::Searched(search, found) => {
-                self.busy.search = false;
-                match self.store_result(found, now)? {
-                    Some(Found { heads, next_due }) => {
-                        if search == Search::Due {
-                            let every = self.parts.options.idle_poll;
-                            self.returning.next_due(next_due, every, now);
-                        }
-                        let (limit, bytes) =
-                            (self.returning_rows(), self.parts.options.read_bytes() / 2);
-                        self.returning.found(
-                            search,
-                            heads,
-                            limit as usize,
-                            bytes,
-                            &mut self.scheduler,
-                            now,
-                        );
-                        // A search can close circuits.
-                        self.report();
-                    }
-                    None => self.returning.failed(now),
-                }
-            }
-            Done::Renewed(sent, result) => {
-                self.busy.renew = false;
-                if self.store_result(result, now)?.is_some() {
-                    self.lease_until = sent + self.lease.length;
-                }
-            }
-            Done::Watermark(result) => {
-                self.busy.watermark = false;
-                self.watermark_at = now + WATERMARK_EVERY;
-                if let Some(probe) = self.store_result(result, now)? {
-                    if self.skip.last_probe().is_none() && probe.is_some() {
-                        self.watermark_at = now + WATERMARK_SOON;
-                    }
-                    self.skip.probed(probe);
-                }
-            }
-            Done::Pruned(result) => {
-                self.busy.prune = false;
-                let age = self.parts.options.keep_confirmed.unwrap_or_default();
-                self.prune_at = now + (age / 4).clamp(PRUNE_PAUSE, CHECK_EVERY);
-                if let Some(pruned) = self.store_result(result, now)? {
-                    if pruned.rows >= u64::from(PRUNE_ROWS) {
-                        self.prune_at = now + PRUNE_PAUSE;
-                    }
-                    self.unchecked = pruned.unchecked;
-                    self.report();
-                }
-            }
+    pub(super) fn apply_outcome(
+        &mut self,
+        outcome: StatementOutcome,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        self.running.remove(outcome.kind());
+        match outcome {
+            StatementOutcome::Read(read) => self.on_read(read, now),
+            StatementOutcome::Moved { moves, result } => self.on_moved(&moves, result, now),
+            StatementOutcome::Deleted { rows, result } => self.on_deleted(rows, result, now),
+            StatementOutcome::Searched { search, result } => self.on_searched(search, result, now),
+            StatementOutcome::Renewed { sent_at, result } => self.on_renewed(sent_at, result, now),
+            StatementOutcome::WatermarkProbed(result) => self.on_watermark_probed(result, now),
+            StatementOutcome::Pruned(result) => self.on_pruned(result, now),
+        }
+    }
+
+    fn on_read(&mut self, read: ReadOutcome, now: Instant) -> Result<(), EngineExit> {
+        self.requeuer.on_requeue_ended();
+        self.must_read_table |= read.result.is_err();
+        let Some(ReadRows { rows, lowest_held }) = self.check_store_result(read.result, now)?
+        else {
+            return Ok(());
+        };
+        if read.source == RowSource::Table {
+            self.skipped.on_read(read.start, &rows, now);
+            // The read's limits can cut off rows that were just requeued. The next read must find them in the table.
+            let found = rows.iter().filter(|row| read.requeued.contains(&row.seq));
+            self.must_read_table = found.count() < read.requeued.len();
+        }
+        self.parts
+            .status
+            .update(|status| status.last_read = Some(std::time::Instant::now()));
+        self.schedule_next_read(&rows, read.start.at, now);
+        self.scheduler.admit(rows, &lowest_held, &read.requeued);
+        Ok(())
+    }
+
+    fn schedule_next_read(&mut self, rows: &[OutboxRow], read_began: Instant, now: Instant) {
+        if !rows.is_empty() {
+            self.poll_timer.on_rows_found(rows, &self.parts.signal, now);
+        }
+        if self.may_have_reached_limit(rows) {
+            self.poll_timer.read_at_once(now);
+        } else {
+            self.poll_timer.on_caught_up(read_began, now);
+        }
+        let interval = || self.parts.store.poll_interval(&self.lease.target);
+        self.poll_timer.follow_silent_writer(interval, now);
+    }
+
+    /// Returns whether the limit on rows or on bytes may have kept a read from returning all waiting rows.
+    fn may_have_reached_limit(&self, rows: &[OutboxRow]) -> bool {
+        if rows.len() >= self.parts.options.batch as usize {
+            return true;
+        }
+        // A read stops before the row that would exceed the limit, so a read that was cut can be well below the limit.
+        let bytes: usize = rows.iter().map(|row| row.payload.len()).sum();
+        bytes > 0 && bytes >= self.parts.options.read_bytes() / 2
+    }
+
+    fn on_moved(
+        &mut self,
+        moves: &[PendingMove],
+        result: Result<(), StoreError>,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        if self.check_store_result(result, now)?.is_none() {
+            // The move may have been committed despite the error, so the engine no longer knows where the rows are.
+            return Err(EngineExit::Rebuild);
+        }
+        self.requeuer.on_moved(moves, now);
+        self.scheduler.on_moved(moves);
+        Ok(())
+    }
+
+    fn on_deleted(
+        &mut self,
+        rows: Vec<Settled>,
+        result: Result<u64, StoreError>,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        let Some(deleted) = self.check_store_result(result, now)? else {
+            self.scheduler.on_deletion_failed(rows);
+            return Ok(());
+        };
+        // If the statement has missed a row, that row's number may now belong to another event. Reads must not skip it.
+        if deleted == rows.len() as u64 {
+            self.skipped.on_deleted(rows.iter().map(|row| row.seq));
+        }
+        self.scheduler.on_deleted(&rows);
+        Ok(())
+    }
+
+    fn on_searched(
+        &mut self,
+        search: HeldSearch,
+        result: Result<FoundHeldRows, StoreError>,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        let Some(found) = self.check_store_result(result, now)? else {
+            self.requeuer.on_search_failed(now);
+            return Ok(());
+        };
+        if search == HeldSearch::Due {
+            self.requeuer
+                .schedule_due_search(found.next_due, self.parts.options.idle_poll, now);
+        }
+        let limits = self.parts.options.requeue_limits();
+        self.requeuer
+            .on_found(search, found.rows, limits, &mut self.scheduler, now);
+        // A search can close circuits, which the relay's status lists.
+        self.report();
+        Ok(())
+    }
+
+    fn on_renewed(
+        &mut self,
+        sent_at: Instant,
+        result: Result<(), StoreError>,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        if self.check_store_result(result, now)?.is_some() {
+            // The lease counts from before the statement was sent, so it never ends later here than in the database.
+            self.lease_until = sent_at + self.lease.length;
         }
         Ok(())
     }
 
-    /// Whether a read may have left rows behind because they are large.
-    pub(super) fn is_cut<'r>(&self, rows: impl Iterator<Item = &'r OutboxRow>) -> bool {
-        let bytes: usize = rows.map(|row| row.payload.len()).sum();
-        bytes > 0 && bytes >= self.parts.options.read_bytes() / 2
+    fn on_watermark_probed(
+        &mut self,
+        result: Result<Option<WatermarkProbe>, StoreError>,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        self.next_watermark_probe_at = now + WATERMARK_INTERVAL;
+        let Some(probe) = self.check_store_result(result, now)? else {
+            return Ok(());
+        };
+        let is_new_candidate = self.skipped.last_probe().is_none() && probe.is_some();
+        if is_new_candidate {
+            self.next_watermark_probe_at = now + NEW_CANDIDATE_DELAY;
+        }
+        self.skipped.on_probed(probe);
+        Ok(())
     }
 
-    /// The value, or `None` after an error that is tried again later.
-    pub(super) fn store_result<T>(
+    fn on_pruned(
+        &mut self,
+        result: Result<PrunedEvents, StoreError>,
+        now: Instant,
+    ) -> Result<(), EngineExit> {
+        let age = self.parts.options.keep_confirmed.unwrap_or_default();
+        self.next_pruning_at = now + (age / 4).clamp(MIN_PRUNING_PAUSE, MAX_PRUNING_PAUSE);
+        let Some(pruned) = self.check_store_result(result, now)? else {
+            return Ok(());
+        };
+        if pruned.rows >= u64::from(PRUNE_ROWS) {
+            self.next_pruning_at = now + MIN_PRUNING_PAUSE;
+        }
+        self.unchecked_streams = pruned.unchecked_streams;
+        self.report();
+        Ok(())
+    }
+
+    /// Returns the value of a statement that has succeeded. After an error, either starts the backoff and returns `None`, or
+    /// ends the engine.
+    pub(super) fn check_store_result<T>(
         &mut self,
         result: Result<T, StoreError>,
         now: Instant,
-    ) -> Result<Option<T>, End> {
+    ) -> Result<Option<T>, EngineExit> {
         match result {
             Ok(value) => {
                 self.store_outage.worked(&self.lease.target);
                 self.parts.status.update(|status| status.store_error = None);
                 Ok(Some(value))
             }
-            Err(error) if error.kind() == StoreErrorKind::Fenced => Err(End::LeaseLost),
+            Err(error) if error.kind() == StoreErrorKind::Fenced => Err(EngineExit::LeaseLost),
             Err(error) => {
-                self.skip.reset();
-                self.store_outage.failed(&self.lease.target, &error);
-                self.parts.status.update(|status| {
-                    status.store_error = Some(telemetry::Chain(&error).to_string())
-                });
-                self.store_retry_at = Some(now + STORE_RETRY.delay(self.store_outage.failures()));
-                if self.mode == Mode::Once {
-                    Err(End::Rebuild)
-                } else {
-                    Ok(None)
+                self.back_off(&error, now);
+                match self.mode {
+                    EngineMode::Continuous => Ok(None),
+                    EngineMode::OneBatch => Err(EngineExit::Rebuild),
                 }
             }
         }
+    }
+
+    fn back_off(&mut self, error: &StoreError, now: Instant) {
+        // The error can come from a failover, after which the database may reuse numbers that reads skip.
+        self.skipped.reset();
+        self.store_outage.failed(&self.lease.target, error);
+        self.parts
+            .status
+            .update(|status| status.store_error = Some(telemetry::Chain(error).to_string()));
+        self.store_retry_at = Some(now + STORE_RETRY.delay(self.store_outage.failures()));
     }
 }

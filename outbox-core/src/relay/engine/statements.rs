@@ -1,308 +1,360 @@
-//! The statements of a relay. Each runs in a separate task.
+//! Starts the statements of the engine that are due. Each statement runs in a separate task.
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    Engine, Mode,
-    done::{Done, Found, PRUNE_ROWS, Pruned, Read, delete},
+    Engine, EngineMode,
+    deadlines::is_due,
+    deletion::remove_confirmed,
+    outcomes::{
+        FoundHeldRows, PRUNE_ROWS, PrunedEvents, ReadOutcome, ReadRows, RowSource,
+        StatementOutcome, UncheckedStream,
+    },
+    running::StatementKind,
 };
 use crate::{
     error::StoreError,
-    relay::{returning::Search, skip::Extent},
-    store::{HeldFrom, OutboxRow, ReadQuery, RelayStore},
+    relay::{
+        loss_check::LossCheck,
+        requeue::HeldSearch,
+        skip::{ReadExtent, ReadStart},
+    },
+    store::{HeldFrom, HeldSummary, Lease, OutboxRow, ReadQuery, RelayStore},
 };
 
-/// Rows in one fenced transaction.
-const FENCED_ROWS: usize = 1000;
-/// The time between two deletions, unless [`SETTLE_ROWS`] are confirmed earlier. In steady traffic, each event would otherwise cost a commit.
-const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
-const SETTLE_ROWS: usize = 500;
-const MINUTE: Duration = Duration::from_mins(1);
+/// The most rows that one transaction moves to the held table.
+const MAX_MOVED_ROWS: usize = 1000;
+/// The usual time between two deletions. Without this pause, each event of steady traffic would cost a commit.
+const DELETION_INTERVAL: Duration = Duration::from_millis(50);
+/// A deletion starts early when this number of confirmed rows waits.
+const URGENT_DELETION_ROWS: usize = 500;
 
 impl<S: RelayStore> Engine<S> {
     pub(super) fn start_statements(&mut self, now: Instant) {
-        if self.scheduler.take_may_return() {
-            self.returning.wanted(now);
-        }
-        self.returning.free(self.scheduler.take_free_keys());
-        self.returning.walk_paused = self.scheduler.probes.has_returned();
-        if let Some(at) = self.scheduler.take_next_due() {
-            self.returning.due(at);
+        self.inform_requeuer(now);
+        if is_due(self.store_retry_at, now) {
+            self.store_retry_at = None;
         }
         self.start_renewal(now);
-        if self.store_retry_at.is_some_and(|at| at > now) {
-            return;
-        }
-        self.store_retry_at = None;
         self.start_deletion(now);
         self.start_move(now);
-        if !self.stopping {
-            self.start_search(now);
-            self.admit_offered(now);
-            self.start_read(now);
-            self.start_probe(now);
-            self.start_prune(now);
+        self.start_search(now);
+        self.admit_offered(now);
+        self.start_read(now);
+        self.start_watermark_probe(now);
+        self.start_pruning(now);
+    }
+
+    /// Passes on to the requeuer what the scheduler has learned about held rows.
+    fn inform_requeuer(&mut self, now: Instant) {
+        if self.scheduler.take_walk_request() {
+            self.requeuer.request_walk(now);
+        }
+        self.requeuer
+            .add_freed_keys(self.scheduler.take_freed_keys());
+        self.requeuer.is_walk_paused = self.scheduler.probes.has_requeued_rows();
+        if let Some(due_at) = self.scheduler.take_next_retry_at() {
+            self.requeuer.on_row_due_at(due_at);
         }
     }
 
-    pub(super) fn start_renewal(&mut self, now: Instant) {
-        let retry = self.store_retry_at.is_some_and(|at| at > now);
-        if !self.busy.renew && !retry && now >= self.lease_until - self.lease.length * 2 / 3 {
-            self.busy.renew = true;
-            self.count_minute(now);
-            self.lease.first_seq = self.skip.first_seq(&self.scheduler.numbers());
-            let (store, lease) = (self.parts.store.clone(), self.lease.clone());
-            self.tasks
-                .spawn(async move { Done::Renewed(now, store.renew(&lease).await) });
-        }
+    fn spawn(
+        &mut self,
+        kind: StatementKind,
+        statement: impl Future<Output = StatementOutcome> + Send + 'static,
+    ) {
+        self.running.insert(kind);
+        self.tasks.spawn(statement);
     }
 
-    /// Counts the events of the last minute, for operators.
-    fn count_minute(&mut self, now: Instant) {
-        let published = self.scheduler.tally.published;
-        self.published.push_back((published, now));
-        while let Some((_, next)) = self.published.get(1)
-            && now - *next >= MINUTE
-        {
-            self.published.pop_front();
-        }
-        if let Some((before, since)) = self.published.front() {
-            // With a long lease, the moments are further apart.
-            let millis = (now - *since).max(MINUTE).as_millis();
-            let per_minute = u128::from(published - before) * MINUTE.as_millis() / millis;
-            self.lease.per_minute = per_minute.try_into().unwrap_or(u32::MAX);
-        }
-    }
-
-    pub(super) fn start_deletion(&mut self, now: Instant) {
-        let confirmed = self.scheduler.confirmed_len();
-        let is_awaited =
-            !self.scheduler.has_ready() && (self.mode == Mode::Once || !self.has_room());
-        let due = confirmed >= SETTLE_ROWS || self.stopping || is_awaited || now >= self.delete_at;
-        if !self.busy.delete && confirmed > 0 && due {
-            self.busy.delete = true;
-            self.delete_at = now + SETTLE_INTERVAL;
-            let rows = self.scheduler.take_confirmed();
-            let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
-            let keep = self.keeps();
-            self.tasks.spawn(async move {
-                let result = delete(&store, &target, keep, &rows).await;
-                Done::Deleted(rows, result)
-            });
-        }
-    }
-
-    pub(super) fn start_move(&mut self, now: Instant) {
-        if self.busy.read_or_move {
+    fn start_renewal(&mut self, now: Instant) {
+        if !is_due(self.renewal_due(), now) {
             return;
         }
-        // The queue of a busy key empties as fast as any other rows, if its rows go together.
-        let is_draining =
-            self.scheduler.has_ready() || self.queue_writer.is_some() && self.in_flight > 0;
-        if !self.has_room() && !is_draining && self.broker_down_since.is_none() {
+        self.lease.per_minute = self.throughput.sample(self.scheduler.counts.published, now);
+        self.lease.first_seq = self.skipped.first_seq(&self.scheduler.in_memory());
+        let store = self.parts.store.clone();
+        let lease = self.lease.clone();
+        self.spawn(StatementKind::Renewal, async move {
+            let result = store.renew(&lease).await;
+            StatementOutcome::Renewed {
+                sent_at: now,
+                result,
+            }
+        });
+    }
+
+    fn start_deletion(&mut self, now: Instant) {
+        let Some(due_at) = self.deletion_due() else {
+            return;
+        };
+        if now < due_at && !self.is_deletion_urgent() {
+            return;
+        }
+        self.next_deletion_at = now + DELETION_INTERVAL;
+        let rows = self.scheduler.take_confirmed();
+        let store = self.parts.store.clone();
+        let target = self.lease.target.clone();
+        let disposal = self.disposal();
+        self.spawn(StatementKind::Deletion, async move {
+            let result = remove_confirmed(&store, &target, disposal, &rows).await;
+            StatementOutcome::Deleted { rows, result }
+        });
+    }
+
+    /// Returns whether a deletion starts before its deadline: many rows wait, or the engine waits for the deletion to end or to
+    /// read again.
+    fn is_deletion_urgent(&self) -> bool {
+        let blocks_progress =
+            !self.scheduler.has_ready() && (self.mode == EngineMode::OneBatch || !self.has_room());
+        self.scheduler.confirmed_len() >= URGENT_DELETION_ROWS || self.stopping || blocks_progress
+    }
+
+    /// Moves the rows that cannot be published now to the held table.
+    pub(super) fn start_move(&mut self, now: Instant) {
+        if !self.can_start(StatementKind::ReadOrMove) {
+            return;
+        }
+        if !self.has_room() && !self.is_draining() && self.broker_down_since.is_none() {
             self.scheduler.make_room(now);
         }
-        let moves = self.scheduler.take_moves(FENCED_ROWS);
-        if !moves.is_empty() {
-            self.busy.read_or_move = true;
-            let (store, lease) = (self.parts.store.clone(), self.lease.clone());
-            let on_dead_event = self.scheduler.on_dead_event;
-            self.tasks.spawn(async move {
-                let rows: Vec<_> = moves.iter().map(|one| one.hold.clone()).collect();
-                let result = store.hold(&lease, &rows, on_dead_event).await;
-                Done::Moved(moves, result)
-            });
+        let moves = self.scheduler.take_moves(MAX_MOVED_ROWS);
+        if moves.is_empty() {
+            return;
         }
+        let store = self.parts.store.clone();
+        let lease = self.lease.clone();
+        let on_dead_event = self.scheduler.on_dead_event;
+        self.spawn(StatementKind::ReadOrMove, async move {
+            let rows: Vec<_> = moves.iter().map(|pending| pending.hold.clone()).collect();
+            let result = store.hold(&lease, &rows, on_dead_event).await;
+            StatementOutcome::Moved { moves, result }
+        });
     }
 
-    /// Looks for held rows that may come back.
-    pub(super) fn start_search(&mut self, now: Instant) {
-        if !self.searches_now() {
+    /// Returns whether sending will soon free memory, so that no waiting rows need to move to the held table.
+    fn is_draining(&self) -> bool {
+        // A queue writer takes the waiting rows of a key together, so even a long queue behind a row in flight empties fast.
+        self.scheduler.has_ready() || self.queue_writer.is_some() && self.in_flight > 0
+    }
+
+    /// Searches for held rows that can be requeued.
+    fn start_search(&mut self, now: Instant) {
+        if !is_due(self.search_due(now), now) {
             return;
         }
-        let Some(search) = self.returning.search(now) else {
+        let Some(search) = self.requeuer.next_search(now) else {
             return;
         };
-        self.busy.search = true;
         self.scheduler.circuits.close_empty(now);
-        let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
-        let circuits = self.scheduler.circuits.iter();
-        let open: Vec<_> = circuits.map(|(subject, _)| subject.to_owned()).collect();
-        let limit = self.returning_rows();
-        self.tasks.spawn(async move {
-            let found = async {
-                Ok(match &search {
-                    Search::Due => {
-                        let next_due = store.next_due(&target).await?;
-                        let heads = match next_due {
-                            Some(Duration::ZERO) => store.held_due(&target, &open, limit).await?,
-                            _ => Vec::new(),
-                        };
-                        Found { heads, next_due }
-                    }
-                    Search::Key(key) => {
-                        let from = HeldFrom::Key(key.to_string());
-                        Found {
-                            heads: store.held_from(&target, &from, limit).await?,
-                            next_due: None,
-                        }
-                    }
-                    Search::Walk(from) => Found {
-                        heads: store.held_from(&target, from, limit).await?,
-                        next_due: None,
-                    },
-                })
-            };
-            let found = found.await;
-            Done::Searched(search, found)
+        let store = self.parts.store.clone();
+        let target = self.lease.target.clone();
+        let paused_subjects = self.scheduler.circuits.open_subjects();
+        let limit = self.parts.options.requeue_limits().rows;
+        self.spawn(StatementKind::Search, async move {
+            let result = search_held(&store, &target, &search, &paused_subjects, limit).await;
+            StatementOutcome::Searched { search, result }
         });
     }
 
-    /// Rows that are found while memory is full or the broker is unavailable would be found again and again.
-    pub(super) fn searches_now(&self) -> bool {
-        !self.busy.search
-            && self.has_room()
-            && self.broker_down_since.is_none()
-            && (self.mode == Mode::Run || self.reads == 0)
-    }
-
-    /// How many rows come back before one read: half of what it takes, so that new events keep their share.
-    pub(super) fn returning_rows(&self) -> u32 {
-        (self.parts.options.batch / 2).max(1)
-    }
-
-    pub(super) fn start_read(&mut self, now: Instant) {
-        let due = self.poll.due(now) || self.returning.has_chosen();
-        if self.busy.read_or_move || !due || !self.has_room() {
+    /// Requeues the held rows that a search has chosen, and then reads the outbox.
+    fn start_read(&mut self, now: Instant) {
+        if !is_due(self.read_due(now), now) {
             return;
         }
-        // The only read waits until a search has chosen rows, or until nothing is left to search.
-        if self.mode == Mode::Once && (self.reads > 0 || self.busy.search) {
-            return;
-        }
-        self.busy.read_or_move = true;
         self.reads += 1;
-        self.poll.reading(self.parts.signal.seen(), now);
-        let heads = self.returning.take_chosen();
-        if self.reads == 1 || !heads.is_empty() {
-            self.poll.expect_rows();
+        self.poll_timer
+            .on_read_started(self.parts.signal.counts(), now);
+        let to_requeue = self.requeuer.take_chosen();
+        if self.reads == 1 || !to_requeue.is_empty() {
+            self.poll_timer.expect_rows();
         }
-        let returned: HashSet<i64> = heads.iter().filter_map(|head| head.seq).collect();
-        self.skip.returned(returned.iter().copied());
-        let look = self.skip.look(self.scheduler.numbers(), now);
-        let query = ReadQuery {
-            low_watermark: look.low_watermark,
-            exclude: look.exclude,
-            limit: self.parts.options.batch,
-            max_bytes: self.parts.options.read_bytes(),
-            all: self.reread,
+        let requeued: HashSet<i64> = to_requeue.iter().filter_map(|row| row.seq).collect();
+        self.skipped.on_requeued(requeued.iter().copied());
+        let plan = self.skipped.plan_read(self.scheduler.in_memory(), now);
+        let needs_table = !to_requeue.is_empty()
+            || plan.start.extent != ReadExtent::Unskipped
+            || self.must_read_table;
+        let read = ReadTask {
+            store: self.parts.store.clone(),
+            lease: self.lease.clone(),
+            to_requeue,
+            requeued,
+            query: ReadQuery {
+                low_watermark: plan.low_watermark,
+                exclude: plan.exclude,
+                limit: self.parts.options.batch,
+                max_bytes: self.parts.options.read_bytes(),
+                all: self.must_read_table,
+            },
+            start: plan.start,
+            needs_table,
+            keys_may_be_held: self.requeuer.keys_may_be_held(),
         };
-        let ask = heads.is_empty() && look.began.extent == Extent::Remaining && !self.reread;
-        let (store, lease) = (self.parts.store.clone(), self.lease.clone());
-        let keys_held = self.returning.keys_held();
-        self.tasks.spawn(async move {
-            if !heads.is_empty()
-                && let Err(error) = store.requeue(&lease, &heads).await
-            {
-                return Done::Moved(Vec::new(), Err(error));
-            }
-            let (target, limit) = (&lease.target, query.limit);
-            let received = match ask {
-                true => store.received(target, limit, query.max_bytes).await,
-                false => Ok(None),
-            };
-            let from_table = matches!(received, Ok(None));
-            let rows = match received.transpose() {
-                Some(rows) => rows,
-                None => store.read(target, &query).await,
-            };
-            Done::Read {
-                began: look.began,
-                from_table,
-                returned,
-                read: with_lowest_held(&store, target, rows, keys_held).await,
-            }
+        self.spawn(StatementKind::ReadOrMove, read.run());
+    }
+
+    fn start_watermark_probe(&mut self, now: Instant) {
+        if !is_due(self.watermark_probe_due(), now) {
+            return;
+        }
+        let store = self.parts.store.clone();
+        let target = self.lease.target.clone();
+        let last_probe = self.skipped.last_probe();
+        self.spawn(StatementKind::WatermarkProbe, async move {
+            StatementOutcome::WatermarkProbed(store.probe_watermark(&target, last_probe).await)
         });
     }
 
-    /// Whether one more batch fits into memory.
-    pub(super) fn has_room(&self) -> bool {
-        self.scheduler
-            .has_room_for(self.parts.options.batch as usize)
-    }
-
-    pub(super) fn start_probe(&mut self, now: Instant) {
-        if !self.busy.watermark && now >= self.watermark_at && self.skip.wants_proof() {
-            self.busy.watermark = true;
-            let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
-            let last = self.skip.last_probe();
-            self.tasks
-                .spawn(async move { Done::Watermark(store.probe_watermark(&target, last).await) });
+    fn start_pruning(&mut self, now: Instant) {
+        let Some(age) = self.parts.options.keep_confirmed else {
+            return;
+        };
+        if !is_due(self.pruning_due(), now) {
+            return;
         }
-    }
-
-    /// Checks each stream with kept events. If the stream has lost nothing, deletes those that are old enough.
-    pub(super) fn start_prune(&mut self, now: Instant) {
-        if let Some(age) = self.parts.options.keep_confirmed
-            && self.prunes_now()
-            && now >= self.prune_at
-        {
-            self.busy.prune = true;
-            let (store, target) = (self.parts.store.clone(), self.lease.target.clone());
-            let (check, end) = (Arc::downgrade(&self.loss_check), self.end_checks.clone());
-            let prune = async move {
-                let streams = store.kept_streams(&target).await?;
-                // Not earlier: a slow statement must not keep the publisher alive after the lease has ended.
-                let Some(check) = check.upgrade() else {
-                    return Ok(Pruned::default());
-                };
-                let checks = join_all(streams.iter().map(|stream| check.check(stream)));
-                let checked = end.run_until_cancelled(checks).await.unwrap_or_default();
-                drop(check);
-                let mut pruned = Pruned::default();
-                for (stream, checked) in streams.into_iter().zip(checked) {
-                    match checked {
-                        Ok(()) => {
-                            pruned.rows +=
-                                store.prune_kept(&target, &stream, age, PRUNE_ROWS).await?
-                        }
-                        Err(reason) => pruned.unchecked.push((stream, reason)),
-                    }
-                }
-                Ok(pruned)
-            };
-            self.tasks.spawn(async move { Done::Pruned(prune.await) });
-        }
-    }
-
-    pub(super) fn prunes_now(&self) -> bool {
-        self.keeps() && !self.busy.prune && self.broker_down_since.is_none()
+        let store = self.parts.store.clone();
+        let target = self.lease.target.clone();
+        let loss_check = Arc::downgrade(&self.loss_check);
+        let cancel_checks = self.cancel_checks.clone();
+        self.spawn(StatementKind::Pruning, async move {
+            StatementOutcome::Pruned(prune(&store, &target, age, &loss_check, &cancel_checks).await)
+        });
     }
 }
 
-/// Asks which keys of these rows have lower rows that are held. No row is held or comes back meanwhile, as only this relay
-/// does that.
-async fn with_lowest_held<S: RelayStore>(
+/// The inputs of one read of the outbox.
+struct ReadTask<S> {
+    store: S,
+    lease: Lease,
+    to_requeue: Vec<HeldSummary>,
+    /// The numbers that the rows of `to_requeue` keep in the outbox.
+    requeued: HashSet<i64>,
+    query: ReadQuery,
+    start: ReadStart,
+    /// `true` if rows from replication cannot replace the query.
+    needs_table: bool,
+    keys_may_be_held: bool,
+}
+
+impl<S: RelayStore> ReadTask<S> {
+    async fn run(self) -> StatementOutcome {
+        if !self.to_requeue.is_empty()
+            && let Err(error) = self.store.requeue(&self.lease, &self.to_requeue).await
+        {
+            return StatementOutcome::Moved {
+                moves: Vec::new(),
+                result: Err(error),
+            };
+        }
+        let target = &self.lease.target;
+        let replicated = if self.needs_table {
+            None
+        } else {
+            self.store
+                .received(target, self.query.limit, self.query.max_bytes)
+                .await
+                .transpose()
+        };
+        let source = match replicated {
+            Some(_) => RowSource::Replication,
+            None => RowSource::Table,
+        };
+        let rows = match replicated {
+            Some(rows) => rows,
+            None => self.store.read(target, &self.query).await,
+        };
+        let result = match rows {
+            Ok(rows) => self.with_lowest_held(rows).await,
+            Err(error) => Err(error),
+        };
+        StatementOutcome::Read(ReadOutcome {
+            start: self.start,
+            source,
+            requeued: self.requeued,
+            result,
+        })
+    }
+
+    /// Adds the lowest held number of each key of `rows`. These numbers stay valid until the engine admits the rows, because
+    /// only this engine moves rows, and never during a read.
+    async fn with_lowest_held(&self, rows: Vec<OutboxRow>) -> Result<ReadRows, StoreError> {
+        let mut lowest_held = HashMap::new();
+        if self.keys_may_be_held {
+            let distinct: HashSet<&str> =
+                rows.iter().filter_map(|row| row.key.as_deref()).collect();
+            if !distinct.is_empty() {
+                let keys = Vec::from_iter(distinct);
+                lowest_held.extend(self.store.lowest_held(&self.lease.target, &keys).await?);
+            }
+        }
+        Ok(ReadRows { rows, lowest_held })
+    }
+}
+
+/// Runs one search in the held table. A search for due rows leaves out the `paused_subjects`, whose circuits are open.
+async fn search_held<S: RelayStore>(
     store: &S,
     target: &str,
-    rows: Result<Vec<OutboxRow>, StoreError>,
-    keys_held: bool,
-) -> Result<Read, StoreError> {
-    let rows = rows?;
-    let mut lowest = HashMap::new();
-    if keys_held {
-        let keys: HashSet<&str> = rows.iter().filter_map(|row| row.key.as_deref()).collect();
-        if !keys.is_empty() {
-            let keys: Vec<&str> = keys.into_iter().collect();
-            lowest.extend(store.lowest_held(target, &keys).await?);
+    search: &HeldSearch,
+    paused_subjects: &[String],
+    limit: u32,
+) -> Result<FoundHeldRows, StoreError> {
+    let mut next_due = None;
+    let rows = match search {
+        HeldSearch::Due => {
+            next_due = store.next_due(target).await?;
+            match next_due {
+                Some(Duration::ZERO) => store.held_due(target, paused_subjects, limit).await?,
+                _ => Vec::new(),
+            }
+        }
+        HeldSearch::Key(key) => {
+            store
+                .held_from(target, &HeldFrom::Key(key.to_string()), limit)
+                .await?
+        }
+        HeldSearch::Walk(position) => store.held_from(target, position, limit).await?,
+    };
+    Ok(FoundHeldRows { rows, next_due })
+}
+
+/// Checks each stream that has kept events. If the stream has lost nothing, deletes its kept events that are older than `age`.
+async fn prune<S: RelayStore>(
+    store: &S,
+    target: &str,
+    age: Duration,
+    loss_check: &Weak<LossCheck>,
+    cancel_checks: &CancellationToken,
+) -> Result<PrunedEvents, StoreError> {
+    let streams = store.kept_streams(target).await?;
+    // The loss check owns the publisher. The task holds the check only between its statements, because a slow statement must
+    // not keep the publisher alive after the lease has ended.
+    let Some(loss_check) = loss_check.upgrade() else {
+        return Ok(PrunedEvents::default());
+    };
+    let checks = join_all(streams.iter().map(|stream| loss_check.check(stream)));
+    let results = cancel_checks
+        .run_until_cancelled(checks)
+        .await
+        .unwrap_or_default();
+    drop(loss_check);
+    let mut pruned = PrunedEvents::default();
+    for (name, result) in streams.into_iter().zip(results) {
+        match result {
+            Ok(()) => pruned.rows += store.prune_kept(target, &name, age, PRUNE_ROWS).await?,
+            Err(reason) => pruned
+                .unchecked_streams
+                .push(UncheckedStream { name, reason }),
         }
     }
-    Ok(Read { rows, lowest })
+    Ok(pruned)
 }

@@ -1,22 +1,22 @@
-//! The numbers whose rows this relay has deleted, by which its reads pass over what is left of them.
+//! Remembers the numbers of the rows that this relay has deleted, so that its reads do not scan the dead row versions.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use crate::store::SeqRuns;
 
-/// Reads skip only runs of at least so many numbers.
-const WORTH: i64 = 32;
-/// Runs that a read is told of, at most: the longest ones.
-const TOLD: usize = 256;
-/// Runs in memory, at most. Transactions that were rolled back leave gaps, each of which ends a run.
-const KEPT: usize = 4_096;
+/// The shortest run that is worth a condition in a read.
+const MIN_SKIPPED_LENGTH: i64 = 32;
+/// The most runs that a read skips. The longest runs are preferred.
+const MAX_SKIPPED_RUNS: usize = 256;
+/// The most runs in memory. Transactions that were rolled back leave gaps, each of which ends a run.
+const MAX_RUNS: usize = 4_096;
 
-/// Runs of deleted numbers. None of these has a row again, unless numbers are handed out twice.
+/// The runs of consecutive deleted numbers. These numbers never get a row again, unless the database reuses numbers.
 ///
-/// Runs are never joined over a gap: a transaction that is still open may have its numbers.
+/// Runs are never joined over a gap, because an open transaction can still commit rows with the gap's numbers.
 #[derive(Debug, Default)]
 pub(super) struct DeletedRanges {
-    /// The last number of each run by its first one.
+    /// The last number of each run, by the run's first number.
     runs: BTreeMap<i64, i64>,
 }
 
@@ -27,7 +27,7 @@ impl DeletedRanges {
         for &(first, last) in SeqRuns::of(seqs).as_slice() {
             self.add_run(first, last);
         }
-        self.tidy();
+        self.limit_runs();
     }
 
     fn add_run(&mut self, mut first: i64, mut last: i64) {
@@ -35,34 +35,38 @@ impl DeletedRanges {
             && end.saturating_add(1) >= first
         {
             self.runs.remove(&begin);
-            (first, last) = (first.min(begin), last.max(end));
+            first = first.min(begin);
+            last = last.max(end);
         }
         self.runs.insert(first, last);
     }
 
-    /// Keeps the highest runs, which may still grow together, and the longest of the others.
-    fn tidy(&mut self) {
-        if self.runs.len() <= KEPT {
+    /// Drops runs if there are too many. The highest runs stay, because they may still grow together. Of the other runs, the
+    /// longest ones stay.
+    fn limit_runs(&mut self) {
+        if self.runs.len() <= MAX_RUNS {
             return;
         }
-        if let Some(&from) = self.runs.keys().rev().nth(KEPT / 2) {
+        if let Some(&from) = self.runs.keys().rev().nth(MAX_RUNS / 2) {
             let highest = self.runs.split_off(&from);
             self.runs = self.longest().into_iter().chain(highest).collect();
         }
     }
 
-    /// The runs that a read is to be told of, in no order.
+    /// Returns the runs that a read should skip, in no particular order.
     pub(super) fn longest(&self) -> Vec<(i64, i64)> {
-        let runs = self.runs.iter().map(|(&first, &last)| (first, last));
-        let mut runs: Vec<_> = runs.filter(|run| length(run) >= WORTH).collect();
-        if runs.len() > TOLD {
+        let all = self.runs.iter().map(|(&first, &last)| (first, last));
+        let mut runs: Vec<_> = all
+            .filter(|run| length(run) >= MIN_SKIPPED_LENGTH)
+            .collect();
+        if runs.len() > MAX_SKIPPED_RUNS {
             runs.sort_unstable_by_key(|run| Reverse(length(run)));
-            runs.truncate(TOLD);
+            runs.truncate(MAX_SKIPPED_RUNS);
         }
         runs
     }
 
-    /// Forgets what ends at or below `low_watermark`.
+    /// Forgets the runs that end at or below `low_watermark`, because reads skip those numbers anyway.
     pub(super) fn forget_to(&mut self, low_watermark: i64) {
         while let Some(run) = self.runs.first_entry()
             && *run.get() <= low_watermark
@@ -75,7 +79,7 @@ impl DeletedRanges {
         self.run_of(seq).is_some()
     }
 
-    /// The first and the last number of the run that has `seq`.
+    /// Returns the first and the last number of the run that contains `seq`.
     pub(super) fn run_of(&self, seq: i64) -> Option<(i64, i64)> {
         let (&first, &last) = self.runs.range(..=seq).next_back()?;
         (seq <= last).then_some((first, last))
@@ -124,15 +128,15 @@ mod tests {
         for number in 0..20_000 {
             let first = 10_000 + number * 10;
             deleted.add(first..first + 9);
-            assert!(deleted.runs.len() <= KEPT);
+            assert!(deleted.runs.len() <= MAX_RUNS);
         }
         assert_eq!(deleted.longest(), [(1, 5_000), (6_000, 6_999)]);
-        for number in 0..TOLD as i64 {
+        for number in 0..MAX_SKIPPED_RUNS as i64 {
             let first = 1_000_000 + number * 10_000;
             deleted.add(first..first + 2_000);
         }
-        let told = deleted.longest();
-        assert_eq!(told.len(), TOLD);
-        assert!(told.contains(&(1, 5_000)) && !told.contains(&(6_000, 6_999)));
+        let longest = deleted.longest();
+        assert_eq!(longest.len(), MAX_SKIPPED_RUNS);
+        assert!(longest.contains(&(1, 5_000)) && !longest.contains(&(6_000, 6_999)));
     }
 }

@@ -1,18 +1,19 @@
-//! The low watermark: all rows that are still to come have a higher number.
+//! Tracks the low watermark: a number at or below which no new row can appear, and all rows have been read.
 
 use crate::store::WatermarkProbe;
 
-/// The proved lower bound of rows to come.
+/// The low watermark, and the progress of the proof that raises it.
 ///
-/// Up to a candidate whose probe has passed, all rows that there will be can be seen: each read that begins
-/// after that takes the lowest of them, and moves the low watermark to the last one that it returned, or
-/// to the candidate.
+/// A probe takes the highest assigned number as a candidate. The candidate is proved when all transactions that were open at
+/// that time have ended. A read that begins afterwards sees every row up to the candidate. Such a read raises the low watermark
+/// to its last row, or to the candidate if that is lower.
 #[derive(Debug, Default)]
 pub(super) struct LowWatermark {
     low_watermark: i64,
-    last: Option<WatermarkProbe>,
-    /// A passed candidate that reads have not come to yet.
-    passed: Option<i64>,
+    /// The last probe of a candidate that is not proved yet.
+    last_probe: Option<WatermarkProbe>,
+    /// A proved candidate that the reads have not reached yet.
+    proved_candidate: Option<i64>,
 }
 
 impl LowWatermark {
@@ -20,36 +21,36 @@ impl LowWatermark {
         self.low_watermark
     }
 
-    pub(super) const fn last(&self) -> Option<WatermarkProbe> {
-        self.last
+    pub(super) const fn last_probe(&self) -> Option<WatermarkProbe> {
+        self.last_probe
     }
 
-    pub(super) fn probed(&mut self, probe: Option<WatermarkProbe>) {
+    pub(super) fn on_probed(&mut self, probe: Option<WatermarkProbe>) {
         match probe {
             Some(probe) if probe.passed => {
-                self.passed = Some(probe.candidate);
-                self.last = None;
+                self.proved_candidate = Some(probe.candidate);
+                self.last_probe = None;
             }
-            other => self.last = other,
+            other => self.last_probe = other,
         }
     }
 
-    /// A read that began with this passed candidate returned all rows up to `complete_to` that were not
-    /// left out.
-    pub(super) fn read(&mut self, begun_with: Option<i64>, complete_to: i64) {
+    /// Raises the low watermark after a read that has returned all new rows up to `complete_to`. The read counts only if the
+    /// candidate was already proved when the read began, as `begun_with` says.
+    pub(super) fn on_read(&mut self, begun_with: Option<i64>, complete_to: i64) {
         if let Some(candidate) = begun_with
-            && self.passed == Some(candidate)
+            && self.proved_candidate == Some(candidate)
         {
             self.low_watermark = self.low_watermark.max(candidate.min(complete_to));
             if complete_to >= candidate {
-                self.passed = None;
+                self.proved_candidate = None;
             }
         }
     }
 
-    /// The passed candidate up to which a read beginning now moves the low watermark.
-    pub(super) const fn pending(&self) -> Option<i64> {
-        self.passed
+    /// Returns the number up to which a read that begins now can raise the low watermark.
+    pub(super) const fn proved_candidate(&self) -> Option<i64> {
+        self.proved_candidate
     }
 }
 
@@ -67,18 +68,18 @@ mod tests {
             })
         };
         let mut low_watermark = LowWatermark::default();
-        low_watermark.probed(probe(5_000, false));
-        low_watermark.read(low_watermark.pending(), 1_000);
+        low_watermark.on_probed(probe(5_000, false));
+        low_watermark.on_read(low_watermark.proved_candidate(), 1_000);
         assert_eq!(low_watermark.get(), 0, "nothing is proved");
-        let begun_before = low_watermark.pending();
-        low_watermark.probed(probe(5_000, true));
-        low_watermark.read(begun_before, 2_000);
+        let begun_before = low_watermark.proved_candidate();
+        low_watermark.on_probed(probe(5_000, true));
+        low_watermark.on_read(begun_before, 2_000);
         assert_eq!(low_watermark.get(), 0, "it began before");
         for (complete_to, expected) in [(3_000, 3_000), (2_500, 3_000), (9_000, 5_000)] {
-            low_watermark.read(low_watermark.pending(), complete_to);
+            low_watermark.on_read(low_watermark.proved_candidate(), complete_to);
             assert_eq!(low_watermark.get(), expected);
         }
-        low_watermark.read(low_watermark.pending(), 10_000);
+        low_watermark.on_read(low_watermark.proved_candidate(), 10_000);
         assert_eq!(low_watermark.get(), 5_000, "no more is proved");
     }
 }

@@ -1,8 +1,8 @@
-//! The numbers that reads may skip, because their rows are deleted. Only for speed: what is left of deleted rows under an old
-//! snapshot makes a read that looks at all of it slow.
+//! Decides which numbers a read of the outbox skips.
 //!
-//! Reads skip the numbers of rows that the relay has deleted. On PostgreSQL, they also skip numbers that no open transaction can still
-//! insert. A periodic read checks both ends of the skipped numbers, because a restored backup reuses numbers.
+//! Skipping serves only speed. While an old snapshot is open, the database keeps the dead versions of deleted rows, and a read
+//! that scans them is slow. So reads skip the numbers that the relay has deleted. On PostgreSQL, they also skip the numbers up
+//! to the low watermark, which no open transaction can still commit.
 
 mod deleted;
 mod low_watermark;
@@ -14,173 +14,206 @@ use tokio::time::Instant;
 use self::{deleted::DeletedRanges, low_watermark::LowWatermark};
 use crate::store::{OutboxRow, SeqRuns, WatermarkProbe};
 
-/// How often a read checks that skipped numbers have no rows.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// How many numbers a check reads at each end of the skipped ones.
-const CHECKED: i64 = 1_000;
-/// Reads of all numbers take at most one part in so many of the time. Behind millions of deleted rows, one takes seconds.
-const FULL_READ_SHARE: u32 = 1_000;
+/// The interval at which a read checks that the skipped numbers have no rows.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The count of numbers that a check reads at each end of the skipped numbers.
+const CHECKED_PER_END: i64 = 1_000;
+/// The pause after a full read lasts this many times as long as the read. Behind millions of deleted rows, a full read takes
+/// seconds.
+const FULL_READ_PAUSE_FACTOR: u32 = 1_000;
 
 /// The numbers that reads skip: those below the low watermark, and those that this relay has deleted.
 ///
-/// A restored backup, or a table that is emptied with its sequence, hands out numbers again, and a connection can survive
-/// that. Such a sequence starts at the lowest number, or passes the highest skipped ones. So checks read both ends. Only
-/// a full read finds a row that was inserted between them.
+/// The database reuses numbers after a backup is restored, or after the table is emptied with its sequence. The relay's
+/// connection can survive both. The reused numbers begin at the lowest number, or grow through the highest skipped numbers. So a
+/// periodic check reads both ends. Only a full read finds a row between the ends.
 #[derive(Debug, Default)]
-pub(super) struct Skipped {
+pub(super) struct SkippedRanges {
     low_watermark: LowWatermark,
     deleted: DeletedRanges,
-    /// Numbers at or below the low watermark that came back from the held table and were not read yet.
-    returned: BTreeSet<i64>,
-    /// When the next check and the next full read are due.
+    /// The numbers at or below the low watermark whose rows were requeued and are not read yet. Reads must not skip them.
+    requeued: BTreeSet<i64>,
+    /// The time of the next check. `None` means that the check is due at once.
     check_at: Option<Instant>,
+    /// The time from which a check reads all numbers. `None` means that the next check does.
     full_read_at: Option<Instant>,
-    /// The highest number that was read or deleted: now, and at the last check.
+    /// The highest number that was read or deleted.
     highest: i64,
+    /// The value of `highest` at the last check.
     highest_at_check: i64,
-    /// The last read returned all rows up to this number.
+    /// The number up to which the last read has returned all rows.
     read_to: i64,
-    /// Whether a low watermark was proved.
-    proved: bool,
-    /// The highest number that was read.
-    last_read: i64,
+    /// `true` after the reads have reached a proved candidate for the low watermark.
+    has_proved_once: bool,
+    /// The highest number that was read, or admitted without a read.
+    highest_admitted: i64,
 }
 
-/// The extent of a read.
+/// The numbers that one read leaves out.
 #[derive(Debug)]
-pub(super) struct Look {
+pub(super) struct ReadPlan {
     pub(super) low_watermark: i64,
     pub(super) exclude: SeqRuns,
-    pub(super) began: Began,
+    pub(super) start: ReadStart,
 }
 
-/// Which of the skipped numbers a read includes.
+/// The part of the skipped numbers that a read checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extent {
-    /// None of them.
-    Remaining,
-    /// The lowest ones, and those since shortly before the last check.
+pub(super) enum ReadExtent {
+    /// The read checks no skipped number.
+    Unskipped,
+    /// The read checks the lowest numbers, and all numbers from shortly before the last check on.
     Ends,
-    /// All of them.
+    /// The read checks all skipped numbers.
     Full,
 }
 
-/// How a read began.
+/// The state at the start of a read, which is needed to apply the read's result.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Began {
+pub(super) struct ReadStart {
     pub(super) at: Instant,
-    pub(super) extent: Extent,
-    /// The passed candidate up to which it moves the low watermark.
-    proves: Option<i64>,
+    pub(super) extent: ReadExtent,
+    /// The number up to which the read can raise the low watermark.
+    proved_candidate: Option<i64>,
 }
 
-impl Skipped {
-    /// The extent of a read that begins now, with these rows in memory.
-    pub(super) fn look(&self, in_memory: SeqRuns, now: Instant) -> Look {
-        let is_due = |at: Option<Instant>| at.is_none_or(|at| at <= now);
-        let extent = match (is_due(self.check_at), is_due(self.full_read_at)) {
-            (true, true) => Extent::Full,
-            (true, false) => Extent::Ends,
-            (false, _) => Extent::Remaining,
-        };
-        let began = Began {
+impl SkippedRanges {
+    /// Plans a read that begins now. The read always leaves out the rows `in_memory`.
+    pub(super) fn plan_read(&self, in_memory: SeqRuns, now: Instant) -> ReadPlan {
+        let start = ReadStart {
             at: now,
-            extent,
-            proves: self.low_watermark.pending(),
+            extent: self.next_extent(now),
+            proved_candidate: self.low_watermark.proved_candidate(),
         };
-        if extent == Extent::Full {
-            return Look {
+        if start.extent == ReadExtent::Full {
+            return ReadPlan {
                 low_watermark: 0,
                 exclude: in_memory,
-                began,
+                start,
             };
         }
+        let mut exclude = self.deleted_runs(&in_memory);
         let mut low_watermark = self.low_watermark.get();
-        let mut exclude = self.deleted.longest();
-        // Rows with keys are confirmed out of order, so short ranges of deleted numbers lie between the rows in memory.
-        // The read would look into each such gap, which is slow on MariaDB.
-        for (first, last) in in_memory.as_slice() {
-            exclude.extend(self.deleted.run_of(first.saturating_sub(1)));
-            exclude.extend(self.deleted.run_of(last.saturating_add(1)));
+        if let Some(first_requeued) = self.requeued.first() {
+            // The read begins at the first requeued row, and excludes the other numbers up to the real low watermark.
+            low_watermark = low_watermark.min(first_requeued - 1);
+            self.exclude_gaps_between_requeued(*first_requeued, &mut exclude);
         }
-        if let Some(first) = self.returned.first() {
-            // Of what lies below the low watermark, only these.
-            let (mut low, high) = (first - 1, low_watermark);
-            low_watermark = low_watermark.min(low);
-            for &seq in self.returned.iter().chain([&high.saturating_add(1)]) {
-                if low + 1 < seq {
-                    exclude.push((low + 1, seq - 1));
-                }
-                low = seq;
-            }
-        }
-        if extent == Extent::Ends {
-            exclude.push((1, std::mem::take(&mut low_watermark)));
+        if start.extent == ReadExtent::Ends {
+            // The numbers up to the low watermark become an excluded run, so that both ends can be cut off all runs.
+            exclude.push((1, low_watermark));
+            low_watermark = 0;
             exclude.retain_mut(|(first, last)| {
-                *first = (*first).max(CHECKED + 1);
-                *last = (*last).min(self.highest_at_check - CHECKED);
+                *first = (*first).max(CHECKED_PER_END + 1);
+                *last = (*last).min(self.highest_at_check - CHECKED_PER_END);
                 first <= last
             });
         }
-        Look {
+        ReadPlan {
             low_watermark,
             exclude: in_memory.and(exclude),
-            began,
+            start,
         }
     }
 
-    /// The lowest number that has a row, as far as the relay knows.
+    fn next_extent(&self, now: Instant) -> ReadExtent {
+        let is_due = |at: Option<Instant>| at.is_none_or(|at| at <= now);
+        if !is_due(self.check_at) {
+            ReadExtent::Unskipped
+        } else if is_due(self.full_read_at) {
+            ReadExtent::Full
+        } else {
+            ReadExtent::Ends
+        }
+    }
+
+    /// Returns the runs of deleted numbers that a read skips: the longest runs, and the runs next to the rows in memory.
+    fn deleted_runs(&self, in_memory: &SeqRuns) -> Vec<(i64, i64)> {
+        let mut runs = self.deleted.longest();
+        // Rows with keys are confirmed out of order, so short runs of deleted numbers lie between the rows in memory. The read
+        // would scan each such gap separately, which is slow on MariaDB.
+        for (first, last) in in_memory.as_slice() {
+            runs.extend(self.deleted.run_of(first.saturating_sub(1)));
+            runs.extend(self.deleted.run_of(last.saturating_add(1)));
+        }
+        runs
+    }
+
+    /// Adds the runs between the requeued numbers to `exclude`, and the run from the last of them to the low watermark.
+    fn exclude_gaps_between_requeued(&self, first_requeued: i64, exclude: &mut Vec<(i64, i64)>) {
+        let above_low_watermark = self.low_watermark.get().saturating_add(1);
+        let mut previous = first_requeued - 1;
+        for &seq in self.requeued.iter().chain([&above_low_watermark]) {
+            if previous + 1 < seq {
+                exclude.push((previous + 1, seq - 1));
+            }
+            previous = seq;
+        }
+    }
+
+    /// Returns the lowest number that can still have a row, as far as the relay knows.
     pub(super) fn first_seq(&self, in_memory: &SeqRuns) -> i64 {
-        let known = in_memory.as_slice().first().map(|run| run.0);
-        let known = known.into_iter().chain(self.returned.first().copied());
+        let first_in_memory = in_memory.as_slice().first().map(|(first, _)| *first);
+        let known = first_in_memory
+            .into_iter()
+            .chain(self.requeued.first().copied());
         known.fold(self.read_to.saturating_add(1), i64::min)
     }
 
-    /// Rows come back under these numbers.
-    pub(super) fn returned(&mut self, seqs: impl IntoIterator<Item = i64>) {
+    /// Records that held rows are requeued under these numbers, so that the low watermark does not hide the rows.
+    pub(super) fn on_requeued(&mut self, seqs: impl IntoIterator<Item = i64>) {
         let low_watermark = self.low_watermark.get();
-        self.returned
+        self.requeued
             .extend(seqs.into_iter().filter(|seq| *seq <= low_watermark));
     }
 
-    /// A read returned these rows, the lowest ones. If there are none, the outbox had none to read.
-    pub(super) fn read(&mut self, began: Began, rows: &[OutboxRow], now: Instant) {
+    /// Applies the result of a read of the table. `rows` are the lowest rows that the read has not left out.
+    pub(super) fn on_read(&mut self, start: ReadStart, rows: &[OutboxRow], now: Instant) {
+        // A row with a skipped number shows that the database has reused numbers.
         if rows.iter().any(|row| self.contains(row.seq)) {
             self.reset();
         }
         self.highest = rows.last().map_or(0, |row| row.seq).max(self.highest);
         self.read_to = rows.last().map_or(self.highest, |row| row.seq);
-        if began.extent != Extent::Remaining {
-            self.check_at = Some(now + CHECK_EVERY);
+        if start.extent != ReadExtent::Unskipped {
+            self.check_at = Some(now + CHECK_INTERVAL);
             self.highest_at_check = self.highest;
         }
-        if began.extent == Extent::Full {
-            let took = now.saturating_duration_since(began.at);
-            self.full_read_at = Some(now + took * FULL_READ_SHARE);
+        if start.extent == ReadExtent::Full {
+            let took = now.saturating_duration_since(start.at);
+            self.full_read_at = Some(now + took * FULL_READ_PAUSE_FACTOR);
         }
-        // Fewer rows than asked for can also mean that the byte limit cut the read.
+        // Only an empty read proves that no higher row exists. A short read may have been cut by the limit of bytes.
         let complete_to = rows.last().map_or(i64::MAX, |row| row.seq);
-        self.low_watermark.read(began.proves, complete_to);
-        if began.proves.is_some() && !self.proves() {
-            self.proved = true;
+        self.low_watermark
+            .on_read(start.proved_candidate, complete_to);
+        if start.proved_candidate.is_some() && !self.has_unreached_proof() {
+            self.has_proved_once = true;
         }
-        self.last_read = rows.last().map_or(0, |row| row.seq).max(self.last_read);
-        self.returned.retain(|seq| *seq > complete_to);
+        self.highest_admitted = rows
+            .last()
+            .map_or(0, |row| row.seq)
+            .max(self.highest_admitted);
+        self.requeued.retain(|seq| *seq > complete_to);
         self.deleted.forget_to(self.low_watermark.get());
     }
 
-    /// These rows, which ascend, were admitted without a read.
-    pub(super) fn admitted(&mut self, rows: &[OutboxRow]) {
-        self.last_read = rows.last().map_or(0, |row| row.seq).max(self.last_read);
+    /// Records rows that the engine has admitted without a read. The rows must be sorted by number.
+    pub(super) fn on_admitted(&mut self, rows: &[OutboxRow]) {
+        self.highest_admitted = rows
+            .last()
+            .map_or(0, |row| row.seq)
+            .max(self.highest_admitted);
     }
 
-    /// Whether reads skip this number.
+    /// Returns whether reads skip this number.
     pub(super) fn contains(&self, seq: i64) -> bool {
-        let is_below = seq <= self.low_watermark.get() && !self.returned.contains(&seq);
+        let is_below = seq <= self.low_watermark.get() && !self.requeued.contains(&seq);
         is_below || self.deleted.contains(seq)
     }
 
-    /// Whether a number below `seq` is neither skipped nor known to the caller. The outbox can have a row with such a number.
+    /// Returns whether a number below `seq` is neither skipped nor known to the caller, or a requeued row is unread. The outbox
+    /// can then have an earlier row that the caller has not seen.
     pub(super) fn has_unknown_before(&self, seq: i64, is_known: impl Fn(i64) -> bool) -> bool {
         let mut next = self.low_watermark.get().saturating_add(1);
         while next < seq {
@@ -190,38 +223,40 @@ impl Skipped {
                 None => return true,
             };
         }
-        !self.returned.is_empty()
+        !self.requeued.is_empty()
     }
 
-    /// These rows were deleted, each of them.
-    pub(super) fn deleted(&mut self, seqs: impl IntoIterator<Item = i64>) {
+    /// Records numbers whose rows the relay has certainly deleted.
+    pub(super) fn on_deleted(&mut self, seqs: impl IntoIterator<Item = i64>) {
         let note = |seq: &i64| self.highest = self.highest.max(*seq);
         self.deleted.add(seqs.into_iter().inspect(note));
     }
 
-    /// The last step of proving a low watermark that has not passed.
+    /// Returns the last probe of a candidate for the low watermark that is not proved yet.
     pub(super) const fn last_probe(&self) -> Option<WatermarkProbe> {
-        self.low_watermark.last()
+        self.low_watermark.last_probe()
     }
 
-    /// A low watermark is proved up to a number that reads have not come to yet.
-    const fn proves(&self) -> bool {
-        self.low_watermark.pending().is_some()
+    /// Returns whether a candidate for the low watermark is proved, and the reads have not reached it yet.
+    const fn has_unreached_proof(&self) -> bool {
+        self.low_watermark.proved_candidate().is_some()
     }
 
-    /// Whether there is something to prove. While no events come, there is not.
+    /// Returns whether a probe could raise the low watermark. An idle outbox needs no probes.
     pub(super) const fn wants_proof(&self) -> bool {
-        !self.proves() && (!self.proved || self.last_read > self.low_watermark.get())
+        !self.has_unreached_proof()
+            && (!self.has_proved_once || self.highest_admitted > self.low_watermark.get())
     }
 
-    pub(super) fn probed(&mut self, probe: Option<WatermarkProbe>) {
+    pub(super) fn on_probed(&mut self, probe: Option<WatermarkProbe>) {
+        // A candidate below the low watermark shows that the table's sequence has gone back.
         if probe.is_some_and(|probe| probe.candidate < self.low_watermark.get()) {
             return self.reset();
         }
-        self.low_watermark.probed(probe);
+        self.low_watermark.on_probed(probe);
     }
 
-    /// Forgets everything: numbers can be handed out twice by a failover or a restored backup.
+    /// Forgets all skipped numbers, because the database may reuse them after a failover or a restored backup.
     pub(super) fn reset(&mut self) {
         *self = Self::default();
     }
@@ -251,73 +286,83 @@ mod tests {
         }
     }
 
-    fn probe(candidate: i64, passed: bool) -> Option<WatermarkProbe> {
+    fn open(candidate: i64) -> Option<WatermarkProbe> {
         Some(WatermarkProbe {
             candidate,
             marker: 1,
-            passed,
+            passed: false,
         })
     }
 
-    /// The extent of a read that begins now.
-    fn looks(skipped: &Skipped, now: Instant) -> (i64, Vec<(i64, i64)>) {
-        let look = skipped.look(SeqRuns::of([7_000]), now);
-        (look.low_watermark, look.exclude.as_slice().to_vec())
+    fn passed(candidate: i64) -> Option<WatermarkProbe> {
+        open(candidate).map(|probe| WatermarkProbe {
+            passed: true,
+            ..probe
+        })
     }
 
-    fn read(skipped: &mut Skipped, rows: &[i64], began: Instant, now: Instant) {
-        let look = skipped.look(SeqRuns::default(), began);
+    /// Returns the low watermark and the excluded runs of a read that begins now.
+    fn planned(skipped: &SkippedRanges, now: Instant) -> (i64, Vec<(i64, i64)>) {
+        let plan = skipped.plan_read(SeqRuns::of([7_000]), now);
+        (plan.low_watermark, plan.exclude.as_slice().to_vec())
+    }
+
+    fn read(skipped: &mut SkippedRanges, rows: &[i64], began: Instant, now: Instant) {
+        let plan = skipped.plan_read(SeqRuns::default(), began);
         let rows: Vec<_> = rows.iter().map(|&seq| row(seq)).collect();
-        skipped.read(look.began, &rows, now);
+        skipped.on_read(plan.start, &rows, now);
     }
 
     #[tokio::test(start_paused = true)]
     async fn reads_pass_over_what_is_done() {
-        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        let start = Instant::now();
+        let mut skipped = SkippedRanges::default();
         read(&mut skipped, &[1], start, start);
-        assert_eq!(looks(&skipped, start), (0, vec![(7_000, 7_000)]));
-        skipped.deleted(2_001..=6_999);
+        assert_eq!(planned(&skipped, start), (0, vec![(7_000, 7_000)]));
+        skipped.on_deleted(2_001..=6_999);
         assert_eq!(
-            looks(&skipped, start),
+            planned(&skipped, start),
             (0, vec![(2_001, 7_000)]),
             "in one run"
         );
-        skipped.probed(probe(5_000, true));
+        skipped.on_probed(passed(5_000));
         read(&mut skipped, &[2_000], start, start);
-        assert_eq!(looks(&skipped, start), (2_000, vec![(2_001, 7_000)]));
+        assert_eq!(planned(&skipped, start), (2_000, vec![(2_001, 7_000)]));
         read(&mut skipped, &[], start, start);
-        assert_eq!(looks(&skipped, start), (5_000, vec![(2_001, 7_000)]));
-        skipped.probed(probe(8_000, true));
+        assert_eq!(planned(&skipped, start), (5_000, vec![(2_001, 7_000)]));
+        skipped.on_probed(passed(8_000));
         read(&mut skipped, &[], start, start);
-        assert_eq!(looks(&skipped, start), (8_000, vec![(7_000, 7_000)]));
+        assert_eq!(planned(&skipped, start), (8_000, vec![(7_000, 7_000)]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_full_reads_give_way_to_checks_of_both_ends() {
-        let (start, mut skipped) = (Instant::now(), Skipped::default());
-        skipped.probed(probe(5_000, true));
-        skipped.deleted(2_001..=6_999);
+        let start = Instant::now();
+        let mut skipped = SkippedRanges::default();
+        skipped.on_probed(passed(5_000));
+        skipped.on_deleted(2_001..=6_999);
         let everything = (0, vec![(7_000, 7_000)]);
-        assert_eq!(looks(&skipped, start), everything);
+        assert_eq!(planned(&skipped, start), everything);
         read(&mut skipped, &[1_500], start, start);
-        let later = start + CHECK_EVERY;
+        let later = start + CHECK_INTERVAL;
         let before = later - Duration::from_millis(1);
-        assert_eq!(looks(&skipped, before), (1_500, vec![(2_001, 7_000)]));
-        assert_eq!(looks(&skipped, later), everything);
+        assert_eq!(planned(&skipped, before), (1_500, vec![(2_001, 7_000)]));
+        assert_eq!(planned(&skipped, later), everything);
 
         let slow = later + Duration::from_secs(2);
         read(&mut skipped, &[1_800], later, slow);
         let ends = (0, vec![(1_001, 1_800), (2_001, 5_999), (7_000, 7_000)]);
-        assert_eq!(looks(&skipped, slow + Duration::from_secs(1_999)), ends);
+        assert_eq!(planned(&skipped, slow + Duration::from_secs(1_999)), ends);
         assert_eq!(
-            looks(&skipped, slow + Duration::from_secs(2_000)),
+            planned(&skipped, slow + Duration::from_secs(2_000)),
             everything
         );
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_first_number_is_in_memory_or_after_the_last_read() {
-        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        let start = Instant::now();
+        let mut skipped = SkippedRanges::default();
         let none = SeqRuns::default();
         assert_eq!(skipped.first_seq(&none), 1);
         read(&mut skipped, &[8, 9], start, start);
@@ -330,18 +375,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_new_events_there_is_nothing_to_prove() {
-        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        let start = Instant::now();
+        let mut skipped = SkippedRanges::default();
         assert!(skipped.wants_proof());
-        skipped.probed(probe(0, true));
+        skipped.on_probed(passed(0));
         read(&mut skipped, &[], start, start);
         assert!(!skipped.wants_proof(), "of a new outbox either");
         read(&mut skipped, &[1, 2], start, start);
         assert!(skipped.wants_proof());
-        skipped.probed(probe(2, true));
+        skipped.on_probed(passed(2));
         read(&mut skipped, &[3], start, start);
         read(&mut skipped, &[], start, start);
         assert!(skipped.wants_proof(), "the last event came later");
-        skipped.probed(probe(3, true));
+        skipped.on_probed(passed(3));
         read(&mut skipped, &[], start, start);
         assert!(!skipped.wants_proof());
         read(&mut skipped, &[1], start, start);
@@ -350,33 +396,38 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn numbers_that_come_again_end_all_of_it() {
-        let (start, mut skipped) = (Instant::now(), Skipped::default());
+        let start = Instant::now();
+        let mut skipped = SkippedRanges::default();
         let everything = (0, vec![(7_000, 7_000)]);
-        let fill = |skipped: &mut Skipped| {
-            skipped.probed(probe(5_000, true));
+        let fill = |skipped: &mut SkippedRanges| {
+            skipped.on_probed(passed(5_000));
             read(skipped, &[], start, start);
-            skipped.deleted(5_001..=6_000);
+            skipped.on_deleted(5_001..=6_000);
             assert_eq!(
-                looks(skipped, start),
+                planned(skipped, start),
                 (5_000, vec![(5_001, 6_000), (7_000, 7_000)])
             );
         };
         fill(&mut skipped);
-        skipped.probed(probe(4_999, false));
-        assert_eq!(looks(&skipped, start), everything, "the sequence went back");
+        skipped.on_probed(open(4_999));
+        assert_eq!(
+            planned(&skipped, start),
+            everything,
+            "the sequence went back"
+        );
         fill(&mut skipped);
         read(&mut skipped, &[5_500], start, start);
         assert_eq!(
-            looks(&skipped, start),
+            planned(&skipped, start),
             everything,
             "a number was handed out again"
         );
         fill(&mut skipped);
-        let began = skipped.look(SeqRuns::default(), start).began;
+        let began = skipped.plan_read(SeqRuns::default(), start).start;
         skipped.reset();
-        skipped.read(began, &[], start);
+        skipped.on_read(began, &[], start);
         assert_eq!(
-            looks(&skipped, start),
+            planned(&skipped, start),
             everything,
             "an old read proves nothing"
         );

@@ -1,4 +1,4 @@
-//! Scenes in which an earlier version broke a promise, with an engine over a store in memory.
+//! Runs the engine over a store in memory, in situations in which an earlier version broke a guarantee.
 
 use std::{
     collections::BTreeMap,
@@ -22,19 +22,19 @@ use crate::{
         BrokerError, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker,
         WireMessage,
     },
-    bus::Signal,
     error::{StoreError, StoreErrorKind},
     message::row::SUBJECT_FILTER,
     policy::{Backoff, DeadKeyPolicy},
     relay::{
         RelayOptions,
-        engine::{End, Engine, Mode, Parts},
+        engine::{Engine, EngineExit, EngineMode, EngineParts},
         status::SharedStatus,
     },
     store::{
         Cancellation, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, Lease, OutboxRecord,
         OutboxRow, PoolKind, ReadQuery, RelayStore, Settled, Store, TimerRef, WatermarkProbe,
     },
+    wake::signal::WakeSignal,
 };
 
 fn row(seq: i64, key: Option<&str>, subject: &str, size: usize) -> OutboxRow {
@@ -107,7 +107,7 @@ struct Inner {
     scans: AtomicUsize,
     /// Rows that were moved to the held table.
     moved: AtomicUsize,
-    /// When.
+    /// The time at which each row was moved to the held table.
     moved_at: Mutex<BTreeMap<i64, Instant>>,
 }
 impl Fake {
@@ -381,9 +381,9 @@ impl RelayStore for Fake {
         Ok(())
     }
 }
-/// Events from here on are never confirmed.
+/// The fake publisher never confirms the events with ids from this number on.
 const SILENT: u128 = 1_000_000;
-/// The connection ends at events from here on.
+/// The events with ids from this number on break the fake publisher's connection.
 const FATAL: u128 = 2_000_000;
 /// Answers by subject: `good` is confirmed, `refused` refused, and all else unavailable until it is open.
 #[derive(Debug, Default)]
@@ -400,7 +400,8 @@ struct Pub {
 #[async_trait]
 impl Publisher for Pub {
     fn publish(&self, m: WireMessage) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
-        let (open, delay) = (self.open.clone(), self.delay);
+        let open = self.open.clone();
+        let delay = self.delay;
         let confirmed = Arc::clone(&self.confirmed);
         self.sent.lock().unwrap().extend(m.id);
         let ended = self.ended.clone();
@@ -465,17 +466,17 @@ fn engine(
         first_seq: 0,
     };
     Engine::new(
-        Parts {
+        EngineParts {
             store: store.clone(),
             publisher: Arc::new(publisher),
-            signal: Arc::new(Signal::default()),
+            signal: Arc::new(WakeSignal::default()),
             options,
             source_name: "x".into(),
             status,
         },
         lease,
         Instant::now(),
-        Mode::Run,
+        EngineMode::Continuous,
     )
 }
 
@@ -503,7 +504,7 @@ async fn the_low_watermark_never_passes_rows_that_the_byte_limit_left_out() {
     );
 }
 
-/// Otherwise a relay that takes over in between could publish the dead row after the next one.
+/// If the next row went earlier, a relay that takes over could publish the dead row after the next row.
 #[tokio::test(start_paused = true)]
 async fn a_key_goes_on_when_the_death_of_its_row_is_stored() {
     let store = Fake::default();
@@ -654,8 +655,8 @@ async fn a_failing_row_of_a_batch_sends_no_other_again() {
         .map(|r| (r.id, r.reason, r.attempts))
         .collect();
     assert_eq!(dead, [(3, HeldReason::Dead, 3), (7, HeldReason::Dead, 3)]);
-    let tally = engine.tally();
-    assert_eq!((tally.failed, tally.dead), (6, 2));
+    let counts = engine.counts();
+    assert_eq!((counts.failed, counts.dead), (6, 2));
 }
 
 /// Memory does not grow with what waits while the broker is unavailable, or answers nobody.
@@ -801,7 +802,7 @@ async fn a_move_that_fails_holds_up_no_other_row() {
         SharedStatus::default(),
     );
     let end = tokio::time::timeout(Duration::from_secs(10), first.run(&stop)).await;
-    assert!(matches!(end, Ok(End::Rebuild)), "{end:?}");
+    assert!(matches!(end, Ok(EngineExit::Rebuild)), "{end:?}");
     first.into_undeleted().delete().await;
     let mut second = engine(&store, Pub::default(), options, SharedStatus::default());
     let _ = tokio::time::timeout(Duration::from_secs(10), second.run(&stop)).await;
@@ -814,7 +815,8 @@ async fn a_move_that_fails_holds_up_no_other_row() {
 #[tokio::test(start_paused = true)]
 async fn a_new_engine_does_not_report_the_outage_of_the_one_before() {
     let status = SharedStatus::default();
-    let (store, stop) = (Fake::default(), CancellationToken::new());
+    let store = Fake::default();
+    let stop = CancellationToken::new();
     for down in [true, false] {
         let publisher = Pub {
             down,
@@ -840,7 +842,8 @@ async fn a_database_that_does_not_answer_is_soon_a_problem() {
     ));
     let stop = CancellationToken::new();
     let running = tokio::spawn({
-        let (relay, stop) = (Arc::clone(&relay), stop.clone());
+        let relay = Arc::clone(&relay);
+        let stop = stop.clone();
         async move { relay.run_until(stop).await }
     });
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -864,7 +867,7 @@ async fn a_database_that_does_not_answer_is_soon_a_problem() {
     assert!(running.await.unwrap());
 }
 
-/// One event in ten milliseconds goes to a stream that works, for so long. Returns how long the slowest one waited.
+/// Writes an event for a working stream every ten milliseconds, for `seconds`. Returns the longest wait of these events.
 async fn slowest(store: &Fake, publisher: Pub, seconds: i64) -> Duration {
     const FIRST: i64 = 500_000;
     let confirmed = Arc::clone(&publisher.confirmed);
@@ -932,7 +935,7 @@ async fn rows_that_come_back_leave_room_for_new_ones() {
     assert_eq!(confirmed.lock().unwrap().len(), 41_000);
 }
 
-/// Publishes so many events that a publisher treats as these ids say. Good events beside them wait for less than a second.
+/// Publishes `events` failing events, whose `ids` are `SILENT` or `FATAL`. Asserts that other events wait for less than a second.
 async fn beside_good_ones(events: i64, ids: u128) -> Fake {
     let store = Fake::default();
     for seq in 1..=events {
@@ -1008,7 +1011,8 @@ async fn a_silent_stream_with_many_subjects_stops_no_other() {
         ..Pub::default()
     };
     let confirmed = Arc::clone(&publisher.confirmed);
-    let (options, status) = Default::default();
+    let options = RelayOptions::default();
+    let status = SharedStatus::default();
     let mut engine = engine(&store, publisher, options, status);
     let stop = CancellationToken::new();
     let is_confirmed = |seq: i64| confirmed.lock().unwrap().contains_key(&(seq as u128));
@@ -1043,7 +1047,8 @@ async fn events_without_a_circuit_are_tried_again_after_a_pause() {
         let sent = Arc::clone(&publisher.sent);
         let options = RelayOptions::default().max_buffered_rows(2_000);
         let mut engine = engine(&store, publisher, options, SharedStatus::default());
-        let (stop, time) = (CancellationToken::new(), Duration::from_secs(seconds));
+        let stop = CancellationToken::new();
+        let time = Duration::from_secs(seconds);
         assert!(tokio::time::timeout(time, engine.run(&stop)).await.is_err());
         let sent = sent.lock().unwrap();
         assert!(sent.len() < 2_000 * tries.end, "{} were sent", sent.len());
@@ -1068,10 +1073,8 @@ async fn a_backlog_of_large_events_keeps_no_stream_shut() {
         delay: Duration::from_millis(500),
         ..Pub::default()
     };
-    let (open, confirmed) = (
-        Arc::clone(&publisher.open),
-        Arc::clone(&publisher.confirmed),
-    );
+    let open = Arc::clone(&publisher.open);
+    let confirmed = Arc::clone(&publisher.confirmed);
     let options = RelayOptions::default();
     let mut engine = engine(&store, publisher, options, SharedStatus::default());
     let stop = CancellationToken::new();

@@ -17,9 +17,10 @@ use uuid::Uuid;
 
 use super::super::{
     RelayOptions,
-    returning::{Returning, Search},
-    scheduler::{Move, Scheduler},
-    skip::{Began, Skipped},
+    options::RequeueLimits,
+    requeue::{HeldSearch, Requeuer},
+    scheduler::{PendingMove, RelayScheduler},
+    skip::{ReadStart, SkippedRanges},
 };
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
@@ -32,6 +33,10 @@ const ROWS: i64 = 80;
 /// Rows that one read, and one search, returns at most.
 const READ: usize = 6;
 const FOUND: usize = 4;
+const REQUEUE_LIMITS: RequeueLimits = RequeueLimits {
+    rows: FOUND as u32,
+    bytes: 3,
+};
 
 struct Held {
     row: OutboxRow,
@@ -53,14 +58,14 @@ struct Tables {
 }
 
 impl Tables {
-    fn hold(&mut self, moves: &[Move], on_dead_event: DeadKeyPolicy, now: Instant) -> bool {
+    fn hold(&mut self, moves: &[PendingMove], on_dead_event: DeadKeyPolicy, now: Instant) -> bool {
         if moves
             .iter()
             .any(|one| !self.outbox.contains_key(&one.hold.seq))
         {
             return false;
         }
-        for Move { hold, .. } in moves {
+        for PendingMove { hold, .. } in moves {
             if let Some(mut row) = self.outbox.remove(&hold.seq) {
                 row.attempts = hold.attempts;
                 let keeps =
@@ -106,20 +111,20 @@ impl Tables {
         }
     }
 
-    fn search(&self, search: &Search, open: &[String], now: Instant) -> Vec<HeldSummary> {
+    fn search(&self, search: &HeldSearch, open: &[String], now: Instant) -> Vec<HeldSummary> {
         let all = self.held.keys().map(|id| self.head(*id, now));
         let mut found: Vec<_> = match search {
-            Search::Due => all
+            HeldSearch::Due => all
                 .filter(|head| head.due && head.reason == HeldReason::Retrying)
                 .filter(|head| !open.contains(&head.subject))
                 .collect(),
-            Search::Walk(HeldFrom::Number(from)) => all
+            HeldSearch::Walk(HeldFrom::Number(from)) => all
                 .filter(|head| head.key.is_none() && head.seq >= Some(*from))
                 .collect(),
-            Search::Walk(HeldFrom::Key(from)) => all
+            HeldSearch::Walk(HeldFrom::Key(from)) => all
                 .filter(|head| head.key.as_ref() >= Some(from) && head.seq.is_some())
                 .collect(),
-            Search::Key(from) => all
+            HeldSearch::Key(from) => all
                 .filter(|head| head.key.as_deref() >= Some(&**from) && head.seq.is_some())
                 .collect(),
         };
@@ -156,7 +161,7 @@ impl Tables {
 struct Read {
     low_watermark: i64,
     exclude: SeqRuns,
-    began: Began,
+    began: ReadStart,
     returned: HashSet<i64>,
     ask: bool,
     rows: Option<Vec<OutboxRow>>,
@@ -166,17 +171,17 @@ struct Read {
 /// A statement, or several that follow each other. It takes effect, and is answered later.
 enum Task {
     Delete(Vec<Settled>, bool),
-    Hold(Vec<Move>, bool),
+    Hold(Vec<PendingMove>, bool),
     BringBack(Vec<HeldSummary>, Box<Self>),
     Read(Box<Read>),
-    Search(Search, Vec<String>, Option<Vec<HeldSummary>>),
+    Search(HeldSearch, Vec<String>, Option<Vec<HeldSummary>>),
 }
 
 struct Relay {
     lease: u32,
-    scheduler: Scheduler,
-    returning: Returning,
-    past: Skipped,
+    scheduler: RelayScheduler,
+    requeuer: Requeuer,
+    skipped: SkippedRanges,
     table: bool,
     searching: bool,
     window: Vec<i64>,
@@ -310,7 +315,7 @@ impl World {
                 sequence: 1,
                 duplicate: false,
             };
-            self.relay.scheduler.confirmed(seq, &receipt, self.now);
+            self.relay.scheduler.on_confirmed(seq, &receipt, self.now);
             return;
         };
         // A message whose confirmation is lost may have been stored.
@@ -318,18 +323,21 @@ impl World {
             self.publish(&row);
         }
         let failure = PublishFailure::new(kind, "no");
-        self.relay.scheduler.failed(seq, &failure, self.now);
+        self.relay.scheduler.on_failed(seq, &failure, self.now);
     }
 
     /// The steps of the engine before it waits.
     fn begin(&mut self) {
-        let (relay, now) = (&mut self.relay, self.now);
-        if relay.scheduler.take_may_return() {
-            relay.returning.wanted(now);
+        let relay = &mut self.relay;
+        let now = self.now;
+        if relay.scheduler.take_walk_request() {
+            relay.requeuer.request_walk(now);
         }
-        relay.returning.free(relay.scheduler.take_free_keys());
-        if let Some(at) = relay.scheduler.take_next_due() {
-            relay.returning.due(at);
+        relay
+            .requeuer
+            .add_freed_keys(relay.scheduler.take_freed_keys());
+        if let Some(at) = relay.scheduler.take_next_retry_at() {
+            relay.requeuer.on_row_due_at(at);
         }
         let confirmed = relay.scheduler.take_confirmed();
         if !confirmed.is_empty() {
@@ -349,40 +357,22 @@ impl World {
         }
         if !relay.searching
             && has_room
-            && let Some(search) = relay.returning.search(now)
+            && let Some(search) = relay.requeuer.next_search(now)
         {
             relay.searching = true;
             relay.scheduler.circuits.close_empty(now);
-            let open = relay.scheduler.circuits.iter();
-            let open = open.map(|(subject, _)| subject.to_owned()).collect();
+            let open = relay.scheduler.circuits.open_subjects();
             self.tasks
                 .push((relay.lease, Task::Search(search, open, None)));
         }
-        if !relay.table && has_room && (relay.returning.has_chosen() || self.rng.usize(..4) == 0) {
-            relay.table = true;
-            let heads = relay.returning.take_chosen();
-            let returned: HashSet<i64> = heads.iter().filter_map(|head| head.seq).collect();
-            relay.past.returned(returned.iter().copied());
-            let look = relay.past.look(relay.scheduler.numbers(), now);
-            let read = Task::Read(Box::new(Read {
-                low_watermark: look.low_watermark,
-                exclude: look.exclude,
-                began: look.began,
-                returned,
-                ask: relay.returning.keys_held(),
-                rows: None,
-                lowest: None,
-            }));
-            let task = match heads.is_empty() {
-                true => read,
-                false => Task::BringBack(heads, Box::new(read)),
-            };
+        if !relay.table && has_room && (relay.requeuer.has_chosen() || self.rng.usize(..4) == 0) {
+            let task = relay.start_read(now);
             self.tasks.push((relay.lease, task));
         }
         while relay.window.len() < 5
-            && let Some(seq) = relay.scheduler.next(now)
+            && let Some(seq) = relay.scheduler.next_to_send(now)
         {
-            relay.scheduler.sent(seq);
+            relay.scheduler.on_sent(seq);
             relay.window.push(seq);
         }
     }
@@ -394,7 +384,8 @@ impl World {
         }
         let place = self.rng.usize(..self.tasks.len());
         let (lease, task) = self.tasks.swap_remove(place);
-        let (tables, now) = (&mut self.tables, self.now);
+        let tables = &mut self.tables;
+        let now = self.now;
         let on_dead_event = self.relay.scheduler.on_dead_event;
         let owns = lease == tables.lease;
         let next = match task {
@@ -443,36 +434,37 @@ impl World {
     }
 
     fn answered(&mut self, task: Task) {
-        let (relay, now) = (&mut self.relay, self.now);
+        let relay = &mut self.relay;
+        let now = self.now;
         match task {
             Task::Delete(rows, _) => {
-                relay.past.deleted(rows.iter().map(|row| row.seq));
-                relay.scheduler.deleted(&rows);
+                relay.skipped.on_deleted(rows.iter().map(|row| row.seq));
+                relay.scheduler.on_deleted(&rows);
             }
             Task::Hold(moves, _) => {
                 relay.table = false;
-                relay.returning.held(&moves, now);
-                relay.scheduler.moved(&moves);
+                relay.requeuer.on_moved(&moves, now);
+                relay.scheduler.on_moved(&moves);
             }
             Task::Read(read) => {
                 relay.table = false;
-                relay.returning.arrived();
-                let (rows, lowest) = (
-                    read.rows.unwrap_or_default(),
-                    read.lowest.unwrap_or_default(),
-                );
-                relay.past.read(read.began, &rows, now);
+                relay.requeuer.on_requeue_ended();
+                let rows = read.rows.unwrap_or_default();
+                let lowest = read.lowest.unwrap_or_default();
+                relay.skipped.on_read(read.began, &rows, now);
                 relay.scheduler.admit(rows, &lowest, &read.returned);
             }
             Task::Search(search, _, found) => {
                 relay.searching = false;
-                if search == Search::Due {
-                    relay.returning.next_due(None, Duration::from_secs(1), now);
+                if search == HeldSearch::Due {
+                    relay
+                        .requeuer
+                        .schedule_due_search(None, Duration::from_secs(1), now);
                 }
                 let found = found.unwrap_or_default();
                 relay
-                    .returning
-                    .found(search, found, FOUND, 3, &mut relay.scheduler, now);
+                    .requeuer
+                    .on_found(search, found, REQUEUE_LIMITS, &mut relay.scheduler, now);
             }
             Task::BringBack(..) => {}
         }
@@ -490,12 +482,12 @@ impl World {
             })
         };
         match relay.probe.take() {
-            None if relay.past.wants_proof() => {
+            None if relay.skipped.wants_proof() => {
                 relay.probe = Some((self.tables.next, open().collect()));
-                relay.past.probed(proved(self.tables.next, false));
+                relay.skipped.on_probed(proved(self.tables.next, false));
             }
             Some((candidate, writers)) if !open().any(|id| writers.contains(&id)) => {
-                relay.past.probed(proved(candidate, true));
+                relay.skipped.on_probed(proved(candidate, true));
             }
             other => relay.probe = other,
         }
@@ -514,7 +506,9 @@ impl World {
                 if held.seq.is_none() {
                     self.replayed.insert(held.row.id);
                 }
-                (held.reason, held.due, held.row.attempts) = (HeldReason::Retrying, self.now, 0);
+                held.reason = HeldReason::Retrying;
+                held.due = self.now;
+                held.row.attempts = 0;
             }
         }
     }
@@ -555,13 +549,35 @@ impl Relay {
     fn new(lease: u32, options: &RelayOptions, now: Instant) -> Self {
         Self {
             lease,
-            scheduler: Scheduler::new(options),
-            returning: Returning::new(now),
-            past: Skipped::default(),
+            scheduler: RelayScheduler::new(options),
+            requeuer: Requeuer::new(now),
+            skipped: SkippedRanges::default(),
             table: false,
             searching: false,
             window: Vec::new(),
             probe: None,
+        }
+    }
+
+    fn start_read(&mut self, now: Instant) -> Task {
+        self.table = true;
+        let heads = self.requeuer.take_chosen();
+        let returned: HashSet<i64> = heads.iter().filter_map(|head| head.seq).collect();
+        self.skipped.on_requeued(returned.iter().copied());
+        let plan = self.skipped.plan_read(self.scheduler.in_memory(), now);
+        let read = Task::Read(Box::new(Read {
+            low_watermark: plan.low_watermark,
+            exclude: plan.exclude,
+            began: plan.start,
+            returned,
+            ask: self.requeuer.keys_may_be_held(),
+            rows: None,
+            lowest: None,
+        }));
+        if heads.is_empty() {
+            read
+        } else {
+            Task::BringBack(heads, Box::new(read))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The future that writes an event.
+//! Defines the future that `publish` returns.
 
 use std::{
     fmt,

@@ -1,0 +1,112 @@
+//! Defines the results that the engine waits for: the broker's answers, and the outcomes of statements.
+
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::running::StatementKind;
+use crate::{
+    broker::{PublishAck, PublishFailure},
+    error::StoreError,
+    relay::{requeue::HeldSearch, scheduler::PendingMove, skip::ReadStart},
+    store::{HeldSummary, OutboxRow, Settled, WatermarkProbe, WriteOutcome},
+};
+
+/// The most kept events of a stream that one statement deletes.
+pub(super) const PRUNE_ROWS: u32 = 1000;
+
+/// The broker's answer for rows in flight.
+pub(super) enum BrokerAnswer {
+    /// The publisher has answered for one row.
+    Published {
+        seq: i64,
+        result: Result<PublishAck, PublishFailure>,
+    },
+    /// The queue writer has answered for a run, which is a row with the following rows of its key.
+    Written {
+        run: Vec<i64>,
+        result: Result<WriteOutcome, PublishFailure>,
+    },
+}
+
+/// The result of a statement's task, with the inputs that the engine needs to apply the result.
+pub(super) enum StatementOutcome {
+    Read(ReadOutcome),
+    /// Rows were moved to the held table. A failed requeue also has this outcome, with no moves.
+    Moved {
+        moves: Vec<PendingMove>,
+        result: Result<(), StoreError>,
+    },
+    Deleted {
+        rows: Vec<Settled>,
+        /// The number of rows that the statement has found.
+        result: Result<u64, StoreError>,
+    },
+    Searched {
+        search: HeldSearch,
+        result: Result<FoundHeldRows, StoreError>,
+    },
+    Renewed {
+        sent_at: Instant,
+        result: Result<(), StoreError>,
+    },
+    WatermarkProbed(Result<Option<WatermarkProbe>, StoreError>),
+    Pruned(Result<PrunedEvents, StoreError>),
+}
+
+impl StatementOutcome {
+    pub(super) const fn kind(&self) -> StatementKind {
+        match self {
+            Self::Read(_) | Self::Moved { .. } => StatementKind::ReadOrMove,
+            Self::Deleted { .. } => StatementKind::Deletion,
+            Self::Searched { .. } => StatementKind::Search,
+            Self::Renewed { .. } => StatementKind::Renewal,
+            Self::WatermarkProbed(_) => StatementKind::WatermarkProbe,
+            Self::Pruned(_) => StatementKind::Pruning,
+        }
+    }
+}
+
+pub(super) struct ReadOutcome {
+    pub(super) start: ReadStart,
+    pub(super) source: RowSource,
+    /// The numbers of the held rows that were requeued just before the read.
+    pub(super) requeued: HashSet<i64>,
+    pub(super) result: Result<ReadRows, StoreError>,
+}
+
+/// The place from which the store has taken the rows of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowSource {
+    /// The store has queried the outbox's table.
+    Table,
+    /// The database had sent the rows to the store, by logical replication.
+    Replication,
+}
+
+pub(super) struct ReadRows {
+    pub(super) rows: Vec<OutboxRow>,
+    /// The lowest held number of each key of `rows` that has held rows.
+    pub(super) lowest_held: HashMap<String, i64>,
+}
+
+pub(super) struct FoundHeldRows {
+    pub(super) rows: Vec<HeldSummary>,
+    /// The time until the next held row is due. Only a search for due rows asks for this time.
+    pub(super) next_due: Option<Duration>,
+}
+
+#[derive(Default)]
+pub(super) struct PrunedEvents {
+    pub(super) rows: u64,
+    pub(super) unchecked_streams: Vec<UncheckedStream>,
+}
+
+/// A stream whose kept events were not pruned, because the stream could not be checked for a loss.
+pub(super) struct UncheckedStream {
+    pub(super) name: String,
+    pub(super) reason: String,
+}
