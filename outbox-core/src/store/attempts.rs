@@ -1,4 +1,5 @@
-//! The attempt log: the failed and unfinished attempts at a message.
+//! The attempt log records the failed and the unfinished attempts at a message. This module defines what the executor
+//! reads from the log, and what it writes.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,19 +8,19 @@ use uuid::Uuid;
 /// The earlier attempts at a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AttemptLog {
-    /// Failures that were recorded and counted.
+    /// The number of failures that count towards `max_attempts`.
     pub attempts: u32,
-    /// Starts whose end was never recorded: the process died, or is still at it.
+    /// The number of starts without a recorded end. The process of such a start has died, or still runs the handler.
     pub open_starts: u32,
-    /// Those of them that were isolated.
+    /// The number of open starts during which the message was isolated. They count towards `max_crashes`.
     pub isolated_starts: u32,
-    /// One of them is still exclusive. It is running, or its process has died within the last ack wait.
+    /// An open start is still exclusive. Its handler is running, or its process has died within the last ack wait.
     pub running: bool,
-    /// Ends with [`Charge::Uncounted`] since the last counted one.
+    /// The number of failures with [`Charge::Uncounted`] since the last failure that counted as an attempt.
     pub uncounted: u32,
-    /// The number of the latest [`Charge::Wait`].
+    /// How often the message has waited for a service or an earlier version. [`Charge::Wait`] sets this number.
     pub waits: u32,
-    /// When `waits` was last set to 1.
+    /// The time at which the current series of waits began, which is when `waits` was last set to 1.
     pub waiting_since: Option<SystemTime>,
     /// The handler has ended its transaction, so the message must become a dead letter.
     pub transaction_ended: bool,
@@ -62,24 +63,26 @@ pub struct RetryNote {
 /// A start that is recorded before the handler runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AttemptStart {
-    /// Identifies the start. Recording the same start again changes nothing but its expiry.
+    /// The id of the start. Recording a start with this id again changes only its expiry.
     pub start: Uuid,
     /// This is a first delivery, so the log probably has nothing about the message.
     pub first: bool,
-    /// No other handler runs.
+    /// The message is isolated: no other handler of the runtime runs during this attempt.
     pub isolated: bool,
-    /// For how long no other start is recorded, unless this one ends before. Zero if copies may run at the same time.
+    /// For this time, or until this start ends, the log refuses other starts of the message. Zero lets copies of the
+    /// message run at the same time.
     pub exclusive_for: Duration,
 }
 
-/// How a start ended.
+/// The end of an attempt that has not succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttemptEnd {
-    /// Identifies the start, even if that was not recorded. Recording its end again changes nothing.
+    /// The id of the start, or a new id if no start was recorded. Recording an end with this id again changes nothing.
     pub start: Uuid,
-    /// The start had been recorded and is to be closed.
+    /// The start was recorded, so this end closes it.
     pub opened: bool,
-    /// It was isolated. Its end shows that the message did not cause the earlier crashes, so no start stays open.
+    /// The message was isolated and has not crashed the process. So it did not cause the earlier crashes either, and
+    /// this end closes all its open starts.
     pub isolated: bool,
     /// How the failure counts.
     pub charge: Charge,
@@ -98,6 +101,6 @@ pub enum Charge {
     Wait(u32),
     /// Adds one to `attempts`, and resets `uncounted`.
     Attempt,
-    /// As `Attempt`, and sets `transaction_ended`.
+    /// Counts like `Attempt`, and also sets `transaction_ended`.
     TransactionEnded,
 }

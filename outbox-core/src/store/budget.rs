@@ -1,4 +1,4 @@
-//! Divides the handlers' connections among the consumers of a bus.
+//! The budget divides the handlers' connections among the consumers of a bus, so that a slow consumer cannot take all.
 //!
 //! A consumer can use the connections that the others do not need, except a reserve: one for each consumer that has
 //! none, and at most half of all. A free connection goes to the waiting consumer that has the fewest.
@@ -11,30 +11,39 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// Clones are the same budget.
+/// The connections that the handlers of a bus can use. All clones share one budget.
 #[derive(Debug, Clone)]
-pub(crate) struct ConnectionBudget(Arc<Mutex<State>>);
+pub(crate) struct ConnectionBudget(Arc<Mutex<BudgetState>>);
 
 #[derive(Debug)]
-struct State {
+struct BudgetState {
     total: usize,
-    accounts: HashMap<u64, Account>,
-    /// Increases with each new account and each grant.
+    accounts: HashMap<u64, ConsumerAccount>,
+    /// A counter that gives each account its id, and each grant its place in time.
     sequence: u64,
 }
 
 #[derive(Debug, Default)]
-struct Account {
+struct ConsumerAccount {
     in_use: usize,
+    /// The sequence number of the account's last grant. Consumers with equally many connections take turns by it.
     last_grant: u64,
-    waiting: VecDeque<(ConnectionShare, oneshot::Sender<ConnectionPermit>)>,
+    waiting: VecDeque<PermitRequest>,
+}
+
+/// A call of [`ConnectionShare::acquire`] that waits.
+#[derive(Debug)]
+struct PermitRequest {
+    share: ConnectionShare,
+    waiter: oneshot::Sender<ConnectionPermit>,
 }
 
 /// One consumer's access to the budget. The consumer leaves the budget with the last clone.
 #[derive(Debug, Clone)]
-pub(crate) struct ConnectionShare(Arc<Member>);
+pub(crate) struct ConnectionShare(Arc<Membership>);
 
-struct Member {
+/// Keeps a consumer's account in the budget until it is dropped.
+struct Membership {
     budget: ConnectionBudget,
     id: u64,
 }
@@ -43,14 +52,14 @@ struct Member {
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit(ConnectionShare);
 
-/// The most connections of `total` that one consumer gets beside so many idle consumers.
+/// Returns how many of `total` connections can be in use while `idle` consumers keep their reserve.
 pub(crate) fn largest_share(total: usize, idle: usize) -> usize {
     total - idle.min(total / 2)
 }
 
 impl ConnectionBudget {
     pub(crate) fn new(total: usize) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(BudgetState {
             total: total.max(1),
             accounts: HashMap::new(),
             sequence: 0,
@@ -61,38 +70,41 @@ impl ConnectionBudget {
         let mut state = self.0.lock();
         state.sequence += 1;
         let id = state.sequence;
-        state.accounts.insert(id, Account::default());
+        state.accounts.insert(id, ConsumerAccount::default());
         let budget = self.clone();
-        ConnectionShare(Arc::new(Member { budget, id }))
+        ConnectionShare(Arc::new(Membership { budget, id }))
     }
 
-    /// Changes an account, and grants what is free afterwards.
-    fn update(&self, id: u64, change: impl FnOnce(&mut Account)) {
+    /// Changes an account, and then grants the free connections to waiting requests.
+    fn update(&self, id: u64, change: impl FnOnce(&mut ConsumerAccount)) {
         let mut state = self.0.lock();
         if let Some(account) = state.accounts.get_mut(&id) {
             change(account);
         }
-        // Dropping a share or a permit takes the lock, so both leave it first.
-        let (mut granted, mut cancelled) = (Vec::new(), Vec::new());
-        while let Some(account) = state.next() {
+        // Dropping a share or a permit can take the lock again, which would deadlock. So the requests are collected
+        // here, and answered or dropped after the lock is released.
+        let mut granted = Vec::new();
+        let mut cancelled = Vec::new();
+        while let Some(account) = state.next_to_serve() {
             match account.waiting.pop_front() {
-                Some((share, waiter)) if !waiter.is_closed() => {
+                Some(request) if !request.waiter.is_closed() => {
                     account.in_use += 1;
-                    granted.push((waiter, ConnectionPermit(share)));
+                    granted.push(request);
                 }
                 request => cancelled.push(request),
             }
         }
         drop(state);
-        for (waiter, permit) in granted {
-            let _ = waiter.send(permit);
+        for PermitRequest { share, waiter } in granted {
+            // If the waiter has just left, the permit is dropped here, which frees the connection again.
+            let _ = waiter.send(ConnectionPermit(share));
         }
     }
 }
 
-impl State {
-    /// The account whose oldest request can be granted now.
-    fn next(&mut self) -> Option<&mut Account> {
+impl BudgetState {
+    /// Returns the account whose oldest request can be granted now, and notes the grant.
+    fn next_to_serve(&mut self) -> Option<&mut ConsumerAccount> {
         let in_use = || self.accounts.values().map(|account| account.in_use);
         let used: usize = in_use().sum();
         let idle = in_use().filter(|in_use| *in_use == 0).count();
@@ -115,12 +127,15 @@ impl State {
 }
 
 impl ConnectionShare {
-    /// Waits for a connection. Cancel safe.
+    /// Waits for the right to use a connection. This method is cancel safe.
     pub(crate) async fn acquire(&self) -> ConnectionPermit {
         loop {
             let (waiter, granted) = oneshot::channel();
-            let request = (self.clone(), waiter);
-            let enqueue = |account: &mut Account| account.waiting.push_back(request);
+            let request = PermitRequest {
+                share: self.clone(),
+                waiter,
+            };
+            let enqueue = |account: &mut ConsumerAccount| account.waiting.push_back(request);
             self.0.budget.update(self.0.id, enqueue);
             if let Ok(permit) = granted.await {
                 return permit;
@@ -131,18 +146,18 @@ impl ConnectionShare {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let Member { budget, id } = &*self.0.0;
+        let Membership { budget, id } = &*self.0.0;
         budget.update(*id, |account| account.in_use -= 1);
     }
 }
 
-impl Drop for Member {
+impl Drop for Membership {
     fn drop(&mut self) {
         self.budget.0.lock().accounts.remove(&self.id);
     }
 }
 
-impl std::fmt::Debug for Member {
+impl std::fmt::Debug for Membership {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Member").field(&self.id).finish()
     }
@@ -176,9 +191,12 @@ mod tests {
     fn a_free_connection_goes_to_the_consumer_with_the_fewest() {
         for total in [1, 10] {
             let budget = ConnectionBudget::new(total);
-            let (slow, quick) = (budget.join(), budget.join());
-            let (mut many, _few) = (take_all(&slow), take_all(&quick));
-            let (mut first, mut second) = (slow.acquire().boxed(), quick.acquire().boxed());
+            let slow = budget.join();
+            let quick = budget.join();
+            let mut many = take_all(&slow);
+            let _few = take_all(&quick);
+            let mut first = slow.acquire().boxed();
+            let mut second = quick.acquire().boxed();
             assert!((&mut first).now_or_never().is_none());
             assert!((&mut second).now_or_never().is_none());
             many.pop();

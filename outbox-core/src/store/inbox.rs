@@ -1,4 +1,4 @@
-//! The inbox: a store's record of handled messages.
+//! This module defines what the consumers need from a store: the inbox, the attempt log, and the versions of entities.
 
 use std::time::{Duration, SystemTime};
 
@@ -52,7 +52,7 @@ pub enum CallFailure {
     Database,
     /// The handler's future was dropped. A statement can still be running.
     Cancelled,
-    /// Any other error, or a panic.
+    /// The handler returned an error that is not from the database, or panicked.
     Other,
 }
 
@@ -73,10 +73,10 @@ pub struct Aborted {
 /// In the attempt log, `id` is [`MessageKey::id_in_source`].
 #[async_trait]
 pub trait InboxStore: Store {
-    /// Records that a consumer handles `messages`, inside `tx`. Returns for each whether it is new. If a message is in
-    /// `messages` twice, the second is [`Duplicate`](Recorded::Duplicate).
+    /// Inserts the inbox rows of `messages` in `tx`, and returns for each message whether it is new. If a message is in
+    /// `messages` twice, the second is a [`Duplicate`](Recorded::Duplicate).
     ///
-    /// A concurrent transaction that has recorded the same id and not ended is waited for. The rows can stay
+    /// If an open transaction has recorded the same id, this method waits for that transaction. The rows can stay
     /// [`Unfinished`](Recorded::Unfinished) until [`commit_recorded`](Self::commit_recorded) gets the same `writer`.
     ///
     /// # Errors
@@ -89,9 +89,8 @@ pub trait InboxStore: Store {
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError>;
 
-    /// Begins a guarded transaction on the handlers' connections and [records](Self::record) in it that
-    /// a consumer handles `messages`. Stores can do both in fewer round trips than one after
-    /// the other takes.
+    /// Begins a guarded transaction on the handlers' connections, and [records](Self::record) `messages` in it. The two
+    /// steps are one method, so that a store can save round trips.
     ///
     /// Only [`commit_recorded`](Self::commit_recorded) completes the transaction. A handler's own COMMIT must fail, or
     /// leave the rows [`Unfinished`](Recorded::Unfinished).
@@ -128,24 +127,26 @@ pub trait InboxStore: Store {
         failure: CallFailure,
     ) -> Result<Aborted, StoreError>;
 
-    /// Whether a handler's error is trouble of a database that still answers: a lock time-out, a full disk, or no free connection.
+    /// Returns whether a handler's error shows that the database answers, but cannot do the work. Examples are a lock
+    /// time-out, a full disk, and a lack of free connections.
     fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
-    /// Whether `error`, from a checkpoint or a commit, shows that the handler's last statements have committed one by one.
+    /// Returns whether the `error` of a checkpoint or a commit shows that the handler has ended its transaction, so
+    /// that its last statements have committed one by one.
     fn is_autocommit(&self, error: &StoreError) -> bool;
 
-    /// Records handled messages outside a transaction, if all are new. After `false`, some of them may be recorded, and
-    /// the caller uses [`begin_recorded`](Self::begin_recorded).
+    /// Tries to record handled messages without a transaction, and returns `true` if all were new and are recorded.
+    /// After `false`, some messages may be recorded, and the caller uses [`begin_recorded`](Self::begin_recorded).
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool;
 
     /// The maximum number of connections for handlers.
     fn handler_connections(&self) -> usize;
 
-    /// Whether only one transaction can write at a time.
+    /// Returns whether the database lets only one transaction write at a time, as SQLite does.
     fn has_single_writer(&self) -> bool;
 
-    /// A sentence for the health report if the database can hide rows from this process, or would refuse connections that
-    /// the process can need.
+    /// Returns a warning for the health report if the database can hide rows from this process, or would refuse
+    /// connections that the process can need.
     ///
     /// # Errors
     ///
@@ -163,9 +164,11 @@ pub trait InboxStore: Store {
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError>;
 
-    /// Deletes inbox rows and attempts of `consumers` that are older than `age`, in steps. A step looks at up to
-    /// `limit` rows of each table, the oldest first, and begins where the last one has ended. Rows of other consumers
-    /// stay, since their services may need them for longer. So do the inbox rows of dead letters.
+    /// Runs one step of deleting the inbox rows and attempts of `consumers` that are older than `age`. A step reads up
+    /// to `limit` rows of each table, the oldest first, and continues from `pruned`.
+    ///
+    /// The rows of other consumers stay, because their services may need them for longer. The inbox rows of dead
+    /// letters stay, too.
     ///
     /// # Errors
     ///
@@ -178,8 +181,8 @@ pub trait InboxStore: Store {
         pruned: &mut PruneProgress,
     ) -> Result<(), StoreError>;
 
-    /// How long ago `consumer` handled the oldest and the latest message of which there are rows; failed attempts count
-    /// as well. `None` if there are no rows.
+    /// Returns the ages of the oldest and the latest row that `consumer` has in the inbox and the attempt log. Returns
+    /// `None` if the consumer has no rows.
     ///
     /// # Errors
     ///
@@ -229,7 +232,7 @@ pub trait InboxStore: Store {
         skipped: &[MessageKey],
     ) -> Result<(), StoreError>;
 
-    /// Reads the earlier attempts. All counts are zero if there are none.
+    /// Reads the earlier attempts at a message. All counts are zero if the log does not have the message.
     ///
     /// # Errors
     ///
@@ -261,7 +264,7 @@ pub trait InboxStore: Store {
         start: &AttemptStart,
     ) -> Result<(), StoreError>;
 
-    /// Records how a start ended. Returns what is then known of the attempts.
+    /// Records the end of an attempt, and returns the message's log with this end.
     ///
     /// # Errors
     ///
@@ -285,16 +288,16 @@ pub trait InboxStore: Store {
         note: &RetryNote,
     ) -> Result<(), StoreError>;
 
-    /// Forgets the attempts: a success, a duplicate, a dead letter, or a replay that starts afresh. Nothing is forgotten while
-    /// another start than `own` is exclusive.
+    /// Removes a message from the attempt log, after a success, a duplicate or a dead letter, or before a replay. The
+    /// message stays while a start other than `own` is exclusive.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError>;
 
-    /// The last version of `entity` that `consumer` has applied; 0 if none. Until the end of `tx`, no other transaction changes
-    /// a version above 0.
+    /// Returns the last version of `entity` that `consumer` has applied, or 0 if there is none. Until `tx` ends, no
+    /// other transaction changes a version above 0.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The state of a store during one inbox transaction.
+//! An [`InboxWriter`] carries what a store must remember between the statements of one inbox transaction.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ pub struct InboxWriter {
 }
 
 impl InboxWriter {
-    /// A writer for the consumer with this name.
+    /// Creates a writer for the consumer with this name.
     pub fn new(consumer: impl Into<Arc<str>>) -> Self {
         Self {
             consumer: consumer.into(),
@@ -25,7 +25,8 @@ impl InboxWriter {
         }
     }
 
-    /// Lets the server end the transaction if this process sends nothing for so long. Otherwise a frozen process keeps its locks.
+    /// Lets the server end the transaction if this process sends nothing for `limit`. Otherwise a frozen process would
+    /// keep its locks.
     #[must_use]
     pub const fn with_idle_limit(mut self, limit: Duration) -> Self {
         self.idle_limit = Some(limit);
@@ -42,7 +43,8 @@ impl InboxWriter {
         &self.consumer
     }
 
-    /// Notes how the store finds the transaction's session on the server, to cancel a statement of the handler.
+    /// Notes how the store finds the transaction's session on the server. The store needs the session to cancel a
+    /// statement of the handler.
     pub fn set_session(&self, session: Option<String>) {
         *self.session.lock() = session;
     }

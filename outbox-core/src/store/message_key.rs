@@ -1,4 +1,4 @@
-//! Which message is which: ids, and what the inbox knows of them.
+//! This module defines how the inbox identifies a message, and tells a copy from another message with the same id.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -45,14 +45,14 @@ impl MessageKey {
         self.id
     }
 
-    /// The UUIDv5 of source and id: the message's key in the attempt log, and in the inbox if another source has used
-    /// the same id.
+    /// Returns the UUIDv5 of source and id. The attempt log always uses this id. The inbox uses it if another source
+    /// has used the message's own id.
     #[must_use]
     pub const fn id_in_source(&self) -> Uuid {
         self.in_source
     }
 
-    /// A hash of source and id in the first eight bytes, and one of type and payload in the last eight.
+    /// Returns a hash of source and id in the first eight bytes, and a hash of type and payload in the last eight.
     #[must_use]
     pub fn fingerprint(&self) -> Uuid {
         let mut bytes = *self.in_source.as_bytes();
@@ -60,7 +60,7 @@ impl MessageKey {
         Uuid::from_bytes(bytes)
     }
 
-    /// Compares the message with one that is recorded under the same id, by that one's fingerprint.
+    /// Compares this message with the fingerprint `recorded` of a message that has the same id.
     #[must_use]
     pub fn compare(&self, recorded: Uuid) -> Identity {
         let own = self.fingerprint();
@@ -71,7 +71,8 @@ impl MessageKey {
         }
     }
 
-    /// The key of an edited message. With the fingerprint of its original, a later delivery of the original is a copy.
+    /// Returns the key of a message that an operator has edited, with the `fingerprint` of the original. The inbox then
+    /// drops a later delivery of the original as a duplicate.
     ///
     /// A fingerprint of another source or id changes nothing.
     #[must_use]
@@ -87,7 +88,8 @@ impl MessageKey {
         }
     }
 
-    /// The key under which a replay records a message whose id was reused: its id is made of source, id and content.
+    /// Returns a second key for a message whose id another message has used. A replay records the message under this
+    /// key, whose id is made of source, id and content.
     #[must_use]
     pub fn apart(&self) -> Self {
         Self {
@@ -104,14 +106,14 @@ pub fn in_source(source: &str, id: Uuid) -> Uuid {
     Uuid::new_v5(&source, id.as_bytes())
 }
 
-/// How a message relates to one with the same id.
+/// How a message relates to a recorded message with the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Identity {
-    /// It is the same message.
+    /// The message is a copy of the recorded message.
     Same,
-    /// Its id comes from another source, so it is another message.
+    /// The message comes from another source, so the equal ids are a coincidence.
     OtherSource,
-    /// It comes from the same source and has another type or payload: the publisher reused the id.
+    /// The message comes from the same source, and has another type or payload. The publisher has reused the id.
     OtherContent,
 }
 
