@@ -1,4 +1,4 @@
-//! Errors of handlers.
+//! This module defines the errors of handlers. An error decides whether its message is retried, waits, or is rejected.
 
 use std::{any::type_name, error::Error, fmt, time::Duration};
 
@@ -86,9 +86,11 @@ impl HandlerError {
         }
     }
 
-    /// Lets the message wait for at least `delay`, for example for the `Retry-After` of an HTTP response. This uses no attempt.
+    /// Lets the message wait for at least `delay`, for example for the `Retry-After` of an HTTP response. This uses no
+    /// attempt.
     ///
-    /// If the delay would end after the handler's [`max_wait`](crate::HandlerOptions::max_wait), the message becomes a dead letter at once.
+    /// If the delay would end after the handler's [`max_wait`](crate::HandlerOptions::max_wait), the message becomes a
+    /// dead letter at once.
     pub fn unavailable_for(source: impl Into<BoxError>, delay: Duration) -> Self {
         Self {
             kind: HandlerErrorKind::UnavailableFor(delay),
@@ -116,7 +118,8 @@ impl HandlerError {
         }
     }
 
-    // These two are mistakes of the program, which a deploy corrects. So the message is not rejected.
+    // A missing transaction and missing state are mistakes in the program, which a deploy corrects. So the message is
+    // retried, and not rejected.
     pub(crate) fn no_transaction() -> Self {
         Self::retry(
             "an argument needs the transaction, but none of its type is open: the consumer has no inbox, or the \
@@ -156,7 +159,7 @@ impl<E: Into<BoxError> + 'static> From<E> for HandlerError {
     }
 }
 
-/// The kind that `error` or one of its causes asks for.
+/// Returns the kind that a [`Rejection`], an [`Unavailable`] or a [`MissingVersions`] in the chain of `error` asks for.
 pub(crate) fn marked_kind(error: &(dyn Error + 'static)) -> Option<HandlerErrorKind> {
     let missing = || find::<MissingVersions>(error).map(|_| HandlerErrorKind::Unavailable);
     find::<Marker>(error)
@@ -164,15 +167,15 @@ pub(crate) fn marked_kind(error: &(dyn Error + 'static)) -> Option<HandlerErrorK
         .or_else(missing)
 }
 
-// So that a test that calls a handler may use `?`. There can be no conversion into `BoxError`: what converts into that
-// converts into this type.
+// This conversion lets a test use `?` on the result of a handler. A conversion into `BoxError` is impossible: the
+// blanket `From` above would then overlap with the standard library's `From<T> for T`.
 impl From<HandlerError> for Box<dyn Error> {
     fn from(error: HandlerError) -> Self {
         error.source
     }
 }
 
-/// The error keeps its consequence, if a handler returns it.
+/// If a handler returns the converted error, the message is retried, rejected or delayed as the original error asks.
 impl From<HandlerError> for anyhow::Error {
     fn from(error: HandlerError) -> Self {
         match error.kind {
@@ -247,8 +250,8 @@ impl Unavailable {
     }
 }
 
-/// The cause of both errors above. Some wrappers, such as `anyhow::Error`, hide the type of the error that they wrap,
-/// but not that of its cause.
+/// The cause of a [`Rejection`] or an [`Unavailable`], by which [`marked_kind`] recognises them. Some wrappers, such as
+/// `anyhow::Error`, hide the type of the error that they wrap, but not the type of its cause.
 #[derive(Debug)]
 struct Marker(HandlerError);
 
@@ -274,7 +277,7 @@ impl Error for Marker {
     note = "instead of `HandlerError` it can be any other error, such as `anyhow::Error`"
 )]
 pub trait HandlerReturn {
-    /// The result in the runtime's terms.
+    /// Converts the handler's error into a [`HandlerError`].
     ///
     /// # Errors
     ///

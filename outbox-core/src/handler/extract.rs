@@ -1,4 +1,4 @@
-//! Handler arguments that are taken from the delivery.
+//! This module defines how the arguments of a handler are created from the delivery.
 
 use std::ops::Deref;
 
@@ -104,10 +104,10 @@ impl FromDelivery<'_> for Context {
 
 /// The transaction that a handler borrows.
 ///
-/// Every type, here: that it is the store's is checked when the runtime starts. The crate `outbox` has a trait for
-/// SeaORM's transaction only, so that the compiler checks it.
+/// Every type implements this trait, and the runtime checks at its start that the type is the store's transaction. The
+/// crate `outbox` has its own trait for SeaORM's transaction only, so that the compiler checks the type.
 pub trait AnyTransaction: Sized + 'static {
-    /// Borrows it.
+    /// Borrows the transaction from the call.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The contract between `#[handler]` and the runtime.
+//! This module defines the trait that `#[handler]` implements and the runtime calls.
 
 use std::{future::Future, pin::Pin};
 
@@ -15,23 +15,24 @@ pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), HandlerError
     note = "write `#[handler(consumer = \"..\")]` above the function"
 )]
 pub trait Handler: Default + Send + Sync + 'static {
-    /// The event that it handles, or `Json` or `Bytes`.
+    /// The event that the handler takes, or `Json` or `Bytes`.
     type Event: Payload;
-    /// The `subject` of its attribute.
+    /// The `subject` option of `#[handler]`.
     const SUBJECT: Option<&'static str> = None;
-    /// The `id` of its attribute.
+    /// The `id` option of `#[handler]`, which computes the id of a message.
     const ID: Option<UserFunction> = None;
-    /// The `key` of its attribute.
+    /// The `key` option of `#[handler]`, which computes the ordering key of a message.
     const KEY: Option<UserFunction> = None;
     /// The function's path, for errors and logs.
     const NAME: &'static str;
-    /// The consumer that it belongs to.
+    /// The name of the handler's consumer.
     const CONSUMER: &'static str;
-    /// Whether it takes several events at once.
+    /// `true` if the handler takes a `Vec` of events.
     const TAKES_BATCHES: bool = false;
-    /// Whether it may use the delivery's transaction. If not, none is open when it starts.
+    /// `true` if the handler may use the delivery's transaction. Otherwise no transaction is open when the handler
+    /// starts.
     const TAKES_TRANSACTION: bool = true;
-    /// All of that.
+    /// The handler's description, which collects the other constants of this trait.
     const INFO: HandlerInfo = HandlerInfo {
         name: Self::NAME,
         consumer: Self::CONSUMER,
@@ -53,13 +54,13 @@ pub trait Handler: Default + Send + Sync + 'static {
         takes_transaction: Self::TAKES_TRANSACTION,
     };
 
-    /// The options of its attribute.
+    /// Returns the options that `#[handler]` sets.
     #[must_use]
     fn options() -> HandlerOptions {
         HandlerOptions::new()
     }
 
-    /// Says what its arguments need.
+    /// Declares the state and the transaction type that the handler's arguments need.
     fn requirements(_: &mut Requirements) {}
 
     /// Takes the arguments from `call` and runs the function.
@@ -72,7 +73,7 @@ pub struct HandlerInfo {
     pub(crate) name: &'static str,
     pub(crate) consumer: &'static str,
     pub(crate) route: Route<'static>,
-    /// The filter that its consumer subscribes to.
+    /// The filter that the consumer subscribes to for this handler.
     pub(crate) subject: &'static str,
     pub(crate) versions: fn() -> Vec<(u16, &'static str)>,
     pub(crate) id: Option<UserFunction>,
@@ -85,7 +86,8 @@ pub struct HandlerInfo {
 ///
 /// # Panics
 ///
-/// If they cannot. `handlers!` calls this in a constant, so the panic is a compile error.
+/// Panics if the handlers cannot share a consumer. `handlers!` calls this in a constant, so the panic is a compile
+/// error.
 #[allow(
     clippy::panic,
     reason = "only evaluated at compile time, where a panic is the error"
@@ -147,8 +149,10 @@ const fn is_same_route(a: Route<'_>, b: Route<'_>) -> bool {
     is_same_option(a.event_type, b.event_type) && is_same_option(a.filter, b.filter)
 }
 
+/// Compares two strings. `==` cannot be used in a `const fn`.
 const fn is_same(a: &str, b: &str) -> bool {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
+    let a = a.as_bytes();
+    let b = b.as_bytes();
     if a.len() != b.len() {
         return false;
     }

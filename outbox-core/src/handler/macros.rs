@@ -1,4 +1,4 @@
-//! `handlers!`.
+//! This module defines the macro `handlers!`.
 
 /// Creates a [`Consumer`](crate::Consumer) from functions with `#[handler]`.
 ///
@@ -41,7 +41,7 @@ macro_rules! handlers {
             $(<$handler as $crate::__private::Handler>::INFO),+
         ]);
         let consumer = $crate::__private::consumer();
-        // An alias, so that a function without `#[handler]` gives one compile error, not two.
+        // With the alias, a function without `#[handler]` gives one compile error instead of two.
         $(let consumer = { type __Handler = $handler; consumer.handler::<__Handler>()$(.layer_on_last($layer))* };)+
         consumer
     }};

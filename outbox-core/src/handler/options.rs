@@ -1,4 +1,4 @@
-//! The options of one handler.
+//! This module defines the options of a handler, with their defaults.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub struct HandlerOptions {
 }
 
 impl HandlerOptions {
-    /// The defaults.
+    /// Returns the default options.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -75,8 +75,8 @@ impl HandlerOptions {
     /// It applies at `.await` points: a handler that blocks its thread cannot be cancelled. Use
     /// [`Context::run_blocking`](crate::Context::run_blocking) for such work.
     ///
-    /// PostgreSQL, MariaDB and MySQL end the handler's transaction when it has been idle for five seconds more than this. That
-    /// counts as a time-out.
+    /// PostgreSQL, MariaDB and MySQL end the handler's transaction when it has been idle for five seconds more than
+    /// this. That counts as a time-out.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

@@ -1,4 +1,4 @@
-//! The types that a message's payload can be decoded as.
+//! This module defines the types that a message's payload can be decoded as.
 
 use std::{any::type_name, ops::Deref};
 
@@ -21,7 +21,8 @@ pub trait Payload: Sized + Send + 'static {
     /// The type and the subject of an event. `None` if the handler names the subject.
     const EVENT: Option<(&'static str, &'static str)> = None;
 
-    /// The versions that it can read, each with its content type. None if it is no event.
+    /// Returns the versions that this type can decode, each with its content type. The list is empty if the type is not
+    /// an event.
     #[must_use]
     fn versions() -> Vec<(u16, &'static str)> {
         Vec::new()
@@ -79,7 +80,8 @@ impl<T: DeserializeOwned + Send + 'static> Payload for Json<T> {
     }
 }
 
-/// Decodes the payload, and calls the `id` or `key` of a handler's attribute. `None` if the payload cannot be decoded.
+/// Calls the `id` or `key` function of a handler's attribute with the decoded payload. Returns `None` if the payload
+/// cannot be decoded.
 pub fn with_decoded<P: Payload, I: ToString>(
     message: &Envelope<Bytes>,
     function: impl FnOnce(&Envelope<P>) -> I,

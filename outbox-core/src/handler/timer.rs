@@ -1,4 +1,5 @@
-//! The time-out of a handler. It excludes the time in which the handler waits for outbox.
+//! The timer measures the time-out of a handler. It pauses while the handler waits for outbox, such as for a
+//! connection.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,26 +9,29 @@ use tokio::time::Instant;
 /// The least time that the layers and the inbox get before the handler starts.
 const BEFORE_START: Duration = Duration::from_secs(30);
 
-/// The shortest and the longest time between two looks at a timer.
-const TICK: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+/// The shortest time between two checks of a timer.
+const SHORTEST_TICK: Duration = Duration::from_millis(10);
+/// The longest time between two checks of a timer.
+const LONGEST_TICK: Duration = Duration::from_secs(1);
 
-/// Clones are the same timer.
+/// The time-out of one delivery. All clones share one deadline.
 #[derive(Debug, Clone)]
-pub(crate) struct Timer(Arc<Mutex<State>>);
+pub(crate) struct Timer(Arc<Mutex<TimerState>>);
 
 #[derive(Debug)]
-struct State {
+struct TimerState {
     timeout: Duration,
     deadline: Instant,
+    /// The handler has started. Until then, `deadline` limits the layers and the inbox.
     started: bool,
     paused_at: Option<Instant>,
-    /// Pauses can be nested.
+    /// The number of pauses that have not ended. Pauses can be nested.
     pauses: usize,
 }
 
 impl Timer {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(TimerState {
             timeout,
             deadline: Instant::now() + timeout.max(BEFORE_START),
             started: false,
@@ -36,10 +40,11 @@ impl Timer {
         })))
     }
 
-    /// Starts the time-out. The later calls of a retry layer get no new time.
+    /// Starts the handler's time-out. Only the first call has an effect, so a retry layer cannot extend the time-out.
     pub(crate) fn start(&self) {
         let mut state = self.0.lock();
-        if !std::mem::replace(&mut state.started, true) {
+        if !state.started {
+            state.started = true;
             state.deadline = Instant::now() + state.timeout;
         }
     }
@@ -58,29 +63,29 @@ impl Timer {
         state.deadline = Instant::now() + state.timeout;
     }
 
-    /// Stops the time until the result is dropped.
-    pub(crate) fn pause(&self) -> Pause<'_> {
+    /// Pauses the timer until the returned guard is dropped.
+    pub(crate) fn pause(&self) -> TimerPause<'_> {
         let mut state = self.0.lock();
         state.pauses += 1;
         state.paused_at.get_or_insert_with(Instant::now);
-        Pause(self)
+        TimerPause(self)
     }
 
     pub(crate) fn timeout(&self) -> Duration {
         self.0.lock().timeout
     }
 
-    /// Whether the time has ended at least `margin` ago.
+    /// Returns whether the deadline has passed at least `margin` ago. A paused timer has not expired.
     pub(crate) fn has_expired(&self, margin: Duration) -> bool {
         let state = self.0.lock();
         state.paused_at.is_none() && Instant::now() >= state.deadline + margin
     }
 
-    /// Waits until the next look at the timer is due.
+    /// Sleeps until the timer should be checked again. Callers check repeatedly, because the deadline can move.
     pub(crate) async fn tick(&self) {
         // The handler's start can shorten the remaining time to `timeout`.
         let pause = self.remaining().min(self.timeout());
-        tokio::time::sleep(pause.clamp(TICK.0, TICK.1)).await;
+        tokio::time::sleep(pause.clamp(SHORTEST_TICK, LONGEST_TICK)).await;
     }
 
     pub(crate) async fn until_expired(&self) {
@@ -96,9 +101,10 @@ impl Timer {
     }
 }
 
-pub(crate) struct Pause<'a>(&'a Timer);
+/// A pause of a timer. When the last pause is dropped, the deadline moves by the time that was paused.
+pub(crate) struct TimerPause<'a>(&'a Timer);
 
-impl Drop for Pause<'_> {
+impl Drop for TimerPause<'_> {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
         state.pauses -= 1;

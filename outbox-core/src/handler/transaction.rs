@@ -1,4 +1,5 @@
-//! The transaction of one call of a handler. The inbox owns it, and lends it to layers and to the handler.
+//! A slot holds the transaction of one call of a handler. The inbox owns the slot, and lends the transaction to the
+//! layers and to the handler.
 
 use std::{any::Any, sync::Arc};
 
@@ -10,14 +11,15 @@ use crate::{
     store::{AnyTxGuard, Store, TxGuard},
 };
 
-type Begin =
+type BeginTransaction =
     Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn AnyTxGuard>, StoreError>> + Send + Sync>;
 
-/// Holds a transaction, or can begin one. The default can do neither.
+/// The place of a call's transaction, which is open or begins on demand. The default slot is empty and cannot begin
+/// one.
 #[derive(Default)]
 pub(crate) struct TransactionSlot {
     open: OnceCell<Box<dyn AnyTxGuard>>,
-    begin: Option<Begin>,
+    begin: Option<BeginTransaction>,
 }
 
 impl TransactionSlot {
@@ -28,8 +30,8 @@ impl TransactionSlot {
         })
     }
 
-    /// A slot that calls `begin` when the transaction is first needed.
-    pub(crate) fn lazy(begin: Begin) -> Arc<Self> {
+    /// Creates a slot that calls `begin` when the transaction is first needed.
+    pub(crate) fn lazy(begin: BeginTransaction) -> Arc<Self> {
         Arc::new(Self {
             open: OnceCell::new(),
             begin: Some(begin),
@@ -38,7 +40,7 @@ impl TransactionSlot {
 
     /// Fills an empty slot with the transaction of a unit test.
     pub(super) fn lend<T: Send + Sync + 'static>(&self, tx: Arc<T>) {
-        let _ = self.open.set(Box::new(Lent(tx)));
+        let _ = self.open.set(Box::new(TestTransaction(tx)));
     }
 
     pub(crate) fn get(&self) -> Option<&(dyn Any + Send + Sync)> {
@@ -58,7 +60,7 @@ impl TransactionSlot {
         tx.ok_or_else(|| cannot_begin("the store has another type of transaction"))
     }
 
-    /// The transaction, if one was begun.
+    /// Returns the transaction, if one was begun.
     pub(crate) fn into_guard<S: Store>(self) -> Option<TxGuard<S>> {
         let guard: Box<dyn Any> = self.open.into_inner()?;
         guard.downcast().ok().map(|guard| *guard)
@@ -70,9 +72,10 @@ pub(super) fn cannot_begin(reason: &'static str) -> StoreError {
     StoreError::new(StoreErrorKind::Configuration, operation, reason)
 }
 
-struct Lent<T>(Arc<T>);
+/// A transaction that a unit test owns. It is neither committed nor rolled back.
+struct TestTransaction<T>(Arc<T>);
 
-impl<T: Send + Sync + 'static> AnyTxGuard for Lent<T> {
+impl<T: Send + Sync + 'static> AnyTxGuard for TestTransaction<T> {
     fn tx(&self) -> &(dyn Any + Send + Sync) {
         &*self.0
     }

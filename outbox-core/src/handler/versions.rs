@@ -1,4 +1,4 @@
-//! For events that number the changes of an entity: each change is applied once, in its order.
+//! Some events number the changes of an entity. This module lets a handler apply each change once, and in order.
 
 use std::fmt::Display;
 
@@ -19,7 +19,7 @@ pub enum VersionError {
     /// The entity's name is empty or too long.
     #[error("the name of an entity must have 1 to 255 bytes, but this one has {length}")]
     Entity {
-        /// Its length in bytes.
+        /// The length of the name in bytes.
         length: usize,
     },
     /// The database returned an error.
@@ -47,9 +47,16 @@ impl MissingVersions {
     }
 }
 
+/// What happens to a version that is more than one above the last applied version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum VersionGaps {
+    Accept,
+    Refuse,
+}
+
 impl Context {
-    /// Whether `version` is the next version of an entity that this consumer has to apply. For events that number the changes
-    /// of an entity: 1, 2, 3, and so on.
+    /// Returns whether `version` is the next version of an entity that this consumer has to apply. Use this for events
+    /// that number the changes of an entity: 1, 2, 3, and so on.
     ///
     /// - `true`: apply the event. The version is recorded in the handler's transaction `tx`.
     /// - `false`: this version or a later one has been applied. Ignore the event.
@@ -68,20 +75,20 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// [`VersionError::Missing`] if an earlier version has not been applied. Return it: the message waits without using an attempt,
-    /// for up to the handler's `max_wait`. A consumer that cannot get version 1, because it started later, must
-    /// first apply an event with the whole state of the entity: see [`is_newer`](Self::is_newer).
+    /// [`VersionError::Missing`] if an earlier version has not been applied. Return it: the message waits without using
+    /// an attempt, for up to the handler's `max_wait`. A consumer that cannot get version 1, because it started later,
+    /// must first apply an event with the whole state of the entity: see [`is_newer`](Self::is_newer).
     pub fn is_next<'a, S: InboxStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,
         entity: impl Display,
         version: u64,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
-        self.apply(tx, entity_name(&entity), version, false)
+        self.apply(tx, entity_name(&entity), version, VersionGaps::Refuse)
     }
 
-    /// Whether `version` is newer than all versions of an entity that this consumer has applied. For events with the whole
-    /// state of an entity, of which only the newest counts.
+    /// Returns whether `version` is newer than all versions of an entity that this consumer has applied. Use this for
+    /// events with the whole state of an entity, of which only the newest counts.
     ///
     /// It works like [`is_next`](Self::is_next), but accepts gaps between versions. Both can be used for the same entity.
     ///
@@ -94,26 +101,33 @@ impl Context {
         entity: impl Display,
         version: u64,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
-        self.apply(tx, entity_name(&entity), version, true)
+        self.apply(tx, entity_name(&entity), version, VersionGaps::Accept)
     }
 
+    /// Records `version` as applied, and returns `true`. Returns `false` if this version or a later one was applied
+    /// before.
     fn apply<'a, S: InboxStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,
         entity: Result<String, VersionError>,
         version: u64,
-        with_gaps: bool,
+        gaps: VersionGaps,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
-        let (store, tx) = (self.store::<S>(), tx.open_tx());
+        let store = self.store::<S>();
+        let tx = tx.open_tx();
         async move {
             let entity = entity?;
-            let Some(store) = store? else { return Ok(true) };
-            let (tx, consumer) = (tx?, self.consumer());
+            let Some(store) = store? else {
+                // The context of a unit test has no store, and accepts each version.
+                return Ok(true);
+            };
+            let tx = tx?;
+            let consumer = self.consumer();
             let applied = store.version(tx, consumer, &entity).await?;
             if version <= applied {
                 return Ok(false);
             }
-            if version > applied + 1 && !with_gaps {
+            if version > applied + 1 && gaps == VersionGaps::Refuse {
                 return Err(VersionError::Missing(MissingVersions { version, applied }));
             }
             store
@@ -124,7 +138,7 @@ impl Context {
     }
 }
 
-/// The name of an entity, as the store keeps it.
+/// Returns the name of an entity as text, if its length fits the store's column.
 fn entity_name(entity: &impl Display) -> Result<String, VersionError> {
     let name = entity.to_string();
     if name.is_empty() || name.len() > MAX_KEY {
