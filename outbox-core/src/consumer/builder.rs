@@ -1,35 +1,41 @@
-//! A consumer: its handlers with their options and layers.
+//! A [`Consumer`] collects handlers, options and layers. When the runtime starts, this module checks them and composes
+//! the consumer's service.
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use tower::{Layer, service_fn};
 
 use super::{
-    settings::{ConsumerError, Grouping, HandlerSettings, Settings},
+    settings::{ConsumerError, ConsumerMode, ConsumerSettings, Grouping, HandlerSettings},
     subjects::subscribed,
 };
 use crate::{
     broker::StartAt,
-    bus::{Bus, BusId},
+    bus::Bus,
     error::check_settings,
-    handler::{Handler, HandlerInfo, HandlerOptions, Missing, Requirements, StateMap},
+    handler::{Handler, HandlerInfo, HandlerOptions, Requirements, StateMap, UnmetRequirement},
     middleware::{
-        BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack, TransactionLayer,
-        TransactionService, call_handler, inboxes_of, without_inbox,
+        BoxedService, BuiltStack, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack,
+        TransactionLayer, TransactionService, build_stack, call_handler, without_inbox,
     },
     name,
     policy::DeadKeyPolicy,
     store::{ConnectionShare, InboxStore, largest_share},
 };
 
-/// PostgreSQL keeps 64 savepoints of a transaction in memory. With more, all other sessions get slower.
+/// The most messages of a shared transaction, each of which takes a savepoint. PostgreSQL keeps 64 savepoints of a
+/// transaction in memory. With more, all other sessions get slower.
 const MOST_SAVEPOINTS: u32 = 50;
 
+// These are the defaults of a consumer's options.
+const MESSAGE_CONCURRENCY: usize = 16;
+const SHARED_TRANSACTION_CONCURRENCY: usize = 4;
+const BATCH_CONCURRENCY: usize = 2;
 const BATCH_SIZE: u32 = 100;
 const LINGER: Duration = Duration::from_millis(20);
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
+type OptionsOverride = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 
 /// A group of handlers with a name, options and layers. Created with [`handlers!`](crate::handlers).
 ///
@@ -66,11 +72,12 @@ type ChangeOptions = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
 #[must_use = "a consumer does nothing until a runtime runs it"]
 pub struct Consumer {
     name: Option<String>,
-    handlers: Vec<Mounted>,
+    handlers: Vec<RegisteredHandler>,
     filters: Option<Vec<String>>,
-    change_options: Vec<ChangeOptions>,
+    change_options: Vec<OptionsOverride>,
     concurrency: Option<u32>,
-    /// The time between two calls, per rate limit. Zero if the limit is not valid.
+    /// The time between two calls for each call of `rate_limit`. Zero stands for an invalid limit, which `build`
+    /// refuses.
     call_intervals: Vec<Duration>,
     batch_size: Option<u32>,
     linger: Option<Duration>,
@@ -78,25 +85,48 @@ pub struct Consumer {
     ack_wait: Duration,
     unsupported_retry_delay: Option<Duration>,
     start_at: Option<StartAt>,
-    every_instance: bool,
+    mode: ConsumerMode,
     ordered: bool,
     on_dead_event: Option<DeadKeyPolicy>,
-    with_inbox: bool,
     outer: Vec<Box<dyn DeliveryLayer>>,
     inner: Vec<Box<dyn TransactionLayer>>,
-    /// The results of `stack`, each with the buses of its inboxes. More than one is an error.
-    stacks: Vec<(DeliveryService, Vec<BusId>)>,
+    /// The result of each call of `stack`. `build` refuses more than one.
+    stacks: Vec<BuiltStack>,
 }
 
-struct Mounted {
+struct RegisteredHandler {
     info: HandlerInfo,
     options: HandlerOptions,
     requirements: Requirements,
     service: TransactionService,
 }
 
+impl RegisteredHandler {
+    /// Checks that the runtime has the state and the type of transaction that the handler's arguments need.
+    fn check_requirements<S: InboxStore>(&self, state: &StateMap) -> Result<(), String> {
+        let handler = self.info.name;
+        match self.requirements.missing::<S::Tx>(state) {
+            None => Ok(()),
+            Some(UnmetRequirement::State(name)) => {
+                let others = match state.names() {
+                    names if names.is_empty() => String::new(),
+                    names => format!(" (it has {names:?})"),
+                };
+                Err(format!(
+                    "handler `{handler}` takes `State<{name}>`, and the runtime has no `{name}`: add `.state(..)` with \
+                     one{others}"
+                ))
+            }
+            Some(UnmetRequirement::Transaction(name)) => Err(format!(
+                "handler `{handler}` borrows a `{name}`, and the store's transaction is a `{}`",
+                std::any::type_name::<S::Tx>()
+            )),
+        }
+    }
+}
+
 impl Consumer {
-    /// For `handlers!`, which adds handlers.
+    /// Creates the consumer to which `handlers!` adds its handlers.
     pub(crate) fn empty() -> Self {
         Self {
             name: None,
@@ -111,22 +141,21 @@ impl Consumer {
             ack_wait: Duration::from_secs(30),
             unsupported_retry_delay: None,
             start_at: None,
-            every_instance: false,
+            mode: ConsumerMode::WithInbox,
             ordered: false,
             on_dead_event: None,
-            with_inbox: true,
             outer: Vec::new(),
             inner: Vec::new(),
             stacks: Vec::new(),
         }
     }
 
-    /// For `handlers!`, which has checked that the handlers fit together.
+    /// Adds a handler. `handlers!` calls this after it has checked that the handlers fit together.
     #[doc(hidden)]
     pub fn handler<H: Handler>(mut self) -> Self {
         let mut requirements = Requirements::default();
         H::requirements(&mut requirements);
-        self.handlers.push(Mounted {
+        self.handlers.push(RegisteredHandler {
             info: H::INFO,
             options: H::options(),
             requirements,
@@ -135,7 +164,7 @@ impl Consumer {
         self
     }
 
-    /// For `handlers!`: adds a layer to the handler that was added last.
+    /// Adds a layer to the handler that was added last. `handlers!` calls this.
     #[doc(hidden)]
     #[allow(
         clippy::needless_pass_by_value,
@@ -168,10 +197,11 @@ impl Consumer {
         self
     }
 
-    /// Narrows the subjects of the handlers to those that match one of `filters`. Default: no filter. Further calls add filters.
+    /// Narrows the subjects of the handlers to those that match one of `filters`. Default: no filter. Further calls add
+    /// filters.
     ///
-    /// A filter can have the wildcards `*` (one token) and `>` (all further tokens). Use this to divide events among several databases,
-    /// for example by the field in `shop.{tenant}.orders.placed`:
+    /// A filter can have the wildcards `*` (one token) and `>` (all further tokens). Use this to divide events among
+    /// several databases, for example by the field in `shop.{tenant}.orders.placed`:
     ///
     /// ```
     /// # fn example(consumer: outbox_core::Consumer, tenants: &[String]) -> outbox_core::Consumer {
@@ -183,7 +213,8 @@ impl Consumer {
     /// because RabbitMQ and Kafka may not deliver earlier events.
     /// If a deploy removes a filter, its messages become dead letters until an operator runs `outbox remove-subject`.
     ///
-    /// The runtime refuses a filter that matches no handler, a handler that no filter matches, and two filters that overlap in part.
+    /// The runtime refuses a filter that matches no handler, a handler that no filter matches, and two filters that
+    /// overlap in part.
     pub fn subjects(mut self, filters: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.filters
             .get_or_insert_default()
@@ -220,13 +251,14 @@ impl Consumer {
         self
     }
 
-    /// Starts at most `calls` handlers per `period`, in all processes together. Retries and replays count, and a batch is one call. Default: no limit.
-    /// Of several limits, the lowest rate applies.
+    /// Starts at most `calls` handlers per `period`, in all processes together. Retries and replays count, and a batch
+    /// is one call. Default: no limit. Of several limits, the lowest rate applies.
     ///
-    /// The calls are evenly spaced, at 91 % of this rate. A message that waits uses no connection, no attempt, and none of its time-out.
+    /// The calls are evenly spaced, at 91 % of this rate. A message that waits uses no connection, no attempt, and none
+    /// of its time-out.
     ///
-    /// Each live process gets an equal share, and notices within two seconds that another one has started. The share of a killed
-    /// process stays unused for 50 seconds. With the clock of a test, calls do not wait.
+    /// Each live process gets an equal share, and notices within two seconds that another one has started. The share of
+    /// a killed process stays unused for 50 seconds. With the clock of a test, calls do not wait.
     ///
     /// The runtime refuses zero, and a combination with [`messages_per_transaction`](Self::messages_per_transaction) or
     /// [`on_every_instance`](Self::on_every_instance).
@@ -265,22 +297,23 @@ impl Consumer {
         self
     }
 
-    /// How long the broker waits for an acknowledgement or heartbeat before it delivers a message again. Default 30 s, from 1 s to a day.
-    /// Handlers can take longer, because heartbeats are sent while they run.
+    /// How long the broker waits for an acknowledgement or heartbeat before it delivers a message again. Default 30 s,
+    /// from 1 s to a day. Handlers can take longer, because heartbeats are sent while they run.
     pub const fn ack_wait(mut self, wait: Duration) -> Self {
         self.ack_wait = wait;
         self
     }
 
-    /// The delay before a message is retried if no running process has a handler for its type, or if this build does not
-    /// know its version yet. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message becomes a dead letter.
-    /// These tries do not count as attempts.
+    /// The delay before a message is retried if no running process has a handler for its type, or if this build does
+    /// not know its version yet. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message
+    /// becomes a dead letter. These tries do not count as attempts.
     pub const fn unsupported_retry_delay(mut self, delay: Duration) -> Self {
         self.unsupported_retry_delay = Some(delay);
         self
     }
 
-    /// Which messages a new consumer starts with, and a handler that is added later. Default: the oldest message that the stream still has.
+    /// Which messages a new consumer starts with, and a handler that is added later. Default: the oldest message that
+    /// the stream still has.
     ///
     /// The runtime refuses a renamed consumer without this option, because it would handle old messages again.
     pub const fn start_at(mut self, start: StartAt) -> Self {
@@ -313,12 +346,12 @@ impl Consumer {
     ///
     /// Use this for effects that may be repeated, such as writing to a cache. The handlers cannot take a transaction.
     pub const fn without_inbox(mut self) -> Self {
-        self.with_inbox = false;
+        self.mode = self.mode.without_inbox();
         self
     }
 
-    /// Gives each event to every runtime that runs this consumer, instead of one of them. Use this for state in the process,
-    /// such as a cache or open sockets.
+    /// Gives each event to every runtime that runs this consumer, instead of one of them. Use this for state in the
+    /// process, such as a cache or open sockets.
     ///
     /// The promise is weaker than that of other consumers:
     ///
@@ -327,13 +360,14 @@ impl Consumer {
     /// - A failed event is retried up to the handler's `max_attempts`, for any error. Then this runtime skips the event,
     ///   and health reports that. There is no dead letter.
     ///
-    /// The default [`concurrency`](Self::concurrency) is 1, so the events of a stream come in order, except for retries. The
-    /// runtime refuses handlers that take a transaction, [`ordered`](Self::ordered), [`stack`](Self::stack),
-    /// [`layer_in_transaction`](Self::layer_in_transaction), [`StartAt::Beginning`], [`rate_limit`](Self::rate_limit),
-    /// [`unsupported_retry_delay`](Self::unsupported_retry_delay), `max_wait` and `max_crashes`.
+    /// The default [`concurrency`](Self::concurrency) is 1, so the events of a stream come in order, except for
+    /// retries. The runtime refuses handlers that take a transaction, [`ordered`](Self::ordered),
+    /// [`stack`](Self::stack), [`layer_in_transaction`](Self::layer_in_transaction), [`StartAt::Beginning`],
+    /// [`rate_limit`](Self::rate_limit), [`unsupported_retry_delay`](Self::unsupported_retry_delay), `max_wait` and
+    /// `max_crashes`.
     pub const fn on_every_instance(mut self) -> Self {
-        self.every_instance = true;
-        self.without_inbox()
+        self.mode = ConsumerMode::EveryInstance;
+        self
     }
 
     /// Adds a layer around the inbox. It sees every delivery.
@@ -374,26 +408,29 @@ impl Consumer {
     pub fn stack<T: Stack>(mut self, build: impl FnOnce(Router) -> T) -> Self {
         let router = self.router();
         self.stacks
-            .push(inboxes_of(|| build(router).into_service()));
+            .push(build_stack(|| build(router).into_service()));
         self
     }
 }
 
 /// A consumer that is ready to run.
 pub(crate) struct BuiltConsumer {
-    pub(crate) settings: Settings,
+    pub(crate) settings: ConsumerSettings,
     pub(crate) service: DeliveryService,
     pub(crate) state: StateMap,
-    /// `None` without an inbox.
+    /// The consumer's share of the handlers' connections. A consumer without an inbox has none.
     pub(crate) connections: Option<ConnectionShare>,
 }
 
 impl Consumer {
     pub(crate) const fn has_inbox(&self) -> bool {
-        self.with_inbox
+        self.mode.has_inbox()
     }
 
-    /// Checks the consumer and composes its service. The runtime has `inboxes` consumers with an inbox, and `layers`.
+    /// Checks the consumer and composes its service.
+    ///
+    /// `inboxes` is the number of the runtime's consumers that have an inbox. `layers` are the runtime's layers, which
+    /// wrap each consumer.
     pub(crate) fn build<S: InboxStore>(
         mut self,
         bus: &Bus<S>,
@@ -402,27 +439,26 @@ impl Consumer {
         layers: &[Box<dyn DeliveryLayer>],
     ) -> Result<BuiltConsumer, ConsumerError> {
         for change in &self.change_options {
-            for mounted in &mut self.handlers {
-                mounted.options = change(mounted.options);
+            for handler in &mut self.handlers {
+                handler.options = change(handler.options);
             }
         }
-        name::check(self.name())
-            .map_err(|why| ConsumerError::new(self.name(), format!("its {why}")))?;
-        if let Some(what) = self.needs_shared_state().filter(|_| self.every_instance) {
-            let why = format!(
-                "it runs on every instance, so it has no inbox, no transaction and no stored position, and it {what}: remove \
-                 that, or `.on_every_instance()`"
-            );
-            return Err(ConsumerError::new(self.name(), why));
+        let refuse = |why: String| ConsumerError::new(self.name(), why);
+        name::check(self.name()).map_err(|why| refuse(format!("its {why}")))?;
+        if !self.mode.is_durable()
+            && let Some(what) = self.needs_shared_state()
+        {
+            return Err(refuse(format!(
+                "it runs on every instance, so it has no inbox, no transaction and no stored position, and it {what}: \
+                 remove that, or `.on_every_instance()`"
+            )));
         }
-        let subjects = subscribed(&Vec::from_iter(self.handlers()), self.filters.as_deref());
-        let subjects = subjects.map_err(|why| ConsumerError::new(self.name(), why))?;
-        let checked = self
-            .handlers
-            .iter()
-            .try_for_each(|mounted| self.check::<S>(mounted, state));
-        let service = checked.and_then(|()| Ok(self.service(bus)?));
-        let service = service.map_err(|reason| ConsumerError::new(self.name(), reason))?;
+        let subjects = subscribed(&Vec::from_iter(self.handlers()), self.filters.as_deref())
+            .map_err(refuse)?;
+        for handler in &self.handlers {
+            self.check::<S>(handler, state).map_err(refuse)?;
+        }
+        let service = self.service(bus).map_err(|why| refuse(why.to_owned()))?;
         let outer = self.outer.iter().chain(layers);
         let connections =
             largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
@@ -430,11 +466,11 @@ impl Consumer {
             settings: self.settings(subjects, connections),
             service: outer.fold(service, |service, layer| layer.wrap(service)),
             state: state.clone(),
-            connections: self.with_inbox.then(|| bus.budget().join()),
+            connections: self.mode.has_inbox().then(|| bus.budget().join()),
         })
     }
 
-    /// Describes an option or a handler that needs state in the database or the broker.
+    /// Describes the first option or handler that needs state in the database or the broker, if there is one.
     fn needs_shared_state(&self) -> Option<String> {
         let default = HandlerOptions::new();
         let options = [
@@ -448,13 +484,13 @@ impl Consumer {
                 "max_wait",
                 self.handlers
                     .iter()
-                    .any(|it| it.options.max_wait != default.max_wait),
+                    .any(|handler| handler.options.max_wait != default.max_wait),
             ),
             (
                 "max_crashes",
                 self.handlers
                     .iter()
-                    .any(|it| it.options.max_crashes != default.max_crashes),
+                    .any(|handler| handler.options.max_crashes != default.max_crashes),
             ),
             (
                 "start_at(StartAt::Beginning)",
@@ -464,25 +500,28 @@ impl Consumer {
             ("layer_in_transaction", !self.inner.is_empty()),
             ("stack", !self.stacks.is_empty()),
         ];
-        let option = options.into_iter().find(|(_, is_set)| *is_set);
-        let handler = self.handlers.iter().find(|it| it.info.takes_transaction);
-        option
-            .map(|(option, _)| format!("sets `{option}`"))
-            .or_else(|| {
-                handler
-                    .map(|it| format!("has handler `{}`, which takes a transaction", it.info.name))
-            })
+        if let Some((option, _)) = options.into_iter().find(|(_, is_set)| *is_set) {
+            return Some(format!("sets `{option}`"));
+        }
+        let handler = self
+            .handlers
+            .iter()
+            .find(|handler| handler.info.takes_transaction)?;
+        Some(format!(
+            "has handler `{}`, which takes a transaction",
+            handler.info.name
+        ))
     }
 
     fn router(&self) -> Router {
-        let route = |mounted: &Mounted| (mounted.info.route, mounted.service.clone());
+        let route = |handler: &RegisteredHandler| (handler.info.route, handler.service.clone());
         Router::new(self.handlers.iter().map(route).collect())
     }
 
-    /// The service that the outer layers wrap.
+    /// Composes the service that the outer layers wrap: the inbox, the inner layers and the router.
     fn service<S: InboxStore>(&self, bus: &Bus<S>) -> Result<DeliveryService, &'static str> {
         match self.stacks.as_slice() {
-            [] if self.with_inbox => {
+            [] if self.mode.has_inbox() => {
                 let router = BoxedService::new(self.router());
                 let inner = self
                     .inner
@@ -494,14 +533,19 @@ impl Consumer {
             [] => Err(
                 "it has no inbox, so there is no transaction: use `layer` instead of `layer_in_transaction`",
             ),
-            [_] if !self.with_inbox => {
+            [_] if !self.mode.has_inbox() => {
                 Err("it sets `without_inbox`, and its `stack` has an inbox: remove one of them")
             }
             [_] if !self.inner.is_empty() => Err(
                 "it has `stack` and `layer_in_transaction`: move the layer into the stack, after `InboxLayer`",
             ),
-            [(stack, buses)] if !buses.is_empty() && buses.iter().all(|id| *id == bus.id()) => {
-                Ok(stack.clone())
+            [
+                BuiltStack {
+                    service,
+                    inbox_buses,
+                },
+            ] if !inbox_buses.is_empty() && inbox_buses.iter().all(|id| *id == bus.id()) => {
+                Ok(service.clone())
             }
             [_] => Err(
                 "its `stack` needs the inbox of the runtime's bus: pass that bus to `InboxLayer::new`",
@@ -510,101 +554,100 @@ impl Consumer {
         }
     }
 
-    /// The consumer can get up to `connections` connections.
-    fn settings(&self, subjects: Vec<String>, connections: usize) -> Settings {
-        let shares_transactions = self.per_transaction > 1;
-        let (size, linger, mut concurrency) = if self.takes_batches() {
-            let linger = self.linger.unwrap_or(LINGER);
-            (self.batch_size.unwrap_or(BATCH_SIZE), linger, 2)
-        } else if shares_transactions {
-            (self.per_transaction, Duration::ZERO, 4)
-        } else {
-            (1, Duration::ZERO, 16)
+    /// Fills in the defaults of the options. `connections` is the most connections that the consumer can get.
+    fn settings(&self, subjects: Vec<String>, connections: usize) -> ConsumerSettings {
+        let concurrency = match self.concurrency {
+            Some(concurrency) => concurrency as usize,
+            None => self
+                .mode
+                .default_concurrency(self.usual_concurrency(connections)),
         };
-        if self
-            .handlers
-            .iter()
-            .all(|mounted| mounted.info.takes_transaction)
-        {
-            concurrency = connections.min(concurrency);
-        }
-        if self.every_instance {
-            concurrency = 1;
-        }
-        let handlers = self.handlers.iter().map(|Mounted { info, options, .. }| {
-            (
-                info.route,
-                HandlerSettings::new(info, *options, shares_transactions),
-            )
+        let handlers = self.handlers.iter().map(|handler| {
+            let settings =
+                HandlerSettings::new(&handler.info, handler.options, self.per_transaction);
+            (handler.info.route, settings)
         });
-        Settings {
+        ConsumerSettings {
             name: Arc::from(self.name()),
             subjects,
             handlers: handlers.collect(),
-            concurrency: self
-                .concurrency
-                .map_or(concurrency, |set| set as usize)
-                .max(1),
+            concurrency: concurrency.max(1),
             call_interval: self.call_intervals.iter().copied().max(),
             may_be_new: self.name.is_some() || self.start_at.is_some(),
             ack_wait: self.ack_wait,
             unsupported_retry_delay: self
                 .unsupported_retry_delay
                 .unwrap_or(UNSUPPORTED_RETRY_DELAY),
-            with_inbox: self.with_inbox,
-            grouping: Grouping {
-                size: size as usize,
-                linger,
-            },
-            shares_transactions,
-            start_at: match self.every_instance {
-                true => StartAt::Now,
-                false => self.start_at.unwrap_or_default(),
-            },
-            every_instance: self.every_instance,
+            mode: self.mode,
+            grouping: self.grouping(),
+            shares_transactions: self.shares_transactions(),
+            start_at: self.mode.start_at(self.start_at),
             order: self.ordered.then(|| self.on_dead_event.unwrap_or_default()),
         }
     }
 
-    /// Says what is wrong with a handler in this consumer.
-    fn check<S: InboxStore>(&self, mounted: &Mounted, state: &StateMap) -> Result<(), String> {
-        let handler = mounted.info.name;
-        match mounted.requirements.missing::<S::Tx>(state) {
-            None => {}
-            Some(Missing::State(name)) => {
-                let others = match state.names() {
-                    names if names.is_empty() => String::new(),
-                    names => format!(" (it has {names:?})"),
-                };
-                return Err(format!(
-                    "handler `{handler}` takes `State<{name}>`, and the runtime has no `{name}`: add `.state(..)` with \
-                     one{others}"
-                ));
-            }
-            Some(Missing::Transaction(name)) => {
-                return Err(format!(
-                    "handler `{handler}` borrows a `{name}`, and the store's transaction is a `{}`",
-                    std::any::type_name::<S::Tx>()
-                ));
-            }
+    /// Returns the default concurrency for the consumer's kind of handlers.
+    fn usual_concurrency(&self, connections: usize) -> usize {
+        let concurrency = if self.takes_batches() {
+            BATCH_CONCURRENCY
+        } else if self.shares_transactions() {
+            SHARED_TRANSACTION_CONCURRENCY
+        } else {
+            MESSAGE_CONCURRENCY
+        };
+        // If each handler needs a connection, further messages would only wait for one.
+        if self.handlers().all(|info| info.takes_transaction) {
+            concurrency.min(connections)
+        } else {
+            concurrency
         }
-        if mounted.options.timeout.is_zero() {
+    }
+
+    fn grouping(&self) -> Grouping {
+        if self.takes_batches() {
+            return Grouping {
+                size: self.batch_size.unwrap_or(BATCH_SIZE) as usize,
+                linger: self.linger.unwrap_or(LINGER),
+            };
+        }
+        Grouping {
+            size: self.per_transaction.max(1) as usize,
+            linger: Duration::ZERO,
+        }
+    }
+
+    const fn shares_transactions(&self) -> bool {
+        self.per_transaction > 1
+    }
+
+    /// Checks that a handler can run in this consumer. The error says what to change.
+    fn check<S: InboxStore>(
+        &self,
+        handler: &RegisteredHandler,
+        state: &StateMap,
+    ) -> Result<(), String> {
+        handler.check_requirements::<S>(state)?;
+        if handler.options.timeout.is_zero() {
             return Err(format!(
-                "handler `{handler}` has a time-out of zero, so it could never run"
+                "handler `{}` has a time-out of zero, so it could never run",
+                handler.info.name
             ));
         }
-        self.check_ranges(&mounted.options)?;
-        if !self.with_inbox && mounted.info.takes_transaction {
+        self.check_ranges(&handler.options)?;
+        self.check_combinations(&handler.info)
+    }
+
+    /// Checks that the consumer's options fit each other, and fit the handler's arguments.
+    fn check_combinations(&self, info: &HandlerInfo) -> Result<(), String> {
+        let handler = info.name;
+        if !self.mode.has_inbox() && info.takes_transaction {
             return Err(format!(
                 "handler `{handler}` takes a transaction, and a consumer without an inbox has none: remove the argument \
                  or `.without_inbox()`"
             ));
         }
-        let has_transaction = self
-            .handlers
-            .iter()
-            .any(|mounted| mounted.info.takes_transaction);
-        if self.per_transaction > 1 && (self.takes_batches() || !has_transaction) {
+        let has_transaction = self.handlers().any(|info| info.takes_transaction);
+        if self.shares_transactions() && (self.takes_batches() || !has_transaction) {
             let why = if has_transaction {
                 "takes a `Vec`, whose messages already share a transaction"
             } else {
@@ -685,7 +728,11 @@ impl Consumer {
 
 impl fmt::Debug for Consumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let handlers: Vec<_> = self.handlers.iter().map(|h| h.info.name).collect();
+        let handlers: Vec<_> = self
+            .handlers
+            .iter()
+            .map(|handler| handler.info.name)
+            .collect();
         f.debug_struct("Consumer")
             .field("name", &self.name())
             .field("handlers", &handlers)

@@ -1,4 +1,4 @@
-//! Calls a consumer's stack, within the handler's time-out.
+//! This step calls a consumer's stack within the handler's time-out, and classifies a failure.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -8,78 +8,82 @@ use tower::{Service, ServiceExt};
 use tracing::Instrument;
 
 use super::{
-    classify::{Failure, classify},
+    classify::{AttemptFailure, UNKNOWN_EPOCH, classify},
     decide::FailureClass,
+    group::AttemptGroup,
     in_flight::Attempt,
+    running_consumer::RunningConsumer,
     settings::HandlerSettings,
-    shared::Shared,
 };
 use crate::{
     error::BoxError,
     middleware::{
-        Delivery, DeliveryError, DeliveryOutcome, DeliveryService, IDLE_MARGIN, InboxMode,
-        NotReady, Phase, Progress,
+        CallState, Delivery, DeliveryError, DeliveryOutcome, DeliveryService, IDLE_MARGIN,
+        InboxMode, NotReady, Phase,
     },
     store::RuntimeStore,
     telemetry,
 };
 
-/// After a handler's time-out, the layers have so long to see its error. Then they are cancelled, too.
+/// After a handler's time-out, the layers have this time to process its error. Then the layers are cancelled, too.
 const LAYER_GRACE: Duration = Duration::from_secs(2);
 
-impl<S: RuntimeStore> Shared<S> {
-    /// Waits for the layers and for a connection, and calls the stack. Removes the messages that could not start.
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Waits for the layers and for a connection, records the starts, and calls the stack.
+    ///
+    /// Messages that could not start are settled, and removed from `group`.
     pub(super) async fn call(
         &self,
-        attempts: &mut Vec<Attempt<'_>>,
+        group: &mut AttemptGroup<'_>,
         handler: &HandlerSettings,
-        progress: &Arc<Progress>,
-    ) -> Result<DeliveryOutcome, Failure> {
-        let ready = self.limited(progress, self.ready(handler, progress));
-        let ready = self.stop.run_until_cancelled(ready).await;
-        let mut service = match ready.ok_or(Failure::CANCELLED)? {
-            Ok(service) => service,
-            Err(error) => return Err(classify(&self.store, 0, Phase::NotStarted, &error).await),
+        call_state: &Arc<CallState>,
+    ) -> Result<DeliveryOutcome, AttemptFailure> {
+        let getting_ready =
+            self.within_timeout(call_state, self.ready_service(handler, call_state));
+        let mut service = match self.stop.run_until_cancelled(getting_ready).await {
+            Some(Ok(service)) => service,
+            Some(Err(error)) => {
+                return Err(classify(&self.store, UNKNOWN_EPOCH, Phase::NotStarted, &error).await);
+            }
+            None => return Err(AttemptFailure::CANCELLED),
         };
-        let paused = progress.timer.pause();
-        self.start(attempts, handler).await;
+        let paused = call_state.timer.pause();
+        self.start(group, handler).await;
         drop(paused);
-        let first = &attempts.first().ok_or(Failure::CANCELLED)?.message;
-        let (consumer, event_type) = (&self.settings.name, handler.route.label());
+
+        let first = &group.first().ok_or(AttemptFailure::CANCELLED)?.message;
+        let consumer = &self.settings.name;
+        let event_type = handler.route.label();
         let delivery = Delivery {
-            messages: attempts
+            messages: group
                 .iter()
                 .map(|attempt| attempt.message.clone())
                 .collect(),
             consumer: Arc::clone(consumer),
-            mode: handler.mode,
+            mode: handler.inbox_mode,
             state: self.state.clone(),
-            progress: Arc::clone(progress),
+            call_state: Arc::clone(call_state),
         };
-        let span = match attempts.len() {
+        let span = match group.len() {
             1 => telemetry::handling(consumer, &first.envelope, first.attempt, first.deliveries),
             _ => telemetry::handling_together(consumer, event_type, delivery.envelopes()),
         };
-        let (began, epoch) = (Instant::now(), self.store.epoch());
-        let calling = self.limited(progress, async move { service.call(delivery).await });
-        let calling = calling.instrument(span.clone());
-        let result = self.abandon.run_until_cancelled(calling).await;
-        if !progress.threads.is_empty() {
-            tracing::warn!(%consumer, message_id = %first.envelope.id, "the handler was cancelled by its `timeout` or a stop, and its blocking work still runs; the message waits for that work");
-            if self
-                .abandon
-                .run_until_cancelled(progress.threads.wait())
-                .await
-                .is_none()
-            {
-                // The process will probably end before the work does. That must not look like a crash.
-                for attempt in &*attempts {
-                    self.record_graceful_stop(attempt).await;
-                }
-                progress.threads.wait().await;
-            }
+        let began = Instant::now();
+        let epoch = self.store.epoch();
+        let calling = self
+            .within_timeout(call_state, async move { service.call(delivery).await })
+            .instrument(span.clone());
+        let finished = self.abandon.run_until_cancelled(calling).await;
+        if !call_state.threads.is_empty() {
+            tracing::warn!(
+                %consumer, message_id = %first.envelope.id,
+                "the handler was cancelled by its `timeout` or a stop, and its blocking work still runs; the message \
+                 waits for that work"
+            );
+            self.wait_for_blocking_work(group, call_state).await;
         }
-        let result = result.ok_or(Failure::CANCELLED)?;
+
+        let result = finished.ok_or(AttemptFailure::CANCELLED)?;
         telemetry::handler_duration(consumer, event_type, began.elapsed());
         let error = match result {
             Ok(outcome) => return Ok(outcome),
@@ -87,38 +91,65 @@ impl<S: RuntimeStore> Shared<S> {
         };
         telemetry::failed(&span, error.as_ref());
         drop(span);
-        let phase = progress.state().phase;
-        let is_overdue = progress.timer.has_expired(IDLE_MARGIN);
-        let failure = classify(&self.store, epoch, phase, &error).await;
-        // A handler that blocks its thread cannot be cancelled. The server has ended its transaction instead.
-        if is_overdue && failure.class == FailureClass::Busy {
-            return Err(Failure {
-                class: FailureClass::TimedOut,
-                text: DeliveryError::timed_out(progress.timer.timeout()).to_string(),
-            });
-        }
-        Err(failure)
+        Err(self.classify_call(call_state, epoch, &error).await)
     }
 
-    /// The connection is reserved before the call, so that a time-out layer does not include the wait.
-    async fn ready(
+    /// Waits until the layers are ready, and reserves a connection for a handler that takes a transaction.
+    ///
+    /// The connection is reserved before the call, so that a user's time-out layer does not count the wait.
+    async fn ready_service(
         &self,
         handler: &HandlerSettings,
-        progress: &Progress,
+        call_state: &CallState,
     ) -> Result<DeliveryService, BoxError> {
         let service = self.service.lock().clone();
-        let service = service.ready_oneshot().await.map_err(NotReady)?;
-        if handler.mode != InboxMode::Deferred {
-            let permit = progress.connection().await;
-            progress.state().connection = permit;
+        let ready = service.ready_oneshot().await.map_err(NotReady)?;
+        if handler.inbox_mode != InboxMode::Deferred {
+            call_state.reserve_connection().await;
         }
-        Ok(service)
+        Ok(ready)
     }
 
-    /// Runs code of the user until the timer expires. A panic becomes an error.
-    async fn limited<T>(
+    /// Waits for the threads of a cancelled handler. An earlier redelivery would run beside those threads.
+    async fn wait_for_blocking_work(&self, group: &[Attempt<'_>], call_state: &CallState) {
+        let ended = self
+            .abandon
+            .run_until_cancelled(call_state.threads.wait())
+            .await;
+        if ended.is_none() {
+            // The process will probably exit before the work ends. That exit must not count as a crash.
+            for attempt in group {
+                self.record_graceful_stop(attempt).await;
+            }
+            call_state.threads.wait().await;
+        }
+    }
+
+    /// Finds the cause of a failed call. `epoch` is the store's epoch from before the call.
+    async fn classify_call(
         &self,
-        progress: &Progress,
+        call_state: &CallState,
+        epoch: u64,
+        error: &BoxError,
+    ) -> AttemptFailure {
+        let phase = call_state.phase();
+        let is_overdue = call_state.timer.has_expired(IDLE_MARGIN);
+        let failure = classify(&self.store, epoch, phase, error).await;
+        // A handler that blocks its thread cannot be cancelled, so the server ends its idle transaction. The resulting
+        // error looks like a conflict, and must count as the time-out that it is.
+        if is_overdue && failure.class == FailureClass::Busy {
+            return AttemptFailure {
+                class: FailureClass::TimedOut,
+                text: DeliveryError::timed_out(call_state.timer.timeout()).to_string(),
+            };
+        }
+        failure
+    }
+
+    /// Runs the user's code until the call's timer expires. A panic becomes an error.
+    async fn within_timeout<T>(
+        &self,
+        call_state: &CallState,
         work: impl Future<Output = Result<T, BoxError>>,
     ) -> Result<T, BoxError> {
         tokio::select! {
@@ -126,24 +157,30 @@ impl<S: RuntimeStore> Shared<S> {
             result = AssertUnwindSafe(work).catch_unwind() => {
                 result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?
             }
-            () = self.expired(progress) => Err(if progress.state().phase != Phase::NotStarted {
-                DeliveryError::timed_out(progress.timer.timeout()).into()
-            } else {
-                NotReady("the database or a layer made it wait too long".into()).into()
-            }),
+            () = self.until_expired(call_state) => Err(timeout_error(call_state)),
         }
     }
 
-    /// Waits until the timer expires. Meanwhile, reports the errors of statements that the inbox repeats.
-    async fn expired(&self, progress: &Progress) {
+    /// Waits until the call's timer expires. Meanwhile, reports the errors of statements that the inbox repeats.
+    async fn until_expired(&self, call_state: &CallState) {
         let mut report = self.status.store_error();
-        let grace = || match progress.state().phase {
+        let grace = || match call_state.phase() {
             Phase::NotStarted => Duration::ZERO,
             _ => LAYER_GRACE,
         };
-        while !progress.timer.has_expired(grace()) {
-            progress.timer.tick().await;
-            report.set(progress.state().store_error.clone());
+        while !call_state.timer.has_expired(grace()) {
+            call_state.timer.tick().await;
+            report.set(call_state.store_error());
         }
+    }
+}
+
+/// Returns the error of a call whose timer has expired. Only a handler that has started can have timed out.
+fn timeout_error(call_state: &CallState) -> BoxError {
+    match call_state.phase() {
+        Phase::NotStarted => {
+            NotReady("the database or a layer made it wait too long".into()).into()
+        }
+        _ => DeliveryError::timed_out(call_state.timer.timeout()).into(),
     }
 }

@@ -1,4 +1,4 @@
-//! Finds out whose fault an error is: the message's, the database's, or a layer's.
+//! This step finds the cause of an error: the message, the database, or a layer.
 
 use tower::load_shed::error::Overloaded;
 
@@ -16,20 +16,25 @@ use crate::{
 /// The longest error text that is kept, in characters.
 const ERROR_TEXT: usize = 1000;
 
+/// The epoch that stands for "not known". No later epoch shows an interruption when it is compared with this one.
+pub(super) const UNKNOWN_EPOCH: u64 = 0;
+
+/// The cause of a failed attempt, with the text that logs and operators see.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct AttemptFailure {
     pub(super) class: FailureClass,
     pub(super) text: String,
 }
 
-impl Failure {
+impl AttemptFailure {
     pub(super) const CANCELLED: Self = Self {
         class: FailureClass::Cancelled,
         text: String::new(),
     };
 
-    /// The same failure, if the handler was cancelled while it waited for a lock. The message is not the cause.
-    pub(super) fn of_lock_wait(self) -> Self {
+    /// Reclassifies the failure of a handler that was cancelled while it waited for a lock. The lock is the cause, so
+    /// the failure must not use an attempt of the message.
+    pub(super) fn after_lock_wait(self) -> Self {
         if !matches!(
             self.class,
             FailureClass::TimedOut | FailureClass::Failed(None)
@@ -46,17 +51,18 @@ impl Failure {
 
 /// Classifies the error of a stack.
 ///
-/// A database error alone is no outage: the handler may have broken its own connection. So a separate connection is
-/// asked. It is an outage if that connection fails too, or was replaced since `epoch`.
+/// A database error alone does not prove an outage, because the handler may have broken its own connection. So this
+/// function pings the database on a separate connection. A failed ping shows an outage. A connection that was replaced
+/// since `epoch` shows that the database was unavailable during the attempt.
 pub(super) async fn classify<S: InboxStore>(
     store: &S,
     epoch: u64,
     phase: Phase,
     error: &BoxError,
-) -> Failure {
-    // Called for each error: the store also learns from it which connections to replace.
+) -> AttemptFailure {
+    // The store must see each error, because it also learns from the error which connections to replace.
     let database = store.classify(error.as_ref());
-    let class = match by_error(error, database, phase) {
+    let apparent = match by_error(error, database, phase) {
         FailureClass::Failed(None) | FailureClass::Busy
             if store.is_partial_outage(error.as_ref()) =>
         {
@@ -64,38 +70,47 @@ pub(super) async fn classify<S: InboxStore>(
         }
         class => class,
     };
-    let class = match class {
-        class @ (FailureClass::Unsupported(_)
-        | FailureClass::Unavailable(_)
-        | FailureClass::MissingVersions(_)
-        | FailureClass::Fatal(DeadReason::Undecodable | DeadReason::ReusedId)) => class,
-        class => match Box::pin(store.ping()).await {
+    let class = if outage_can_cause(apparent) {
+        match Box::pin(store.ping()).await {
             Err(_) => FailureClass::Outage,
-            Ok(_)
-                if matches!(
-                    class,
-                    FailureClass::Fatal(_) | FailureClass::NotStarted | FailureClass::PartialOutage
-                ) =>
-            {
-                class
-            }
-            Ok(now) if now != epoch && epoch != 0 => FailureClass::Interrupted,
-            Ok(_) => class,
-        },
+            Ok(now) if now != epoch && epoch != UNKNOWN_EPOCH => after_interruption(apparent),
+            Ok(_) => apparent,
+        }
+    } else {
+        apparent
     };
     let text = one_line(&Chain(error.as_ref()).to_string(), ERROR_TEXT);
-    Failure { class, text }
+    AttemptFailure { class, text }
 }
 
-/// The class while the database is available. `database` is what the store says about the error.
+/// Returns whether an outage of the database can be the real cause of an error that looks like `class`.
+const fn outage_can_cause(class: FailureClass) -> bool {
+    !matches!(
+        class,
+        FailureClass::Unsupported(_)
+            | FailureClass::Unavailable(_)
+            | FailureClass::MissingVersions(_)
+            | FailureClass::Fatal(DeadReason::Undecodable | DeadReason::ReusedId)
+    )
+}
+
+/// Returns the class of a failure during which the database was unavailable for a moment.
+const fn after_interruption(class: FailureClass) -> FailureClass {
+    match class {
+        FailureClass::Fatal(_) | FailureClass::NotStarted | FailureClass::PartialOutage => class,
+        _ => FailureClass::Interrupted,
+    }
+}
+
+/// Returns the class of an error, assuming that the database is available. `database` is the store's view of the error.
 fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) -> FailureClass {
     use DeliveryErrorKind as D;
     use FailureClass as F;
     use HandlerErrorKind as H;
     let error = error.as_ref();
-    let kind = find::<DeliveryError>(error).map(DeliveryError::kind);
-    // A layer can reject a message, too.
-    let kind = match (kind, marked_kind(error)) {
+    let reported = find::<DeliveryError>(error).map(DeliveryError::kind);
+    // A layer can return or add a `Rejection` or an `Unavailable`, which then counts like the handler's own.
+    let kind = match (reported, marked_kind(error)) {
         (None | Some(D::Handler(H::Retry)), Some(marked)) => Some(D::Handler(marked)),
         (kind, _) => kind,
     };

@@ -1,16 +1,19 @@
-//! Collects fetched messages into deliveries of up to a given size.
+//! The collector gathers fetched messages into deliveries of up to a given size.
 
 use tokio::time::Instant;
 
 use super::settings::Grouping;
 use crate::broker::{BrokerError, Delivered, Subscription};
 
-/// Requests only the messages that fit into the current group. Further messages would wait here while another process
-/// is idle.
+/// The group of messages that a fetcher is collecting.
+///
+/// The collector requests only the messages that fit into the group. Further messages would wait here while another
+/// process is idle.
 pub(super) struct Collector {
     grouping: Grouping,
     collected: Vec<Delivered>,
-    /// When the current group is complete. `None` while the first message is awaited.
+    /// The time at which the group is delivered even if it is not full. It is `None` while the first message is
+    /// awaited.
     deadline: Option<Instant>,
     /// The last group was full, so more messages probably wait.
     was_full: bool,
@@ -26,7 +29,7 @@ impl Collector {
         }
     }
 
-    /// Waits for at least one group, and at most `groups`. Cancel safe.
+    /// Waits for at least one group, and returns at most `groups`. This method is cancel safe.
     pub(super) async fn next(
         &mut self,
         subscription: &mut dyn Subscription,
@@ -37,7 +40,9 @@ impl Collector {
             let messages = subscription.pull(groups).await?;
             return Ok(messages.into_iter().map(|message| vec![message]).collect());
         }
-        if std::mem::take(&mut self.was_full) {
+        // After a full group, the next group is requested at once, without first waiting for a single message.
+        if self.was_full {
+            self.was_full = false;
             self.deadline = Some(Instant::now() + linger);
         }
         while self.collected.len() < size {
@@ -59,11 +64,12 @@ impl Collector {
                 break;
             }
         }
-        (self.was_full, self.deadline) = (self.collected.len() >= size, None);
+        self.was_full = self.collected.len() >= size;
+        self.deadline = None;
         Ok(vec![std::mem::take(&mut self.collected)])
     }
 
-    /// The messages of an incomplete group.
+    /// Returns the messages of the incomplete group.
     pub(super) fn into_rest(self) -> Vec<Delivered> {
         self.collected
     }

@@ -1,4 +1,6 @@
-//! Whether the consumers' database can be reached.
+//! This module tracks whether the consumers' database can be reached.
+//!
+//! The database is up until a ping fails. It is down from then until a ping succeeds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,22 +15,22 @@ use crate::{periods::Periods, policy::Backoff, store::Store, telemetry::OutageLo
 
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
 
-/// Shared by all consumers of a runtime: while the database is down they stop pulling.
+/// The availability of the database. All consumers of a runtime share it, and stop fetching while the database is down.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseWatch {
-    /// Why the database is down.
+    /// The error that has shown the database to be down. It is `None` while the database is up.
     reason: Arc<watch::Sender<Option<String>>>,
-    heartbeats: Arc<Mutex<Option<Streak>>>,
+    heartbeats: Arc<Mutex<Option<HeartbeatStreak>>>,
 }
 
-/// Heartbeats of the runtime without a gap.
+/// A series of the runtime's heartbeats that the database has stored without a gap.
 #[derive(Debug, Clone, Copy)]
-struct Streak {
+struct HeartbeatStreak {
     first: Instant,
     last: Instant,
 }
 
-impl Streak {
+impl HeartbeatStreak {
     fn continues(&self) -> bool {
         self.last.elapsed() < Periods::current().silent
     }
@@ -44,64 +46,69 @@ impl Default for DatabaseWatch {
 }
 
 impl DatabaseWatch {
-    /// The database has stored a heartbeat of the runtime.
+    /// Records that the database has stored a heartbeat of the runtime.
     pub(crate) fn heartbeat_stored(&self) {
         let now = Instant::now();
         let mut streak = self.heartbeats.lock();
-        let first = streak.filter(Streak::continues).map_or(now, |it| it.first);
-        *streak = Some(Streak { first, last: now });
+        let first = streak
+            .filter(HeartbeatStreak::continues)
+            .map_or(now, |streak| streak.first);
+        *streak = Some(HeartbeatStreak { first, last: now });
     }
 
-    /// For how long the database is known to have stored heartbeats. The time before the runtime's start is unknown.
+    /// Returns for how long the database has stored heartbeats without a gap. The time before the runtime's start is
+    /// unknown, and does not count.
     pub(crate) fn uptime(&self) -> Duration {
-        let streak = self.heartbeats.lock().filter(Streak::continues);
-        streak.map(|it| it.first.elapsed()).unwrap_or_default()
+        let streak = self.heartbeats.lock().filter(HeartbeatStreak::continues);
+        streak
+            .map(|streak| streak.first.elapsed())
+            .unwrap_or_default()
     }
 
-    /// A connection outside the handlers' pool failed.
+    /// Records that a connection outside the handlers' pool has failed. The consumers then pause.
     pub(crate) fn mark_down(&self, reason: impl std::fmt::Display) {
         self.reason
             .send_if_modified(|known| known.replace(reason.to_string()).is_none());
     }
 
-    /// Why the consumers wait.
+    /// Returns why the database is down, or `None` if it is up.
     pub(crate) fn reason(&self) -> Option<String> {
         self.reason.borrow().clone()
     }
 
-    /// It answered.
+    /// Records that the database has answered. The consumers then resume.
     pub(crate) fn mark_up(&self) {
         self.reason.send_replace(None);
     }
 
-    /// Whether it can be reached, as far as is known.
+    /// Returns whether the database can be reached, as far as is known.
     pub(crate) fn is_up(&self) -> bool {
         self.reason.borrow().is_none()
     }
 
-    /// Waits until it can be reached.
+    /// Waits until the database is up.
     pub(crate) async fn until_up(&self) {
         let mut watch = self.reason.subscribe();
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the sender lives as long as `self`.
         let _ = watch.wait_for(Option::is_none).await;
     }
 
-    /// Waits until it cannot be reached.
+    /// Waits until the database is down.
     pub(crate) async fn until_down(&self) {
         let mut watch = self.reason.subscribe();
         let _ = watch.wait_for(Option::is_some).await;
     }
 
-    /// Asks a database that is down until it answers, for as long as `stop` is not cancelled.
-    pub(crate) async fn guard<S: Store>(self, store: S, stop: CancellationToken) {
+    /// Pings the database until `stop` is cancelled: repeatedly while it is down, and now and then while it is up.
+    pub(crate) async fn monitor<S: Store>(self, store: S, stop: CancellationToken) {
         let mut watch = self.reason.subscribe();
         let mut outage = OutageLog::new("the consumers' database");
         loop {
             tokio::select! {
                 down = watch.wait_for(Option::is_some) => if down.is_err() { return },
                 () = stop.cancelled() => return,
-                // A heartbeat now and then: a connection that is cut for being idle must not
-                // look like an outage at the next failure.
+                // A regular ping keeps the connection in use. If it were cut for being idle, the next failure of a
+                // handler would look like an outage.
                 () = sleep(Periods::current().database_ping) => {}
             }
             while let Err(error) = store.ping().await {

@@ -1,4 +1,4 @@
-//! The rules for attempts, delays and dead letters. All functions are pure.
+//! This module has the rules for attempts, delays and dead letters. All functions are pure.
 
 use std::time::Duration;
 
@@ -9,23 +9,26 @@ use crate::{
     store::{AttemptLog, Charge},
 };
 
-/// So many conflicts in a row count as one attempt. The message may be their cause.
+/// This many conflicts in a row count as one attempt, because the message may be their cause.
 const CONFLICTS_PER_ATTEMPT: u32 = 20;
 /// How often a message waits for a build that can handle it.
 const DEPLOY_TRIES: u32 = 15;
-/// A message is isolated after so many starts without an end. One is usual after a process was killed.
+/// A message is isolated after this many starts without an end. A single such start is usual after a process was
+/// killed.
 const CRASHES_BEFORE_ISOLATION: u32 = 2;
 
 const BUSY: Backoff = Backoff::exponential(Duration::from_millis(50), Duration::from_secs(2));
-/// Each try can wait a second for a lock. The pauses leave most of the consumer's time to other messages.
+/// The delay during a partial outage. Each try can wait a second for a lock, so the delays must leave most of the
+/// consumer's time to other messages.
 const DURING_PARTIAL_OUTAGE: Backoff =
     Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
 
-/// Grows, so that a message that brings the database down returns less and less often.
+/// The delay after an outage. It grows, so that a message that brings the database down returns less and less often.
 pub(super) const AFTER_OUTAGE: Backoff =
     Backoff::exponential(Duration::from_millis(200), Duration::from_secs(60));
-/// The expected time to apply one version of an entity, and the longest wait for earlier versions.
+/// The expected time to apply one version of an entity.
 const PER_VERSION: Duration = Duration::from_millis(20);
+/// The longest delay of a message that waits for earlier versions.
 const LONGEST_VERSION_WAIT: Duration = Duration::from_secs(60);
 
 /// Why a delivery did not succeed.
@@ -50,7 +53,7 @@ pub(super) enum FailureClass {
     Unavailable(Option<Duration>),
     /// A call with several messages has asked for this delay. It is unknown which message is the cause.
     GroupDelayed(Duration),
-    /// So many earlier versions of the entity are missing.
+    /// This many earlier versions of the entity are missing.
     MissingVersions(u64),
     /// Only another build can handle the message.
     Unsupported(DeadReason),
@@ -59,7 +62,7 @@ pub(super) enum FailureClass {
 }
 
 impl FailureClass {
-    /// Whether the handler expects this wait, so that health does not count it as a failure.
+    /// Returns whether the handler expects this wait. Health does not count such a wait as a failure.
     pub(super) const fn is_wait(self) -> bool {
         matches!(
             self,
@@ -70,11 +73,12 @@ impl FailureClass {
 
 /// The limits of one handler.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct RetryLimits {
     pub(super) options: HandlerOptions,
     pub(super) unsupported_retry_delay: Duration,
 }
 
+/// What follows the failure of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
     /// Redeliver after this time.
@@ -88,16 +92,17 @@ pub(super) enum Decision {
     Separate,
 }
 
-/// How the failure of a single message changes its attempt log. `error` is the failure's text.
+/// Returns how the failure of a single message changes its attempt log. `error` is the failure's text.
 pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Charge {
     use FailureClass as F;
     match failure {
         F::Cancelled | F::Outage => Charge::Nothing,
         F::Busy | F::Interrupted if log.uncounted + 1 >= CONFLICTS_PER_ATTEMPT => Charge::Attempt,
         F::Busy | F::Interrupted | F::Unsupported(_) => Charge::Uncounted,
-        // The text names the first missing version. It changes when the entity makes progress.
+        // The error's text names the first missing version. A new text shows that the entity makes progress, so the
+        // count of waits starts again.
         F::MissingVersions(_) if log.last_error.as_deref() != Some(error) => Charge::Wait(1),
-        // Only the error is recorded.
+        // The count of waits stays as it is, so only the error's text is recorded.
         F::NotStarted | F::PartialOutage | F::GroupDelayed(_) => Charge::Wait(log.waits),
         F::Unavailable(_) | F::MissingVersions(_) => Charge::Wait(log.waits + 1),
         F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
@@ -109,7 +114,7 @@ pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Ch
 pub(super) fn decide(
     failure: FailureClass,
     log: &AttemptLog,
-    limits: &Limits,
+    limits: &RetryLimits,
     deliveries: u32,
     size: usize,
 ) -> Decision {
@@ -118,7 +123,7 @@ pub(super) fn decide(
     match failure {
         F::Cancelled => Decision::Nak(Duration::ZERO),
         F::Outage => Decision::Backoff(AFTER_OUTAGE.base(deliveries)),
-        // Each half would take as long again.
+        // Bisecting would repeat the long wait for each half, so the messages run alone at once.
         F::TimedOut | F::NotStarted | F::PartialOutage if size > 1 => Decision::Separate,
         _ if size > 1 => Decision::Bisect,
         F::Fatal(reason) => Decision::DeadLetter(reason),
@@ -139,7 +144,7 @@ pub(super) fn decide(
             Decision::Nak(delay.max(BUSY.base(1)))
         }
         F::Unavailable(None) => Decision::Backoff(options.backoff.base(log.waits)),
-        // Proportional to the gap and without jitter, so that the versions return in their order.
+        // The delay is proportional to the gap and has no jitter, so that the versions return in their order.
         F::MissingVersions(missing) => {
             let expected = PER_VERSION.saturating_mul(missing.try_into().unwrap_or(u32::MAX));
             Decision::Nak(Backoff::exponential(expected, LONGEST_VERSION_WAIT).base(log.waits))
@@ -154,7 +159,8 @@ pub(super) fn decide(
     }
 }
 
-/// Why a message with this log must not run again. Its dead letter was not stored yet, or a limit was lowered.
+/// Returns why a message with this log must not run again. Such a message is delivered if its dead letter could not be
+/// stored yet, if it crashes its process, or if a deploy has lowered a limit.
 pub(super) fn exhausted(log: &AttemptLog, options: &HandlerOptions) -> Option<DeadReason> {
     if log.transaction_ended {
         return Some(DeadReason::TransactionEnded);
@@ -165,7 +171,7 @@ pub(super) fn exhausted(log: &AttemptLog, options: &HandlerOptions) -> Option<De
     (log.isolated_starts >= options.max_crashes).then_some(DeadReason::Crashed)
 }
 
-/// Whether a message with this log may have crashed its process.
+/// Returns whether a message with this log may have crashed its process, and must therefore run alone.
 pub(super) const fn is_isolated(log: &AttemptLog) -> bool {
     log.open_starts >= CRASHES_BEFORE_ISOLATION
 }
@@ -187,7 +193,7 @@ mod tests {
         FailureClass as F, *,
     };
 
-    const LIMITS: Limits = Limits {
+    const LIMITS: RetryLimits = RetryLimits {
         options: HandlerOptions::new(),
         unsupported_retry_delay: Duration::from_secs(60),
     };

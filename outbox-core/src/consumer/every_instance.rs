@@ -1,43 +1,70 @@
-//! Failures of a consumer that runs on every instance.
+//! This module has the rules for admission and failure of a consumer that runs on every instance.
 //!
-//! Such a consumer writes nothing to the database. All instances would share one attempt log, and the rows of a killed instance
-//! would stay. So each delivery counts as an attempt, and a message that cannot succeed is skipped.
+//! Such a consumer writes nothing to the database. All instances would share one attempt log, and the rows of a killed
+//! instance would stay. So each delivery counts as an attempt, and a message that cannot succeed is skipped.
 
 use std::time::Duration;
 
 use super::{
-    classify::Failure,
+    classify::AttemptFailure,
     decide::FailureClass,
-    in_flight::{Attempt, InFlight},
-    shared::Shared,
+    in_flight::Attempt,
+    running_consumer::RunningConsumer,
+    settings::HandlerSettings,
+    settlement::{Admission, Settlement},
 };
-use crate::{policy::Backoff, store::RuntimeStore, telemetry};
+use crate::{handler::HandlerOptions, policy::Backoff, store::RuntimeStore};
 
-impl<S: RuntimeStore> Shared<S> {
-    /// Returns the delay before the next attempt, or `None` if the message is to be skipped.
-    pub(super) fn local_retry(&self, attempt: &Attempt<'_>, failure: &Failure) -> Option<Duration> {
-        let options = self.settings.limits(&attempt.message.envelope).options;
-        let attempts = attempt.flight.deliveries();
-        match failure.class {
-            FailureClass::Cancelled => Some(Duration::ZERO),
-            // No other build will get this delivery.
-            FailureClass::Fatal(_) | FailureClass::Unsupported(_) => None,
-            _ if attempts >= options.max_attempts => None,
-            FailureClass::Failed(Some(delay))
-            | FailureClass::Unavailable(Some(delay))
-            | FailureClass::GroupDelayed(delay) => Some(delay),
-            _ => Some(Backoff::fixed(options.backoff.base(attempts)).delay(1)),
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Admits each message that has a handler, and skips the others.
+    pub(super) fn admit_on_instance(
+        &self,
+        attempt: &mut Attempt<'_>,
+    ) -> Admission<&HandlerSettings> {
+        attempt.message.attempt = attempt.in_flight.deliveries();
+        match self.settings.handler(&attempt.message.envelope) {
+            Some(handler) => Admission::Run(handler),
+            None => Admission::Settle(Settlement::Skip {
+                error: "no handler of the consumer takes the message".to_owned(),
+            }),
         }
     }
 
-    /// Gives a message up in this process. The caller acknowledges it.
-    pub(super) fn report_skipped(&self, flight: &InFlight, error: &str) {
-        let (consumer, origin) = (&self.settings.name, &flight.delivered.origin);
-        self.status.instance().skipped(error);
-        tracing::error!(
-            %consumer, stream = %origin.stream, sequence = origin.sequence,
-            subject = %telemetry::short(&flight.delivered.message.subject), error,
-            "this instance skips a message"
-        );
+    /// Decides whether a failed message is redelivered or skipped, and reports the failure.
+    pub(super) fn retry_or_skip(
+        &self,
+        attempt: &Attempt<'_>,
+        failure: &AttemptFailure,
+    ) -> Settlement {
+        if failure.class == FailureClass::Cancelled {
+            return Settlement::REDELIVER_NOW;
+        }
+        let options = self.settings.limits(&attempt.message.envelope).options;
+        match retry_delay(failure.class, attempt.in_flight.deliveries(), &options) {
+            Some(delay) => {
+                self.report_retry(attempt, failure, delay);
+                Settlement::Redeliver(delay)
+            }
+            None => {
+                self.report_last_failure(attempt, failure);
+                Settlement::Skip {
+                    error: failure.text.clone(),
+                }
+            }
+        }
+    }
+}
+
+/// Returns the delay before the next attempt, or `None` if there is no further attempt.
+fn retry_delay(class: FailureClass, attempts: u32, options: &HandlerOptions) -> Option<Duration> {
+    match class {
+        FailureClass::Fatal(_) => None,
+        // Only this process gets the delivery, so waiting for a newer build cannot help.
+        FailureClass::Unsupported(_) => None,
+        _ if attempts >= options.max_attempts => None,
+        FailureClass::Failed(Some(delay))
+        | FailureClass::Unavailable(Some(delay))
+        | FailureClass::GroupDelayed(delay) => Some(delay),
+        _ => Some(Backoff::fixed(options.backoff.base(attempts)).delay(1)),
     }
 }

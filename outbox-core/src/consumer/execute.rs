@@ -1,360 +1,275 @@
-//! The executor: takes fetched messages through their handler to their settlement.
+//! The executor takes the messages of one fetch through their handler to their settlement.
 //!
-//! A failure counts only for a message that ran alone. A group that fails is split, and its parts run again.
+//! The messages are decoded and sorted into groups. A group is one call of the consumer's stack, and most groups have
+//! one message. Each group passes these steps:
+//!
+//! | step | file | what the step decides |
+//! |---|---|---|
+//! | wait for a run permit | `permits.rs` | run, or cancel |
+//! | admit | `admit.rs` | run, skip, redeliver, retry or dead-letter |
+//! | wait for the rate limit and for isolation | `wait.rs` | run, redeliver or cancel |
+//! | record the starts, and call the stack | `start.rs`, `call.rs` | a success, or the class of the failure |
+//! | evaluate the call | `outcome.rs` | acknowledge, fail or split |
+//!
+//! A failure counts only for a message that ran alone. A group that fails is split, and its parts pass the steps again.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use futures_util::{
-    FutureExt, StreamExt,
-    future::{join, join_all},
-    stream::FuturesUnordered,
-};
-use tokio::time::Instant;
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::{sync::SemaphorePermit, time::Instant};
 
 use super::{
-    admit::{BLOCKED, decode, join_group},
-    classify::Failure,
-    decide::{Decision, FailureClass, decide, is_isolated},
+    classify::AttemptFailure,
+    decide::FailureClass,
+    decode::decode,
+    group::{AttemptGroup, bisect, join_group, separate},
     heartbeat::heartbeats,
-    in_flight::{Attempt, InFlight},
+    in_flight::{Attempt, InFlightDelivery},
+    outcome::{FinishedCall, GroupOutcome, evaluate},
     permits::{FetchPermit, Permits},
-    rate_limit::RateLimiter,
-    shared::Shared,
+    running_consumer::RunningConsumer,
+    settings::HandlerSettings,
+    settlement::Admission,
+    wait::Turn,
 };
 use crate::{
-    broker::{DeadReason, Delivered},
-    handler::Message,
-    middleware::{
-        DeliveryOutcome, MessageOutcome, Panicked, Progress, ROLLBACK_WAIT, TransactionEnded,
-    },
-    store::{AttemptLog, RuntimeStore},
+    broker::Delivered,
+    middleware::{CallState, DeliveryOutcome, MessageOutcome, PanicText, ROLLBACK_WAIT},
+    store::RuntimeStore,
 };
 
-/// How long a delivery waits for its rollback during an outage or a stop. Another process may be able to continue.
+/// The wait for a rollback during an outage or a stop. It is short, because another process may be able to continue.
 const SHORT_ROLLBACK_WAIT: Duration = Duration::from_millis(100);
 
-/// Messages that run together.
-type Group<'a> = Vec<Attempt<'a>>;
-
-/// Groups that have to run.
-struct Work<'a> {
-    groups: Vec<Group<'a>>,
+/// Groups that have yet to run, with the fetch permit that they share.
+#[derive(Default)]
+struct PendingGroups<'a> {
+    groups: Vec<AttemptGroup<'a>>,
     fetch_permit: Option<FetchPermit>,
 }
 
-/// Handles and settles the messages of one fetch.
+/// Handles and settles the messages of one fetch, and sends their heartbeats meanwhile.
 pub(super) async fn execute<S: RuntimeStore>(
-    shared: Arc<Shared<S>>,
-    deliveries: Vec<Delivered>,
+    consumer: Arc<RunningConsumer<S>>,
+    fetched: Vec<Delivered>,
     permits: Arc<Permits>,
     fetch_permit: FetchPermit,
 ) {
-    let flights: Vec<_> = deliveries.into_iter().map(InFlight::new).collect();
-    let work = AssertUnwindSafe(shared.run_all(&flights, &permits, fetch_permit));
+    let deliveries: Vec<_> = fetched.into_iter().map(InFlightDelivery::new).collect();
+    let work = AssertUnwindSafe(consumer.run_all(&deliveries, &permits, fetch_permit));
     tokio::select! {
         biased;
         result = work.catch_unwind() => if let Err(panic) = result {
             tracing::error!(
-                consumer = %shared.settings.name, panic = %Panicked::from_payload(panic.as_ref()),
+                consumer = %consumer.settings.name, panic = %PanicText::from_payload(panic.as_ref()),
                 "handling a message panicked outside its handler; the message is redelivered after the ack wait"
             );
         },
-        never = heartbeats(&shared, &flights) => match never {},
+        never = heartbeats(&consumer, &deliveries) => match never {},
     }
 }
 
-impl<S: RuntimeStore> Shared<S> {
-    async fn run_all(&self, flights: &[InFlight], permits: &Permits, fetch_permit: FetchPermit) {
-        let mut groups = Vec::new();
-        for flight in flights {
-            match decode(&self.settings, flight) {
-                Ok(mut attempt) => {
-                    self.regroup(&mut attempt).await;
-                    join_group(&self.settings, &mut groups, attempt);
-                }
-                Err(error) => {
-                    let (reason, log) = (DeadReason::Undecodable, AttemptLog::default());
-                    self.retries().failed(Duration::ZERO, &error.to_string());
-                    self.dead_letter(flight, None, reason, error.to_string(), log)
-                        .await;
-                }
-            }
-        }
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Runs the groups of one fetch concurrently, and the parts of split groups, until all messages are settled.
+    async fn run_all(
+        &self,
+        deliveries: &[InFlightDelivery],
+        permits: &Permits,
+        fetch_permit: FetchPermit,
+    ) {
+        let groups = self.decode_and_group(deliveries).await;
         let mut running = FuturesUnordered::new();
-        let fetch_permit = Some(fetch_permit);
-        let mut next = Some(Work {
+        let mut next = Some(PendingGroups {
+            groups,
+            fetch_permit: Some(fetch_permit),
+        });
+        while let Some(PendingGroups {
             groups,
             fetch_permit,
-        });
-        loop {
-            if let Some(Work {
-                groups,
-                fetch_permit,
-            }) = next
-            {
-                for group in groups {
-                    running.push(self.run(group, permits, fetch_permit.clone()));
-                }
+        }) = next
+        {
+            for group in groups {
+                running.push(self.run_group(group, permits, fetch_permit.clone()));
             }
-            let Some(again) = running.next().await else {
-                break;
-            };
-            next = again;
+            // Only the groups may hold the permit, so that a commit can release it for the next fetch.
+            drop(fetch_permit);
+            next = running.next().await;
         }
-        for flight in flights {
-            self.clear_start(&flight.schedule_lock).await;
+        for in_flight in deliveries {
+            self.clear_start(&in_flight.schedule_lock).await;
         }
     }
 
-    /// Runs one group. Returns the messages that are not settled.
-    async fn run<'a>(
+    /// Sorts the messages into groups. A message that cannot be decoded is settled at once.
+    async fn decode_and_group<'a>(
         &self,
-        mut group: Group<'a>,
+        deliveries: &'a [InFlightDelivery],
+    ) -> Vec<AttemptGroup<'a>> {
+        let mut groups = Vec::new();
+        for in_flight in deliveries {
+            match decode(&self.settings, in_flight) {
+                Ok(mut attempt) => {
+                    self.check_rejoining(&mut attempt).await;
+                    join_group(&self.settings, &mut groups, attempt);
+                }
+                Err(error) => {
+                    let error = error.to_string();
+                    self.retries().failed(Duration::ZERO, &error);
+                    self.settle_undecodable(in_flight, error).await;
+                }
+            }
+        }
+        groups
+    }
+
+    /// Takes one group through all steps. Returns the messages that have to run again.
+    async fn run_group<'a>(
+        &self,
+        mut group: AttemptGroup<'a>,
         permits: &Permits,
         fetch_permit: Option<FetchPermit>,
-    ) -> Option<Work<'a>> {
+    ) -> PendingGroups<'a> {
         if group.len() > 1 && self.is_sharing_suspended() {
             let groups = separate(group);
-            return Some(Work {
+            return PendingGroups {
                 groups,
                 fetch_permit,
-            });
+            };
         }
-        let Some(run_permit) = permits.run().await else {
-            self.fail_all(&group, &Failure::CANCELLED, Duration::ZERO)
-                .await;
-            return None;
+        let Some(first) = group.first_mut() else {
+            return PendingGroups::default();
         };
-        let mut began = Instant::now();
-        let first = group.first_mut()?;
-        let handler = self.admit(first).await?;
-        if let Some(limiter) = &self.rate_limiter {
-            if !Box::pin(self.wait_for_slot(limiter)).await {
-                self.fail_all(&group, &Failure::CANCELLED, Duration::ZERO)
+        let run_permit = permits.run().await;
+        // A message joins a group only if nothing in its history can keep it from running. So the first message stands
+        // for its group, and `Settle` occurs only for a message that is alone.
+        let admission = match run_permit {
+            Some(_) => self.admit_and_wait(first).await,
+            None => Admission::CANCELLED,
+        };
+        match admission {
+            Admission::Run(turn) => {
+                return self
+                    .run_admitted(group, run_permit, turn, fetch_permit)
                     .await;
-                return None;
             }
-            began = Instant::now();
+            Admission::Settle(settlement) => self.settle(first, settlement).await,
+            Admission::Fail(failure) => self.fail_all(&group, &failure, Duration::ZERO).await,
         }
-        let isolated = is_isolated(&first.log);
-        let _reported = isolated.then(|| self.status.isolating(first.message.envelope.id));
-        let entering = self.isolation.enter(isolated);
-        let isolation = match self.stop.run_until_cancelled(entering).await {
-            Some(Some(guard)) => guard,
-            Some(None) => {
-                let delay = BLOCKED.delay(first.flight.deliveries());
-                self.nak(first.flight, delay).await;
-                return None;
-            }
-            None => {
-                self.fail_all(&group, &Failure::CANCELLED, Duration::ZERO)
-                    .await;
-                return None;
-            }
-        };
+        PendingGroups::default()
+    }
 
-        let progress = Progress::new(handler.options.timeout, self.connections.clone());
-        progress.state().fetch_permit = fetch_permit;
-        let message = &group.first()?.message;
-        let running =
+    /// Runs the steps between the run permit and the call.
+    async fn admit_and_wait(&self, attempt: &mut Attempt<'_>) -> Admission<Turn<'_>> {
+        let began = Instant::now();
+        match self.admit(attempt).await {
+            Admission::Run(handler) => self.wait_for_turn(attempt, handler, began).await,
+            Admission::Settle(settlement) => Admission::Settle(settlement),
+            Admission::Fail(failure) => Admission::Fail(failure),
+        }
+    }
+
+    /// Calls the stack with an admitted group, and settles the group. Returns the messages that have to run again.
+    async fn run_admitted<'a>(
+        &self,
+        mut group: AttemptGroup<'a>,
+        mut run_permit: Option<SemaphorePermit<'_>>,
+        mut turn: Turn<'_>,
+        fetch_permit: Option<FetchPermit>,
+    ) -> PendingGroups<'a> {
+        let call_state = CallState::new(turn.handler.options.timeout, self.connections.clone());
+        call_state.hold_fetch_permit(fetch_permit);
+        let result = self
+            .call_and_roll_back(&mut group, turn.handler, &call_state)
+            .await;
+        let mut report = call_state.finish();
+        turn.end_call();
+
+        let mut fetch_permit = report.fetch_permit.take();
+        let call = FinishedCall {
+            result,
+            report,
+            cost: turn.began.elapsed(),
+        };
+        let outcome = evaluate(&self.settings, group, call);
+        if let GroupOutcome::Succeeded { outcome, .. } = &outcome {
+            // The next handler and the next fetch need not wait for the acknowledgements.
+            drop(run_permit.take());
+            if !outcome.messages().contains(&MessageOutcome::Skipped) {
+                fetch_permit = None;
+            }
+        }
+        let groups = self.settle_group(outcome).await;
+        if self.abandon.is_cancelled() {
+            // The process is about to exit. The rollback must first cancel the handler's statement on the server.
+            call_state.until_rolled_back(ROLLBACK_WAIT).await;
+        }
+        PendingGroups {
+            groups,
+            fetch_permit,
+        }
+    }
+
+    /// Calls the stack, and waits for the rollback of a failed call. The rollback completes the call's report.
+    async fn call_and_roll_back(
+        &self,
+        group: &mut AttemptGroup<'_>,
+        handler: &HandlerSettings,
+        call_state: &Arc<CallState>,
+    ) -> Result<DeliveryOutcome, AttemptFailure> {
+        let first = &group.first().ok_or(AttemptFailure::CANCELLED)?.message;
+        let listed =
             self.status
                 .running()
-                .enter(message, handler.options.timeout, Arc::clone(&progress));
-        let result = self.call(&mut group, handler, &progress).await;
-        drop(running);
+                .enter(first, handler.options.timeout, Arc::clone(call_state));
+        let result = self.call(group, handler, call_state).await;
+        drop(listed);
         let wait = match result.as_ref().map_err(|failure| failure.class) {
             Err(FailureClass::Outage | FailureClass::Cancelled) => SHORT_ROLLBACK_WAIT,
             _ => ROLLBACK_WAIT,
         };
-        progress.until_rolled_back(wait).await;
-        let state = std::mem::take(&mut *progress.state());
-        drop(state.connection);
-        // An isolated message keeps the lock until its end is recorded. Otherwise the next crash would count against it.
-        let _isolation = isolated.then_some(isolation);
-
-        let mut fetch_permit = state.fetch_permit;
-        let result = match state.waited_for_lock {
-            true => result.map_err(Failure::of_lock_wait),
-            false => result,
-        };
-        let groups = match result {
-            _ if !state.ended.is_empty() => {
-                self.after_ended(group, &state.ended, result.err()).await
-            }
-            Ok(outcome) => {
-                drop(run_permit);
-                fetch_permit.take_if(|_| !outcome.messages().contains(&MessageOutcome::Skipped));
-                self.after_success(group, &outcome).await
-            }
-            Err(failure) => {
-                self.after_failure(group, &failure, state.failed, began.elapsed())
-                    .await
-            }
-        };
-        if self.abandon.is_cancelled() {
-            // After the stop, the process may not live to cancel the handler's statement.
-            progress.until_rolled_back(ROLLBACK_WAIT).await;
-        }
-        Some(Work {
-            groups,
-            fetch_permit,
-        })
+        call_state.until_rolled_back(wait).await;
+        result
     }
 
-    /// `false` if the consumer stops or is paused first.
-    async fn wait_for_slot(&self, limiter: &RateLimiter) -> bool {
-        tokio::select! {
-            biased;
-            () = self.stop.cancelled() => false,
-            () = self.until_paused() => false,
-            () = limiter.acquire(&self.store, self.process, &self.service_name, &self.settings.name) => true,
+    /// Carries out the outcome of a call. Returns the groups that have to run again.
+    async fn settle_group<'a>(&self, outcome: GroupOutcome<'a>) -> Vec<AttemptGroup<'a>> {
+        match outcome {
+            GroupOutcome::Succeeded { group, outcome } => {
+                let skipped = self.ack_handled(group, &outcome).await;
+                separate(skipped)
+            }
+            GroupOutcome::Failed {
+                failed,
+                failure,
+                cost,
+                run_again,
+            } => {
+                self.fail_all(&failed, &failure, cost).await;
+                run_again
+            }
+            GroupOutcome::Bisect {
+                group,
+                failure,
+                failed_message,
+            } => {
+                self.prepare_split(&group, &failure);
+                bisect(group, failed_message.as_ref())
+            }
+            GroupOutcome::Separate { group, failure } => {
+                self.prepare_split(&group, &failure);
+                separate(group)
+            }
         }
     }
 
-    async fn after_success<'a>(
-        &self,
-        group: Group<'a>,
-        outcome: &DeliveryOutcome,
-    ) -> Vec<Group<'a>> {
-        let mut outcomes = outcome.messages().iter();
-        let (mut done, mut skipped) = (Vec::new(), Vec::new());
-        for attempt in group {
-            match outcomes.next() {
-                Some(MessageOutcome::Skipped) | None => skipped.push(attempt),
-                Some(outcome) => {
-                    self.report_success(&attempt, *outcome);
-                    done.push(attempt.flight);
-                }
-            }
-        }
-        if !skipped.is_empty() {
-            self.suspend_sharing();
-        }
-        let finish = |flight: &'a InFlight| join(self.ack(flight), self.clear_start(&flight.start));
-        join_all(done.into_iter().map(finish)).await;
-        separate(skipped)
-    }
-
-    /// `failed` is the message whose call failed, if that is known. `cost` is how long the group had its run permit.
-    async fn after_failure<'a>(
-        &self,
-        group: Group<'a>,
-        failure: &Failure,
-        failed: Option<Message>,
-        cost: Duration,
-    ) -> Vec<Group<'a>> {
-        let Some(first) = group.first() else {
-            return Vec::new();
-        };
-        let (event_type, size) = (&first.message.envelope.event_type, group.len());
-        if size > 1
-            && let FailureClass::Failed(Some(delay)) | FailureClass::Unavailable(Some(delay)) =
-                failure.class
-        {
-            return self
-                .after_delay_request(group, failure, failed, delay)
-                .await;
-        }
-        let decision = decide(
-            failure.class,
-            &first.log,
-            &self.settings.limits(&first.message.envelope),
-            1,
-            size,
-        );
-        if !matches!(decision, Decision::Bisect | Decision::Separate) {
-            self.fail_all(&group, failure, cost).await;
-            return Vec::new();
-        }
-        tracing::warn!(
-            consumer = %self.settings.name, event_type, messages = size, error = failure.text,
-            "messages failed together; they run again in smaller groups"
-        );
+    /// Logs that a group is split. After a conflict in the database, later messages do not share transactions either.
+    fn prepare_split(&self, group: &[Attempt<'_>], failure: &AttemptFailure) {
+        self.report_split(group, failure);
         if matches!(
             failure.class,
             FailureClass::Busy | FailureClass::PartialOutage
         ) {
             self.suspend_sharing();
         }
-        match decision {
-            Decision::Bisect => bisect(group, failed.as_ref()),
-            _ => separate(group),
-        }
     }
-
-    /// Delays the message that `failed`, or else the whole group. A split would call the handler again before its time.
-    async fn after_delay_request<'a>(
-        &self,
-        group: Group<'a>,
-        failure: &Failure,
-        failed: Option<Message>,
-        mut delay: Duration,
-    ) -> Vec<Group<'a>> {
-        if let Some(failed) = failed {
-            let (own, others): (Vec<_>, Vec<_>) = group
-                .into_iter()
-                .partition(|attempt| attempt.message.is(&failed));
-            self.fail_all(&own, failure, Duration::ZERO).await;
-            return vec![others];
-        }
-        if let (FailureClass::Unavailable(_), Some(first)) = (failure.class, group.first()) {
-            delay = delay.min(
-                self.settings
-                    .limits(&first.message.envelope)
-                    .options
-                    .max_wait,
-            );
-        }
-        let failure = Failure {
-            class: FailureClass::GroupDelayed(delay),
-            text: failure.text.clone(),
-        };
-        self.fail_all(&group, &failure, Duration::ZERO).await;
-        Vec::new()
-    }
-
-    /// Dead-letters the messages whose handler has ended its transaction. A retry could repeat an effect.
-    async fn after_ended<'a>(
-        &self,
-        group: Group<'a>,
-        ended: &[Message],
-        cause: Option<Failure>,
-    ) -> Vec<Group<'a>> {
-        let class = FailureClass::Fatal(DeadReason::TransactionEnded);
-        let failure = Failure {
-            class,
-            text: match cause.filter(|cause| cause.class != class && !cause.text.is_empty()) {
-                Some(cause) => format!("{TransactionEnded}. Then: {}", cause.text),
-                None => TransactionEnded.to_string(),
-            },
-        };
-        let (ended, others): (Vec<_>, Vec<_>) = group
-            .into_iter()
-            .partition(|attempt| ended.iter().any(|message| message.is(&attempt.message)));
-        self.fail_all(&ended, &failure, Duration::ZERO).await;
-        separate(others)
-    }
-
-    async fn fail_all(&self, group: &[Attempt<'_>], failure: &Failure, cost: Duration) {
-        join_all(
-            group
-                .iter()
-                .map(|attempt| self.fail(attempt, failure, cost)),
-        )
-        .await;
-    }
-}
-
-fn separate(group: Group<'_>) -> Vec<Group<'_>> {
-    group.into_iter().map(|attempt| vec![attempt]).collect()
-}
-
-/// Splits a group around the message that `failed`, or in halves.
-fn bisect<'a>(mut group: Group<'a>, failed: Option<&Message>) -> Vec<Group<'a>> {
-    let at = failed.and_then(|failed| group.iter().position(|attempt| attempt.message.is(failed)));
-    let after = group.split_off(at.map_or(group.len() / 2, |at| at + 1));
-    let alone = group.split_off(at.unwrap_or(group.len()));
-    let mut groups = vec![group, alone, after];
-    groups.retain(|group| !group.is_empty());
-    groups
 }

@@ -1,4 +1,13 @@
-//! The fetch loop: requests as many deliveries as there are free permits, and starts a task for each.
+//! The fetch loop requests as many deliveries as there are free permits, and starts an executor task for each.
+//!
+//! | state | what the fetcher does | next state |
+//! |---|---|---|
+//! | paused | waits for the database or an operator | opening, or fetching if it has a subscription |
+//! | opening | subscribes | fetching, or failing |
+//! | fetching | pulls messages | paused, or failing |
+//! | failing | waits for a backoff | opening |
+//!
+//! A stop of the runtime ends each state.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -14,7 +23,7 @@ use super::{
     execute::execute,
     permits::Permits,
     rate_limit::RateLimiter,
-    shared::Shared,
+    running_consumer::RunningConsumer,
     status::{ConsumerState, SharedConsumerStatus},
 };
 use crate::{
@@ -27,131 +36,156 @@ use crate::{
 };
 
 const REOPEN: Backoff = Backoff::exponential(Duration::from_millis(200), Duration::from_secs(10));
-/// How long it may take to return the messages that have not started.
+/// The time limit for closing a subscription and returning the messages that have not started.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first fetch waits for the check for lost messages.
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The most replayed dead letters in flight. Each takes several statements of the system's connections.
+/// The most replayed dead letters in flight. Each replay takes several statements on the connections outside the
+/// handlers' pool.
 const REPLAY_CONCURRENCY: usize = 8;
 
-/// The kind of messages that a fetcher takes.
+/// The source of a fetcher's messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Messages,
+pub(super) enum FeedKind {
+    /// The subscription that all processes of a durable consumer share.
+    Durable,
+    /// The subscription of this process, for a consumer that runs on every instance.
+    Instance,
+    /// The consumer's dead letters whose replay is due.
     Replays,
 }
 
+impl FeedKind {
+    /// Returns whether the messages come from the broker. Such a feed reports the consumer's state and backlog.
+    pub(super) const fn is_from_broker(self) -> bool {
+        matches!(self, Self::Durable | Self::Instance)
+    }
+}
+
+/// The occasion on which a subscription is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Opening {
+    AtStart,
+    /// The broker was unavailable at the runtime's start, or the subscription has failed since.
+    Later,
+}
+
+/// Fetches the messages of one feed, and starts an executor task for each delivery.
 pub(super) struct Fetcher<S: RuntimeStore> {
-    pub(super) shared: Arc<Shared<S>>,
-    pub(super) kind: Kind,
+    pub(super) consumer: Arc<RunningConsumer<S>>,
+    pub(super) feed: FeedKind,
     pub(super) tasks: TaskTracker,
 }
 
 impl<S: RuntimeStore> Fetcher<S> {
-    /// `is_late` is set after the runtime's start.
-    pub(super) async fn open(&self, is_late: bool) -> Result<Box<dyn Subscription>, BrokerError> {
-        let shared = &self.shared;
-        let mut spec = shared.settings.spec();
-        let opened = match self.kind {
-            Kind::Messages if shared.settings.every_instance => {
+    /// Opens the feed's subscription.
+    pub(super) async fn open(
+        &self,
+        opening: Opening,
+    ) -> Result<Box<dyn Subscription>, BrokerError> {
+        let RunningConsumer { store, broker, .. } = &*self.consumer;
+        let mut spec = self.consumer.settings.spec();
+        match self.feed {
+            FeedKind::Durable => match store.subscribe(broker, &spec).await {
+                // The inbox shows what the consumer has handled, and thus where the broker should continue.
+                Err(error) if error.kind() == BrokerErrorKind::PositionLost => {
+                    spec.history = history(store, &spec.name).await?;
+                    store.subscribe(broker, &spec).await
+                }
+                opened => opened,
+            },
+            FeedKind::Instance => {
                 let instance = Instance {
-                    id: shared.process,
-                    started: shared.started,
-                    is_late,
+                    id: self.consumer.process,
+                    started: self.consumer.started,
+                    is_late: opening == Opening::Later,
                 };
-                return shared
-                    .store
-                    .subscribe_instance(&shared.broker, &spec, &instance)
-                    .await;
+                store.subscribe_instance(broker, &spec, &instance).await
             }
-            Kind::Messages => shared.store.subscribe(&shared.broker, &spec).await,
-            Kind::Replays => Ok(shared.store.subscribe_replays(&spec)),
-        };
-        match opened {
-            Err(error) if error.kind() == BrokerErrorKind::PositionLost => {
-                spec.history = history(&shared.store, &spec.name).await?;
-                shared.store.subscribe(&shared.broker, &spec).await
-            }
-            opened => opened,
+            FeedKind::Replays => Ok(store.subscribe_replays(&spec)),
         }
     }
 
-    /// Fetches until the runtime stops. Opens the subscription again whenever it fails.
+    /// Fetches until the runtime stops. Opens the subscription again after each failure.
     pub(super) async fn run(self, mut subscription: Option<Box<dyn Subscription>>) {
-        let stop = &self.shared.stop;
+        let stop = &self.consumer.stop;
         let mut outage = OutageLog::new("the consumer's subscription");
-        let concurrency = self.shared.settings.concurrency;
-        let fetches = match self.kind {
-            Kind::Messages => concurrency,
-            Kind::Replays => concurrency.min(REPLAY_CONCURRENCY),
+        let concurrency = self.consumer.settings.concurrency;
+        let fetches = match self.feed {
+            FeedKind::Durable | FeedKind::Instance => concurrency,
+            FeedKind::Replays => concurrency.min(REPLAY_CONCURRENCY),
         };
-        let permits = Permits::new(fetches, &self.shared.run_permits);
-        let name = Arc::clone(&self.shared.settings.name);
-        self.shared.status.mark_active();
+        let permits = Permits::new(fetches, &self.consumer.run_permits);
+        self.consumer.status.mark_active();
         while !stop.is_cancelled() {
             self.wait_while_paused(stop).await;
             let opened = match subscription.take() {
                 Some(subscription) => Ok(subscription),
                 None => tokio::select! {
-                    opened = self.open(true) => opened,
+                    opened = self.open(Opening::Later) => opened,
                     () = stop.cancelled() => break,
                 },
             };
             let error = match opened {
                 Ok(mut opened) => {
-                    self.tell(ConsumerState::Running);
+                    self.report_state(ConsumerState::Running);
                     self.record_loss().await;
                     match self.fetch(opened.as_mut(), &permits, &mut outage).await {
-                        Ok(Ended::Stopped) => break,
-                        Ok(Ended::Paused) => {
+                        FetchEnd::Stopped => break,
+                        FetchEnd::Paused => {
                             subscription = Some(opened);
                             continue;
                         }
-                        Err(error) => error,
+                        FetchEnd::Failed(error) => error,
                     }
                 }
                 Err(error) => error,
             };
-            outage.failed(&name, &error);
-            self.tell(ConsumerState::Failing(telemetry::Chain(&error).to_string()));
+            outage.failed(&self.consumer.settings.name, &error);
+            self.report_state(ConsumerState::Failing(telemetry::Chain(&error).to_string()));
             tokio::select! {
                 () = sleep(REOPEN.delay(outage.failures())) => {}
                 () = stop.cancelled() => break,
             }
         }
         permits.close();
-        self.tell(ConsumerState::Stopped);
+        self.report_state(ConsumerState::Stopped);
     }
 
-    /// If this fails, the runtime's periodic check still finds most losses.
+    /// Records the messages that the stream has lost while the consumer did not read. A fetch would hide the gap.
+    ///
+    /// If this check fails, the runtime's periodic check still finds most losses.
     async fn record_loss(&self) {
-        let shared = &self.shared;
-        if self.kind == Kind::Replays || shared.settings.every_instance {
+        let consumer = &self.consumer;
+        if self.feed != FeedKind::Durable {
             return;
         }
-        let spec = shared.settings.spec();
+        let spec = consumer.settings.spec();
         let recording = Box::pin(loss::record_before_reading(
-            &shared.store,
-            &shared.broker,
+            &consumer.store,
+            &consumer.broker,
             &spec,
         ));
-        let recording = shared
-            .stop
-            .run_until_cancelled(timeout(LOSS_CHECK_TIMEOUT, recording));
-        if let Some(Ok(Err(error))) = recording.await {
-            tracing::debug!(consumer = spec.name, error = %telemetry::Chain(error.as_ref()), "the check for lost messages failed");
+        let in_time = timeout(LOSS_CHECK_TIMEOUT, recording);
+        if let Some(Ok(Err(error))) = consumer.stop.run_until_cancelled(in_time).await {
+            tracing::debug!(
+                consumer = spec.name, error = %telemetry::Chain(error.as_ref()),
+                "the check for lost messages failed"
+            );
         }
     }
 
-    /// Tells what this fetcher is doing: of the messages as the consumer's state, of replays apart.
-    fn tell(&self, state: ConsumerState) {
-        self.shared
+    /// Shows the fetcher's state in the consumer's status. For replays, the status shows only an error.
+    fn report_state(&self, state: ConsumerState) {
+        self.consumer
             .status
-            .update(|status| match (self.kind, state) {
-                (Kind::Messages, state) => status.state = state,
-                (Kind::Replays, ConsumerState::Failing(error)) => status.replay_error = Some(error),
-                (Kind::Replays, _) => status.replay_error = None,
+            .update(|status| match (self.feed, state) {
+                (FeedKind::Durable | FeedKind::Instance, state) => status.state = state,
+                (FeedKind::Replays, ConsumerState::Failing(error)) => {
+                    status.replay_error = Some(error)
+                }
+                (FeedKind::Replays, _) => status.replay_error = None,
             });
     }
 
@@ -162,139 +196,154 @@ impl<S: RuntimeStore> Fetcher<S> {
         subscription: &mut dyn Subscription,
         permits: &Arc<Permits>,
         outage: &mut OutageLog,
-    ) -> Result<Ended, BrokerError> {
-        let (shared, name) = (&self.shared, &self.shared.settings.name);
-        let mut grouping = shared.settings.grouping;
-        if self.kind == Kind::Replays {
+    ) -> FetchEnd {
+        let consumer = &self.consumer;
+        let name = &consumer.settings.name;
+        let is_from_broker = self.feed.is_from_broker();
+        let mut grouping = consumer.settings.grouping;
+        if self.feed == FeedKind::Replays {
+            // A replayed message always runs alone.
             grouping.size = 1;
         }
         let mut collector = Collector::new(grouping);
-        let mut backlog = BacklogReport::new(shared.started.into());
-        let (mut stopped, mut paused) =
-            (pin!(shared.stop.cancelled()), pin!(shared.until_paused()));
-        let limiter = shared
-            .rate_limiter
-            .as_ref()
-            .filter(|_| self.kind == Kind::Messages);
-        let ended = loop {
+        let mut backlog = BacklogReport::new(consumer.started.into());
+        let mut stopped = pin!(consumer.stop.cancelled());
+        let mut paused = pin!(consumer.until_paused());
+        let limiter = consumer.rate_limiter.as_ref().filter(|_| is_from_broker);
+        let end = loop {
             let demand = limiter.map_or(usize::MAX, RateLimiter::demand);
             let available = permits.available().min(demand);
             tokio::select! {
                 biased;
                 () = &mut stopped => {
                     permits.close();
-                    break Ok(Ended::Stopped);
+                    break FetchEnd::Stopped;
                 }
-                () = &mut paused => break Ok(Ended::Paused),
-                () = backlog.due(), if self.kind == Kind::Messages => {
-                    // Each delivery in flight has a clone.
-                    if Arc::strong_count(permits) > 1 {
-                        shared.status.mark_active();
+                () = &mut paused => break FetchEnd::Paused,
+                () = backlog.due(), if is_from_broker => {
+                    // A consumer with long handlers fetches nothing for a while, and must not look idle.
+                    if permits.any_in_flight() {
+                        consumer.status.mark_active();
                     }
-                    backlog.ask(subscription, name, &shared.status);
+                    backlog.request(subscription, name, &consumer.status);
                 }
                 fetched = collector.next(subscription, available), if available > 0 => match fetched {
                     Ok(groups) => {
                         outage.worked(name);
-                        shared.status.mark_active();
+                        consumer.status.mark_active();
                         for group in groups {
-                            self.tasks.spawn(execute(Arc::clone(shared), group, Arc::clone(permits), permits.fetch()));
+                            self.tasks.spawn(execute(Arc::clone(consumer), group, Arc::clone(permits), permits.fetch()));
                         }
                     }
-                    Err(error) => break Err(error),
+                    Err(error) => break FetchEnd::Failed(error),
                 },
-                // Requests more single messages. The collection of a group is not interrupted.
+                // A free permit restarts the loop, which then asks for more messages. It does not interrupt the
+                // collection of a group.
                 () = permits.released(), if available == 0 || grouping.size == 1 => {}
+                // The rate limit wants more messages at the latest when no call waits for a slot.
                 _ = OptionFuture::from(limiter.map(RateLimiter::until_idle)), if demand == 0 => {}
             }
         };
         drop(backlog);
-        if self.kind == Kind::Messages {
-            shared
-                .status
-                .update(|status| (status.broker_error, status.stream_error) = (None, None));
+        if is_from_broker {
+            // No backlog report follows that could clear these errors.
+            consumer.status.update(|status| {
+                status.broker_error = None;
+                status.stream_error = None;
+            });
         }
-        let mut rest = collector.into_rest();
+        self.close(subscription, collector.into_rest()).await;
+        end
+    }
+
+    /// Closes the subscription, and redelivers the messages that have not started. `unstarted` has those collected so
+    /// far.
+    async fn close(&self, subscription: &mut dyn Subscription, mut unstarted: Vec<Delivered>) {
         let closing = async {
-            rest.extend(subscription.close().await);
-            nak_all(rest).await;
+            unstarted.extend(subscription.close().await);
+            nak_all(unstarted).await;
         };
-        // An unavailable broker must not delay a stop: it redelivers the messages after the ack wait.
+        // An unavailable broker must not delay a stop. The broker redelivers the messages after the ack wait anyway.
         if timeout(CLOSE_TIMEOUT, closing).await.is_err() {
-            tracing::debug!(consumer = %name, "the broker does not answer; messages that were not started are delivered again after the ack wait");
+            tracing::debug!(
+                consumer = %self.consumer.settings.name,
+                "the broker does not answer; messages that were not started are delivered again after the ack wait"
+            );
         }
-        ended
     }
 
     /// Waits while the database is unavailable or an operator has paused the consumer, or until `stop` is cancelled.
     async fn wait_while_paused(&self, stop: &CancellationToken) {
-        if !self.shared.is_paused() {
+        if !self.consumer.is_paused() {
             return;
         }
-        let by = self.shared.pauses.of(&self.shared.part);
-        let _pause = Pause::begin(&self.shared.settings.name, &self.shared.status, by);
+        let paused_by = self.consumer.pauses.of(&self.consumer.component);
+        let _report = PauseReport::begin(
+            &self.consumer.settings.name,
+            &self.consumer.status,
+            paused_by,
+        );
         tokio::select! {
-            () = self.shared.until_resumed() => {}
+            () = self.consumer.until_resumed() => {}
             () = stop.cancelled() => {}
         }
     }
 }
 
-/// Why a fetcher stopped pulling.
-enum Ended {
+/// The reason why a fetcher has stopped pulling from its subscription.
+enum FetchEnd {
     Stopped,
     /// The database is unavailable, or an operator has paused the consumer.
     Paused,
+    Failed(BrokerError),
 }
 
 /// Reports a consumer as paused until this value is dropped.
-struct Pause {
+struct PauseReport {
     consumer: Arc<str>,
     status: SharedConsumerStatus,
 }
 
-impl Pause {
-    fn begin(consumer: &Arc<str>, status: &SharedConsumerStatus, by: Option<String>) -> Self {
-        let pause = Self {
+impl PauseReport {
+    fn begin(
+        consumer: &Arc<str>,
+        status: &SharedConsumerStatus,
+        paused_by: Option<String>,
+    ) -> Self {
+        status.update(|status| status.paused = true);
+        telemetry::consumer_paused(consumer);
+        status.update(|status| status.paused_by = paused_by);
+        Self {
             consumer: Arc::clone(consumer),
             status: status.clone(),
-        };
-        pause.tell(true);
-        status.update(|status| status.paused_by = by);
-        pause
-    }
-
-    fn tell(&self, paused: bool) {
-        self.status.update(|status| status.paused = paused);
-        if paused {
-            telemetry::consumer_paused(&self.consumer);
-        } else {
-            telemetry::consumer_resumed(&self.consumer);
         }
     }
 }
 
-impl Drop for Pause {
+impl Drop for PauseReport {
     fn drop(&mut self) {
-        self.tell(false);
+        self.status.update(|status| status.paused = false);
+        telemetry::consumer_resumed(&self.consumer);
         self.status.mark_active();
-        let mut by = None;
-        self.status.update(|status| by = status.paused_by.take());
-        if by.is_some() {
+        let mut paused_by = None;
+        self.status
+            .update(|status| paused_by = status.paused_by.take());
+        if paused_by.is_some() {
             self.status.retries().resumed();
         }
     }
 }
 
-/// Reports every few seconds how many messages wait in the stream. The broker is asked in a task, so that pulling does
-/// not wait for its answer.
+/// Reports every few seconds how many messages wait in the stream. A task asks the broker, so that fetching does not
+/// wait for the answer.
 struct BacklogReport {
     every: Interval,
     asking: Option<AbortOnDropHandle<()>>,
 }
 
 impl BacklogReport {
-    /// The ticks count from the runtime's start. So all consumers ask at the same time, and can share a statement.
+    /// Creates a report whose ticks count from the runtime's start. All consumers then ask at the same time, and can
+    /// share one statement.
     fn new(started: Instant) -> Self {
         let mut every = tokio::time::interval_at(started, Periods::current().consumer_backlog);
         every.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -308,19 +357,22 @@ impl BacklogReport {
         self.every.tick().await;
     }
 
-    fn ask(
+    /// Asks the broker for the backlog in a task, unless the last request is still running.
+    fn request(
         &mut self,
         subscription: &dyn Subscription,
         consumer: &Arc<str>,
         status: &SharedConsumerStatus,
     ) {
         status.update(|status| status.stream_error = subscription.problem());
-        // A request's time-out can be longer than the interval. A new request would cancel it, and hide its error.
+        // A request's time-out can be longer than the interval. A new request would cancel the running one, whose error
+        // would then never be reported.
         if self.asking.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
         let pending = subscription.pending();
-        let (consumer, status) = (Arc::clone(consumer), status.clone());
+        let consumer = Arc::clone(consumer);
+        let status = status.clone();
         self.asking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let asked_at = Instant::now();
             let pending = pending.await;
@@ -339,18 +391,19 @@ impl BacklogReport {
                     status.mark_active();
                 }
                 status.update(|status| status.backlog = Some(pending));
-                status.instance().counted(pending.pending);
+                status.instance().record_backlog(pending.pending);
             }
         })));
     }
 }
 
-/// The history in the inbox of a consumer whose position the broker does not know.
+/// Reads from the inbox what a consumer has handled, after the broker has lost the consumer's position.
 async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, BrokerError> {
     match store.handled(consumer).await {
         Ok(Some(HandledAges { oldest, latest })) => Ok(History::Handled { oldest, latest }),
         Ok(None) => Ok(History::Empty),
-        // Asked again: a consumer that starts as a new one could miss messages.
+        // The fetcher retries after `Unavailable`. Without its history, the consumer would start as a new one and could
+        // miss messages.
         Err(error) => {
             let message = format!(
                 "the broker does not know the position of consumer `{consumer}`, and the inbox does not answer"
@@ -360,7 +413,7 @@ async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, Br
     }
 }
 
-/// Returns messages that have not started.
+/// Asks the broker to redeliver messages that have not started.
 async fn nak_all(rest: Vec<Delivered>) {
     let returned = join_all(
         rest.iter()
@@ -368,6 +421,9 @@ async fn nak_all(rest: Vec<Delivered>) {
     )
     .await;
     for error in returned.into_iter().filter_map(Result::err) {
-        tracing::debug!(error = %telemetry::Chain(&error), "a message could not be returned; it is delivered again after the ack wait");
+        tracing::debug!(
+            error = %telemetry::Chain(&error),
+            "a message could not be returned; it is delivered again after the ack wait"
+        );
     }
 }

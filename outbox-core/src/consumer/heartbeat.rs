@@ -1,4 +1,4 @@
-//! Heartbeats: they tell the broker and the attempt log that messages are still in flight.
+//! Heartbeats tell the broker and the attempt log that messages are still in flight.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -6,45 +6,48 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    in_flight::{InFlight, OpenStart},
-    shared::Shared,
+    in_flight::{InFlightDelivery, OpenStart},
+    running_consumer::RunningConsumer,
 };
 use crate::{store::RuntimeStore, telemetry::Chain};
 
-/// How much longer than its time-out an attempt can need.
+/// The time that an attempt can need beyond its handler's time-out, for its layers and its settlement.
 pub(super) const GRACE: Duration = Duration::from_secs(30);
 
-/// Sends three heartbeats per ack wait, until it is dropped.
+/// Sends three heartbeats per ack wait, until the future is dropped.
 ///
-/// This runs in the handler's task. So a handler that blocks its thread stops the heartbeats, and its message goes to
-/// another process.
+/// The future runs in the handler's task. So a handler that blocks its thread stops the heartbeats, and its message
+/// goes to another process.
 pub(super) async fn heartbeats<S: RuntimeStore>(
-    shared: &Shared<S>,
-    flights: &[InFlight],
+    running: &RunningConsumer<S>,
+    deliveries: &[InFlightDelivery],
 ) -> Infallible {
-    let (consumer, period) = (&shared.settings.name, shared.settings.ack_wait / 3);
-    let overdue = Instant::now() + shared.settings.longest_timeout() + GRACE;
+    let consumer = &running.settings.name;
+    let period = running.settings.ack_wait / 3;
+    let overdue = Instant::now() + running.settings.longest_timeout() + GRACE;
     sleep(period).await;
-    // Two loops, so that an outage of the broker does not end a lock in the database.
-    let broker = repeat(period, flights, |flight| async move {
-        // Another process may be able to use the database.
-        let is_stuck = Instant::now() > overdue && !shared.can_write();
-        let settled = flight.settled.lock().await;
+    // The broker and the attempt log have separate loops. Otherwise a broker that hangs would let the locks in the
+    // database expire.
+    let broker = repeat(period, deliveries, |in_flight| async move {
+        // An overdue message that waits for the database gets no heartbeat. The broker then gives it to another
+        // process, which may be able to use the database.
+        let is_stuck = Instant::now() > overdue && !running.can_write();
+        let settled = in_flight.settled.lock().await;
         if !*settled
             && !is_stuck
-            && let Err(error) = flight.delivered.handle.in_progress().await
+            && let Err(error) = in_flight.delivered.handle.in_progress().await
         {
             tracing::debug!(%consumer, error = %Chain(&error), "a heartbeat could not be sent");
         }
     });
-    let starts: Vec<_> = flights
+    let starts: Vec<_> = deliveries
         .iter()
-        .flat_map(|flight| [&flight.start, &flight.schedule_lock])
+        .flat_map(|in_flight| [&in_flight.start, &in_flight.schedule_lock])
         .collect();
     let attempt_log = repeat(period, &starts, |open| async move {
         if let Some(OpenStart { id, start, .. }) = &*open.lock().await
             && !start.exclusive_for.is_zero()
-            && let Err(error) = shared.store.renew_attempt(consumer, *id, start).await
+            && let Err(error) = running.store.renew_attempt(consumer, *id, start).await
         {
             tracing::debug!(%consumer, error = %Chain(&error), "the lock of a running message could not be renewed");
         }
@@ -52,6 +55,7 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
     Box::pin(join(broker, attempt_log)).await.0
 }
 
+/// Calls `send` for all items once per `period`, without end.
 async fn repeat<'a, T, F: Future<Output = ()>>(
     period: Duration,
     items: &'a [T],

@@ -1,4 +1,4 @@
-//! A message that was fetched and is not settled.
+//! This module defines the state of a message in flight, from its fetch to its settlement.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -7,15 +7,18 @@ use uuid::Uuid;
 
 use crate::{
     broker::Delivered,
-    handler::Message,
+    handler::ReceivedMessage,
     message::foreign,
     store::{AttemptLog, AttemptStart},
 };
 
-/// A heartbeat holds the lock of a field while it is sent. Otherwise it could arrive after a nak, and change its delay.
-pub(super) struct InFlight {
+/// A message that was fetched and is not settled yet.
+///
+/// The heartbeats hold a field's lock while they send. Otherwise a heartbeat could reach the broker after a request for
+/// redelivery, and replace the requested delay.
+pub(super) struct InFlightDelivery {
     pub(super) delivered: Delivered,
-    /// Whether the broker has got its answer.
+    /// The executor has answered the broker, so no further heartbeat is sent.
     pub(super) settled: Mutex<bool>,
     /// The start that is open in the attempt log.
     pub(super) start: Mutex<Option<OpenStart>>,
@@ -23,7 +26,7 @@ pub(super) struct InFlight {
     pub(super) schedule_lock: Mutex<Option<OpenStart>>,
 }
 
-impl InFlight {
+impl InFlightDelivery {
     pub(super) fn new(mut delivered: Delivered) -> Self {
         foreign::normalize(&mut delivered.message, &delivered.origin);
         Self {
@@ -34,7 +37,7 @@ impl InFlight {
         }
     }
 
-    /// The number of deliveries, for a backoff.
+    /// Returns how often the broker has delivered the message, in the type that a backoff takes.
     pub(super) fn deliveries(&self) -> u32 {
         self.delivered.deliveries.try_into().unwrap_or(u32::MAX)
     }
@@ -42,41 +45,59 @@ impl InFlight {
 
 /// A message in flight whose headers were decoded.
 pub(super) struct Attempt<'a> {
-    pub(super) flight: &'a InFlight,
-    pub(super) message: Message,
-    /// Empty at a first delivery.
+    pub(super) in_flight: &'a InFlightDelivery,
+    pub(super) message: ReceivedMessage,
+    /// The message's earlier attempts. The log is empty at a first delivery, and until it has been read.
     pub(super) log: AttemptLog,
-    /// A redelivery that can join a batch again. Its log has been read.
-    pub(super) regroups: bool,
+    /// The message was redelivered through no fault of its own, and can join a batch again. `log` has been read.
+    pub(super) rejoins_batch: bool,
 }
 
 impl Attempt<'_> {
+    /// Stores the message's log, and gives the message the facts from the log that the inbox and the handler need.
+    pub(super) fn adopt_log(&mut self, log: AttemptLog) {
+        self.message.attempt = log.attempts + 1;
+        self.message.has_open_start = log.open_starts > 0;
+        self.log = log;
+    }
+
     /// The message's id in the attempt log.
     pub(super) const fn log_id(&self) -> Uuid {
         self.message.key.id_in_source()
     }
 
-    /// Whether the message has no history.
+    /// Returns whether this is the message's first delivery, and not a replay.
     pub(super) const fn is_first(&self) -> bool {
-        self.message.deliveries == 1 && !self.message.replayed
+        self.message.deliveries == 1 && !self.message.is_replayed()
     }
 }
 
-/// The messages of a consumer that have an exclusive start in this process. The database forgets that during an outage.
+/// The ids of a consumer's messages that have an exclusive start in this process.
+///
+/// During an outage, the start in the database cannot be renewed and expires. This set still keeps a copy from running
+/// in the same process.
 pub(super) type ExclusiveStarts = Arc<parking_lot::Mutex<HashSet<Uuid>>>;
 
+/// A start of this process that has no end yet.
 pub(super) struct OpenStart {
     /// The message's id in the attempt log.
     pub(super) id: Uuid,
     pub(super) start: AttemptStart,
+    /// The set from which an exclusive start removes its message when it is dropped.
     exclusive: Option<ExclusiveStarts>,
 }
 
 impl OpenStart {
-    /// `None` if the start is exclusive, and a copy of the message runs in this process.
+    /// Returns `None` if the start is exclusive, and a copy of the message already runs in this process.
     pub(super) fn new(id: Uuid, start: AttemptStart, all: &ExclusiveStarts) -> Option<Self> {
-        let exclusive = (!start.exclusive_for.is_zero()).then(|| Arc::clone(all));
-        (exclusive.is_none() || all.lock().insert(id)).then(|| Self {
+        let exclusive = if start.exclusive_for.is_zero() {
+            None
+        } else if all.lock().insert(id) {
+            Some(Arc::clone(all))
+        } else {
+            return None;
+        };
+        Some(Self {
             id,
             start,
             exclusive,

@@ -1,23 +1,31 @@
-//! Isolation: a message that may have crashed its process runs while no other handler of the runtime does.
+//! A message that may have crashed its process is isolated: it runs while no other handler of the runtime does.
 //!
-//! Only a crash during such a run counts towards `max_crashes`.
-//!
-//! A start without an end in the attempt log means a crash. A first delivery with `tx` records no start, which saves a commit.
+//! Only a crash during an isolated run counts towards `max_crashes`, because only then the cause is certain. A crash
+//! shows as a start without an end in the attempt log (`start.rs`).
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::Either;
 use tokio::{
     sync::{RwLock, RwLockReadGuard, RwLockWriteGuard},
-    time::timeout,
+    time::{error::Elapsed, timeout},
 };
 
-/// Shared by all consumers of a runtime.
+/// The lock that each handler of a runtime holds while it runs.
 #[derive(Debug, Clone)]
 pub(super) struct IsolationLock {
     lock: Arc<RwLock<()>>,
-    /// Longer than the time-out of each handler.
-    longest: Duration,
+    /// The time after which each call should have ended. It exceeds the time-out of each handler.
+    longest_call: Duration,
+}
+
+/// How a message holds the [`IsolationLock`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LockAccess {
+    /// The message runs beside other messages.
+    Shared,
+    /// The message runs while no other handler does.
+    Isolated,
 }
 
 pub(super) struct IsolationGuard<'a> {
@@ -25,26 +33,34 @@ pub(super) struct IsolationGuard<'a> {
 }
 
 impl IsolationLock {
-    pub(super) fn new(longest: Duration) -> Self {
+    pub(super) fn new(longest_call: Duration) -> Self {
         let lock = Arc::default();
-        Self { lock, longest }
+        Self { lock, longest_call }
     }
 
-    /// Waits until a message can run. `None` if it is `isolated`, and other handlers do not end.
+    /// Waits until a message can run. Fails if the message is isolated, and the other handlers do not end in time.
     ///
     /// Tokio's lock is fair: an isolated message waits only for the handlers that came before it.
-    pub(super) async fn enter(&self, isolated: bool) -> Option<IsolationGuard<'_>> {
-        let guard = if isolated {
-            let guard = timeout(self.longest, self.lock.write()).await.ok()?;
-            Some(Either::Right(guard))
-        } else {
-            // The isolated message first waits, and then runs.
-            let guard = timeout(self.longest * 2, self.lock.read()).await.ok();
-            if guard.is_none() {
-                tracing::error!(waited = ?self.longest * 2, "an isolated message does not end, perhaps because its handler blocks its thread; other messages continue");
+    pub(super) async fn enter(&self, access: LockAccess) -> Result<IsolationGuard<'_>, Elapsed> {
+        let guard = match access {
+            LockAccess::Isolated => {
+                let exclusive = timeout(self.longest_call, self.lock.write()).await?;
+                Some(Either::Right(exclusive))
             }
-            guard.map(Either::Left)
+            LockAccess::Shared => {
+                // An isolated message can take `longest_call` twice: once to wait for the lock, and once to run.
+                let limit = self.longest_call * 2;
+                let shared = timeout(limit, self.lock.read()).await.ok();
+                if shared.is_none() {
+                    tracing::error!(
+                        waited = ?limit,
+                        "an isolated message does not end, perhaps because its handler blocks its thread; other \
+                         messages continue"
+                    );
+                }
+                shared.map(Either::Left)
+            }
         };
-        Some(IsolationGuard { _guard: guard })
+        Ok(IsolationGuard { _guard: guard })
     }
 }

@@ -1,4 +1,4 @@
-//! All consumers of a runtime: started together, stopped together.
+//! This module starts and stops all consumers of a runtime together.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,31 +14,32 @@ use uuid::Uuid;
 use super::{
     builder::BuiltConsumer,
     database_watch::DatabaseWatch,
-    fetch::{Fetcher, Kind},
+    fetch::{Fetcher, Opening},
     heartbeat::GRACE,
     isolation::IsolationLock,
     rate_limit::RateLimiter,
-    settings::Settings,
-    shared::Shared,
+    running_consumer::RunningConsumer,
+    settings::ConsumerSettings,
     status::SharedConsumerStatus,
-    unhandled_state::Unhandled,
+    unhandled_state::UnhandledState,
 };
 use crate::{
-    broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog},
+    broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog, Subscription},
     bus::Bus,
     pauses::Pauses,
     store::{Component, RuntimeStore},
     telemetry::Chain,
 };
 
-/// How long abandoned handlers may take to roll back and hand their messages back: half of what is
-/// left of the stop, within these bounds.
-const LAST_SETTLEMENTS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+/// The least time that abandoned handlers get to roll back and to return their messages.
+const SHORTEST_ABANDON_WAIT: Duration = Duration::from_millis(500);
+/// The most time that abandoned handlers get to roll back and to return their messages.
+const LONGEST_ABANDON_WAIT: Duration = Duration::from_secs(2);
 
 /// How long the start waits for the number of waiting messages.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The running consumers.
+/// The running consumers of a runtime, with their tasks.
 #[derive(Debug)]
 pub(crate) struct ConsumerSet {
     stop: CancellationToken,
@@ -47,10 +48,27 @@ pub(crate) struct ConsumerSet {
     tasks: TaskTracker,
 }
 
+/// The parts of the runtime that all its consumers use.
+struct ConsumerEnvironment<'a, S: RuntimeStore> {
+    bus: &'a Bus<S>,
+    process: Uuid,
+    broker: &'a Broker,
+    database: &'a DatabaseWatch,
+    pauses: &'a Pauses,
+    isolation: IsolationLock,
+}
+
+/// A fetcher after its first try to subscribe.
+struct OpenedFetcher<S: RuntimeStore> {
+    fetcher: Fetcher<S>,
+    /// The subscription is `None` if the broker was unavailable. The fetcher then tries again.
+    subscription: Option<Box<dyn Subscription>>,
+}
+
 impl ConsumerSet {
     /// Opens all subscriptions and starts pulling.
     ///
-    /// A configuration that is wrong is an error; the consumer waits for an unavailable broker.
+    /// A wrong configuration is an error. An unavailable broker is not: the consumer then waits for the broker.
     pub(crate) async fn start<S: RuntimeStore>(
         bus: &Bus<S>,
         process: Uuid,
@@ -60,13 +78,13 @@ impl ConsumerSet {
         pauses: &Pauses,
     ) -> Result<Self, BrokerError> {
         let store = bus.store();
-        let mut group = Self {
+        let mut set = Self {
             stop: CancellationToken::new(),
             abandon: CancellationToken::new(),
             fetchers: JoinSet::new(),
             tasks: TaskTracker::new(),
         };
-        // The first question opens the connection that tells outages from handlers' own mistakes.
+        // The first ping opens the connection with which `classify` tells an outage from a handler's own error.
         if let Err(error) = store.ping().await {
             database.mark_down(Chain(&error));
         }
@@ -74,88 +92,92 @@ impl ConsumerSet {
             .iter()
             .map(|(built, _)| built.settings.longest_timeout());
         let isolation = IsolationLock::new(timeouts.max().unwrap_or_default() + GRACE);
+        let environment = ConsumerEnvironment {
+            bus,
+            process,
+            broker,
+            database,
+            pauses,
+            isolation,
+        };
         let mut fetchers = Vec::new();
         for (built, status) in consumers {
-            let shared = Arc::new(Shared {
-                store: store.clone(),
-                broker: broker.clone(),
-                service_name: Arc::clone(bus.shared_service()),
-                process,
-                started: std::time::Instant::now(),
-                part: Component::Consumer(built.settings.name.to_string()).to_string(),
-                pauses: pauses.clone(),
-                // The clock of a test jumps over all delays.
-                rate_limiter: built
-                    .settings
-                    .call_interval
-                    .filter(|_| bus.hooks().clock.is_none())
-                    .map(RateLimiter::new),
-                run_permits: Arc::new(Semaphore::new(built.settings.concurrency)),
-                settings: built.settings,
-                service: built.service.into(),
-                state: built.state,
-                connections: built.connections,
-                isolation: isolation.clone(),
-                // A test does not wait a real minute.
-                unhandled: match bus.hooks().clock {
-                    Some(_) => Unhandled::with_patience(Duration::ZERO),
-                    None => Unhandled::default(),
-                },
-                exclusive: Arc::default(),
-                suspended_at: None.into(),
-                stop: group.stop.clone(),
-                database: database.clone(),
-                abandon: group.abandon.clone(),
-                status,
-            });
-            let replays = (!shared.settings.every_instance).then_some(Kind::Replays);
-            fetchers.extend(
-                [Kind::Messages]
-                    .into_iter()
-                    .chain(replays)
-                    .map(|kind| Fetcher {
-                        shared: Arc::clone(&shared),
-                        kind,
-                        tasks: group.tasks.clone(),
-                    }),
-            );
+            let consumer = Arc::new(set.running_consumer(&environment, built, status));
+            fetchers.extend(consumer.settings.mode.feeds().iter().map(|&feed| Fetcher {
+                consumer: Arc::clone(&consumer),
+                feed,
+                tasks: set.tasks.clone(),
+            }));
         }
-        let subscriptions = join_all(fetchers.iter().map(|fetcher| fetcher.open(false))).await;
-        let mut opened = Vec::new();
-        for (fetcher, subscription) in fetchers.into_iter().zip(subscriptions) {
-            let subscription = match subscription {
-                Ok(subscription) => Some(subscription),
-                Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
-                    tracing::warn!(consumer = %fetcher.shared.settings.name, error = %Chain(&error), "the broker cannot be reached; the consumer starts when it can");
-                    None
-                }
-                Err(error) => return Err(error),
-            };
-            opened.push((fetcher, subscription));
-        }
+        let opened = open_all(fetchers).await?;
         let logs: Vec<_> = opened
             .iter()
-            .filter(|(fetcher, _)| fetcher.kind == Kind::Messages)
-            .map(|(fetcher, subscription)| {
-                log_start(
-                    &fetcher.shared.settings,
-                    subscription.as_ref().map(|it| it.pending()),
-                )
+            .filter(|opened| opened.fetcher.feed.is_from_broker())
+            .map(|opened| {
+                let backlog = opened
+                    .subscription
+                    .as_ref()
+                    .map(|subscription| subscription.pending());
+                log_start(&opened.fetcher.consumer.settings, backlog)
             })
             .collect();
         join_all(logs).await;
-        for (fetcher, subscription) in opened {
-            group.fetchers.spawn(fetcher.run(subscription));
+        for OpenedFetcher {
+            fetcher,
+            subscription,
+        } in opened
+        {
+            set.fetchers.spawn(fetcher.run(subscription));
         }
-        group
-            .fetchers
-            .spawn(database.clone().guard(store.clone(), group.stop.clone()));
-        Ok(group)
+        set.fetchers
+            .spawn(database.clone().monitor(store.clone(), set.stop.clone()));
+        Ok(set)
     }
 
-    /// Stops pulling, returns the messages that have not started, and waits for running handlers until
-    /// `deadline`; then abandons them, which rolls back and returns their messages. That leaves
-    /// some time until `end` to others. Returns how many had to be abandoned.
+    fn running_consumer<S: RuntimeStore>(
+        &self,
+        environment: &ConsumerEnvironment<'_, S>,
+        built: BuiltConsumer,
+        status: SharedConsumerStatus,
+    ) -> RunningConsumer<S> {
+        let bus = environment.bus;
+        // A test with its own clock skips all delays. So it has no rate limit, and does not wait for a missing handler.
+        let has_test_clock = bus.hooks().clock.is_some();
+        let call_interval = built.settings.call_interval.filter(|_| !has_test_clock);
+        let unhandled = if has_test_clock {
+            UnhandledState::with_patience(Duration::ZERO)
+        } else {
+            UnhandledState::default()
+        };
+        RunningConsumer {
+            store: bus.store().clone(),
+            broker: environment.broker.clone(),
+            service_name: Arc::clone(bus.shared_service()),
+            process: environment.process,
+            started: std::time::Instant::now(),
+            component: Component::Consumer(built.settings.name.to_string()).to_string(),
+            pauses: environment.pauses.clone(),
+            rate_limiter: call_interval.map(RateLimiter::new),
+            run_permits: Arc::new(Semaphore::new(built.settings.concurrency)),
+            settings: built.settings,
+            service: built.service.into(),
+            state: built.state,
+            connections: built.connections,
+            isolation: environment.isolation.clone(),
+            unhandled,
+            exclusive_starts: Arc::default(),
+            sharing_suspended_at: None.into(),
+            stop: self.stop.clone(),
+            database: environment.database.clone(),
+            abandon: self.abandon.clone(),
+            status,
+        }
+    }
+
+    /// Stops pulling, returns the messages that have not started, and waits for the running handlers until `deadline`.
+    ///
+    /// Handlers that still run then are abandoned: they roll back, and their messages are redelivered. `end` is the
+    /// time at which the runtime's whole stop must be over. Returns the number of abandoned deliveries.
     pub(crate) async fn stop(mut self, deadline: impl Future<Output = ()>, end: Instant) -> usize {
         self.stop.cancel();
         self.tasks.close();
@@ -170,12 +192,10 @@ impl ConsumerSet {
         }
         let abandoned = self.tasks.len();
         self.abandon.cancel();
-        let (least, most) = LAST_SETTLEMENTS;
-        let rest = end.saturating_duration_since(Instant::now()) / 2;
-        if timeout(rest.clamp(least, most), self.tasks.wait())
-            .await
-            .is_err()
-        {
+        // The other half of the remaining time is for the later steps of the runtime's stop.
+        let half = end.saturating_duration_since(Instant::now()) / 2;
+        let wait = half.clamp(SHORTEST_ABANDON_WAIT, LONGEST_ABANDON_WAIT);
+        if timeout(wait, self.tasks.wait()).await.is_err() {
             tracing::warn!(
                 left = self.tasks.len(),
                 "some handlers did not end in time; their messages are delivered again after the ack wait"
@@ -193,9 +213,40 @@ impl Drop for ConsumerSet {
     }
 }
 
-/// Logs a consumer before its first message. The counts are missing if the broker is slow.
+/// Opens the subscriptions of all fetchers concurrently. An unavailable broker is not an error.
+async fn open_all<S: RuntimeStore>(
+    fetchers: Vec<Fetcher<S>>,
+) -> Result<Vec<OpenedFetcher<S>>, BrokerError> {
+    let results = join_all(
+        fetchers
+            .iter()
+            .map(|fetcher| fetcher.open(Opening::AtStart)),
+    )
+    .await;
+    let mut opened = Vec::new();
+    for (fetcher, result) in fetchers.into_iter().zip(results) {
+        let subscription = match result {
+            Ok(subscription) => Some(subscription),
+            Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
+                tracing::warn!(
+                    consumer = %fetcher.consumer.settings.name, error = %Chain(&error),
+                    "the broker cannot be reached; the consumer starts when it can"
+                );
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        opened.push(OpenedFetcher {
+            fetcher,
+            subscription,
+        });
+    }
+    Ok(opened)
+}
+
+/// Logs the start of a consumer with its backlog. The backlog is missing if the broker answers too slowly.
 async fn log_start(
-    settings: &Settings,
+    settings: &ConsumerSettings,
     backlog: Option<BoxFuture<'static, Result<ConsumerBacklog, BrokerError>>>,
 ) {
     let backlog = timeout(COUNT_TIMEOUT, OptionFuture::from(backlog))
@@ -206,11 +257,11 @@ async fn log_start(
     tracing::info!(
         consumer = %settings.name,
         subjects = settings.subjects.join(" "),
-        waiting = backlog.map(|it| it.pending),
-        backfill = backlog.and_then(|it| it.needs_backfill.then_some(true)),
+        waiting = backlog.map(|backlog| backlog.pending),
+        backfill = backlog.and_then(|backlog| backlog.needs_backfill.then_some(true)),
         "the consumer starts"
     );
-    if let Some(count @ 1..) = backlog.map(|it| it.ack_pending) {
+    if let Some(count @ 1..) = backlog.map(|backlog| backlog.ack_pending) {
         tracing::info!(
             consumer = %settings.name,
             count,

@@ -1,10 +1,13 @@
-//! Consumers: from a broker's message to its acknowledgement.
+//! A consumer takes each message from its broker to its handler, and then to its acknowledgement.
 //!
 //! ```text
-//! fetch ──► execute: admit ──► call the layers and the handler ──► classify ──► decide ──► settle
-//!                      ▲                                                          │
-//!                      └──────────── several messages have failed: split ◄────────┘
+//! fetch ──► decode ──► group ──► admit ──► wait ──► call ──► classify ──► outcome ──► decide ──► settle
+//!                                  ▲                                         │
+//!                                  └── several messages have failed: split ◄─┘
 //! ```
+//!
+//! Start with `execute.rs`, which lists these steps. A step returns what it has decided, as a type of `settlement.rs`
+//! or `outcome.rs`. `settle.rs` carries the decision out. `mode.rs` has the differences between the kinds of consumers.
 
 mod admit;
 mod builder;
@@ -12,24 +15,34 @@ mod call;
 mod classify;
 mod collect;
 mod database_watch;
+mod dead_letter;
 mod decide;
+mod decode;
 mod every_instance;
 mod execute;
+mod fail;
 mod fetch;
+mod group;
 mod heartbeat;
 mod in_flight;
 mod isolation;
 mod lifecycle;
+mod mode;
+mod outcome;
 mod overlap;
 mod permits;
 mod rate_limit;
+mod report;
+mod running_consumer;
 mod settings;
 mod settle;
-mod shared;
+mod settlement;
+mod start;
 mod status;
 mod subjects;
 mod unhandled;
 mod unhandled_state;
+mod wait;
 
 pub(crate) use builder::BuiltConsumer;
 pub use builder::Consumer;

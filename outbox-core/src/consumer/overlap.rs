@@ -1,7 +1,8 @@
-//! Schedules without overlap: a consumer runs one period at a time, and skips a period when it has received a later one.
+//! For a schedule without overlap, a consumer runs one period at a time, and skips a period when it has received a
+//! later one.
 //!
-//! The event names its schedule, so this works in any service. The latest period is stored as the version of an entity. The lock is an
-//! exclusive start in the attempt log.
+//! Each event names its schedule, so the consumer can be in any service. The latest period is stored as the version of
+//! an entity. The schedule's lock is an exclusive start in the attempt log.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +11,7 @@ use uuid::Uuid;
 
 use super::{
     in_flight::{Attempt, OpenStart},
-    shared::Shared,
+    running_consumer::RunningConsumer,
 };
 use crate::{
     error::StoreError,
@@ -19,10 +20,11 @@ use crate::{
     store::{AttemptStart, PoolKind, RuntimeStore, TxGuard},
 };
 
-/// The first delay lets the later periods of a backlog arrive. It is shorter than any period, or each period would be skipped.
+/// The delay of a period that waits. The first delay lets the later periods of a backlog arrive. It must be shorter
+/// than any period, or each period would be superseded before it runs.
 const WAIT: Backoff = Backoff::exponential(Duration::from_millis(500), Duration::from_secs(8));
 
-/// The id of the message's schedule, if its periods must not overlap.
+/// Returns the id of the message's schedule, if the periods of that schedule must not overlap.
 pub(super) fn exclusive_schedule(attempt: &Attempt<'_>) -> Option<Uuid> {
     let envelope = &attempt.message.envelope;
     let name = envelope.attribute(wire::EXCLUSIVE_SCHEDULE)?;
@@ -32,49 +34,64 @@ pub(super) fn exclusive_schedule(attempt: &Attempt<'_>) -> Option<Uuid> {
     ))
 }
 
-impl<S: RuntimeStore> Shared<S> {
-    /// Takes the schedule's lock. Otherwise settles the message, and returns `false`.
-    pub(super) async fn admit_period(&self, attempt: &Attempt<'_>, schedule: Uuid) -> bool {
-        let (consumer, message, flight) = (&self.settings.name, &attempt.message, attempt.flight);
-        // An operator can publish a period before its time.
+/// The decision about one period of a schedule without overlap.
+pub(super) enum PeriodAdmission {
+    /// The period holds the schedule's lock, and can run.
+    Run,
+    /// A later period has arrived, so this period is skipped.
+    Superseded,
+    /// The period is delivered again after this delay.
+    Wait(Duration),
+}
+
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Decides whether a period runs now, and takes the schedule's lock if it does.
+    pub(super) async fn admit_period(
+        &self,
+        attempt: &Attempt<'_>,
+        schedule: Uuid,
+    ) -> PeriodAdmission {
+        let message = &attempt.message;
+        // An operator can publish a period before its time. Its future time would supersede the periods in between.
         let period = message.envelope.occurred_at.min(message.origin.stored_at);
         let is_latest = self
             .until_database_works(|| self.record_period(schedule, period))
             .await;
-        if is_latest == Some(false) && !message.replayed {
-            tracing::info!(%consumer, message_id = %message.envelope.id, subject = message.envelope.subject, "a period is skipped, because a later one has arrived");
-            self.retries().remove(attempt.log_id());
-            self.clear_log(attempt.log_id(), None).await;
-            self.ack(flight).await;
-            return false;
+        if is_latest == Some(false) && !message.is_replayed() {
+            return PeriodAdmission::Superseded;
         }
+        // A first delivery always waits, so that the later periods of a backlog can arrive and supersede it.
+        if !attempt.is_first()
+            && let Some(lock) = self.lock_schedule(schedule).await
+        {
+            *attempt.in_flight.schedule_lock.lock().await = Some(lock);
+            return PeriodAdmission::Run;
+        }
+        PeriodAdmission::Wait(WAIT.base(attempt.in_flight.deliveries()))
+    }
+
+    /// Takes the schedule's lock. Returns `None` if another period holds the lock, or if the runtime stops first.
+    async fn lock_schedule(&self, schedule: Uuid) -> Option<OpenStart> {
         let start = AttemptStart {
             start: Uuid::now_v7(),
             first: true,
             isolated: false,
             exclusive_for: self.settings.ack_wait,
         };
-        if !attempt.is_first()
-            && let Some(lock) = OpenStart::new(schedule, start, &self.exclusive)
-            && self
-                .until_database_works(|| self.store.start_attempt(consumer, schedule, &start))
-                .await
-                == Some(true)
-        {
-            *flight.schedule_lock.lock().await = Some(lock);
-            return true;
-        }
-        self.nak(flight, WAIT.base(flight.deliveries())).await;
-        false
+        let lock = OpenStart::new(schedule, start, &self.exclusive_starts)?;
+        let record = || {
+            self.store
+                .start_attempt(&self.settings.name, schedule, &start)
+        };
+        let is_recorded = self.until_database_works(record).await?;
+        is_recorded.then_some(lock)
     }
 
     /// Records that a period has arrived. Returns whether it is the latest one.
     async fn record_period(&self, schedule: Uuid, period: SystemTime) -> Result<bool, StoreError> {
-        let (store, consumer, entity) = (
-            &self.store,
-            &self.settings.name,
-            format!("schedule:{schedule}"),
-        );
+        let store = &self.store;
+        let consumer = &self.settings.name;
+        let entity = format!("schedule:{schedule}");
         let period = period
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default()

@@ -1,22 +1,23 @@
-//! Limits how many deliveries are fetched, and how many run.
+//! Permits limit how many deliveries of a consumer are fetched, and how many run.
 
 use std::sync::Arc;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// Two permits per unit of concurrency.
+/// The fetch permits and the run permits of one fetcher. Each delivery needs one of each.
 ///
 /// A delivery releases its fetch permit when its commit begins, so the next message arrives during the commit. It
 /// releases its run permit after the commit. Only then does the next handler start.
 #[derive(Debug)]
 pub(super) struct Permits {
     fetch: Arc<Semaphore>,
-    /// Shared with the consumer's other fetcher.
+    /// The run permits. The consumer's fetchers for messages and for replays share them.
     run: Arc<Semaphore>,
     released: Notify,
 }
 
-/// All parts of a split delivery have a clone. The last one releases the permit.
+/// The permit of one fetched delivery. Each part of a split delivery has a clone, and the last clone releases the
+/// permit.
 pub(super) type FetchPermit = Arc<dyn Send + Sync>;
 
 impl Permits {
@@ -28,9 +29,15 @@ impl Permits {
         })
     }
 
-    /// How many deliveries can be fetched.
+    /// Returns how many further deliveries can be fetched.
     pub(super) fn available(&self) -> usize {
         self.fetch.available_permits()
+    }
+
+    /// Returns whether a delivery that was fetched with these permits is still in flight.
+    pub(super) fn any_in_flight(self: &Arc<Self>) -> bool {
+        // The fetcher has one reference, and the task of each delivery has another.
+        Arc::strong_count(self) > 1
     }
 
     /// Waits until a fetch permit was released.
@@ -38,15 +45,15 @@ impl Permits {
         self.released.notified().await;
     }
 
-    /// Takes a fetch permit. It is empty if a broker has sent more than was requested.
+    /// Takes a fetch permit without waiting. If a broker has sent more than was requested, the result holds no permit.
     pub(super) fn fetch(self: &Arc<Self>) -> FetchPermit {
-        Arc::new(Release {
+        Arc::new(FetchPermitGuard {
             permit: Arc::clone(&self.fetch).try_acquire_owned().ok(),
             permits: Arc::clone(self),
         })
     }
 
-    /// Waits for a run permit. `None` after [`close`](Self::close).
+    /// Waits for a run permit. Returns `None` after [`close`](Self::close).
     pub(super) async fn run(&self) -> Option<SemaphorePermit<'_>> {
         self.run.acquire().await.ok()
     }
@@ -57,14 +64,14 @@ impl Permits {
     }
 }
 
-struct Release {
+struct FetchPermitGuard {
     permit: Option<OwnedSemaphorePermit>,
     permits: Arc<Permits>,
 }
 
-impl Drop for Release {
+impl Drop for FetchPermitGuard {
     fn drop(&mut self) {
-        // In this order, so that the fetch loop finds the permit.
+        // The permit is released before the notification, or the fetch loop could wake up and find no permit.
         drop(self.permit.take());
         self.permits.released.notify_one();
     }

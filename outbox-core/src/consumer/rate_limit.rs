@@ -1,7 +1,7 @@
-//! A consumer's rate limit, across its processes.
+//! The rate limiter spaces the calls of a consumer across all its processes.
 //!
-//! Time is divided into slots of one call each, and the live processes take the slots in turn. So the calls of all processes are evenly
-//! spaced, and the processes need to agree only on the clock and on their order.
+//! Time is divided into slots of one call each, and the live processes take the slots in turn. So the calls of all
+//! processes are evenly spaced, and the processes need to agree only on the clock and on their order.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,45 +11,70 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use crate::store::RuntimeStore;
+use crate::store::{Process, RuntimeStore};
 
-/// The age up to which the list of processes is used.
+/// The processes are counted again when the last count is older than this.
 const SHARE_AGE: Duration = Duration::from_secs(1);
-/// A longer wait is interrupted, because the share can have grown.
+/// The longest sleep before the processes are counted again. If a process has ended, an earlier slot can be free.
 const LONGEST_SLEEP: Duration = Duration::from_secs(20);
-/// A slot can be used for so long after its start. Timers are too coarse for high rates.
+/// A slot can still be used this long after its start, because timers are too coarse for high rates.
 const LATE: Duration = Duration::from_millis(10);
-/// Messages are fetched for the slots of this time. Further messages stay in the broker, where other processes can get them.
+/// The consumer fetches only as many messages as have a slot within this time. Further messages stay in the broker,
+/// where other processes can get them.
 const PREFETCH: Duration = Duration::from_millis(250);
 
 pub(super) struct RateLimiter {
-    /// The length of a slot in nanoseconds. Never zero.
+    /// The length of a slot in nanoseconds, which is never zero.
     slot: u128,
-    /// Tokio's lock is fair, so it is also the queue of the calls.
-    state: Mutex<State>,
-    /// Each call that waits has a receiver.
+    /// Tokio's lock is fair, so the calls get their slots in the order of their arrival.
+    state: Mutex<SlotState>,
+    /// Counts the calls that wait: each of them holds a receiver of this channel.
     waiting: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct State {
-    /// The live processes that have started before this one, and after it.
+struct SlotState {
+    /// The number of live processes that have started before this process.
     earlier: u128,
+    /// The number of live processes that have started after this process.
     later: u128,
     counted_at: Option<Instant>,
     last_slot: u128,
 }
 
-impl State {
-    /// The first unused slot of this process, from the slot `first` on.
+impl SlotState {
+    /// Returns the first unused slot of this process, from the slot `first` on.
     fn next_slot(&self, first: u128) -> u128 {
-        let (first, processes) = (first.max(self.last_slot + 1), self.earlier + 1 + self.later);
-        first + (self.earlier + processes - first % processes) % processes
+        let earliest = first.max(self.last_slot + 1);
+        let processes = self.earlier + 1 + self.later;
+        // This process owns the slots whose number, modulo the number of processes, is `self.earlier`.
+        let distance = (self.earlier + processes - earliest % processes) % processes;
+        earliest + distance
+    }
+
+    /// Counts the live processes of a consumer that come before and after `own` in the list.
+    fn count_processes(
+        &mut self,
+        mut processes: Vec<Process>,
+        own: Uuid,
+        service: &str,
+        consumer: &str,
+    ) {
+        let runs_consumer = |process: &Process| {
+            process.is_live() && process.service == service && process.consumer(consumer).is_some()
+        };
+        processes.retain(|process| process.id == own || runs_consumer(process));
+        let mut sides = processes
+            .split(|process| process.id == own)
+            .map(|side| side.len() as u128);
+        self.earlier = sides.next().unwrap_or(0);
+        self.later = sides.sum();
     }
 }
 
 impl RateLimiter {
-    /// A slot is a tenth longer than `interval`, because calls take different times to reach the other service.
+    /// Creates a limiter whose slots are a tenth longer than `interval`. Calls take different times to reach the other
+    /// service, and would otherwise exceed its limit.
     pub(super) fn new(interval: Duration) -> Self {
         Self {
             slot: (interval.as_nanos() * 11 / 10).max(1),
@@ -58,7 +83,7 @@ impl RateLimiter {
         }
     }
 
-    /// How many further deliveries should be fetched.
+    /// Returns how many further deliveries should be fetched.
     pub(super) fn demand(&self) -> usize {
         let slots = usize::try_from(PREFETCH.as_nanos().div_ceil(self.slot)).unwrap_or(usize::MAX);
         slots.saturating_sub(self.waiting.receiver_count())
@@ -69,7 +94,7 @@ impl RateLimiter {
         self.waiting.closed().await;
     }
 
-    /// Waits for the next slot of `process`. Cancel safe.
+    /// Waits for the next slot of `process`. This method is cancel safe.
     pub(super) async fn acquire(
         &self,
         store: &impl RuntimeStore,
@@ -81,27 +106,18 @@ impl RateLimiter {
         let mut state = self.state.lock().await;
         loop {
             if state.counted_at.is_none_or(|at| at.elapsed() > SHARE_AGE) {
-                // After an error, the last share stays.
-                if let Ok(mut all) = store.processes().await {
-                    all.retain(|it| {
-                        it.id == process
-                            || it.is_live()
-                                && it.service == service
-                                && it.consumer(consumer).is_some()
-                    });
-                    let mut sides = all
-                        .split(|it| it.id == process)
-                        .map(|side| side.len() as u128);
-                    (state.earlier, state.later) = (sides.next().unwrap_or(0), sides.sum());
+                // If the query fails, the last count stays in use.
+                if let Ok(processes) = store.processes().await {
+                    state.count_processes(processes, process, service, consumer);
                 }
                 state.counted_at = Some(Instant::now());
             }
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            // The clock can have been set back.
+            // If the clock was set back, the last slot is in the future, and would stop all calls until then.
             state.last_slot = state.last_slot.min((now + LATE).as_nanos() / self.slot);
             let slot = state.next_slot(now.saturating_sub(LATE).as_nanos().div_ceil(self.slot));
-            let wait = (slot * self.slot).saturating_sub(now.as_nanos());
-            let wait = Duration::from_nanos(wait.try_into().unwrap_or(u64::MAX));
+            let nanos = (slot * self.slot).saturating_sub(now.as_nanos());
+            let wait = Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX));
             if wait > SHARE_AGE {
                 sleep((wait - SHARE_AGE).min(LONGEST_SLEEP)).await;
                 continue;
@@ -122,10 +138,10 @@ mod tests {
     #[test]
     fn each_slot_belongs_to_one_process() {
         let slots = |earlier| {
-            let mut state = State {
+            let mut state = SlotState {
                 earlier,
                 later: 2 - earlier,
-                ..State::default()
+                ..SlotState::default()
             };
             [(); 3].map(|()| {
                 state.last_slot = state.next_slot(10);

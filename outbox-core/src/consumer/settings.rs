@@ -1,8 +1,8 @@
-//! A consumer's settings.
+//! This module defines the settings of a consumer and its handlers, after the builder has checked them.
 
 use std::{sync::Arc, time::Duration};
 
-use super::decide::Limits;
+use super::decide::RetryLimits;
 use crate::{
     broker::{ConsumerSpec, History, StartAt},
     handler::{HandlerInfo, HandlerOptions},
@@ -33,11 +33,22 @@ impl ConsumerError {
         }
     }
 
-    /// The consumer.
+    /// The name of the consumer.
     #[must_use]
     pub fn consumer(&self) -> &str {
         &self.consumer
     }
+}
+
+/// What a consumer stores about its messages. `mode.rs` has all consequences of this choice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ConsumerMode {
+    /// One process handles each message, and the inbox drops copies.
+    WithInbox,
+    /// One process handles each message, and a copy is handled again.
+    WithoutInbox,
+    /// Each runtime gets every message, and stores nothing about it.
+    EveryInstance,
 }
 
 /// How messages are collected into deliveries.
@@ -49,27 +60,26 @@ pub(crate) struct Grouping {
     pub(crate) linger: Duration,
 }
 
-/// A consumer's settings.
+/// The settings of one consumer.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
+pub(crate) struct ConsumerSettings {
     pub(crate) name: Arc<str>,
     pub(crate) subjects: Vec<String>,
     pub(crate) handlers: Routes<HandlerSettings>,
-    /// For handlers of batches, how many batches.
+    /// The most calls that run at the same time. A batch or a shared transaction is one call.
     pub(crate) concurrency: usize,
-    /// The least time between two calls of all processes, with a rate limit.
+    /// The least time between two calls across all processes, if the consumer has a rate limit.
     pub(crate) call_interval: Option<Duration>,
-    /// The program sets the name at run time, or says where a new consumer starts. So it expects that the consumer can be new.
+    /// The program sets the name at run time, or says where a new consumer starts. It expects a new consumer, so the
+    /// runtime does not refuse the consumer as renamed.
     pub(crate) may_be_new: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
-    pub(crate) with_inbox: bool,
+    pub(super) mode: ConsumerMode,
     pub(crate) grouping: Grouping,
     pub(crate) shares_transactions: bool,
     pub(crate) start_at: StartAt,
-    /// Each runtime gets every message, and stores nothing about it.
-    pub(crate) every_instance: bool,
-    /// Set if the messages of each ordering key are handled one after the other.
+    /// The policy of an ordered consumer for a key that has a dead letter. It is `None` for a consumer without order.
     pub(crate) order: Option<DeadKeyPolicy>,
 }
 
@@ -78,26 +88,29 @@ pub(crate) struct Settings {
 pub(crate) struct HandlerSettings {
     pub(crate) name: &'static str,
     pub(crate) route: Route<'static>,
-    /// As the handler declares it.
+    /// The subject that the handler declares, before the consumer's `subjects` narrow it.
     subject: &'static str,
     pub(crate) id: Option<UserFunction>,
     pub(crate) key: Option<UserFunction>,
     pub(crate) options: HandlerOptions,
-    pub(crate) mode: InboxMode,
-    /// A delivery can have several messages.
+    pub(crate) inbox_mode: InboxMode,
+    /// The handler takes batches or shares transactions, so one delivery can have several messages.
     pub(crate) takes_groups: bool,
 }
 
 impl HandlerSettings {
+    /// Describes a handler whose consumer puts up to `messages_per_transaction` messages into one transaction.
     pub(super) fn new(
         info: &HandlerInfo,
         options: HandlerOptions,
-        shares_transactions: bool,
+        messages_per_transaction: u32,
     ) -> Self {
-        let mode = match (info.takes_transaction, shares_transactions) {
-            (false, _) => InboxMode::Deferred,
-            (true, true) => InboxMode::Shared,
-            (true, false) => InboxMode::Transaction,
+        let inbox_mode = if !info.takes_transaction {
+            InboxMode::Deferred
+        } else if messages_per_transaction > 1 {
+            InboxMode::Shared
+        } else {
+            InboxMode::Transaction
         };
         Self {
             name: info.name,
@@ -106,48 +119,49 @@ impl HandlerSettings {
             id: info.id,
             key: info.key,
             options,
-            mode,
-            takes_groups: info.takes_batches || mode == InboxMode::Shared,
+            inbox_mode,
+            takes_groups: info.takes_batches || inbox_mode == InboxMode::Shared,
         }
     }
 }
 
-impl Settings {
+impl ConsumerSettings {
     pub(crate) const fn has_inbox(&self) -> bool {
-        self.with_inbox
+        self.mode.has_inbox()
     }
 
     pub(crate) const fn is_every_instance(&self) -> bool {
-        self.every_instance
+        !self.mode.is_durable()
     }
 
-    /// The settings of the handler that takes this message.
+    /// Returns the settings of the handler that takes this message.
     pub(crate) fn handler<T>(&self, message: &Envelope<T>) -> Option<&HandlerSettings> {
         self.handlers
             .find(&message.event_type, &message.subject)
             .filter(|_| !self.excludes(&message.subject))
     }
 
-    /// Whether [`Consumer::subjects`](super::Consumer::subjects) leaves this subject out.
+    /// Returns whether [`Consumer::subjects`](super::Consumer::subjects) leaves this subject out.
     pub(super) fn excludes(&self, subject: &str) -> bool {
-        // After a subject transform in the broker, a wanted message matches no filter at all.
+        // The subject must also match a handler. If the broker transforms subjects, a wanted message matches neither a
+        // filter nor a handler's subject, and must not count as excluded.
         !self.subjects.iter().any(|filter| matches(filter, subject))
             && self
                 .handlers
                 .values()
-                .any(|it| matches(it.subject, subject))
+                .any(|handler| matches(handler.subject, subject))
     }
 
-    /// The limits for this message. Without a handler, it has the defaults.
-    pub(super) fn limits<T>(&self, message: &Envelope<T>) -> Limits {
+    /// Returns the limits of the message's handler, or the defaults if the message has no handler.
+    pub(super) fn limits<T>(&self, message: &Envelope<T>) -> RetryLimits {
         let options = self.handler(message).map(|handler| handler.options);
-        Limits {
+        RetryLimits {
             options: options.unwrap_or_default(),
             unsupported_retry_delay: self.unsupported_retry_delay,
         }
     }
 
-    /// The longest time-out of its handlers.
+    /// Returns the longest time-out of the consumer's handlers.
     pub(crate) fn longest_timeout(&self) -> Duration {
         let timeouts = self
             .handlers
@@ -156,6 +170,7 @@ impl Settings {
         timeouts.max().unwrap_or_default()
     }
 
+    /// Describes the consumer for the table of processes.
     pub(crate) fn describe(&self) -> ConsumerDescription {
         let handler = |handler: &HandlerSettings| HandlerDescription {
             name: handler.name.to_owned(),
@@ -174,6 +189,7 @@ impl Settings {
         }
     }
 
+    /// Describes the consumer for the broker.
     pub(crate) fn spec(&self) -> ConsumerSpec {
         ConsumerSpec {
             name: self.name.to_string(),
@@ -185,7 +201,7 @@ impl Settings {
             keys: KeyFunctions(
                 self.handlers
                     .values()
-                    .map(|it| (it.route, it.key))
+                    .map(|handler| (handler.route, handler.key))
                     .collect(),
             ),
         }

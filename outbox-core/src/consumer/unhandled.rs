@@ -1,15 +1,22 @@
-//! Messages for which this build has no handler.
+//! This module decides about messages for which this build has no handler.
 //!
-//! Such a message waits while a process with the handler was alive in the last minute. Then it becomes a dead letter, which a
-//! process with the handler replays. Heartbeats decide only between these two steps, and both can be undone. The subscription
-//! stays until an operator removes the subject.
+//! Such a message waits while a process with the handler was alive in the last minute. Then the message becomes a dead
+//! letter, which a process with the handler replays. A missed heartbeat can cause only these two steps, and both can be
+//! undone. The subscription stays until an operator removes the subject.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{classify::Failure, decide::FailureClass, in_flight::Attempt, shared::Shared};
+use super::{
+    classify::AttemptFailure,
+    decide::FailureClass,
+    in_flight::Attempt,
+    running_consumer::RunningConsumer,
+    settlement::{Admission, LetterCause, Settlement},
+    unhandled_state::ProcessSnapshot,
+};
 use crate::{
     broker::DeadReason,
     message::{envelope::Envelope, subject::matches},
@@ -22,118 +29,149 @@ use crate::{
 const REDELIVERY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
 
-/// A list of processes of this age can let a message wait.
+/// A list of processes up to this age is recent enough to let a message wait. A dead letter needs a new list.
 const RECENT: Duration = Duration::from_secs(1);
 
-/// Where the handler of a message is.
+/// Where the handler of a message is, if this build does not have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Whereabouts {
-    /// Another process has it, or may only be restarting. The message returns after this delay.
+pub(super) enum HandlerLocation {
+    /// Another process has the handler, or may only be restarting. The message is redelivered after this delay.
     Elsewhere(Duration),
-    /// A process had it, and has ended.
-    Gone,
-    /// A process had it, and another consumer has the same function.
+    /// No running process has the handler.
+    Missing(MissingHandler),
+}
+
+/// Why no running process has the handler of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingHandler {
+    /// The processes that had the handler have ended.
+    Removed,
+    /// The processes that had the handler have ended, and another consumer now has the same function.
     Moved,
-    /// No known process has had it.
+    /// No known process has had the handler.
     Unknown,
 }
 
-impl<S: RuntimeStore> Shared<S> {
-    /// Looks for the handler of a message in the other processes. `None` if the runtime stops.
-    pub(super) async fn find_handler(&self, attempt: &Attempt<'_>) -> Option<Whereabouts> {
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Searches the other processes for the handler of a message. Returns `None` if the runtime stops first.
+    pub(super) async fn locate_handler(&self, attempt: &Attempt<'_>) -> Option<HandlerLocation> {
         let now = Instant::now();
         let recent = self
             .processes_since(now.checked_sub(RECENT).unwrap_or(now))
             .await?;
-        let mut found = self.whereabouts(attempt, &recent);
-        // A process registers before it subscribes. So a list from after the delivery has the process that has asked for the message.
-        if !matches!(found, Whereabouts::Elsewhere(_)) {
-            found = self.whereabouts(attempt, &self.processes_since(now).await?);
+        let mut location = self.location_among(attempt, &recent);
+        // A dead letter needs a list from after the delivery. A process registers before it subscribes, so such a list
+        // includes a new process whose subscription has caused this delivery.
+        if let HandlerLocation::Missing(_) = location {
+            location = self.location_among(attempt, &self.processes_since(now).await?);
         }
-        Some(match found {
-            Whereabouts::Elsewhere(delay) => Whereabouts::Elsewhere(self.unhandled.paced(delay)),
-            other => other,
+        Some(match location {
+            HandlerLocation::Elsewhere(delay) => {
+                HandlerLocation::Elsewhere(self.unhandled.paced(delay))
+            }
+            HandlerLocation::Missing(_) => location,
         })
     }
 
-    /// The service's processes, from a query that has begun at or after `time`. Concurrent deliveries share the query.
+    /// Returns the service's processes, from a query that began at or after `time`. Concurrent deliveries share a query.
     async fn processes_since(&self, time: Instant) -> Option<Arc<[Process]>> {
         let mut known = self.unhandled.processes.lock().await;
-        if known.as_ref().is_none_or(|(began, _)| *began < time) {
-            let began = Instant::now();
+        if known
+            .as_ref()
+            .is_none_or(|snapshot| snapshot.queried_at < time)
+        {
+            let queried_at = Instant::now();
             let mut all = self.until_database_works(|| self.store.processes()).await?;
             all.retain(|process| process.service == *self.service_name);
-            *known = Some((began, all.into()));
+            *known = Some(ProcessSnapshot {
+                queried_at,
+                processes: all.into(),
+            });
         }
-        known.as_ref().map(|(_, processes)| Arc::clone(processes))
+        known
+            .as_ref()
+            .map(|snapshot| Arc::clone(&snapshot.processes))
     }
 
-    fn whereabouts(&self, attempt: &Attempt<'_>, processes: &[Process]) -> Whereabouts {
+    fn location_among(&self, attempt: &Attempt<'_>, processes: &[Process]) -> HandlerLocation {
         let envelope = &attempt.message.envelope;
         let is_excluded = self.settings.excludes(&envelope.subject);
         let has_handler = |process: &&Process| {
-            process.consumer(&self.settings.name).is_some_and(|it| {
-                it.takes(&envelope.event_type, &envelope.subject)
-                    && (!is_excluded || is_among(&it.subjects, &envelope.subject))
-            })
+            process
+                .consumer(&self.settings.name)
+                .is_some_and(|consumer| {
+                    consumer.takes(&envelope.event_type, &envelope.subject)
+                        && (!is_excluded || is_among(&consumer.subjects, &envelope.subject))
+                })
         };
         let with_handler = processes.iter().filter(has_handler);
         if with_handler.clone().any(Process::is_live) {
-            return Whereabouts::Elsewhere(REDELIVERY.delay(attempt.flight.deliveries()));
+            return HandlerLocation::Elsewhere(REDELIVERY.delay(attempt.in_flight.deliveries()));
         }
-        let Some(silence) = with_handler.map(|it| it.heartbeat_age).min() else {
-            return Whereabouts::Unknown;
+        let Some(heartbeat_age) = with_handler.map(|process| process.heartbeat_age).min() else {
+            return HandlerLocation::Missing(MissingHandler::Unknown);
         };
-        // No process can send a heartbeat while the database is down.
-        let silence = silence.min(self.database.uptime());
+        // No process can send a heartbeat while the database is down, so the time of an outage does not count.
+        let silence = heartbeat_age.min(self.database.uptime());
         match self.unhandled.patience.checked_sub(silence) {
-            // The longer the process has been away, the less likely it returns in a moment.
+            // The delay grows with the silence: a process that has been away for long is unlikely to return in a moment.
             Some(left) if !left.is_zero() => {
-                Whereabouts::Elsewhere(left.min(silence / 2).max(REDELIVERY.base(1)))
+                HandlerLocation::Elsewhere(left.min(silence / 2).max(REDELIVERY.base(1)))
             }
-            _ if has_moved(&self.settings.name, envelope, processes) => Whereabouts::Moved,
-            _ => Whereabouts::Gone,
+            _ if has_moved(&self.settings.name, envelope, processes) => {
+                HandlerLocation::Missing(MissingHandler::Moved)
+            }
+            _ => HandlerLocation::Missing(MissingHandler::Removed),
         }
     }
 
-    /// Settles a message whose handler no process has.
-    pub(super) async fn settle_unhandled(&self, attempt: &Attempt<'_>, handler: Whereabouts) {
+    /// Decides about a message whose handler no running process has. The result is never `Run`.
+    pub(super) fn refuse_unhandled<T>(
+        &self,
+        attempt: &Attempt<'_>,
+        missing: MissingHandler,
+    ) -> Admission<T> {
         let name = &self.settings.name;
         let envelope = &attempt.message.envelope;
         let subject = one_line(&envelope.subject, 200);
-        let (reason, error) = if self.settings.excludes(&envelope.subject) {
+        let dead_letter = |reason, error| {
+            Admission::Settle(Settlement::DeadLetter(LetterCause::new(
+                reason,
+                error,
+                &attempt.log,
+            )))
+        };
+        if self.settings.excludes(&envelope.subject) {
             let error = format!(
-                "the `subjects` of consumer `{name}` leave out `{subject}`; discard the message, or add a filter and replay it"
+                "the `subjects` of consumer `{name}` leave out `{subject}`; discard the message, or add a filter and \
+                 replay it"
             );
-            (DeadReason::SubjectExcluded, error)
-        } else if handler == Whereabouts::Moved {
+            dead_letter(DeadReason::SubjectExcluded, error)
+        } else if missing == MissingHandler::Moved {
             let error = format!(
-                "the handler for `{subject}` has moved from consumer `{name}` to another one; replay the message only if that \
-                 consumer has not handled it"
+                "the handler for `{subject}` has moved from consumer `{name}` to another one; replay the message only \
+                 if that consumer has not handled it"
             );
-            (DeadReason::HandlerMoved, error)
-        } else if handler == Whereabouts::Gone
+            dead_letter(DeadReason::HandlerMoved, error)
+        } else if missing == MissingHandler::Removed
             || !is_among(&self.settings.subjects, &envelope.subject)
         {
             let error = format!(
-                "no running build of consumer `{name}` has a handler for `{subject}`; a build with the handler replays the \
-                 message. If the handler will not return, discard the message; `outbox check` names the command that removes the subject"
+                "no running build of consumer `{name}` has a handler for `{subject}`; a build with the handler replays \
+                 the message. If the handler will not return, discard the message; `outbox check` names the command \
+                 that removes the subject"
             );
-            (DeadReason::HandlerRemoved, error)
+            dead_letter(DeadReason::HandlerRemoved, error)
         } else {
-            let failure = self.unknown_type(&envelope.event_type);
-            return self.fail(attempt, &failure, Duration::ZERO).await;
-        };
-        let key = Some(attempt.message.key);
-        self.dead_letter(attempt.flight, key, reason, error, attempt.log.clone())
-            .await;
+            Admission::Fail(self.unknown_type(&envelope.event_type))
+        }
     }
 
-    /// The failure of a message on a subject of this build, with a type that it does not know.
-    fn unknown_type(&self, event_type: &str) -> Failure {
+    /// Returns the failure of a message whose subject this build subscribes to, and whose type it does not know.
+    fn unknown_type(&self, event_type: &str) -> AttemptFailure {
         let name = &self.settings.name;
         if event_type.is_empty() {
-            return Failure {
+            return AttemptFailure {
                 class: FailureClass::Fatal(DeadReason::Undecodable),
                 text: format!(
                     "the message has no `ce-specversion` header, so it is not a CloudEvent; to handle such messages, give \
@@ -142,8 +180,8 @@ impl<S: RuntimeStore> Shared<S> {
             };
         }
         let handlers = self.settings.handlers.values();
-        let routes: Vec<_> = handlers.map(|it| it.route.to_string()).collect();
-        Failure {
+        let routes: Vec<_> = handlers.map(|handler| handler.route.to_string()).collect();
+        AttemptFailure {
             class: FailureClass::Unsupported(DeadReason::UnknownType),
             text: format!(
                 "no handler of consumer `{name}` takes events of type `{}`; it takes {routes:?}",
@@ -153,27 +191,34 @@ impl<S: RuntimeStore> Shared<S> {
     }
 }
 
-/// Whether the function that has taken this message in `consumer` is in another consumer of another build.
+/// Returns whether a function that handled this message in `consumer` belongs to another consumer in another build.
 fn has_moved(consumer: &str, envelope: &Envelope<Bytes>, processes: &[Process]) -> bool {
     let own_function = |process: &Process| function(process.consumer(consumer)?, envelope);
     let Some(moved) = processes.iter().rev().find_map(own_function) else {
         return false;
     };
     let consumers_with_function = |builds: &[&Process]| {
-        let all = builds.iter().flat_map(|it| &it.description.consumers);
-        let found = all.filter(|it| function(it, envelope).as_ref() == Some(&moved));
-        BTreeSet::from_iter(found.map(|it| it.name.clone()))
+        let all = builds
+            .iter()
+            .flat_map(|process| &process.description.consumers);
+        let found = all.filter(|consumer| function(consumer, envelope).as_ref() == Some(&moved));
+        BTreeSet::from_iter(found.map(|consumer| consumer.name.clone()))
     };
-    let (before, after): (Vec<_>, Vec<_>) =
-        processes.iter().partition(|it| own_function(it).is_some());
-    // Two consumers that had the function in one build are independent of each other.
+    let (before, after): (Vec<_>, Vec<_>) = processes
+        .iter()
+        .partition(|process| own_function(process).is_some());
+    // A consumer that already had the function in the same build as `consumer` is not the target of a move.
     !consumers_with_function(&after).is_subset(&consumers_with_function(&before))
 }
 
-/// The name of the consumer's function for a message, without its module.
+/// Returns the name of the consumer's handler function for a message, without its module path.
 fn function(consumer: &ConsumerDescription, envelope: &Envelope<Bytes>) -> Option<String> {
     let mut handlers = consumer.handlers.iter();
-    let handler = handlers.find(|it| it.route().takes(&envelope.event_type, &envelope.subject))?;
+    let handler = handlers.find(|handler| {
+        handler
+            .route()
+            .takes(&envelope.event_type, &envelope.subject)
+    })?;
     handler.name.rsplit("::").next().map(str::to_owned)
 }
 

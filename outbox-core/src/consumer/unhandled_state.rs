@@ -1,4 +1,4 @@
-//! The state that a consumer keeps about messages without a handler.
+//! This module has the state that a consumer keeps about messages without a handler. `unhandled.rs` has the rules.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -7,32 +7,39 @@ use tokio::time::Instant;
 
 use crate::{periods::Periods, store::Process};
 
-/// The least time between two redeliveries of waiting messages. They come before new messages, and must not starve those.
+/// The least time between two redeliveries of messages that wait for a handler. Brokers deliver such messages before
+/// new messages, which would otherwise starve.
 const PACE: Duration = Duration::from_millis(5);
 
 /// The longest delay of a waiting message.
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 
-/// The dead letters of so many subjects are logged.
+/// The most subjects for which the first dead letter is logged.
 const LOGGED_SUBJECTS: usize = 1000;
 
 /// What the deliveries without a handler share, in one consumer.
-pub(super) struct Unhandled {
+pub(super) struct UnhandledState {
     /// How long messages wait after the last heartbeat of a process with their handler.
     pub(super) patience: Duration,
-    /// The last list of processes, and when its query began.
-    pub(super) processes: tokio::sync::Mutex<Option<(Instant, Arc<[Process]>)>>,
+    pub(super) processes: tokio::sync::Mutex<Option<ProcessSnapshot>>,
     last_redelivery: Mutex<Instant>,
     logged: Mutex<HashSet<String>>,
 }
 
-impl Default for Unhandled {
+/// The latest list of the service's processes.
+pub(super) struct ProcessSnapshot {
+    /// The time at which the query began. The list has each process that had registered by then.
+    pub(super) queried_at: Instant,
+    pub(super) processes: Arc<[Process]>,
+}
+
+impl Default for UnhandledState {
     fn default() -> Self {
         Self::with_patience(Periods::current().missing_handler)
     }
 }
 
-impl Unhandled {
+impl UnhandledState {
     pub(super) fn with_patience(patience: Duration) -> Self {
         Self {
             patience,
@@ -42,13 +49,14 @@ impl Unhandled {
         }
     }
 
-    /// Whether no dead letter of this subject has been logged. The rollback of a handler can cause very many.
+    /// Returns whether this is the first dead letter of its subject, which is the only one to log. A deploy that
+    /// removes a handler can cause very many dead letters.
     pub(super) fn is_first_letter(&self, subject: &str) -> bool {
         let mut logged = self.logged.lock();
         logged.len() < LOGGED_SUBJECTS && logged.insert(subject.to_owned())
     }
 
-    /// `delay`, or a longer one while many messages wait.
+    /// Returns `delay`, or a longer delay that keeps the redeliveries [`PACE`] apart while many messages wait.
     pub(super) fn paced(&self, delay: Duration) -> Duration {
         let now = Instant::now();
         let mut last = self.last_redelivery.lock();

@@ -1,16 +1,16 @@
-//! The source of a handler's arguments.
+//! A [`HandlerCall`] provides the values from which the arguments of a handler are created.
 
 use std::{any::Any, fmt};
 
 use bytes::Bytes;
 
-use super::{Context, HandlerError, Message, Payload, StateMap};
+use super::{Context, HandlerError, Payload, ReceivedMessage, StateMap};
 use crate::message::envelope::Envelope;
 
 /// The call of a handler. [`FromDelivery`](crate::FromDelivery) creates the handler's arguments from it.
 pub struct HandlerCall<'a> {
-    /// Never empty.
-    pub(crate) messages: &'a [Message],
+    /// The messages of the call. There is at least one.
+    pub(crate) messages: &'a [ReceivedMessage],
     pub(crate) context: &'a Context,
     pub(crate) tx: Option<&'a (dyn Any + Send + Sync)>,
     pub(crate) state: &'a StateMap,

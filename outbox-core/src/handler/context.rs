@@ -1,4 +1,4 @@
-//! The context of a handler: metadata of the message, and publishing.
+//! The context gives a handler the metadata of its message, and lets the handler publish events.
 
 use std::{
     any::Any,
@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::{
-    message::Message,
+    message::ReceivedMessage,
     timer::Timer,
     transaction::{TransactionSlot, cannot_begin},
 };
@@ -51,8 +51,8 @@ use crate::{
 /// returns the context of another message.
 pub struct Context {
     inner: Arc<Inner>,
-    /// Keeps the transaction that `begin` has returned. A clone starts without it, so that the inbox can commit while
-    /// clones exist.
+    /// Keeps the transaction alive while the reference that `begin` has returned can be used. A clone of the context
+    /// starts without the transaction, so that the inbox can commit while clones exist.
     borrowed: OnceLock<Arc<TransactionSlot>>,
 }
 
@@ -67,28 +67,28 @@ struct Inner {
     deliveries: u64,
     timer: Option<Timer>,
     threads: TaskTracker,
-    publisher: Publisher,
+    sink: EventSink,
     transaction: Weak<TransactionSlot>,
-    /// Owns the slot in a unit test, where no inbox does.
+    /// The owner of the transaction's slot in a unit test. In a consumer, the inbox owns the slot.
     _owned: Option<Arc<TransactionSlot>>,
 }
 
-/// Where the handler's events go.
+/// The destination of the events that a handler publishes.
 #[derive(Clone)]
-pub(crate) enum Publisher {
-    /// A `Bus<S>`. Its type is hidden, so that a context has no type parameter.
+pub(crate) enum EventSink {
+    /// The events go to the outbox of a `Bus<S>`. The bus's type is erased, so that `Context` has no type parameter.
     Bus {
         bus: Arc<dyn Any + Send + Sync>,
         service: Arc<str>,
         encoder: Arc<EventEncoder>,
-        /// Whether the handler has published something, so that the relay is notified after the commit.
+        /// Set when the handler publishes an event. The inbox then notifies the relay after the commit.
         used: Arc<AtomicBool>,
     },
-    /// A unit test.
+    /// The events stay in a list, which a unit test reads with [`Context::published`].
     Test(Arc<Mutex<Vec<OutboxRecord>>>),
 }
 
-impl Publisher {
+impl EventSink {
     pub(crate) fn new<S: Store>(bus: Arc<Bus<S>>) -> Self {
         Self::Bus {
             service: Arc::clone(bus.shared_service()),
@@ -111,24 +111,27 @@ impl Clone for Context {
 
 impl Context {
     pub(crate) fn new(
-        message: &Message,
-        others: &[Message],
+        message: &ReceivedMessage,
+        others: &[ReceivedMessage],
         consumer: &Arc<str>,
         timer: &Timer,
         threads: &TaskTracker,
-        publisher: Publisher,
+        sink: EventSink,
         transaction: &Arc<TransactionSlot>,
     ) -> Self {
         Self::of(Inner {
             message: Arc::clone(&message.envelope),
-            others: others.iter().map(|it| Arc::clone(&it.envelope)).collect(),
+            others: others
+                .iter()
+                .map(|other| Arc::clone(&other.envelope))
+                .collect(),
             consumer: Arc::clone(consumer),
             origin: Some(Arc::clone(&message.origin)),
             attempt: message.attempt,
             deliveries: message.deliveries,
             timer: Some(timer.clone()),
             threads: threads.clone(),
-            publisher,
+            sink,
             transaction: Arc::downgrade(transaction),
             _owned: None,
         })
@@ -157,7 +160,7 @@ impl Context {
             threads: TaskTracker::new(),
             transaction: Arc::downgrade(&slot),
             _owned: Some(slot),
-            publisher: Publisher::Test(Arc::default()),
+            sink: EventSink::Test(Arc::default()),
         })
     }
 
@@ -165,8 +168,8 @@ impl Context {
     /// `DatabaseTransaction`. The transaction is not committed. Does nothing outside unit tests.
     #[must_use]
     pub fn with_transaction<T: Send + Sync + 'static>(self, tx: Arc<T>) -> Self {
-        if let (Publisher::Test(_), Some(slot)) =
-            (&self.inner.publisher, self.inner.transaction.upgrade())
+        if let EventSink::Test(_) = &self.inner.sink
+            && let Some(slot) = self.inner.transaction.upgrade()
         {
             slot.lend(tx);
         }
@@ -201,11 +204,12 @@ impl Context {
         self.begin_as().await
     }
 
-    /// `begin` for the transaction type of any store.
+    /// Works like `begin`, for the transaction type of any store.
     #[doc(hidden)]
     pub async fn begin_as<T: 'static>(&self) -> Result<&T, StoreError> {
-        let slot = self.inner.transaction.upgrade();
-        let slot = slot.ok_or_else(|| cannot_begin("the handler has already returned"))?;
+        let Some(slot) = self.inner.transaction.upgrade() else {
+            return Err(cannot_begin("the handler has already returned"));
+        };
         self.borrowed.get_or_init(|| slot).get_or_begin().await
     }
 
@@ -262,7 +266,7 @@ impl Context {
     /// ```
     #[must_use]
     pub fn published<E: IntegrationEvent>(&self) -> Vec<E> {
-        let Publisher::Test(events) = &self.inner.publisher else {
+        let EventSink::Test(events) = &self.inner.sink else {
             return Vec::new();
         };
         let events = events.lock();
@@ -370,8 +374,9 @@ impl Context {
 
     /// Runs blocking `work` in a new thread, and returns its result. A panic of `work` is a panic of the handler.
     ///
-    /// A time-out cannot stop a thread. So the message is not retried until `work` has returned, unlike with tokio's `spawn_blocking`.
-    /// To return early, let `work` check [`time_remaining`](Self::time_remaining) on a clone of this context.
+    /// A time-out cannot stop a thread. So the message is not retried until `work` has returned, unlike with tokio's
+    /// `spawn_blocking`. To return early, let `work` check [`time_remaining`](Self::time_remaining) on a clone of this
+    /// context.
     ///
     /// # Errors
     ///
@@ -380,13 +385,12 @@ impl Context {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let (sender, result) = oneshot::channel();
-        let (running, span, runtime) = (
-            self.inner.threads.token(),
-            tracing::Span::current(),
-            Handle::try_current(),
-        );
-        // A thread of tokio would keep the process alive after its heartbeats have ended, while another process gets the message.
+        let (sender, receiver) = oneshot::channel();
+        let running = self.inner.threads.token();
+        let span = tracing::Span::current();
+        let runtime = Handle::try_current();
+        // A thread of tokio's `spawn_blocking` would delay the exit of the process. The heartbeats have ended by then,
+        // so another process would handle the message while `work` still runs.
         thread::Builder::new()
             .name("outbox-blocking".to_owned())
             .spawn(move || {
@@ -395,10 +399,10 @@ impl Context {
                 drop(running);
                 let _ = sender.send(result);
             })?;
-        Ok(result
-            .await
-            .map_err(io::Error::other)?
-            .unwrap_or_else(|panic| panic::resume_unwind(panic)))
+        match receiver.await.map_err(io::Error::other)? {
+            Ok(value) => Ok(value),
+            Err(panic) => panic::resume_unwind(panic),
+        }
     }
 
     /// A key for effects outside the database, for example for a payment provider. It is the same for every delivery of
@@ -408,37 +412,39 @@ impl Context {
     pub fn idempotency_key(&self) -> String {
         let message = &self.inner.message;
         let id = store::in_source(&message.source, message.id);
-        let service = match &self.inner.publisher {
-            Publisher::Bus { service, .. } => service,
-            Publisher::Test(_) => "test",
+        let service = match &self.inner.sink {
+            EventSink::Bus { service, .. } => service,
+            EventSink::Test(_) => "test",
         };
         format!("{service}.{}:{id}", self.inner.consumer)
     }
 
-    /// The consumer's store. `None` in unit tests.
+    /// Returns the consumer's store, or `None` in a unit test.
     pub(super) fn store<S: Store>(&self) -> Result<Option<&S>, StoreError> {
-        match &self.inner.publisher {
-            Publisher::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
+        match &self.inner.sink {
+            EventSink::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
                 Some(bus) => Ok(Some(bus.store())),
                 None => Err(other_store("find the store")),
             },
-            Publisher::Test(_) => Ok(None),
+            EventSink::Test(_) => Ok(None),
         }
     }
 
+    /// Returns the handled messages as the cause of the events that the handler publishes.
     pub(crate) fn provenance(&self) -> Provenance {
         let messages = std::iter::once(&self.inner.message).chain(&*self.inner.others);
-        let used = match &self.inner.publisher {
-            Publisher::Bus { used, .. } => Some(Arc::clone(used)),
-            Publisher::Test(_) => None,
+        let used = match &self.inner.sink {
+            EventSink::Bus { used, .. } => Some(Arc::clone(used)),
+            EventSink::Test(_) => None,
         };
         Provenance::new(messages.cloned().collect(), used)
     }
 
     /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
     ///
-    /// The event gets the correlation id, the trace context and the [forwarded headers](struct.BusBuilder.html#method.forward_header)
-    /// of the handled message. Unlike with [`Bus::publish`](struct.Bus.html#method.publish), this is also true in a task that the handler has spawned.
+    /// The event gets the correlation id, the trace context and the [forwarded
+    /// headers](struct.BusBuilder.html#method.forward_header) of the handled message. Unlike with
+    /// [`Bus::publish`](struct.Bus.html#method.publish), this is also true in a task that the handler has spawned.
     ///
     /// # Errors
     ///
@@ -463,8 +469,8 @@ impl Context {
         options: PublishOptions,
     ) -> Publishing<'a> {
         let provenance = self.provenance();
-        match &self.inner.publisher {
-            Publisher::Bus { bus, encoder, .. } => {
+        match &self.inner.sink {
+            EventSink::Bus { bus, encoder, .. } => {
                 let record = encoder.record(event, options, &provenance);
                 match bus.downcast_ref::<Bus<S>>() {
                     Some(bus) => bus.write(tx, record),
@@ -476,7 +482,7 @@ impl Context {
                     }),
                 }
             }
-            Publisher::Test(events) => {
+            EventSink::Test(events) => {
                 let record = EventEncoder::for_tests().record(event, options, &provenance);
                 let events = Arc::clone(events);
                 Publishing::new(async move {
@@ -493,7 +499,8 @@ impl Context {
         }
     }
 
-    /// Cancels a delayed event of this service in the handler's transaction `tx`, as [`Bus::cancel`](struct.Bus.html#method.cancel) does.
+    /// Cancels a delayed event of this service in the handler's transaction `tx`, as
+    /// [`Bus::cancel`](struct.Bus.html#method.cancel) does.
     ///
     /// With [`Context::test`], this removes the event from [`published`](Self::published), and is never too late.
     ///
@@ -506,12 +513,12 @@ impl Context {
         timer: impl Into<TimerRef>,
     ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
         let timer = timer.into();
-        match &self.inner.publisher {
-            Publisher::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
+        match &self.inner.sink {
+            EventSink::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
                 Some(bus) => bus.cancel(tx, timer),
                 None => async { Err(other_store("cancel a delayed event")) }.boxed(),
             },
-            Publisher::Test(events) => async move {
+            EventSink::Test(events) => async move {
                 remove_delayed(&mut events.lock(), &timer);
                 Ok(Cancellation::Cancelled)
             }
@@ -520,6 +527,7 @@ impl Context {
     }
 }
 
+/// Removes the delayed events that `timer` refers to from the events of a unit test.
 fn remove_delayed(events: &mut Vec<OutboxRecord>, timer: &TimerRef) {
     let is_meant = |event: &OutboxRecord| match timer {
         TimerRef::Name(name) => event.name.as_ref() == Some(name),

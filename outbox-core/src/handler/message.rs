@@ -1,29 +1,33 @@
-//! A message on its way to a handler.
+//! This module defines the form in which a message passes from the executor through the layers to its handler.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{broker::StreamPosition, message::envelope::Envelope, store::MessageKey};
+use crate::{
+    broker::{DeadReason, StreamPosition},
+    message::envelope::Envelope,
+    store::MessageKey,
+};
 
-/// A message with the facts of its delivery. Cheap to clone.
+/// A message with the facts of its delivery. It is cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Message {
+pub(crate) struct ReceivedMessage {
     pub(crate) envelope: Arc<Envelope<Bytes>>,
     pub(crate) origin: Arc<StreamPosition>,
     pub(crate) key: MessageKey,
+    /// The number of this attempt, starting at 1.
     pub(crate) attempt: u32,
+    /// How often the broker has delivered the message, including this time.
     pub(crate) deliveries: u64,
-    /// The message is a replayed dead letter.
-    pub(crate) replayed: bool,
-    /// An operator has replayed the message although another message had its id.
-    pub(crate) may_reuse_id: bool,
-    /// An earlier attempt has no end. Its process can be frozen, and still have its transaction.
+    /// Why the message was a dead letter, if this delivery is a replay.
+    pub(crate) replayed_after: Option<DeadReason>,
+    /// An earlier attempt has started and not ended. Its process can be frozen, and still have its transaction open.
     pub(crate) has_open_start: bool,
 }
 
-impl Message {
-    /// A first delivery.
+impl ReceivedMessage {
+    /// Creates a message as it is at its first delivery.
     pub(crate) fn new(envelope: Envelope<Bytes>, origin: StreamPosition) -> Self {
         Self {
             key: MessageKey::of(&envelope),
@@ -31,14 +35,23 @@ impl Message {
             origin: Arc::new(origin),
             attempt: 1,
             deliveries: 1,
-            replayed: false,
-            may_reuse_id: false,
+            replayed_after: None,
             has_open_start: false,
         }
     }
 
-    /// Whether `other` is a clone of this message. A second copy from the broker is not.
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    /// Returns whether the message is a replayed dead letter.
+    pub(crate) const fn is_replayed(&self) -> bool {
+        self.replayed_after.is_some()
+    }
+
+    /// Returns whether an operator has replayed the message although another message had its id.
+    pub(crate) fn may_reuse_id(&self) -> bool {
+        self.replayed_after == Some(DeadReason::ReusedId)
+    }
+
+    /// Returns whether `other` is a clone of this value. A second copy of the message from the broker is not a clone.
+    pub(crate) fn is_same_delivery(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.origin, &other.origin)
     }
 }

@@ -1,4 +1,4 @@
-//! Handlers, with their arguments, options and errors.
+//! This module defines what a handler is, with its arguments, options and errors.
 
 mod call;
 mod context;
@@ -22,9 +22,9 @@ pub use function::{Handler, HandlerFuture, HandlerInfo, check};
 pub use options::HandlerOptions;
 pub use payload::{Json, Payload, with_decoded};
 pub use state::Requirements;
-pub(crate) use state::{Missing, StateMap};
+pub(crate) use state::{StateMap, UnmetRequirement};
 pub use versions::{MissingVersions, VersionError};
 pub(crate) use {
-    context::Publisher, error::marked_kind, message::Message, timer::Timer,
+    context::EventSink, error::marked_kind, message::ReceivedMessage, timer::Timer,
     transaction::TransactionSlot,
 };

@@ -1,4 +1,4 @@
-//! Application state, found by its type.
+//! This module stores the application's state by type, and checks that the handlers get the state that they need.
 
 use std::{
     any::{Any, TypeId, type_name},
@@ -8,17 +8,17 @@ use std::{
 
 /// The values that were given to the runtime, one of each type.
 #[derive(Clone, Default)]
-pub(crate) struct StateMap(Arc<Vec<Value>>);
+pub(crate) struct StateMap(Arc<Vec<StateValue>>);
 
 #[derive(Clone)]
-struct Value {
+struct StateValue {
     id: TypeId,
     name: &'static str,
     value: Arc<dyn Any + Send + Sync>,
 }
 
 impl StateMap {
-    /// Adds a value. `Err` with the type's name if there is one of this type already.
+    /// Adds a value. If the map already has a value of this type, the error is the type's name.
     pub(crate) fn insert<T: Send + Sync + 'static>(
         &mut self,
         value: T,
@@ -34,7 +34,7 @@ impl StateMap {
     pub(crate) fn replace<T: Send + Sync + 'static>(&mut self, value: T) {
         let values = Arc::make_mut(&mut self.0);
         values.retain(|value| value.id != TypeId::of::<T>());
-        values.push(Value {
+        values.push(StateValue {
             id: TypeId::of::<T>(),
             name: type_name::<T>(),
             value: Arc::new(value),
@@ -47,7 +47,7 @@ impl StateMap {
         value.value.downcast_ref()
     }
 
-    /// The names of all types.
+    /// Returns the type names of all values.
     pub(crate) fn names(&self) -> Vec<&'static str> {
         self.0.iter().map(|value| value.name).collect()
     }
@@ -62,13 +62,28 @@ impl fmt::Debug for StateMap {
 /// The state that the arguments of a handler need. The runtime checks this when it starts.
 #[derive(Debug, Default)]
 pub struct Requirements {
-    state: Vec<(TypeId, &'static str)>,
-    transaction: Vec<(TypeId, &'static str)>,
+    state: Vec<RequiredType>,
+    transaction: Vec<RequiredType>,
+}
+
+#[derive(Debug)]
+struct RequiredType {
+    id: TypeId,
+    name: &'static str,
+}
+
+impl RequiredType {
+    fn of<T: 'static>() -> Self {
+        Self {
+            id: TypeId::of::<T>(),
+            name: type_name::<T>(),
+        }
+    }
 }
 
 /// A requirement of a handler that the runtime does not meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum UnmetRequirement {
     State(&'static str),
     Transaction(&'static str),
 }
@@ -76,23 +91,25 @@ pub(crate) enum Missing {
 impl Requirements {
     /// Requires a `T` that was passed to [`Runtime::state`](../struct.Runtime.html#method.state).
     pub fn state<T: 'static>(&mut self) {
-        self.state.push((TypeId::of::<T>(), type_name::<T>()));
+        self.state.push(RequiredType::of::<T>());
     }
 
     /// Requires a transaction of type `T`.
     pub fn transaction<T: 'static>(&mut self) {
-        self.transaction.push((TypeId::of::<T>(), type_name::<T>()));
+        self.transaction.push(RequiredType::of::<T>());
     }
 
-    /// The requirement that the state and a transaction of type `Tx` do not meet.
-    pub(crate) fn missing<Tx: 'static>(&self, state: &StateMap) -> Option<Missing> {
-        let has = |id: &TypeId| state.0.iter().any(|value| value.id == *id);
-        let no_state = self.state.iter().find(|(id, _)| !has(id));
-        let other = |(id, _): &&(TypeId, _)| *id != TypeId::of::<Tx>();
-        let no_transaction = self.transaction.iter().find(other);
-        no_state
-            .map(|(_, name)| Missing::State(name))
-            .or_else(|| no_transaction.map(|(_, name)| Missing::Transaction(name)))
+    /// Returns the first requirement that is not met by `state`, or by a transaction of type `Tx`.
+    pub(crate) fn missing<Tx: 'static>(&self, state: &StateMap) -> Option<UnmetRequirement> {
+        let is_provided =
+            |required: &RequiredType| state.0.iter().any(|value| value.id == required.id);
+        if let Some(required) = self.state.iter().find(|required| !is_provided(required)) {
+            return Some(UnmetRequirement::State(required.name));
+        }
+        self.transaction
+            .iter()
+            .find(|required| required.id != TypeId::of::<Tx>())
+            .map(|required| UnmetRequirement::Transaction(required.name))
     }
 }
 
@@ -114,12 +131,12 @@ mod tests {
         assert_eq!(required.missing::<String>(&state), None);
         assert_eq!(
             required.missing::<u8>(&state),
-            Some(Missing::Transaction("alloc::string::String"))
+            Some(UnmetRequirement::Transaction("alloc::string::String"))
         );
         required.state::<u16>();
         assert_eq!(
             required.missing::<String>(&state),
-            Some(Missing::State("u16"))
+            Some(UnmetRequirement::State("u16"))
         );
     }
 }

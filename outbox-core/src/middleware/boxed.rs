@@ -1,4 +1,4 @@
-//! Boxed services, and the traits of the layers and stacks that a consumer accepts.
+//! This module erases the types of services, and defines which layers and stacks a consumer accepts.
 
 use std::{
     fmt,
@@ -33,7 +33,8 @@ impl<Request: 'static, Response: 'static> BoxedService<Request, Response> {
         Self(BoxCloneService::new(service.map_err(Into::into)))
     }
 
-    /// Takes the instance for which `poll_ready` has succeeded, and leaves a clone.
+    /// Takes the instance for which `poll_ready` has succeeded, and leaves a clone. In tower, a clone of a ready
+    /// service need not be ready.
     pub(super) fn take_ready<T>(service: &mut T) -> Self
     where
         T: Service<Request, Response = Response, Error: Into<BoxError>, Future: Send + 'static>

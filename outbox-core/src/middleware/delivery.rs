@@ -1,15 +1,15 @@
-//! Request and response of the layers around the inbox.
+//! This module defines the request and the response of the layers around the inbox.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{TransactionEnded, progress::Progress};
+use super::{TransactionEnded, call_state::CallState};
 use crate::{
     broker::StreamPosition,
     bus::{EventEncoder, Provenance, PublishOptions},
     error::PublishError,
-    handler::{HandlerOptions, Message, StateMap},
+    handler::{HandlerOptions, ReceivedMessage, StateMap},
     message::{envelope::Envelope, event::IntegrationEvent},
     store::{MessageKey, Recorded},
 };
@@ -22,22 +22,22 @@ use crate::{
 /// A retry layer can clone a delivery and handle it again. Each call runs in a new transaction.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    /// Never empty.
-    pub(crate) messages: Arc<[Message]>,
+    /// The messages of the delivery. There is at least one.
+    pub(crate) messages: Arc<[ReceivedMessage]>,
     pub(crate) consumer: Arc<str>,
     pub(crate) mode: InboxMode,
     pub(crate) state: StateMap,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) call_state: Arc<CallState>,
 }
 
 /// How the inbox records the messages of a handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InboxMode {
-    /// One transaction, and one call with all messages.
+    /// The inbox begins one transaction, and calls the handler once with all messages.
     Transaction,
-    /// One transaction, and one call per message.
+    /// The inbox begins one transaction, and calls the handler once per message.
     Shared,
-    /// The handler starts without a transaction.
+    /// The handler starts without a transaction. The inbox writes its rows in `Context::begin`, or after the handler.
     Deferred,
 }
 
@@ -53,7 +53,7 @@ impl Delivery {
             consumer: Arc::from("test"),
             mode: InboxMode::Transaction,
             state: StateMap::default(),
-            progress: Progress::new(HandlerOptions::new().timeout, None),
+            call_state: CallState::new(HandlerOptions::new().timeout, None),
         })
     }
 
@@ -65,7 +65,7 @@ impl Delivery {
     pub fn test_batch<E: IntegrationEvent>(first: &E, others: &[E]) -> Result<Self, PublishError> {
         let events = std::iter::once(first).chain(others).zip(1..);
         let messages = events.map(|(event, sequence)| test_message(event, sequence));
-        Ok(Self::test(first)?.of(messages.collect::<Result<_, _>>()?))
+        Ok(Self::test(first)?.with_messages(messages.collect::<Result<_, _>>()?))
     }
 
     /// Sets the value that the handler gets as `State<T>` in this delivery.
@@ -91,7 +91,7 @@ impl Delivery {
         &self.first().envelope
     }
 
-    /// All messages: at least one.
+    /// All messages of the delivery. There is at least one.
     #[must_use]
     pub fn envelopes(&self) -> impl ExactSizeIterator<Item = &Envelope<Bytes>> {
         self.messages.iter().map(|message| &*message.envelope)
@@ -127,7 +127,7 @@ impl Delivery {
         self.first().deliveries
     }
 
-    pub(crate) fn first(&self) -> &Message {
+    pub(crate) fn first(&self) -> &ReceivedMessage {
         &self.messages[0]
     }
 
@@ -135,27 +135,36 @@ impl Delivery {
         self.messages.iter().map(|message| message.key).collect()
     }
 
-    /// The same delivery with other messages: at least one.
-    pub(super) fn of(&self, messages: Arc<[Message]>) -> Self {
+    /// Returns a copy of this delivery with other `messages`, which must not be empty.
+    pub(super) fn with_messages(&self, messages: Arc<[ReceivedMessage]>) -> Self {
         Self {
             messages,
             ..self.clone()
         }
     }
 
-    /// The messages that are new. `None` if there are none.
+    /// Returns the delivery without its duplicates, or `None` if all messages are duplicates.
+    ///
+    /// Fails if a handler's own COMMIT has saved an inbox row, because another call could repeat an effect.
     pub(super) fn only_new(&self, recorded: &[Recorded]) -> Result<Option<Self>, TransactionEnded> {
         if recorded.contains(&Recorded::Unfinished) {
             return Err(TransactionEnded);
         }
-        let new = self.messages.iter().zip(recorded);
-        let new = new.filter(|(_, recorded)| **recorded == Recorded::New);
-        let new: Arc<[_]> = new.map(|(message, _)| message.clone()).collect();
-        Ok((!new.is_empty()).then(|| self.of(new)))
+        let new: Arc<[_]> = self
+            .messages
+            .iter()
+            .zip(recorded)
+            .filter(|(_, recorded)| **recorded == Recorded::New)
+            .map(|(message, _)| message.clone())
+            .collect();
+        Ok((!new.is_empty()).then(|| self.with_messages(new)))
     }
 }
 
-fn test_message<E: IntegrationEvent>(event: &E, sequence: u64) -> Result<Message, PublishError> {
+fn test_message<E: IntegrationEvent>(
+    event: &E,
+    sequence: u64,
+) -> Result<ReceivedMessage, PublishError> {
     let record =
         EventEncoder::for_tests().record(event, PublishOptions::new(), &Provenance::none())?;
     let envelope = Envelope {
@@ -171,7 +180,7 @@ fn test_message<E: IntegrationEvent>(event: &E, sequence: u64) -> Result<Message
         sequence,
         stored_at: envelope.occurred_at,
     };
-    Ok(Message::new(envelope, origin))
+    Ok(ReceivedMessage::new(envelope, origin))
 }
 
 /// The result of a successful delivery: one outcome per message.
@@ -193,7 +202,7 @@ pub enum MessageOutcome {
 }
 
 impl DeliveryOutcome {
-    /// The outcome after all new messages were handled.
+    /// Returns the outcome of a delivery whose new messages were all handled.
     pub(super) fn of(recorded: &[Recorded]) -> Self {
         let outcome = |recorded: &Recorded| match recorded {
             Recorded::New => MessageOutcome::Handled,
@@ -208,7 +217,7 @@ impl DeliveryOutcome {
         &self.0
     }
 
-    /// Whether all messages were duplicates, so that the handler did not run.
+    /// Returns whether all messages were duplicates, so that the handler did not run.
     #[must_use]
     pub fn is_duplicate(&self) -> bool {
         self.duplicates() == self.0.len()

@@ -1,4 +1,4 @@
-//! Errors of deliveries.
+//! This module defines the errors that the inbox and the router return to the layers and to the executor.
 
 use std::{error::Error, fmt, time::Duration};
 
@@ -44,9 +44,9 @@ impl DeliveryError {
 
     pub(crate) fn reused_id(message: &Envelope<Bytes>) -> Self {
         if message.event_type.is_empty() {
-            let text = "this consumer has already handled a message with the same subject and id, and another payload; the id \
-                        comes from the handler's `id` function or from `Nats-Msg-Id`. If this message is a copy, discard it. \
-                        To handle it too, replay it";
+            let text = "this consumer has already handled a message with the same subject and id, and another \
+                        payload; the id comes from the handler's `id` function or from `Nats-Msg-Id`. If this message \
+                        is a copy, discard it. To handle it too, replay it";
             return Self::new(DeliveryErrorKind::ReusedId, text.to_owned());
         }
         let text = format!(
@@ -58,15 +58,19 @@ impl DeliveryError {
     }
 
     pub(crate) fn timed_out(timeout: Duration) -> Self {
-        let text = "it was cancelled and its transaction rolled back; if it needs more time, raise `timeout` in its `#[handler]`";
+        let text = "it was cancelled and its transaction rolled back; if it needs more time, raise `timeout` in its \
+                    `#[handler]`";
         Self::new(DeliveryErrorKind::TimedOut(timeout), text)
     }
 
     pub(crate) fn panicked(payload: &(dyn std::any::Any + Send)) -> Self {
-        Self::new(DeliveryErrorKind::Panicked, Panicked::from_payload(payload))
+        Self::new(
+            DeliveryErrorKind::Panicked,
+            PanicText::from_payload(payload),
+        )
     }
 
-    /// Why it failed.
+    /// Returns why the delivery failed.
     #[must_use]
     pub const fn kind(&self) -> DeliveryErrorKind {
         self.kind
@@ -119,7 +123,7 @@ impl Error for DeliveryError {
 #[error("the handler could not start")]
 pub(crate) struct NotReady(#[source] pub(crate) BoxError);
 
-/// A call in a shared transaction was cancelled.
+/// A call in a shared transaction was cancelled because it took too long. It may have been in a deadlock.
 #[derive(Debug, thiserror::Error)]
 #[error("a handler was too slow for a shared transaction, or waited for a lock")]
 pub(crate) struct Contended;
@@ -134,9 +138,9 @@ pub(crate) struct TransactionEnded;
 
 /// The text of a panic.
 #[derive(Debug, Clone)]
-pub(crate) struct Panicked(String);
+pub(crate) struct PanicText(String);
 
-impl Panicked {
+impl PanicText {
     pub(crate) fn from_payload(payload: &(dyn std::any::Any + Send)) -> Self {
         let text = payload
             .downcast_ref::<&'static str>()
@@ -147,13 +151,13 @@ impl Panicked {
     }
 }
 
-impl fmt::Display for Panicked {
+impl fmt::Display for PanicText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl Error for Panicked {}
+impl Error for PanicText {}
 
 #[cfg(test)]
 mod tests {
@@ -162,7 +166,7 @@ mod tests {
     #[test]
     fn a_panic_tells_its_text_if_it_has_one() {
         let text = |payload: Box<dyn std::any::Any + Send>| {
-            Panicked::from_payload(payload.as_ref()).to_string()
+            PanicText::from_payload(payload.as_ref()).to_string()
         };
         assert_eq!(text(Box::new("a literal")), "a literal");
         assert_eq!(text(Box::new("a string".to_owned())), "a string");

@@ -1,4 +1,4 @@
-//! Layers from async functions.
+//! This module creates layers from async functions.
 
 use std::{
     fmt,

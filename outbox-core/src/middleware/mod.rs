@@ -1,4 +1,4 @@
-//! Handlers as [`tower`] services, and the layers around them.
+//! This module makes handlers [`tower`] services, and provides the layers around them.
 //!
 //! ```text
 //! Delivery ──► outer layers ──► InboxLayer ──► inner layers ──► Router ──► handler
@@ -8,14 +8,14 @@
 //! Outer layers see every [`Delivery`], including duplicates. [`InboxLayer`] removes the duplicates and begins the
 //! transaction. Inner layers see a [`TransactionalDelivery`]. A handler's failure is an `Err` to all of them.
 //!
-//! Attempts, heartbeats and acknowledgements are not layers. The consumer does them around the whole stack.
+//! Attempts, heartbeats and acknowledgements are not layers. The consumer takes care of them around the whole stack.
 
 mod boxed;
+mod call_state;
 mod delivery;
 mod error;
 mod from_fn;
 mod inbox;
-mod progress;
 mod router;
 mod transactional;
 
@@ -33,8 +33,8 @@ pub use self::{
     transactional::{HandledDelivery, TransactionalDelivery},
 };
 pub(crate) use self::{
+    call_state::{CallReport, CallState, IDLE_MARGIN, Phase, ROLLBACK_WAIT},
     delivery::InboxMode,
-    error::{Contended, NotReady, Panicked, TransactionEnded},
-    inbox::{inboxes_of, without_inbox},
-    progress::{IDLE_MARGIN, Phase, Progress, ROLLBACK_WAIT},
+    error::{Contended, NotReady, PanicText, TransactionEnded},
+    inbox::{BuiltStack, build_stack, without_inbox},
 };

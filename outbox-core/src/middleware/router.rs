@@ -1,4 +1,4 @@
-//! Handlers as services, and the service that chooses one by the type and subject of a message.
+//! This module calls a handler as a service. The router chooses the handler by the type and subject of a message.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -13,8 +13,8 @@ use tower::{Service, ServiceExt};
 
 use super::{
     boxed::TransactionService,
+    call_state::Phase,
     error::{DeliveryError, NotReady},
-    progress::Phase,
     transactional::{HandledDelivery, TransactionalDelivery},
 };
 use crate::{
@@ -26,7 +26,9 @@ use crate::{
 /// The future of a handler's service.
 pub type ServiceFuture = BoxFuture<'static, Result<HandledDelivery, DeliveryError>>;
 
-/// The `Service::call` that `#[handler]` generates. A panic and a time-out become errors, which all layers see.
+/// Calls the handler `H`. `#[handler]` generates a `Service::call` that uses this function.
+///
+/// A panic and a time-out become errors, which all layers see.
 #[must_use]
 pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture {
     Box::pin(async move {
@@ -36,25 +38,27 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
             tx: request.transaction.get(),
             state: &request.delivery.state,
         };
-        let progress = &request.delivery.progress;
-        // A retry layer can call again, after a time-out layer has cancelled the last call.
-        progress.threads.wait().await;
-        progress.timer.start();
-        let timed_out = || DeliveryError::timed_out(progress.timer.timeout());
-        // The later calls of a retry layer get no new time.
-        if progress.timer.has_expired(Duration::ZERO) {
+        let call_state = &request.delivery.call_state;
+        // A retry layer can call again after a time-out layer has cancelled the last call. The blocking work of the
+        // cancelled call must end first, or two attempts would run at once.
+        call_state.threads.wait().await;
+        call_state.timer.start();
+        let timed_out = || DeliveryError::timed_out(call_state.timer.timeout());
+        // All calls of a retry layer share one time-out, so an earlier call can have used it up.
+        if call_state.timer.has_expired(Duration::ZERO) {
             return Err(timed_out());
         }
-        progress.state().phase = Phase::Running;
+        call_state.enter_phase(Phase::Running);
         let handling = AssertUnwindSafe(async { H::default().handle(call).await });
         let provenance = request.context.provenance();
         let result = tokio::select! {
             biased;
             result = provenance.scope(handling.catch_unwind()) => result,
-            () = progress.timer.until_expired() => return Err(timed_out()),
+            () = call_state.timer.until_expired() => return Err(timed_out()),
         };
-        progress.state().phase = Phase::Returned;
-        result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))??;
+        call_state.enter_phase(Phase::Returned);
+        let returned = result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?;
+        returned?;
         Ok(HandledDelivery(request))
     })
 }
@@ -64,7 +68,7 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
 /// [`Consumer::stack`](crate::Consumer::stack) provides it.
 #[derive(Debug, Clone)]
 pub struct Router {
-    /// The mutex is there because layers need not be `Sync`.
+    /// The mutex makes the router `Sync`, which the layers of a handler need not be.
     handlers: Arc<Mutex<Routes<TransactionService>>>,
 }
 
@@ -81,7 +85,7 @@ impl Service<TransactionalDelivery> for Router {
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<HandledDelivery, BoxError>>;
 
-    /// Always ready, because the handler is not known yet. The call waits for the handler's own layers.
+    /// The router is always ready, because the handler is not known yet. `call` waits for the layers of the handler.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
     }
@@ -95,8 +99,8 @@ impl Service<TransactionalDelivery> for Router {
             .cloned();
         Box::pin(async move {
             let handler = handler.ok_or("no handler of this consumer takes this message")?;
-            let mut handler = handler.ready_oneshot().await.map_err(NotReady)?;
-            handler.call(request).await
+            let mut ready = handler.ready_oneshot().await.map_err(NotReady)?;
+            ready.call(request).await
         })
     }
 }

@@ -1,9 +1,9 @@
-//! Request and response of handlers, and of the layers inside the inbox.
+//! This module defines the request and the response of handlers, and of the layers inside the inbox.
 
 use std::{fmt, sync::Arc};
 
 use super::delivery::Delivery;
-use crate::handler::{Context, Publisher, TransactionSlot};
+use crate::handler::{Context, EventSink, TransactionSlot};
 
 /// New messages with their transaction. This is the request of a handler, and of layers inside the inbox.
 ///
@@ -27,21 +27,20 @@ pub struct TransactionalDelivery {
 impl TransactionalDelivery {
     pub(super) fn new(
         delivery: Delivery,
-        publisher: Publisher,
+        sink: EventSink,
         transaction: Arc<TransactionSlot>,
     ) -> Self {
-        let (consumer, timer) = (&delivery.consumer, &delivery.progress.timer);
-        let (first, others) = (delivery.first(), &delivery.messages[1..]);
+        let context = Context::new(
+            delivery.first(),
+            &delivery.messages[1..],
+            &delivery.consumer,
+            &delivery.call_state.timer,
+            &delivery.call_state.threads,
+            sink,
+            &transaction,
+        );
         Self {
-            context: Context::new(
-                first,
-                others,
-                consumer,
-                timer,
-                &delivery.progress.threads,
-                publisher,
-                &transaction,
-            ),
+            context,
             delivery,
             transaction,
         }
@@ -71,7 +70,7 @@ impl TransactionalDelivery {
     /// ```
     #[must_use]
     pub fn test(delivery: Delivery) -> Self {
-        Self::new(delivery, Publisher::Test(Arc::default()), Arc::default())
+        Self::new(delivery, EventSink::Test(Arc::default()), Arc::default())
     }
 
     /// Gives a request from [`test`](Self::test) a transaction, as [`Context::with_transaction`] does.

@@ -1,4 +1,4 @@
-//! The status of a consumer.
+//! A consumer writes its status here, and the health report reads it.
 
 mod instance;
 pub(super) mod retries;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::{
-    instance::Instance,
+    instance::InstanceProblems,
     retries::{Retries, Totals},
     running::RunningCalls,
 };
@@ -19,7 +19,7 @@ use crate::{
     broker::ConsumerBacklog,
     component::Component,
     periods::Periods,
-    problem::{Problem, ProblemKind},
+    problem::{Problem, ProblemKind, stage::Flow},
     store::RunningMessage,
 };
 
@@ -27,15 +27,16 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerStatus {
-    /// Its name.
+    /// The name of the consumer.
     pub name: String,
     /// The maximum number of messages that this process handles at the same time, or of batches.
     pub concurrency: usize,
-    /// Whether it runs [on every instance](crate::Consumer::on_every_instance).
+    /// `true` if the consumer runs [on every instance](crate::Consumer::on_every_instance).
     pub every_instance: bool,
     /// The current state.
     pub state: ConsumerState,
-    /// Whether the consumer has stopped reading messages, because its database cannot be reached or an operator has paused it.
+    /// `true` if the consumer has stopped reading messages, because its database cannot be reached or an operator has
+    /// paused it.
     pub paused: bool,
     /// The operator who has paused the consumer, and why.
     pub paused_by: Option<String>,
@@ -44,7 +45,8 @@ pub struct ConsumerStatus {
     pub store_error: Option<String>,
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
-    /// Why some of its messages do not arrive, for example because a stream cannot be read. `None` if there is no problem.
+    /// Why some of its messages do not arrive, for example because a stream cannot be read. `None` if there is no
+    /// problem.
     pub stream_error: Option<String>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
     pub running: Vec<RunningMessage>,
@@ -60,23 +62,23 @@ pub struct ConsumerStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerState {
-    /// Not started, or stopped.
+    /// The consumer has not started, or has stopped.
     #[default]
     Stopped,
-    /// Handles messages.
+    /// The consumer handles messages.
     Running,
-    /// Cannot subscribe to its messages. The text is the latest error.
+    /// The consumer cannot subscribe to its messages. The text is the latest error.
     Failing(String),
 }
 
-/// Shared between a consumer and those who ask about it.
+/// The status of a consumer, which the consumer writes and the health report reads. All clones share one status.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedConsumerStatus {
     status: Arc<Mutex<ConsumerStatus>>,
     retries: Arc<Mutex<Retries>>,
-    instance: Arc<Mutex<Instance>>,
+    instance: Arc<Mutex<InstanceProblems>>,
     running: Arc<RunningCalls>,
-
+    /// The last time at which the consumer had work, or found its backlog empty.
     active_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -102,13 +104,20 @@ impl SharedConsumerStatus {
         }
     }
 
-    /// The problems of its handlers and messages.
+    /// Returns the problems of the consumer's handlers and messages.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let status = self.status.lock().clone();
         let name = &status.name;
         let mut problems = match (&status.paused_by, status.every_instance) {
             (Some(by), _) => vec![Problem::paused(Component::Consumer(name.clone()), by)],
-            (None, true) => self.instance().problems(name, self.is_idle()),
+            (None, true) => {
+                let flow = if self.is_idle() {
+                    Flow::Still
+                } else {
+                    Flow::Moving
+                };
+                self.instance().problems(name, flow)
+            }
             (None, false) => self.retries().problems(name),
         };
         problems.extend(self.running.overdue(name));
@@ -121,13 +130,14 @@ impl SharedConsumerStatus {
         }
         let blocked = status
             .backlog
-            .map(|it| it.blocked_keys)
+            .map(|backlog| backlog.blocked_keys)
             .filter(|keys| *keys > 0);
         problems.extend(blocked.map(|keys| Problem::blocked_keys(Some(name), keys, None)));
         problems
     }
 
-    /// Whether the consumer has neither worked nor found its backlog empty for some time.
+    /// Returns whether the consumer has neither had work nor found its backlog empty for some time. A consumer that an
+    /// operator has paused is not idle.
     pub(crate) fn is_idle(&self) -> bool {
         let at = *self.active_at.lock();
         at.is_some_and(|at| at.elapsed() > Periods::current().failing)
@@ -154,7 +164,7 @@ impl SharedConsumerStatus {
         self.retries.lock()
     }
 
-    pub(super) fn instance(&self) -> MutexGuard<'_, Instance> {
+    pub(super) fn instance(&self) -> MutexGuard<'_, InstanceProblems> {
         self.instance.lock()
     }
 
@@ -165,14 +175,14 @@ impl SharedConsumerStatus {
         }
     }
 
-    /// Reports an isolated message until the result is dropped.
+    /// Lists a message as isolated until the returned guard is dropped.
     pub(super) fn isolating(&self, id: Uuid) -> IsolationReport<'_> {
         self.update(|status| status.isolated.push(id));
         IsolationReport { status: self, id }
     }
 }
 
-/// Reports the error of a repeated statement until it is dropped.
+/// A guard that shows the error of a repeated statement in the status, and clears the error when it is dropped.
 pub(super) struct StoreErrorReport<'a> {
     status: &'a SharedConsumerStatus,
     is_set: bool,
@@ -180,7 +190,10 @@ pub(super) struct StoreErrorReport<'a> {
 
 impl StoreErrorReport<'_> {
     pub(super) fn set(&mut self, error: Option<String>) {
-        if std::mem::replace(&mut self.is_set, error.is_some()) || self.is_set {
+        let was_set = self.is_set;
+        self.is_set = error.is_some();
+        // A report that has no error of its own must not clear the error of another delivery.
+        if was_set || self.is_set {
             self.status.update(|status| status.store_error = error);
         }
     }

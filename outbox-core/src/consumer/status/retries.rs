@@ -1,4 +1,7 @@
-//! The messages of a consumer that have failed in this process and wait for a retry.
+//! This module tracks the messages of a consumer that have failed in this process and wait for a retry.
+//!
+//! Health reports these messages. Their cost also paces the retries: while many messages fail, the delays grow so that
+//! new messages still get time.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -10,9 +13,10 @@ use crate::problem::{
     retries::{self, Retried},
 };
 
-/// A longer paced delay is sent in steps, so that it can end when the consumer recovers.
+/// The longest part of a paced delay that the broker gets at once. Between two parts, the delay can end early if the
+/// consumer has recovered.
 const PACING_STEP: Duration = Duration::from_mins(5);
-/// A retry that is overdue for so long has gone to another process.
+/// If a retry is overdue by this time, another process has probably taken the message.
 const OVERDUE: Duration = Duration::from_secs(30);
 /// The most messages that are tracked.
 const CAPACITY: usize = 200_000;
@@ -20,7 +24,7 @@ const CAPACITY: usize = 200_000;
 #[derive(Debug, Default)]
 pub(crate) struct Retries {
     waiting: HashMap<Uuid, Retry>,
-    /// The sum of their costs.
+    /// The sum of the costs of all retries in `waiting`.
     cost: Duration,
     rate: FailureRate,
     /// A retry has succeeded since the last failure.
@@ -29,27 +33,29 @@ pub(crate) struct Retries {
     pub(crate) totals: Totals,
 }
 
-/// Counts since the start of the runtime.
+/// The numbers of failed attempts and of dead letters since the start of the runtime.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
     pub(crate) failed: u64,
     pub(crate) dead: u64,
 }
 
+/// A message that waits for a retry.
 #[derive(Debug)]
 pub(crate) struct Retry {
     pub(crate) failed_at: Instant,
-    /// The broker redelivers the message so long after `failed_at`.
+    /// The time from `failed_at` until the broker redelivers the message.
     pub(crate) delay: Duration,
-    /// The result of [`Retries::least_delay`].
+    /// The whole delay that pacing asks for, from [`Retries::least_delay`].
     pub(crate) paced: Duration,
     /// How long it took to run the failed attempt and to record it.
     pub(crate) cost: Duration,
-    /// Without the waits that the handler has asked for.
+    /// The number of the message's failures. Delays that the handler has asked for do not count.
     pub(crate) failures: u32,
-    /// The time from its first failure to `failed_at`.
+    /// The time from the message's first failure to `failed_at`.
     pub(crate) age: Duration,
-    /// The broker counts replays separately.
+    /// The message is a replay. The broker's backlog does not include replays, so an empty backlog says nothing about
+    /// it.
     pub(crate) replayed: bool,
 }
 
@@ -74,24 +80,24 @@ impl Retries {
         self.remove(id);
     }
 
-    /// An attempt has failed after the time `took`.
+    /// Records an attempt that has failed after the time `took`.
     pub(crate) fn failed(&mut self, took: Duration, error: &str) {
         self.rate.failed(Instant::now(), took, error);
         self.waits(error);
     }
 
-    /// An attempt has ended with a wait that the handler has asked for.
+    /// Records an attempt that has ended with a wait. A wait does not count towards the handlers' failure rate.
     pub(crate) fn waits(&mut self, reason: &str) {
         self.totals.failed += 1;
         self.last_error = Some(reason.to_owned());
     }
 
-    /// An operator resumes a consumer when the cause of its failures is removed.
+    /// Resets the failure rate when an operator resumes the consumer. The operator has presumably removed the cause.
     pub(crate) fn resumed(&mut self) {
         self.rate = FailureRate::default();
     }
 
-    /// The least delay with which retries use under two thirds of the consumer's time.
+    /// Returns the least delay with which retries use under two thirds of the consumer's time.
     ///
     /// Brokers deliver due retries before new messages. Without this delay, many retries would stop all new messages.
     pub(crate) fn least_delay(&self, concurrency: usize) -> Duration {
@@ -102,7 +108,7 @@ impl Retries {
         one_round.mul_f64(1.5 + 1.5 * fastrand::f64())
     }
 
-    /// Returns the delay for the broker.
+    /// Tracks a retry. Returns the delay for the broker, which includes the first step of a paced delay.
     pub(crate) fn insert(&mut self, id: Uuid, mut retry: Retry) -> Duration {
         self.retries_succeed = false;
         self.remove(id);
@@ -122,7 +128,7 @@ impl Retries {
         }
     }
 
-    /// The next step of a redelivered message's paced delay. `None` if the message can run.
+    /// Returns the next step of a redelivered message's paced delay, or `None` if the message can run.
     pub(crate) fn postpone(&mut self, id: Uuid) -> Option<Duration> {
         let retry = self
             .waiting
@@ -139,7 +145,10 @@ impl Retries {
         }
     }
 
-    /// Removes the messages that other processes have taken. At `empty_at`, the broker had no unsettled message.
+    /// Removes the messages that other processes have taken.
+    ///
+    /// `empty_at` is a time at which the broker had no unsettled message, so each message that had failed before is
+    /// settled.
     pub(crate) fn expire(&mut self, empty_at: Option<Instant>) {
         self.waiting.retain(|_, retry| {
             let expected = retry.delay.saturating_add(retry.cost + OVERDUE);
@@ -152,12 +161,12 @@ impl Retries {
 
     pub(crate) fn problems(&mut self, consumer: &str) -> Vec<Problem> {
         let now = Instant::now();
-        let messages = self.waiting.values().map(|it| Retried {
-            failures: it.failures,
-            age: it.age + (now - it.failed_at),
-            delay: it.delay.saturating_sub(now - it.failed_at),
+        let messages = self.waiting.values().map(|retry| Retried {
+            failures: retry.failures,
+            age: retry.age + (now - retry.failed_at),
+            delay: retry.delay.saturating_sub(now - retry.failed_at),
         });
-        let will_retry = messages.clone().any(|it| it.failures > 0);
+        let will_retry = messages.clone().any(|message| message.failures > 0);
         let failing = self.rate.problem(
             now,
             ProblemKind::HandlersFailing,
@@ -170,7 +179,7 @@ impl Retries {
         );
         let retrying = retries::problem(consumer, messages, self.last_error.as_deref());
         failing
-            .map(|it| it.of_consumer(consumer))
+            .map(|problem| problem.of_consumer(consumer))
             .into_iter()
             .chain(retrying)
             .collect()
@@ -196,7 +205,8 @@ mod tests {
                 },
             );
         }
-        let (id, paced) = (Uuid::max(), retries.least_delay(10));
+        let id = Uuid::max();
+        let paced = retries.least_delay(10);
         assert!((1500..=3000).contains(&paced.as_secs()));
         assert_eq!(
             retries.insert(

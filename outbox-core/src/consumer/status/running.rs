@@ -1,4 +1,5 @@
-//! The handler calls of a consumer that run in this process. They are kept in memory, so a quick call costs no write.
+//! This module lists the calls of a consumer's handlers that run in this process. The list is in memory, so a quick
+//! call costs no write to the database.
 
 use std::{
     collections::BTreeMap,
@@ -9,8 +10,8 @@ use std::{
 use parking_lot::Mutex;
 
 use crate::{
-    handler::Message,
-    middleware::Progress,
+    handler::ReceivedMessage,
+    middleware::CallState,
     periods::Periods,
     problem::{Problem, ProblemKind},
     store::RunningMessage,
@@ -22,64 +23,88 @@ const LONG: Duration = Duration::from_secs(5);
 const MOST_LISTED: usize = 50;
 
 #[derive(Debug, Default)]
-pub(crate) struct RunningCalls(Mutex<Calls>);
+pub(crate) struct RunningCalls(Mutex<NumberedCalls>);
 
 #[derive(Debug, Default)]
-struct Calls {
-    next: u64,
-    /// In the order of their starts.
-    calls: BTreeMap<u64, (Message, SystemTime, Duration, Arc<Progress>)>,
+struct NumberedCalls {
+    last_number: u64,
+    /// The calls by their numbers, which is the order of their starts.
+    calls: BTreeMap<u64, ListedCall>,
+}
+
+#[derive(Debug)]
+struct ListedCall {
+    /// The first message of the call.
+    message: ReceivedMessage,
+    since: SystemTime,
+    timeout: Duration,
+    state: Arc<CallState>,
+}
+
+impl ListedCall {
+    fn is_long(&self) -> bool {
+        self.since.elapsed().is_ok_and(|time| time > LONG)
+    }
+
+    /// Returns whether the call still runs well after its time-out. A call whose timer is paused is not overdue.
+    fn is_overdue(&self) -> bool {
+        let limit = self.timeout.saturating_add(Periods::current().recovery);
+        self.since.elapsed().is_ok_and(|time| time > limit)
+            && self.state.timer.has_expired(Duration::ZERO)
+    }
+
+    fn describe(&self, consumer: &str) -> RunningMessage {
+        let envelope = &self.message.envelope;
+        RunningMessage {
+            consumer: consumer.to_owned(),
+            message_id: envelope.id,
+            event_type: one_line(&envelope.event_type, 200),
+            key: envelope.key.as_deref().map(|key| one_line(key, 200)),
+            attempt: self.message.attempt,
+            since: self.since,
+            timeout: self.timeout,
+        }
+    }
 }
 
 impl RunningCalls {
-    /// Records a call until the result is dropped.
+    /// Lists a call until the returned guard is dropped.
     pub(crate) fn enter(
         &self,
-        message: &Message,
+        message: &ReceivedMessage,
         timeout: Duration,
-        progress: Arc<Progress>,
+        call_state: Arc<CallState>,
     ) -> RunningCall<'_> {
-        let call = (message.clone(), SystemTime::now(), timeout, progress);
+        let call = ListedCall {
+            message: message.clone(),
+            since: SystemTime::now(),
+            timeout,
+            state: call_state,
+        };
         let mut running = self.0.lock();
-        running.next += 1;
-        let number = running.next;
+        running.last_number += 1;
+        let number = running.last_number;
         running.calls.insert(number, call);
         RunningCall { all: self, number }
     }
 
-    /// The calls that have been running for long, the oldest first.
+    /// Returns the calls that have been running for more than [`LONG`], the oldest first.
     pub(crate) fn long(&self, consumer: &str) -> Vec<RunningMessage> {
         let running = self.0.lock();
         let calls = running.calls.values().take(MOST_LISTED);
-        let long = calls.take_while(|(_, since, ..)| since.elapsed().is_ok_and(|time| time > LONG));
-        long.map(|(message, since, timeout, _)| RunningMessage {
-            consumer: consumer.to_owned(),
-            message_id: message.envelope.id,
-            event_type: one_line(&message.envelope.event_type, 200),
-            key: message
-                .envelope
-                .key
-                .as_deref()
-                .map(|key| one_line(key, 200)),
-            attempt: message.attempt,
-            since: *since,
-            timeout: *timeout,
-        })
-        .collect()
+        let long = calls.take_while(|call| call.is_long());
+        long.map(|call| call.describe(consumer)).collect()
     }
 
-    /// A call that its time-out has not ended. Any other call is no problem, however long it takes.
+    /// Returns a problem if a call continues although its time-out should have ended it. A long call within its
+    /// time-out is not a problem.
     pub(crate) fn overdue(&self, consumer: &str) -> Option<Problem> {
-        self.0.lock().calls.values().find_map(|call| {
-            let (message, since, timeout, progress) = call;
-            let limit = timeout.saturating_add(Periods::current().recovery);
-            let has_expired = || progress.timer.has_expired(Duration::ZERO);
-            (since.elapsed().ok()? > limit && has_expired()).then_some(())?;
-            let id = message.envelope.id;
-            let summary = format!("consumer `{consumer}` runs message {id} beyond its time-out");
-            let problem = Problem::new(ProblemKind::Stalled, summary).of_consumer(consumer);
-            Some(problem.about("overdue").began(*since))
-        })
+        let running = self.0.lock();
+        let call = running.calls.values().find(|call| call.is_overdue())?;
+        let id = call.message.envelope.id;
+        let summary = format!("consumer `{consumer}` runs message {id} beyond its time-out");
+        let problem = Problem::new(ProblemKind::Stalled, summary).of_consumer(consumer);
+        Some(problem.about("overdue").began(call.since))
     }
 }
 

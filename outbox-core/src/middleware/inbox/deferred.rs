@@ -1,19 +1,21 @@
-//! Handlers that take no transaction. Their inbox rows are written in `Context::begin`, or after their success.
+//! This mode of the inbox serves handlers that take no transaction. Their inbox rows are written in `Context::begin`,
+//! or after their success.
 //!
 //! A call to another service can take seconds. An open transaction would hold a connection meanwhile, and on SQLite
-//! block all other writers. Without a transaction, the attempt log keeps copies of the message out.
+//! block all other writers. Without a transaction, an exclusive start in the attempt log keeps copies of the message
+//! from running at the same time.
 
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::session::{Session, roll_back, with_second_key};
+use super::session::{InboxSession, InboxTransaction, roll_back, with_second_key};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::TransactionSlot,
     middleware::{Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionService},
     policy::Backoff,
-    store::{AnyTxGuard, InboxStore, Recorded, TxGuard},
+    store::{AnyTxGuard, InboxStore, Recorded},
     telemetry::Chain,
 };
 
@@ -23,7 +25,7 @@ const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(45);
 
 pub(super) async fn handle<S: InboxStore>(
-    session: Session<S>,
+    session: InboxSession<S>,
     mut delivery: Delivery,
     mut inner: TransactionService,
 ) -> Result<DeliveryOutcome, BoxError> {
@@ -37,46 +39,51 @@ pub(super) async fn handle<S: InboxStore>(
     };
     check_unlocked(&session, &new).await?;
     let slot = TransactionSlot::lazy(Box::new({
-        let (session, new) = (session.clone(), new.clone());
+        let session = session.clone();
+        let new = new.clone();
         move || Box::pin(begin_for_handler(session.clone(), new.clone()))
     }));
     let tx = session.call(&mut inner, new.clone(), slot).await?;
-    session.fetch_next();
+    session.call_state.release_fetch_permit();
     match tx {
-        Some(tx) => session.commit(tx).await?,
+        Some(tx) => session.commit(tx, &new.messages).await?,
         None => until_done(&session, || record(&session, &new)).await,
     }
     Ok(DeliveryOutcome::of(&recorded))
 }
 
 async fn look_up<S: InboxStore>(
-    session: &Session<S>,
+    session: &InboxSession<S>,
     delivery: &Delivery,
 ) -> Result<Vec<Recorded>, DeliveryError> {
     let keys = delivery.keys();
     Ok(session.store().look_up(&delivery.consumer, &keys).await?)
 }
 
-/// Fails while a frozen process has the inbox row of a message. The handler would repeat its effect, and then wait for that row.
+/// Fails while a frozen process holds the lock on the inbox row of a message.
+///
+/// Without this check, the handler would repeat its effect first, and only then wait for that row.
 async fn check_unlocked<S: InboxStore>(
-    session: &Session<S>,
+    session: &InboxSession<S>,
     delivery: &Delivery,
 ) -> Result<(), DeliveryError> {
     let mut messages = delivery.messages.iter();
-    if messages.any(|it| it.has_open_start) && !session.store().has_single_writer() {
-        let (tx, _) = begin(session, delivery).await?;
-        roll_back(tx).await;
+    if messages.any(|message| message.has_open_start) && !session.store().has_single_writer() {
+        let probe = begin(session, delivery).await?;
+        roll_back(probe.tx).await;
     }
     Ok(())
 }
 
+/// Begins the transaction that the handler asks for with `Context::begin`.
 async fn begin_for_handler<S: InboxStore>(
-    session: Session<S>,
+    session: InboxSession<S>,
     delivery: Delivery,
 ) -> Result<Box<dyn AnyTxGuard>, StoreError> {
-    let phase = std::mem::replace(&mut session.progress.state().phase, Phase::Beginning);
-    let (tx, recorded) = until_done(&session, || begin(&session, &delivery)).await;
-    session.progress.state().phase = phase;
+    let previous_phase = session.call_state.enter_phase(Phase::Beginning);
+    let InboxTransaction { tx, recorded } =
+        until_done(&session, || begin(&session, &delivery)).await;
+    session.call_state.enter_phase(previous_phase);
     if recorded.iter().any(|recorded| *recorded != Recorded::New) {
         let reason = "another process has handled the message meanwhile";
         return Err(StoreError::new(StoreErrorKind::Busy, RECORD, reason));
@@ -84,45 +91,47 @@ async fn begin_for_handler<S: InboxStore>(
     Ok(Box::new(tx))
 }
 
+/// Tries once to begin a transaction and to insert the inbox rows.
 async fn begin<S: InboxStore>(
-    session: &Session<S>,
+    session: &InboxSession<S>,
     delivery: &Delivery,
-) -> Result<(TxGuard<S>, Vec<Recorded>), StoreError> {
+) -> Result<InboxTransaction<S>, StoreError> {
     let keys = delivery.keys();
-    let begin = async {
-        let begin = session.store().begin_recorded(session.writer(), &keys);
-        let begun = timeout(BEGIN_TIMEOUT, begin).await;
+    let begin_in_time = async {
+        let beginning = session.store().begin_recorded(session.writer(), &keys);
+        let begun = timeout(BEGIN_TIMEOUT, beginning).await;
         begun.map_err(|elapsed| StoreError::new(StoreErrorKind::Unavailable, RECORD, elapsed))?
     };
-    session.begin(begin).await
+    session.begin(begin_in_time).await
 }
 
 /// Writes the inbox rows of a handler that has begun no transaction.
 async fn record<S: InboxStore>(
-    session: &Session<S>,
+    session: &InboxSession<S>,
     delivery: &Delivery,
 ) -> Result<(), StoreError> {
     let keys = delivery.keys();
     if session.store().try_record(&delivery.consumer, &keys).await {
         return Ok(());
     }
-    let (tx, _) = begin(session, delivery).await?;
+    let tx = begin(session, delivery).await?.tx;
     tx.end(|tx| session.store().commit_recorded(tx, session.writer()))
         .await
 }
 
-/// Repeats a write, without a time-out. The handler has had its effect outside the database, and an error would make it
-/// run again.
-async fn until_done<S: InboxStore, T, F>(session: &Session<S>, write: impl Fn() -> F) -> T
+/// Repeats a write until it succeeds, while the handler's time-out is paused.
+///
+/// The handler has had its effect outside the database, and an error would make the handler run again.
+async fn until_done<S: InboxStore, T, F>(session: &InboxSession<S>, write: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, StoreError>>,
 {
-    let _paused = session.progress.timer.pause();
+    let _paused = session.call_state.timer.pause();
     let mut failures = 0;
     loop {
         let result = write().await;
         let error = result.as_ref().err().map(|error| Chain(error).to_string());
-        session.progress.state().store_error = error;
+        session.call_state.set_store_error(error);
         if let Ok(value) = result {
             return value;
         }

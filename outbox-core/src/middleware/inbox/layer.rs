@@ -1,4 +1,4 @@
-//! The inbox as a tower layer.
+//! This module provides the inbox as a tower layer, which chooses the inbox's mode for each delivery.
 
 use std::{
     cell::RefCell,
@@ -10,11 +10,11 @@ use std::{
 use futures_util::{TryFutureExt, future::BoxFuture};
 use tower::{Layer, Service, ServiceExt, service_fn};
 
-use super::{deferred, session::Session, shared, transaction};
+use super::{deferred, session::InboxSession, shared, transaction};
 use crate::{
     bus::{AsBus, Bus, BusId},
     error::BoxError,
-    handler::Publisher,
+    handler::EventSink,
     middleware::{
         BoxedService, Delivery, DeliveryOutcome, DeliveryService, HandledDelivery, InboxMode,
         MessageOutcome, Router, TransactionalDelivery,
@@ -58,13 +58,28 @@ impl<S: Store, T> Layer<T> for InboxLayer<S> {
 }
 
 tokio::task_local! {
+    /// The buses of the inboxes that were created during the current [`build_stack`].
     static INBOXES: RefCell<Vec<BusId>>;
 }
 
-/// Builds a stack, and returns the buses of its inboxes. Other layers hide an inbox, so the stack cannot be asked.
-pub(crate) fn inboxes_of<T>(build: impl FnOnce() -> T) -> (T, Vec<BusId>) {
+/// A stack that the user has composed.
+pub(crate) struct BuiltStack {
+    pub(crate) service: DeliveryService,
+    /// The bus of each inbox in the stack.
+    pub(crate) inbox_buses: Vec<BusId>,
+}
+
+/// Builds a user's stack, and finds its inboxes, so that the runtime can refuse an inbox of another bus.
+///
+/// The types of other layers hide an inbox. So each inbox registers in [`INBOXES`] when it is created.
+pub(crate) fn build_stack(build: impl FnOnce() -> DeliveryService) -> BuiltStack {
     INBOXES.sync_scope(RefCell::default(), || {
-        (build(), INBOXES.with(RefCell::take))
+        let service = build();
+        let inbox_buses = INBOXES.with(RefCell::take);
+        BuiltStack {
+            service,
+            inbox_buses,
+        }
     })
 }
 
@@ -96,7 +111,7 @@ where
 
     fn call(&mut self, delivery: Delivery) -> Self::Future {
         let inner = BoxedService::take_ready(&mut self.inner);
-        let session = Session::new(&self.bus, &delivery);
+        let session = InboxSession::new(&self.bus, &delivery);
         match delivery.mode {
             InboxMode::Deferred => Box::pin(deferred::handle(session, delivery, inner)),
             InboxMode::Shared if delivery.messages.len() > 1 => {
@@ -107,12 +122,12 @@ where
     }
 }
 
-/// The service of a consumer that has no inbox.
+/// Returns the service of a consumer that has no inbox. It calls the router, and reports each message as handled.
 pub(crate) fn without_inbox<S: Store>(bus: &Bus<S>, router: Router) -> DeliveryService {
-    let publisher = Publisher::new(Arc::new(bus.clone()));
+    let sink = EventSink::new(Arc::new(bus.clone()));
     BoxedService::new(service_fn(move |delivery: Delivery| {
         let outcome = DeliveryOutcome(vec![MessageOutcome::Handled; delivery.messages.len()]);
-        let request = TransactionalDelivery::new(delivery, publisher.clone(), Arc::default());
+        let request = TransactionalDelivery::new(delivery, sink.clone(), Arc::default());
         router.clone().oneshot(request).map_ok(|_| outcome)
     }))
 }

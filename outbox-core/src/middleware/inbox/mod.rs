@@ -1,6 +1,6 @@
-//! The inbox: one transaction for the inbox row, the handler's effect, and the events that the handler publishes.
+//! The inbox commits the inbox row, the handler's effect, and the events that the handler publishes in one transaction.
 //!
-//! `layer` chooses one of the modes `transaction`, `shared` and `deferred`. `session` has the steps that they share.
+//! `layer` chooses one of the modes `transaction`, `shared` and `deferred`. `session` has the steps that all modes use.
 
 mod deferred;
 mod layer;
@@ -8,5 +8,5 @@ mod session;
 mod shared;
 mod transaction;
 
+pub(crate) use layer::{BuiltStack, build_stack, without_inbox};
 pub use layer::{Inbox, InboxLayer};
-pub(crate) use layer::{inboxes_of, without_inbox};

@@ -1,4 +1,4 @@
-//! The steps of one inbox transaction: begin, call the handler, commit.
+//! This module has the steps that all modes of the inbox use: begin a transaction, call the handler, and commit.
 
 use std::sync::Arc;
 
@@ -7,9 +7,9 @@ use tower::Service;
 use crate::{
     bus::Bus,
     error::{BoxError, StoreError, StoreErrorKind},
-    handler::{Message, Publisher, TransactionSlot},
+    handler::{EventSink, ReceivedMessage, TransactionSlot},
     middleware::{
-        Delivery, DeliveryError, IDLE_MARGIN, Phase, Progress, ROLLBACK_WAIT, TransactionEnded,
+        CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
         TransactionService, TransactionalDelivery,
     },
     store::{CallFailure, InboxStore, InboxWriter, Recorded, TxGuard},
@@ -19,28 +19,35 @@ const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to 
 const STILL_BORROWED: &str = "the transaction is still in use after the handler has returned: do not move a `Context` \
     to another task after `begin`, and give that task a clone";
 
-/// One call of the inbox.
+/// The state of one call of the inbox's service.
 #[derive(Clone)]
-pub(super) struct Session<S: InboxStore> {
+pub(super) struct InboxSession<S: InboxStore> {
     bus: Arc<Bus<S>>,
-    publisher: Publisher,
+    sink: EventSink,
     writer: Arc<InboxWriter>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) call_state: Arc<CallState>,
 }
 
-impl<S: InboxStore> Session<S> {
+/// An open transaction that has tried to insert the inbox rows of its messages.
+pub(super) struct InboxTransaction<S: InboxStore> {
+    pub(super) tx: TxGuard<S>,
+    /// What the inbox knew of each message before the insert.
+    pub(super) recorded: Vec<Recorded>,
+}
+
+impl<S: InboxStore> InboxSession<S> {
     pub(super) fn new(bus: &Arc<Bus<S>>, delivery: &Delivery) -> Self {
         let idle_limit = delivery
-            .progress
+            .call_state
             .timer
             .timeout()
             .saturating_add(IDLE_MARGIN);
         let writer = InboxWriter::new(Arc::clone(&delivery.consumer));
         Self {
             bus: Arc::clone(bus),
-            publisher: Publisher::new(Arc::clone(bus)),
+            sink: EventSink::new(Arc::clone(bus)),
             writer: Arc::new(writer.with_idle_limit(idle_limit)),
-            progress: Arc::clone(&delivery.progress),
+            call_state: Arc::clone(&delivery.call_state),
         }
     }
 
@@ -52,25 +59,29 @@ impl<S: InboxStore> Session<S> {
         &self.writer
     }
 
-    /// Runs `begin` on a connection of the consumer's share.
+    /// Waits for a connection of the consumer's share, and then awaits `begin`.
     pub(super) async fn begin(
         &self,
         begin: impl Future<Output = Result<(S::Tx, Vec<Recorded>), StoreError>>,
-    ) -> Result<(TxGuard<S>, Vec<Recorded>), StoreError> {
-        let permit = self.progress.connection().await;
+    ) -> Result<InboxTransaction<S>, StoreError> {
+        let permit = self.call_state.connection().await;
         let (tx, recorded) = begin.await?;
-        Ok((TxGuard::of(self.store(), tx, permit), recorded))
+        Ok(InboxTransaction {
+            tx: TxGuard::of(self.store(), tx, permit),
+            recorded,
+        })
     }
 
-    /// Calls `inner`, which is ready, in `tx`. Rolls back if the call fails.
+    /// Calls the ready service `inner` in the open transaction `tx`. Rolls back if the call fails.
     pub(super) async fn call_in(
         &self,
         inner: &mut TransactionService,
         delivery: Delivery,
         tx: TxGuard<S>,
     ) -> Result<TxGuard<S>, BoxError> {
-        // The transaction is idle while the inner layers wait. They must give up before the server does.
-        let timer = &self.progress.timer;
+        // The transaction is idle while the inner layers wait. Their wait must time out before the server ends the idle
+        // transaction.
+        let timer = &self.call_state.timer;
         timer.start_within(timer.timeout().max(IDLE_MARGIN));
         let tx = self
             .call(inner, delivery, TransactionSlot::open(tx))
@@ -78,27 +89,29 @@ impl<S: InboxStore> Session<S> {
         Ok(tx.ok_or(STILL_BORROWED)?)
     }
 
-    /// Calls `inner`, which is ready. Returns the transaction if one is open. Rolls back if the call fails.
+    /// Calls the ready service `inner`, and returns the transaction of `slot` if one is open. Rolls back if the call
+    /// fails.
     pub(super) async fn call(
         &self,
         inner: &mut TransactionService,
         delivery: Delivery,
         slot: Arc<TransactionSlot>,
     ) -> Result<Option<TxGuard<S>>, BoxError> {
-        // A retry layer can call again.
-        self.progress.until_rolled_back(ROLLBACK_WAIT).await;
-        if !self.progress.state().ended.is_empty() {
+        // A retry layer can call again after a failure. Only the rollback of the failed call shows whether its handler
+        // had ended the transaction. Another call could then repeat an effect.
+        self.call_state.until_rolled_back(ROLLBACK_WAIT).await;
+        if self.call_state.has_ended_transaction() {
             return Err(TransactionEnded.into());
         }
-        self.progress.state().called = Arc::clone(&delivery.messages);
         let mut guard = AbortGuard {
             session: self,
+            messages: Arc::clone(&delivery.messages),
             slot: Some(Arc::clone(&slot)),
             failure: CallFailure::Cancelled,
         };
         #[cfg(feature = "failpoints")]
-        let called = delivery.of(Arc::clone(&delivery.messages));
-        let request = TransactionalDelivery::new(delivery, self.publisher.clone(), slot);
+        let called = delivery.with_messages(Arc::clone(&delivery.messages));
+        let request = TransactionalDelivery::new(delivery, self.sink.clone(), slot);
         let result = inner.call(request).await.and_then(|handled| {
             #[cfg(feature = "failpoints")]
             self.inject_faults(&called)?;
@@ -109,22 +122,24 @@ impl<S: InboxStore> Session<S> {
             Ok(slot) => return Ok(Arc::into_inner(slot).ok_or(STILL_BORROWED)?.into_guard()),
             Err(error) => error,
         };
-        // Otherwise a layer has cancelled the handler.
-        if self.progress.state().phase == Phase::Returned {
+        // If the handler has not returned, a layer has cancelled or refused the call. The guard then reports
+        // `Cancelled`, and the executor waits for the rollback.
+        if self.call_state.phase() == Phase::Returned {
             guard.failure = match self.store().classify(error.as_ref()) {
                 None | Some(StoreErrorKind::TransactionLost) => CallFailure::Other,
                 Some(_) => CallFailure::Database,
             };
             drop(guard);
-            self.progress.until_rolled_back(ROLLBACK_WAIT).await;
+            self.call_state.until_rolled_back(ROLLBACK_WAIT).await;
         }
         Err(error)
     }
 
-    /// The handler has had its effects outside the database, and nothing is committed. A test can end the process or the attempt here.
+    /// Lets a test end the process or fail the attempt, after the handler has returned and before the commit.
     #[cfg(feature = "failpoints")]
     fn inject_faults(&self, delivery: &Delivery) -> Result<(), DeliveryError> {
-        let (consumer, subject) = (&delivery.consumer, &delivery.first().envelope.subject);
+        let consumer = &delivery.consumer;
+        let subject = &delivery.first().envelope.subject;
         crate::failpoint::Failpoint::after(|| {
             format!("consumer `{consumer}` handles `{subject}`: RETURN")
         })
@@ -140,25 +155,32 @@ impl<S: InboxStore> Session<S> {
         Ok(())
     }
 
-    /// Converts the error of a checkpoint or a commit that follows a successful call.
-    pub(super) fn failed(&self, error: StoreError) -> DeliveryError {
+    /// Converts the error of a statement that follows the successful call with the messages `called`.
+    ///
+    /// If the error shows that the handler has ended its transaction, this records the messages for the executor.
+    pub(super) fn error_after_call(
+        &self,
+        error: StoreError,
+        called: &[ReceivedMessage],
+    ) -> DeliveryError {
         if self.store().is_autocommit(&error) {
-            let state = &mut *self.progress.state();
-            state.ended.extend_from_slice(&state.called);
+            self.call_state.record_ended_transaction(called);
         }
         error.into()
     }
 
-    /// Lets the consumer fetch the next message.
-    pub(super) fn fetch_next(&self) {
-        self.progress.state().fetch_permit = None;
-    }
-
-    pub(super) async fn commit(&self, tx: TxGuard<S>) -> Result<(), DeliveryError> {
-        let _paused = self.progress.timer.pause();
+    /// Commits, and wakes the relay if a handler has published. `called` has the messages of the handler's last call.
+    pub(super) async fn commit(
+        &self,
+        tx: TxGuard<S>,
+        called: &[ReceivedMessage],
+    ) -> Result<(), DeliveryError> {
+        let _paused = self.call_state.timer.pause();
         let committed = tx.end(|tx| self.store().commit_recorded(tx, &self.writer));
-        committed.await.map_err(|error| self.failed(error))?;
-        if self.publisher.was_used() {
+        committed
+            .await
+            .map_err(|error| self.error_after_call(error, called))?;
+        if self.sink.was_used() {
             self.bus.notify_relay();
         }
         Ok(())
@@ -167,7 +189,10 @@ impl<S: InboxStore> Session<S> {
 
 /// Rolls back when a call fails or is cancelled, and notes whether the handler had ended its transaction.
 struct AbortGuard<'a, S: InboxStore> {
-    session: &'a Session<S>,
+    session: &'a InboxSession<S>,
+    /// The messages of the guarded call.
+    messages: Arc<[ReceivedMessage]>,
+    /// The call's transaction. A successful call takes the slot, which disarms the guard.
     slot: Option<Arc<TransactionSlot>>,
     failure: CallFailure,
 }
@@ -178,33 +203,28 @@ impl<S: InboxStore> Drop for AbortGuard<'_, S> {
         let Some(tx) = slot.and_then(TransactionSlot::into_guard::<S>) else {
             return;
         };
-        let (session, failure) = (self.session.clone(), self.failure);
-        let messages = Arc::clone(&session.progress.state().called);
-        self.session.progress.spawn_rollback(async move {
-            match tx
-                .end(|tx| session.store().abort(tx, &session.writer, failure))
-                .await
-            {
-                Ok(aborted) => {
-                    let mut state = session.progress.state();
-                    state.waited_for_lock = aborted.waited_for_lock;
-                    if aborted.had_ended {
-                        state.ended.extend_from_slice(&messages);
-                    }
-                }
+        let session = self.session.clone();
+        let failure = self.failure;
+        let messages = Arc::clone(&self.messages);
+        self.session.call_state.spawn_rollback(async move {
+            let aborting = tx.end(|tx| session.store().abort(tx, &session.writer, failure));
+            match aborting.await {
+                Ok(aborted) => session.call_state.record_rollback(aborted, &messages),
                 Err(error) => log_failed_rollback(&error),
             }
         });
     }
 }
 
-/// The delivery to record after an id was found to be reused. Only the replay of a `reused-id` letter gets a second key.
+/// Gives a message a second inbox key, after the inbox has found that another message has used its id.
+///
+/// Only the replay of a `reused-id` dead letter gets a second key. Any other message fails.
 pub(super) fn with_second_key(delivery: &Delivery) -> Result<Delivery, DeliveryError> {
     let message = delivery.first();
-    if !message.may_reuse_id {
+    if !message.may_reuse_id() {
         return Err(DeliveryError::reused_id(&message.envelope));
     }
-    Ok(delivery.of(Arc::new([Message {
+    Ok(delivery.with_messages(Arc::new([ReceivedMessage {
         key: message.key.apart(),
         ..message.clone()
     }])))
@@ -217,5 +237,8 @@ pub(super) async fn roll_back<S: InboxStore>(tx: TxGuard<S>) {
 }
 
 fn log_failed_rollback(error: &StoreError) {
-    tracing::debug!(%error, "a handler's transaction could not be rolled back; the database rolls it back when the connection closes");
+    tracing::debug!(
+        %error,
+        "a handler's transaction could not be rolled back; the database rolls it back when the connection closes"
+    );
 }

@@ -1,12 +1,13 @@
-//! Shared transactions: one transaction around one call per message.
+//! In this mode of the inbox, several messages share one transaction, and the handler is called once per message.
 //!
 //! Any failure rolls back all messages, and the executor splits them.
 //!
-//! From its second call on, the transaction has locks that the handler would not have alone. A wait can then be a
-//! deadlock with another transaction or with a layer. So these calls must be quick, or the messages run alone.
+//! From the second call on, the transaction holds the locks of earlier messages. A call that waits can then be in a
+//! deadlock with another transaction or with a layer. So the later calls must be quick, or the messages run alone.
 
 use std::{
     pin::{Pin, pin},
+    slice,
     sync::Arc,
     time::Duration,
 };
@@ -15,15 +16,15 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tower::ServiceExt;
 use tracing::Instrument;
 
-use super::session::Session;
+use super::session::{InboxSession, InboxTransaction};
 use crate::{
     error::BoxError,
-    handler::Message,
+    handler::ReceivedMessage,
     middleware::{
         Contended, Delivery, DeliveryError, DeliveryOutcome, MessageOutcome, TransactionEnded,
         TransactionService,
     },
-    store::{InboxStore, Recorded, TxGuard},
+    store::{InboxStore, MessageKey, Recorded, TxGuard},
     telemetry,
 };
 
@@ -31,37 +32,46 @@ use crate::{
 const SLOW_CALL: Duration = Duration::from_millis(400);
 /// A call after the first is cancelled at this age. PostgreSQL would report a deadlock to the handler after a second.
 const LONGEST_CALL: Duration = Duration::from_millis(900);
-/// Ends the statement of a cancelled call, so that the transaction can roll back.
+/// The longest wait of a statement for a lock. It ends the statement of a cancelled call, so that the transaction can
+/// roll back.
 const LONGEST_LOCK_WAIT: Duration = Duration::from_millis(980);
 /// If the inner layers are not ready within this time, the transaction commits without the remaining messages.
 const LAYER_WAIT: Duration = Duration::from_millis(20);
 
 pub(super) async fn handle<S: InboxStore>(
-    session: Session<S>,
+    session: InboxSession<S>,
     delivery: Delivery,
     mut inner: TransactionService,
 ) -> Result<DeliveryOutcome, BoxError> {
-    let (store, writer, keys) = (session.store(), session.writer(), delivery.keys());
+    let store = session.store();
+    let writer = session.writer();
+    let keys = delivery.keys();
     let begun = session.begin(store.begin_shared(writer, &keys)).await;
-    let (mut tx, mut recorded) = begun.map_err(DeliveryError::from)?;
+    let InboxTransaction {
+        mut tx,
+        mut recorded,
+    } = begun.map_err(DeliveryError::from)?;
     let mut done = 0;
-    // One timer for all calls: moving it is cheaper than a new one.
+    // All calls use one timer, because a reset is cheaper than a new timer.
     let mut limit = pin!(sleep(LONGEST_CALL));
-    let mut last_call = None;
+    let mut last_duration = None;
+    let mut last_called: &[ReceivedMessage] = &[];
     for message in &*delivery.messages {
-        if let Some(took) = last_call {
-            session.progress.timer.restart();
-            if took > SLOW_CALL || !matches!(timeout(LAYER_WAIT, inner.ready()).await, Ok(Ok(_))) {
+        if let Some(duration) = last_duration {
+            session.call_state.timer.restart();
+            if duration > SLOW_CALL || !is_ready_soon(&mut inner).await {
                 break;
             }
         }
         if done > 0 {
+            // Some stores insert only the first inbox row at the start, and each further row at a checkpoint.
             let unrecorded = (done == recorded.len()).then_some(message.key);
+            // The limit lasts until the transaction ends, so only the first checkpoint sets it.
             let lock_wait = (done == 1).then_some(LONGEST_LOCK_WAIT);
             let checked = store
                 .checkpoint(tx.get(), writer, unrecorded, lock_wait)
                 .await;
-            recorded.extend(checked.map_err(|error| session.failed(error))?);
+            recorded.extend(checked.map_err(|error| session.error_after_call(error, last_called))?);
         }
         match recorded.get(done) {
             Some(Recorded::New) => {
@@ -69,7 +79,8 @@ pub(super) async fn handle<S: InboxStore>(
                 limit.as_mut().reset(began + LONGEST_CALL);
                 let limit = (done > 0).then_some(limit.as_mut());
                 tx = call(&session, &mut inner, &delivery, message, tx, limit).await?;
-                last_call = Some(began.elapsed());
+                last_duration = Some(began.elapsed());
+                last_called = slice::from_ref(message);
             }
             Some(Recorded::Duplicate) => {}
             Some(Recorded::Unfinished) => return Err(TransactionEnded.into()),
@@ -77,37 +88,53 @@ pub(super) async fn handle<S: InboxStore>(
         }
         done += 1;
     }
-    // Releases a layer's permit that no call will use.
+    // A layer can have reserved capacity in `poll_ready` that no call will use. Dropping the service releases it.
     drop(inner);
     if done == keys.len() {
-        session.fetch_next();
+        session.call_state.release_fetch_permit();
     }
-    let skipped = keys.iter().zip(&recorded).skip(done);
-    let skipped = skipped.filter(|(_, recorded)| **recorded == Recorded::New);
-    let skipped: Vec<_> = skipped.map(|(key, _)| *key).collect();
+    let skipped = new_rows_after(done, &keys, &recorded);
     if !skipped.is_empty() {
         let deleted = store.unrecord(tx.get(), writer, &skipped).await;
-        deleted.map_err(|error| session.failed(error))?;
+        deleted.map_err(|error| session.error_after_call(error, last_called))?;
     }
-    session.commit(tx).await?;
+    session.commit(tx, last_called).await?;
     let mut outcome = DeliveryOutcome::of(&recorded[..done]);
     outcome.0.resize(keys.len(), MessageOutcome::Skipped);
     Ok(outcome)
 }
 
+/// Returns whether the inner layers become ready within [`LAYER_WAIT`].
+async fn is_ready_soon(inner: &mut TransactionService) -> bool {
+    matches!(timeout(LAYER_WAIT, inner.ready()).await, Ok(Ok(_)))
+}
+
+/// Returns the inbox rows that were inserted for messages after the first `done`.
+///
+/// The handlers of these messages have not run. If the rows were committed, the messages would count as duplicates.
+fn new_rows_after(done: usize, keys: &[MessageKey], recorded: &[Recorded]) -> Vec<MessageKey> {
+    keys.iter()
+        .zip(recorded)
+        .skip(done)
+        .filter(|(_, recorded)| **recorded == Recorded::New)
+        .map(|(key, _)| *key)
+        .collect()
+}
+
+/// Calls the handler with one message of the delivery, and cancels the call when `limit` expires.
 async fn call<S: InboxStore>(
-    session: &Session<S>,
+    session: &InboxSession<S>,
     inner: &mut TransactionService,
     delivery: &Delivery,
-    message: &Message,
+    message: &ReceivedMessage,
     tx: TxGuard<S>,
     limit: Option<Pin<&mut Sleep>>,
 ) -> Result<TxGuard<S>, BoxError> {
     let span = telemetry::handling_part(&delivery.consumer, &message.envelope);
-    let single = delivery.of(Arc::new([message.clone()]));
+    let single = delivery.with_messages(Arc::new([message.clone()]));
     let calling = session.call_in(inner, single, tx).instrument(span);
     let result = if let Some(limit) = limit {
-        // Biased: a busy process can see the deadlock's error and the limit at the same time.
+        // A busy process can see the expired limit and the deadlock's error at the same time. The limit wins.
         tokio::select! {
             biased;
             () = limit => Err(Contended.into()),
@@ -116,5 +143,5 @@ async fn call<S: InboxStore>(
     } else {
         calling.await
     };
-    result.inspect_err(|_| session.progress.state().failed = Some(message.clone()))
+    result.inspect_err(|_| session.call_state.set_failed_message(message))
 }

@@ -1,8 +1,11 @@
-//! The default mode: one transaction around one call of the handler.
+//! In the inbox's default mode, one transaction surrounds one call of the handler.
 //!
-//! The inbox rows are inserted first. If a copy of a message is being handled elsewhere, the INSERT waits for it.
+//! The inbox rows are inserted first. If another transaction is handling a copy of a message, the INSERT waits until
+//! that transaction ends.
 
-use super::session::{Session, roll_back, with_second_key};
+use std::sync::Arc;
+
+use super::session::{InboxSession, InboxTransaction, roll_back, with_second_key};
 use crate::{
     error::BoxError,
     middleware::{Delivery, DeliveryError, DeliveryOutcome, TransactionService},
@@ -10,13 +13,15 @@ use crate::{
 };
 
 pub(super) async fn handle<S: InboxStore>(
-    session: Session<S>,
+    session: InboxSession<S>,
     mut delivery: Delivery,
     mut inner: TransactionService,
 ) -> Result<DeliveryOutcome, BoxError> {
-    let (store, writer, keys) = (session.store(), session.writer(), delivery.keys());
+    let store = session.store();
+    let writer = session.writer();
+    let keys = delivery.keys();
     let begun = session.begin(store.begin_recorded(writer, &keys)).await;
-    let (tx, mut recorded) = begun.map_err(DeliveryError::from)?;
+    let InboxTransaction { tx, mut recorded } = begun.map_err(DeliveryError::from)?;
     if recorded.contains(&Recorded::ReusedId) {
         delivery = with_second_key(&delivery)?;
         let again = store.record(tx.get(), writer, &delivery.keys()).await;
@@ -24,9 +29,10 @@ pub(super) async fn handle<S: InboxStore>(
     }
     match delivery.only_new(&recorded)? {
         Some(new) => {
+            let called = Arc::clone(&new.messages);
             let tx = session.call_in(&mut inner, new, tx).await?;
-            session.fetch_next();
-            session.commit(tx).await?;
+            session.call_state.release_fetch_permit();
+            session.commit(tx, &called).await?;
         }
         None => roll_back(tx).await,
     }

@@ -1,4 +1,5 @@
-//! The state that all deliveries of one consumer share.
+//! A [`RunningConsumer`] is the state that the fetchers and all deliveries of one consumer share. The executor's steps
+//! are its methods, and each step has its own file.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,9 +17,9 @@ use super::{
     in_flight::ExclusiveStarts,
     isolation::IsolationLock,
     rate_limit::RateLimiter,
-    settings::Settings,
+    settings::ConsumerSettings,
     status::{SharedConsumerStatus, retries::Retries},
-    unhandled_state::Unhandled,
+    unhandled_state::UnhandledState,
 };
 use crate::{
     broker::Broker,
@@ -33,70 +34,74 @@ use crate::{
 /// How long messages run alone after a shared transaction was slow or met a deadlock.
 const SUSPENSION: Duration = Duration::from_secs(10);
 
-pub(super) struct Shared<S> {
+/// One consumer in one runtime.
+pub(super) struct RunningConsumer<S> {
     pub(super) store: S,
     pub(super) broker: Broker,
     pub(super) service_name: Arc<str>,
     /// The id of the runtime in the table of processes.
     pub(super) process: Uuid,
-    /// When the runtime's consumers started.
+    /// The time at which the runtime started its consumers.
     pub(super) started: std::time::Instant,
-    pub(super) settings: Settings,
-    /// The mutex is there because layers need not be `Sync`.
+    pub(super) settings: ConsumerSettings,
+    /// The consumer's stack, which each call clones. The mutex makes the stack `Sync`, which layers need not be.
     pub(super) service: Mutex<DeliveryService>,
     pub(super) state: StateMap,
     pub(super) connections: Option<ConnectionShare>,
-    /// Messages and replays share the consumer's concurrency.
+    /// The permits to run a handler. New messages and replays share them, so both count towards the concurrency.
     pub(super) run_permits: Arc<Semaphore>,
-    pub(super) exclusive: ExclusiveStarts,
+    pub(super) exclusive_starts: ExclusiveStarts,
     pub(super) rate_limiter: Option<RateLimiter>,
     pub(super) isolation: IsolationLock,
-    pub(super) unhandled: Unhandled,
-    /// When shared transactions were last suspended.
-    pub(super) suspended_at: Mutex<Option<Instant>>,
+    pub(super) unhandled: UnhandledState,
+    /// The time at which shared transactions were last suspended.
+    pub(super) sharing_suspended_at: Mutex<Option<Instant>>,
     pub(super) database: DatabaseWatch,
     pub(super) pauses: Pauses,
-    /// The consumer's name in the audit log.
-    pub(super) part: String,
-    /// Cancelled when no further handler must start.
+    /// The name under which operators pause the consumer, as the audit log has it.
+    pub(super) component: String,
+    /// The token that is cancelled when the runtime stops. No further handler starts then.
     pub(super) stop: CancellationToken,
-    /// Cancelled when handlers are to be abandoned: the grace period of a stop has passed.
+    /// The token that is cancelled when the grace period of a stop has passed. Running handlers are dropped then.
     pub(super) abandon: CancellationToken,
     pub(super) status: SharedConsumerStatus,
 }
 
-impl<S: Store> Shared<S> {
+impl<S: Store> RunningConsumer<S> {
     pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
         self.status.retries()
     }
 
+    /// Lets messages run alone for [`SUSPENSION`], if the consumer shares transactions. Batches are not affected.
     pub(super) fn suspend_sharing(&self) {
-        *self.suspended_at.lock() = self.settings.shares_transactions.then(Instant::now);
+        *self.sharing_suspended_at.lock() = self.settings.shares_transactions.then(Instant::now);
     }
 
     pub(super) fn is_sharing_suspended(&self) -> bool {
-        self.suspended_at
+        self.sharing_suspended_at
             .lock()
             .is_some_and(|at| at.elapsed() < SUSPENSION)
     }
 
+    /// Returns whether the database is up, and no delivery is repeating a failed statement.
     pub(super) fn can_write(&self) -> bool {
         self.database.is_up() && self.status.get().store_error.is_none()
     }
 
-    /// Whether it must not pull: the database is unavailable, or an operator has paused the consumer.
+    /// Returns whether the consumer must not fetch, because its database is down or an operator has paused it.
     pub(super) fn is_paused(&self) -> bool {
-        self.needs_database() && !self.database.is_up() || self.pauses.of(&self.part).is_some()
+        let has_outage = self.needs_database() && !self.database.is_up();
+        has_outage || self.pauses.of(&self.component).is_some()
     }
 
     const fn needs_database(&self) -> bool {
-        !self.settings.every_instance
+        self.settings.mode.is_durable()
     }
 
     pub(super) async fn until_paused(&self) {
         tokio::select! {
             () = self.database.until_down(), if self.needs_database() => {}
-            () = self.pauses.until_paused(&self.part) => {}
+            () = self.pauses.until_paused(&self.component) => {}
         }
     }
 
@@ -105,24 +110,28 @@ impl<S: Store> Shared<S> {
             if self.needs_database() {
                 self.database.until_up().await;
             }
-            self.pauses.until_resumed(&self.part).await;
+            self.pauses.until_resumed(&self.component).await;
         }
     }
 
-    /// Repeats `statement` until it succeeds. `None` if the runtime stops and abandons handlers.
+    /// Repeats `statement` until it succeeds. Returns `None` if the runtime stops and abandons its handlers first.
     pub(super) async fn until_database_works<T, F>(&self, statement: impl Fn() -> F) -> Option<T>
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let (mut failures, mut report) = (0, self.status.store_error());
+        let mut failures = 0;
+        let mut report = self.status.store_error();
         loop {
-            // Boxed, because most deliveries need no such statement.
+            // The future is boxed, because most deliveries need no such statement and should not carry its size.
             match Box::pin(statement()).await {
                 Ok(value) => return Some(value),
                 Err(error) => {
                     failures += 1;
                     report.set(Some(Chain(&error).to_string()));
-                    tracing::debug!(consumer = %self.settings.name, error = %Chain(&error), failures, "a statement of the attempt log failed; trying again");
+                    tracing::debug!(
+                        consumer = %self.settings.name, error = %Chain(&error), failures,
+                        "a statement of the attempt log failed; trying again"
+                    );
                     if let Err(error) = Box::pin(self.store.ping()).await {
                         self.database.mark_down(Chain(&error));
                     }

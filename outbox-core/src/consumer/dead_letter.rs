@@ -1,0 +1,191 @@
+//! This module turns a message into a dead letter, unless the inbox shows that another process has handled it.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::BoxFuture;
+use uuid::Uuid;
+
+use super::{
+    in_flight::InFlightDelivery, running_consumer::RunningConsumer, settlement::LetterCause,
+    status::retries::Retry,
+};
+use crate::{
+    broker::{DeadLetter, DeadLetterId, DeadReason, Delivered},
+    middleware::TransactionEnded,
+    policy::Backoff,
+    store::{MessageKey, Recorded, RuntimeStore},
+    telemetry::{self, Chain},
+};
+
+/// The delay of a message whose dead letter could not be stored.
+const STORE_RETRY: Backoff = Backoff::exponential(Duration::from_secs(1), Duration::from_secs(60));
+
+/// What the inbox says about a message that is about to become a dead letter.
+enum InboxCheck {
+    NotHandled(LetterCause),
+    /// A copy of the message has succeeded in the meantime.
+    Handled,
+    /// The runtime has stopped before the database answered.
+    Cancelled,
+}
+
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Makes a message a dead letter, unless a copy of it has succeeded. An undecodable message has no `key`.
+    ///
+    /// The future is boxed, so that the future of a successful delivery stays small.
+    pub(super) fn dead_letter<'a>(
+        &'a self,
+        in_flight: &'a InFlightDelivery,
+        key: Option<MessageKey>,
+        cause: LetterCause,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            match self.check_inbox(key, cause).await {
+                InboxCheck::NotHandled(cause) => {
+                    let letter = new_letter(&self.settings.name, &in_flight.delivered, key, cause);
+                    self.store_dead_letter(in_flight, key, &letter).await;
+                }
+                InboxCheck::Handled => self.ack(in_flight).await,
+                InboxCheck::Cancelled => self.nak(in_flight, Duration::ZERO).await,
+            }
+        })
+    }
+
+    async fn check_inbox(&self, key: Option<MessageKey>, mut cause: LetterCause) -> InboxCheck {
+        let Some(key) = key.filter(|_| self.settings.has_inbox()) else {
+            return InboxCheck::NotHandled(cause);
+        };
+        let keys = [key];
+        let look_up = || self.store.look_up(&self.settings.name, &keys);
+        let Some(recorded) = self.until_database_works(look_up).await else {
+            return InboxCheck::Cancelled;
+        };
+        match recorded.as_slice() {
+            // The handler has committed a part of its work. A successful copy can have repeated that part, so an
+            // operator must see the dead letter in any case.
+            _ if cause.reason == DeadReason::TransactionEnded => {}
+            [Recorded::Duplicate] => return InboxCheck::Handled,
+            [Recorded::Unfinished] => {
+                cause.reason = DeadReason::TransactionEnded;
+                cause.error = format!("{TransactionEnded}. Then: {}", cause.error);
+            }
+            _ => {}
+        }
+        InboxCheck::NotHandled(cause)
+    }
+
+    /// Stores the dead letter, terminates the original, and clears the attempt log.
+    ///
+    /// In this order, a crash repeats a step and loses nothing.
+    async fn store_dead_letter(
+        &self,
+        in_flight: &InFlightDelivery,
+        key: Option<MessageKey>,
+        letter: &DeadLetter,
+    ) {
+        let id = match key {
+            Some(key) => key.id_in_source(),
+            // An undecodable message has no id, so its sequence number identifies it among the consumer's retries.
+            None => Uuid::from_u128(letter.origin.sequence.into()),
+        };
+        let replayed = in_flight.delivered.replay.map(|replay| replay.number);
+        let number = match self
+            .store
+            .dead_letter(&self.broker, letter, key, replayed)
+            .await
+        {
+            Ok(number) => DeadLetterId::Consumer(number),
+            Err(refused) => {
+                let error = Chain(&refused).to_string();
+                let delay = self.track_unstored(in_flight, id, letter, &error);
+                return self.nak(in_flight, delay).await;
+            }
+        };
+        self.retries().remove(id);
+        self.retries().totals.dead += 1;
+        self.report_dead_letter(letter, key, number);
+        let terminate = in_flight.delivered.handle.terminate(letter.reason.as_str());
+        // Most messages without a handler have no attempt log. There can be very many of them, so they save the DELETE.
+        let has_log = key.is_some()
+            && (!letter.reason.is_missing_handler() || letter.first_failed_at.is_some());
+        if self.answer(in_flight, terminate).await && has_log {
+            self.clear_log(id, None).await;
+        }
+    }
+
+    /// Reports that a dead letter could not be stored. Returns the delay before its message is delivered again.
+    fn track_unstored(
+        &self,
+        in_flight: &InFlightDelivery,
+        id: Uuid,
+        letter: &DeadLetter,
+        error: &str,
+    ) -> Duration {
+        tracing::error!(
+            consumer = %letter.consumer, stream = %letter.origin.stream, sequence = letter.origin.sequence,
+            reason = %letter.reason, %error,
+            "a dead letter could not be stored; the message stays in its stream and is retried"
+        );
+        let delay = STORE_RETRY.delay(in_flight.deliveries());
+        self.retries().failed(Duration::ZERO, error);
+        let retry = Retry {
+            // With the highest count, health reports the message at once.
+            failures: u32::MAX,
+            replayed: letter.replays > 0,
+            ..Retry::after(delay)
+        };
+        self.retries().insert(id, retry);
+        delay
+    }
+
+    fn report_dead_letter(
+        &self,
+        letter: &DeadLetter,
+        key: Option<MessageKey>,
+        number: DeadLetterId,
+    ) {
+        let DeadLetter {
+            consumer,
+            origin,
+            reason,
+            ..
+        } = letter;
+        telemetry::dead_lettered(consumer, reason.as_str());
+        if !reason.is_missing_handler() {
+            tracing::error!(
+                %consumer, stream = %origin.stream, sequence = origin.sequence,
+                message_id = key.map(|key| tracing::field::display(key.id())), letter = %number, %reason,
+                attempts = letter.attempts, error = letter.error, "dead-lettered"
+            );
+        } else if self.unhandled.is_first_letter(&letter.message.subject) {
+            tracing::error!(
+                %consumer, letter = %number, %reason, error = letter.error,
+                "dead-lettered; further dead letters of this subject are not logged"
+            );
+        }
+    }
+}
+
+fn new_letter(
+    consumer: &str,
+    delivered: &Delivered,
+    key: Option<MessageKey>,
+    cause: LetterCause,
+) -> DeadLetter {
+    let mut message = delivered.message.clone();
+    // The id can come from the handler's `id` function, which an operator's tools cannot call. So the letter stores it.
+    message.id = key.map(|key| key.id()).or(message.id);
+    DeadLetter {
+        consumer: consumer.to_owned(),
+        origin: delivered.origin.clone(),
+        message,
+        reason: cause.reason,
+        first_error: cause.first_error.filter(|first| *first != cause.error),
+        error: cause.error,
+        attempts: cause.attempts,
+        deliveries: delivered.deliveries,
+        replays: delivered.replay.map_or(0, |replay| replay.count),
+        first_failed_at: cause.first_failed_at,
+        dead_at: SystemTime::now(),
+    }
+}

@@ -1,0 +1,83 @@
+//! The executor's first step decodes the headers of a fetched message. The handler decodes the payload later.
+
+use bytes::Bytes;
+
+use super::{
+    in_flight::{Attempt, InFlightDelivery},
+    settings::{ConsumerSettings, HandlerSettings},
+};
+use crate::{
+    error::DecodeError,
+    handler::ReceivedMessage,
+    message::{envelope::Envelope, foreign, wire},
+    store::AttemptLog,
+};
+
+/// Decodes the headers of a message, and finds the key under which the inbox knows the message.
+pub(super) fn decode<'a>(
+    settings: &ConsumerSettings,
+    in_flight: &'a InFlightDelivery,
+) -> Result<Attempt<'a>, DecodeError> {
+    let delivered = &in_flight.delivered;
+    let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
+    if let Some(handler) = settings.handler(&envelope) {
+        if envelope.event_type.is_empty()
+            && handler.id.is_none()
+            && wire::header(&delivered.message, wire::NO_ID).is_some()
+        {
+            return Err(DecodeError::headers(format!(
+                "the message has no id, so a copy could have a second effect: let its publisher set a message id, or \
+                 give handler `{}` an `id` function and replay the message",
+                handler.name
+            )));
+        }
+        apply_id_and_key(handler, &mut envelope)?;
+    }
+    let mut message = ReceivedMessage::new(envelope, delivered.origin.clone());
+    message.deliveries = delivered.deliveries;
+    if let Some(replay) = delivered.replay {
+        message.replayed_after = Some(replay.reason);
+        message.key = message.key.as_original(replay.fingerprint);
+    }
+    Ok(Attempt {
+        in_flight,
+        message,
+        log: AttemptLog::default(),
+        rejoins_batch: false,
+    })
+}
+
+/// Gives a message the id and the ordering key that the handler's `id` and `key` functions return.
+///
+/// If the payload cannot be decoded, the message keeps its id and key, and fails later in the handler.
+fn apply_id_and_key(
+    handler: &HandlerSettings,
+    envelope: &mut Envelope<Bytes>,
+) -> Result<(), DecodeError> {
+    let call = |option: &str, function: Option<_>| {
+        let result = function.map_or(Ok(None), |function| foreign::call(function, envelope));
+        result.map_err(|why| {
+            DecodeError::headers(format!(
+                "the `{option}` function of handler `{}` {why}",
+                handler.name
+            ))
+        })
+    };
+    let id = call("id", handler.id)?;
+    let key = call("key", handler.key)?;
+    match id {
+        Some(id) if envelope.event_type.is_empty() => {
+            envelope.id = wire::message_id(&envelope.source, &id);
+            envelope.correlation_id = envelope.id.to_string();
+        }
+        // The source of a CloudEvent does not identify its subject. The subject keeps equal ids of two subjects apart.
+        Some(id) => {
+            envelope.id = wire::message_id(&envelope.source, &format!("{} {id}", envelope.subject));
+        }
+        None => {}
+    }
+    if key.is_some() {
+        envelope.key = key;
+    }
+    Ok(())
+}

@@ -1,0 +1,232 @@
+//! When a message fails, this step records the failure in the attempt log, and chooses a retry or a dead letter.
+//!
+//! The rules are in `decide.rs`. This module supplies them with the log, and paces the retries.
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{
+    classify::AttemptFailure,
+    decide::{Decision, FailureClass, charge, decide},
+    in_flight::Attempt,
+    running_consumer::RunningConsumer,
+    settlement::{LetterCause, Settlement},
+    status::retries::Retry,
+};
+use crate::{
+    error::StoreErrorKind,
+    policy::Backoff,
+    store::{AttemptEnd, AttemptLog, Charge, RuntimeStore},
+};
+
+/// The text that the attempt log gets if the database refuses the text of an error.
+const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
+
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Records the failure for each message of a group, and settles the messages. `cost` is how long the attempt took.
+    pub(super) async fn fail_all(
+        &self,
+        group: &[Attempt<'_>],
+        failure: &AttemptFailure,
+        cost: Duration,
+    ) {
+        join_all(
+            group
+                .iter()
+                .map(|attempt| self.fail(attempt, failure, cost)),
+        )
+        .await;
+    }
+
+    /// Counts the failure of one message for the health report, and settles the message.
+    ///
+    /// The future is boxed, so that the future of a successful delivery stays small.
+    fn fail<'a>(
+        &'a self,
+        attempt: &'a Attempt<'_>,
+        failure: &'a AttemptFailure,
+        cost: Duration,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            match failure.class {
+                FailureClass::Cancelled | FailureClass::Outage => {}
+                // The database is at fault. So health must not report failing handlers, whose pause would not help.
+                FailureClass::PartialOutage => self.retries().waits(&failure.text),
+                class if class.is_wait() => self.retries().waits(&failure.text),
+                _ => self.retries().failed(cost, &failure.text),
+            }
+            self.settle_failure(attempt, failure, cost).await;
+        })
+    }
+
+    /// Records a failure in the attempt log, and redelivers or dead-letters the message.
+    pub(super) async fn fail_durable(
+        &self,
+        attempt: &Attempt<'_>,
+        failure: &AttemptFailure,
+        cost: Duration,
+    ) {
+        let began = Instant::now();
+        if failure.class == FailureClass::Outage {
+            self.database.mark_down(&failure.text);
+        }
+        let log = match self.record_end(attempt, failure).await {
+            Some(log) if failure.class != FailureClass::Cancelled => log,
+            _ => return self.settle(attempt, Settlement::REDELIVER_NOW).await,
+        };
+        let settlement = self.retry_or_dead_letter(attempt, failure, &log, cost);
+        let will_retry = !matches!(settlement, Settlement::DeadLetter(_));
+        self.settle(attempt, settlement).await;
+        if will_retry {
+            // With a slow database, recording a failure takes longer than the attempt. The pacing must include both.
+            let timeout = self
+                .settings
+                .limits(&attempt.message.envelope)
+                .options
+                .timeout;
+            let recording = began.elapsed().min(timeout);
+            self.retries().add_cost(attempt.log_id(), recording);
+        }
+    }
+
+    /// Records the end of an attempt, and returns the new log. Returns `None` if the runtime stops first.
+    async fn record_end(
+        &self,
+        attempt: &Attempt<'_>,
+        failure: &AttemptFailure,
+    ) -> Option<AttemptLog> {
+        let start = attempt
+            .in_flight
+            .start
+            .lock()
+            .await
+            .take()
+            .map(|open| open.start);
+        let charge = charge(failure.class, &attempt.log, &failure.text);
+        if start.is_none() && charge == Charge::Nothing {
+            return Some(attempt.log.clone());
+        }
+        let end = AttemptEnd {
+            start: start.map_or_else(Uuid::now_v7, |start| start.start),
+            opened: start.is_some(),
+            isolated: start.is_some_and(|start| start.isolated),
+            charge,
+            error: (charge != Charge::Nothing).then(|| failure.text.clone()),
+        };
+        let without_text = AttemptEnd {
+            error: end.error.as_ref().map(|_| REFUSED_TEXT.to_owned()),
+            ..end.clone()
+        };
+        let consumer = &self.settings.name;
+        let id = attempt.log_id();
+        let record = || async {
+            match self.store.finish_attempt(consumer, id, &end).await {
+                // The error's text is the only free-form value, so it is the likely cause of a refusal. The database
+                // would refuse the same text again, and the message would never be settled.
+                Err(error) if error.kind() == StoreErrorKind::Other => {
+                    self.store.finish_attempt(consumer, id, &without_text).await
+                }
+                recorded => recorded,
+            }
+        };
+        self.until_database_works(record).await
+    }
+
+    /// Decides what follows a failure that `log` already includes, and reports the failure.
+    fn retry_or_dead_letter(
+        &self,
+        attempt: &Attempt<'_>,
+        failure: &AttemptFailure,
+        log: &AttemptLog,
+        cost: Duration,
+    ) -> Settlement {
+        let limits = self.settings.limits(&attempt.message.envelope);
+        let group_size = 1;
+        let delay = match decide(
+            failure.class,
+            log,
+            &limits,
+            attempt.in_flight.deliveries(),
+            group_size,
+        ) {
+            Decision::DeadLetter(reason) => {
+                self.report_last_failure(attempt, failure);
+                let mut error = failure.text.clone();
+                if let FailureClass::Unavailable(Some(_)) = failure.class {
+                    error.push_str("; the delay that it asks for ends after its `max_wait`");
+                }
+                return Settlement::DeadLetter(LetterCause::new(reason, error, log));
+            }
+            Decision::Nak(delay) => delay,
+            Decision::Backoff(longest) => Backoff::fixed(longest).delay(1),
+            // A single message is never split.
+            Decision::Bisect | Decision::Separate => Duration::ZERO,
+        };
+        if failure.class == FailureClass::Outage {
+            // A retry would be recorded in the database, which is down.
+            self.report_retry(attempt, failure, delay);
+            return Settlement::Redeliver(delay);
+        }
+        let cost = cost.min(limits.options.timeout);
+        let paced_delay = self.track_retry(attempt, failure.class, log, cost, delay);
+        self.report_retry(attempt, failure, paced_delay);
+        Settlement::Retry(paced_delay)
+    }
+
+    /// Adds a retry to the consumer's status. Returns `delay`, or a longer delay while many messages wait for a retry.
+    fn track_retry(
+        &self,
+        attempt: &Attempt<'_>,
+        class: FailureClass,
+        log: &AttemptLog,
+        cost: Duration,
+        delay: Duration,
+    ) -> Duration {
+        let mut retries = self.retries();
+        let paced = match class {
+            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable(_) => {
+                retries.least_delay(self.settings.concurrency)
+            }
+            _ => Duration::ZERO,
+        };
+        let retry = Retry {
+            failures: reported_failures(class, log, attempt.in_flight.deliveries()),
+            age: failing_for(class, log),
+            cost,
+            paced,
+            replayed: attempt.message.is_replayed(),
+            ..Retry::after(delay)
+        };
+        retries.insert(attempt.log_id(), retry)
+    }
+}
+
+/// Returns the number of failures by which health judges whether a retried message is a problem.
+const fn reported_failures(class: FailureClass, log: &AttemptLog, deliveries: u32) -> u32 {
+    match class {
+        FailureClass::Failed(_) | FailureClass::TimedOut => log.attempts,
+        // The count of waits starts again when the entity makes progress.
+        FailureClass::MissingVersions(_) => log.waits,
+        // The handler has asked for this delay, so the wait is expected.
+        FailureClass::Unavailable(Some(_)) | FailureClass::GroupDelayed(_) => 0,
+        FailureClass::Unavailable(None) => log.attempts + log.waits,
+        FailureClass::PartialOutage => deliveries,
+        // Conflicts are retried within milliseconds at first, so a few of them are no problem.
+        _ => deliveries / 3,
+    }
+}
+
+/// Returns the time from a message's first failure to its latest failure, by the database's clock.
+fn failing_for(class: FailureClass, log: &AttemptLog) -> Duration {
+    let since = match class {
+        // The time starts again when the entity makes progress.
+        FailureClass::MissingVersions(_) => log.waiting_since,
+        _ => log.first_failed_at,
+    };
+    let times = since.zip(log.last_failed_at);
+    let age = times.and_then(|(first, last)| last.duration_since(first).ok());
+    age.unwrap_or_default()
+}

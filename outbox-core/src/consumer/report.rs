@@ -1,0 +1,119 @@
+//! This module reports the results of attempts in the log, the metrics and the consumer's status.
+
+use std::time::Duration;
+
+use super::{
+    classify::AttemptFailure,
+    decide::FailureClass,
+    in_flight::{Attempt, InFlightDelivery},
+    running_consumer::RunningConsumer,
+};
+use crate::{
+    middleware::MessageOutcome,
+    store::RuntimeStore,
+    telemetry::{self, short},
+    text::one_line,
+};
+
+impl<S: RuntimeStore> RunningConsumer<S> {
+    pub(super) fn report_success(&self, attempt: &Attempt<'_>, outcome: MessageOutcome) {
+        let consumer = &self.settings.name;
+        let envelope = &attempt.message.envelope;
+        let handler = self.settings.handler(envelope);
+        let event_type = handler.map_or("", |handler| handler.route.label());
+        if outcome == MessageOutcome::Duplicate {
+            self.retries().remove(attempt.log_id());
+            telemetry::handled(consumer, event_type, "duplicate", 1);
+            tracing::debug!(%consumer, message_id = %envelope.id, event_type, "already handled");
+            return;
+        }
+        self.retries().succeeded(attempt.log_id());
+        telemetry::handled(consumer, event_type, "ok", 1);
+        if let Ok(age) = envelope.occurred_at.elapsed() {
+            telemetry::critical_time(consumer, age);
+        }
+        tracing::debug!(%consumer, message_id = %envelope.id, event_type, "handled");
+    }
+
+    /// Reports a failure after which the message is delivered again in `delay`.
+    pub(super) fn report_retry(
+        &self,
+        attempt: &Attempt<'_>,
+        failure: &AttemptFailure,
+        delay: Duration,
+    ) {
+        self.report_failure(attempt, failure, &format!("next attempt in {delay:.1?}"));
+    }
+
+    /// Reports a failure after which the message is given up.
+    pub(super) fn report_last_failure(&self, attempt: &Attempt<'_>, failure: &AttemptFailure) {
+        self.report_failure(attempt, failure, "no further attempt");
+    }
+
+    fn report_failure(&self, attempt: &Attempt<'_>, failure: &AttemptFailure, next: &str) {
+        let consumer = &self.settings.name;
+        let message = &attempt.message;
+        let envelope = &message.envelope;
+        if let Some(handler) = self.settings.handler(envelope) {
+            telemetry::handled(
+                consumer,
+                handler.route.label(),
+                metric_result(failure.class),
+                1,
+            );
+        }
+        tracing::warn!(
+            %consumer, message_id = %envelope.id, event_type = one_line(&envelope.event_type, 200),
+            subject = short(&envelope.subject), attempt = message.attempt,
+            max_attempts = self.settings.limits(envelope).options.max_attempts, deliveries = message.deliveries,
+            error = failure.text, "{}; {next}", description(failure.class)
+        );
+    }
+
+    /// Reports that a group has failed, and runs again in smaller groups.
+    pub(super) fn report_split(&self, group: &[Attempt<'_>], failure: &AttemptFailure) {
+        let event_type = group
+            .first()
+            .map(|first| &first.message.envelope.event_type);
+        tracing::warn!(
+            consumer = %self.settings.name, event_type, messages = group.len(), error = failure.text,
+            "messages failed together; they run again in smaller groups"
+        );
+    }
+
+    /// Reports that a consumer on every instance gives a message up in this process.
+    pub(super) fn report_skipped(&self, in_flight: &InFlightDelivery, error: &str) {
+        let origin = &in_flight.delivered.origin;
+        self.status.instance().record_skip(error);
+        tracing::error!(
+            consumer = %self.settings.name, stream = %origin.stream, sequence = origin.sequence,
+            subject = %short(&in_flight.delivered.message.subject), error,
+            "this instance skips a message"
+        );
+    }
+}
+
+/// Returns the label `result` with which the metrics count a failure.
+const fn metric_result(class: FailureClass) -> &'static str {
+    use FailureClass as F;
+    match class {
+        F::Cancelled | F::Outage | F::Interrupted => "outage",
+        F::Busy | F::NotStarted | F::PartialOutage => "busy",
+        F::Unavailable(_) | F::GroupDelayed(_) | F::MissingVersions(_) => "unavailable",
+        F::Unsupported(_) | F::Failed(_) | F::TimedOut => "retry",
+        F::Fatal(_) => "dead",
+    }
+}
+
+/// Returns the words with which the log describes a failure.
+const fn description(class: FailureClass) -> &'static str {
+    use FailureClass as F;
+    match class {
+        F::Cancelled | F::Outage | F::Interrupted => "the database could not be reached",
+        F::Busy | F::NotStarted | F::PartialOutage => "the database or a layer was busy",
+        F::Unavailable(_) | F::GroupDelayed(_) => "the handler waits for another service",
+        F::MissingVersions(_) => "the message waits for an earlier version",
+        F::Unsupported(_) => "this build cannot handle the message, which waits for a deploy",
+        F::Failed(_) | F::TimedOut | F::Fatal(_) => "the handler failed",
+    }
+}

@@ -1,0 +1,72 @@
+//! The executor's steps return these types to say what happens to a message. A step itself never answers the broker.
+
+use std::time::{Duration, SystemTime};
+
+use super::{classify::AttemptFailure, in_flight::InFlightDelivery};
+use crate::{broker::DeadReason, policy::Backoff, store::AttemptLog};
+
+/// The delay of a message that cannot run because another handler is running.
+const BLOCKED: Backoff = Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
+
+/// The decision of a step before the handler's call.
+#[must_use]
+pub(super) enum Admission<T> {
+    /// The message continues to the next step, which needs this value.
+    Run(T),
+    /// The message does not run now: it is skipped, redelivered, retried or dead-lettered.
+    Settle(Settlement),
+    /// The message does not run, and is treated as if its handler had failed in this way.
+    Fail(AttemptFailure),
+}
+
+impl<T> Admission<T> {
+    /// The consumer stops or pauses, so the broker gets the message back.
+    pub(super) const CANCELLED: Self = Self::Fail(AttemptFailure::CANCELLED);
+}
+
+/// The end of a delivery whose handler has not succeeded.
+#[must_use]
+pub(super) enum Settlement {
+    /// Acknowledges a message that a consumer on every instance gives up, and reports the error.
+    Skip {
+        error: String,
+    },
+    /// Acknowledges a period of a schedule, because a later period has arrived.
+    SkipPeriod,
+    /// Asks the broker to deliver the message again after this delay.
+    Redeliver(Duration),
+    /// Redelivers the message after this delay, and shows operators that the message waits for a retry.
+    Retry(Duration),
+    DeadLetter(LetterCause),
+}
+
+impl Settlement {
+    /// Returns the message without a delay when the runtime stops, so that another process can take it.
+    pub(super) const REDELIVER_NOW: Self = Self::Redeliver(Duration::ZERO);
+
+    /// Redelivers a message that has to wait for another handler.
+    pub(super) fn blocked(in_flight: &InFlightDelivery) -> Self {
+        Self::Redeliver(BLOCKED.delay(in_flight.deliveries()))
+    }
+}
+
+/// What a dead letter tells an operator about the failure of its message.
+pub(super) struct LetterCause {
+    pub(super) reason: DeadReason,
+    pub(super) error: String,
+    pub(super) attempts: u32,
+    pub(super) first_error: Option<String>,
+    pub(super) first_failed_at: Option<SystemTime>,
+}
+
+impl LetterCause {
+    pub(super) fn new(reason: DeadReason, error: String, log: &AttemptLog) -> Self {
+        Self {
+            reason,
+            error,
+            attempts: log.attempts,
+            first_error: log.first_error.clone(),
+            first_failed_at: log.first_failed_at,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! An admitted message waits for its turn: first for a slot of the rate limit, and then for the isolation lock.
+
+use tokio::time::Instant;
+
+use super::{
+    decide::is_isolated,
+    in_flight::Attempt,
+    isolation::{IsolationGuard, LockAccess},
+    rate_limit::RateLimiter,
+    running_consumer::RunningConsumer,
+    settings::HandlerSettings,
+    settlement::{Admission, Settlement},
+    status::IsolationReport,
+};
+use crate::store::RuntimeStore;
+
+/// The right of a group to call its handler now.
+pub(super) struct Turn<'a> {
+    pub(super) handler: &'a HandlerSettings,
+    /// The time at which the group got its run permit, or its slot of the rate limit.
+    pub(super) began: Instant,
+    access: LockAccess,
+    isolation: Option<IsolationGuard<'a>>,
+    /// Shows an isolated message in the consumer's status.
+    _report: Option<IsolationReport<'a>>,
+}
+
+impl Turn<'_> {
+    /// Releases the isolation lock after the call, unless the message is isolated.
+    ///
+    /// An isolated message keeps the lock until its end is recorded. Otherwise another handler could crash the process
+    /// before that, and the crash would count against the isolated message.
+    pub(super) fn end_call(&mut self) {
+        if self.access == LockAccess::Shared {
+            self.isolation = None;
+        }
+    }
+}
+
+/// The end of a wait for the rate limit.
+enum SlotWait {
+    Granted,
+    /// The consumer stops or is paused.
+    Interrupted,
+}
+
+impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Waits until the message may call `handler`. `began` is the time at which the message got its run permit.
+    pub(super) async fn wait_for_turn<'a>(
+        &'a self,
+        attempt: &Attempt<'_>,
+        handler: &'a HandlerSettings,
+        mut began: Instant,
+    ) -> Admission<Turn<'a>> {
+        if let Some(limiter) = &self.rate_limiter {
+            match Box::pin(self.wait_for_slot(limiter)).await {
+                SlotWait::Granted => began = Instant::now(),
+                SlotWait::Interrupted => return Admission::CANCELLED,
+            }
+        }
+        let access = if is_isolated(&attempt.log) {
+            LockAccess::Isolated
+        } else {
+            LockAccess::Shared
+        };
+        let report = (access == LockAccess::Isolated)
+            .then(|| self.status.isolating(attempt.message.envelope.id));
+        match self
+            .stop
+            .run_until_cancelled(self.isolation.enter(access))
+            .await
+        {
+            Some(Ok(guard)) => Admission::Run(Turn {
+                handler,
+                began,
+                access,
+                isolation: Some(guard),
+                _report: report,
+            }),
+            Some(Err(_elapsed)) => Admission::Settle(Settlement::blocked(attempt.in_flight)),
+            None => Admission::CANCELLED,
+        }
+    }
+
+    async fn wait_for_slot(&self, limiter: &RateLimiter) -> SlotWait {
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => SlotWait::Interrupted,
+            () = self.until_paused() => SlotWait::Interrupted,
+            () = limiter.acquire(&self.store, self.process, &self.service_name, &self.settings.name) => SlotWait::Granted,
+        }
+    }
+}
