@@ -539,14 +539,7 @@ impl Consumer {
             [_] if !self.inner.is_empty() => Err(
                 "it has `stack` and `layer_in_transaction`: move the layer into the stack, after `InboxLayer`",
             ),
-            [
-                BuiltStack {
-                    service,
-                    inbox_buses,
-                },
-            ] if !inbox_buses.is_empty() && inbox_buses.iter().all(|id| *id == bus.id()) => {
-                Ok(service.clone())
-            }
+            [stack] if stack.uses_only(bus.id()) => Ok(stack.service.clone()),
             [_] => Err(
                 "its `stack` needs the inbox of the runtime's bus: pass that bus to `InboxLayer::new`",
             ),

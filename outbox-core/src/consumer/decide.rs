@@ -11,7 +11,7 @@ use crate::{
 
 /// This many conflicts in a row count as one attempt, because the message may be their cause.
 const CONFLICTS_PER_ATTEMPT: u32 = 20;
-/// How often a message waits for a build that can handle it.
+/// The number of deliveries for which a message waits for a build that can handle it. Then it becomes a dead letter.
 const DEPLOY_TRIES: u32 = 15;
 /// A message is isolated after this many starts without an end. A single such start is usual after a process was
 /// killed.
@@ -44,9 +44,9 @@ pub(super) enum FailureClass {
     PartialOutage,
     /// A layer or the inbox could not take the message. The handler did not run.
     NotStarted,
-    /// A deadlock or a conflict with another transaction.
+    /// The handler's transaction has met a deadlock, or a conflict with another transaction.
     Busy,
-    /// An error or a panic, with the delay that the handler asks for.
+    /// The handler has returned an error or has panicked. The value is the delay that the handler asks for.
     Failed(Option<Duration>),
     TimedOut,
     /// The handler needs a service that is unavailable, with the delay that the handler asks for.
@@ -71,7 +71,7 @@ impl FailureClass {
     }
 }
 
-/// The limits of one handler.
+/// The options that limit the retries of one handler's messages.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RetryLimits {
     pub(super) options: HandlerOptions,
@@ -81,14 +81,14 @@ pub(super) struct RetryLimits {
 /// What follows the failure of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Redeliver after this time.
+    /// The message is redelivered after this time.
     Nak(Duration),
-    /// Redeliver after a random time between half of this and all of it.
+    /// The message is redelivered after a random time between half of this value and all of it.
     Backoff(Duration),
     DeadLetter(DeadReason),
-    /// Run the messages again in smaller groups, until the message that fails is alone.
+    /// The messages run again in smaller groups, until the message that fails is alone.
     Bisect,
-    /// Run each message again alone.
+    /// Each message runs again alone.
     Separate,
 }
 
@@ -176,7 +176,7 @@ pub(super) const fn is_isolated(log: &AttemptLog) -> bool {
     log.open_starts >= CRASHES_BEFORE_ISOLATION
 }
 
-/// The time from the first wait to the latest failure, by the database's clock.
+/// Returns the time from the first wait to the latest failure, by the database's clock.
 fn waiting_for(log: &AttemptLog) -> Duration {
     let times = log.waiting_since.zip(log.last_failed_at);
     let age = times.and_then(|(first, last)| last.duration_since(first).ok());

@@ -20,9 +20,9 @@ pub(super) struct InFlightDelivery {
     pub(super) delivered: Delivered,
     /// The executor has answered the broker, so no further heartbeat is sent.
     pub(super) settled: Mutex<bool>,
-    /// The start that is open in the attempt log.
+    /// The start of the message's current attempt, if one was recorded in the attempt log.
     pub(super) start: Mutex<Option<OpenStart>>,
-    /// The start that keeps the other periods of its schedule from running.
+    /// The lock of the message's schedule, which keeps other periods from running. The lock is an exclusive start.
     pub(super) schedule_lock: Mutex<Option<OpenStart>>,
 }
 

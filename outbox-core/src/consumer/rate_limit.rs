@@ -89,7 +89,7 @@ impl RateLimiter {
         slots.saturating_sub(self.waiting.receiver_count())
     }
 
-    /// Waits until no call waits.
+    /// Waits until the queue of calls that need a slot is empty.
     pub(super) async fn until_idle(&self) {
         self.waiting.closed().await;
     }

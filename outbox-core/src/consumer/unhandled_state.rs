@@ -11,13 +11,13 @@ use crate::{periods::Periods, store::Process};
 /// new messages, which would otherwise starve.
 const PACE: Duration = Duration::from_millis(5);
 
-/// The longest delay of a waiting message.
+/// The longest delay that pacing gives to a message that waits for a handler.
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 
 /// The most subjects for which the first dead letter is logged.
 const LOGGED_SUBJECTS: usize = 1000;
 
-/// What the deliveries without a handler share, in one consumer.
+/// The state that a consumer's messages without a handler share.
 pub(super) struct UnhandledState {
     /// How long messages wait after the last heartbeat of a process with their handler.
     pub(super) patience: Duration,

@@ -49,7 +49,7 @@ impl Timer {
         }
     }
 
-    /// Shortens the time that the layers have before the handler starts.
+    /// Gives the layers at most `time` from now to start the handler. Does nothing after the handler has started.
     pub(crate) fn start_within(&self, time: Duration) {
         let mut state = self.0.lock();
         if !state.started {
@@ -83,7 +83,7 @@ impl Timer {
 
     /// Sleeps until the timer should be checked again. Callers check repeatedly, because the deadline can move.
     pub(crate) async fn tick(&self) {
-        // The handler's start can shorten the remaining time to `timeout`.
+        // When the handler starts, the deadline can move closer, to `timeout` from then. A longer sleep would miss it.
         let pause = self.remaining().min(self.timeout());
         tokio::time::sleep(pause.clamp(SHORTEST_TICK, LONGEST_TICK)).await;
     }

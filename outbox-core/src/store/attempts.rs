@@ -32,7 +32,7 @@ pub struct AttemptLog {
     pub first_failed_at: Option<SystemTime>,
     /// When the latest failure was recorded.
     pub last_failed_at: Option<SystemTime>,
-    /// An operator's request for the next delivery.
+    /// What an operator has requested for the message's next delivery.
     pub request: Option<OperatorRequest>,
 }
 
@@ -97,7 +97,7 @@ pub enum Charge {
     Nothing,
     /// Adds one to `uncounted`.
     Uncounted,
-    /// Sets `waits`.
+    /// Sets `waits` to this value, and uses no attempt.
     Wait(u32),
     /// Adds one to `attempts`, and resets `uncounted`.
     Attempt,

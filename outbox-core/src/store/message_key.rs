@@ -74,7 +74,7 @@ impl MessageKey {
     /// Returns the key of a message that an operator has edited, with the `fingerprint` of the original. The inbox then
     /// drops a later delivery of the original as a duplicate.
     ///
-    /// A fingerprint of another source or id changes nothing.
+    /// If `fingerprint` belongs to another source or id, the key is returned unchanged.
     #[must_use]
     pub(crate) fn as_original(&self, fingerprint: Uuid) -> Self {
         if self.compare(fingerprint) == Identity::OtherSource {

@@ -27,7 +27,8 @@ pub(crate) struct Retries {
     /// The sum of the costs of all retries in `waiting`.
     cost: Duration,
     rate: FailureRate,
-    /// A retry has succeeded since the last failure.
+    /// A retry has succeeded since the last failure. The cause of the failures is then probably over, and paced delays
+    /// end.
     retries_succeed: bool,
     last_error: Option<String>,
     pub(crate) totals: Totals,

@@ -18,7 +18,7 @@ use crate::{
     text::one_line,
 };
 
-/// Operators see a call after this time.
+/// A call that has run for this time is listed for operators.
 const LONG: Duration = Duration::from_secs(5);
 const MOST_LISTED: usize = 50;
 

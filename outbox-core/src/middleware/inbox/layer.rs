@@ -66,7 +66,14 @@ tokio::task_local! {
 pub(crate) struct BuiltStack {
     pub(crate) service: DeliveryService,
     /// The bus of each inbox in the stack.
-    pub(crate) inbox_buses: Vec<BusId>,
+    inbox_buses: Vec<BusId>,
+}
+
+impl BuiltStack {
+    /// Returns whether the stack has an inbox, and all its inboxes belong to `bus`.
+    pub(crate) fn uses_only(&self, bus: BusId) -> bool {
+        !self.inbox_buses.is_empty() && self.inbox_buses.iter().all(|id| *id == bus)
+    }
 }
 
 /// Builds a user's stack, and finds its inboxes, so that the runtime can refuse an inbox of another bus.

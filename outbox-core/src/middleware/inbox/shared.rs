@@ -30,7 +30,8 @@ use crate::{
 
 /// After a call of this length, the transaction commits without the remaining messages.
 const SLOW_CALL: Duration = Duration::from_millis(400);
-/// A call after the first is cancelled at this age. PostgreSQL would report a deadlock to the handler after a second.
+/// The time limit of each call after the first. It is below one second, after which PostgreSQL would report a deadlock
+/// to the handler.
 const LONGEST_CALL: Duration = Duration::from_millis(900);
 /// The longest wait of a statement for a lock. It ends the statement of a cancelled call, so that the transaction can
 /// roll back.
