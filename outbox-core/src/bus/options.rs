@@ -56,8 +56,8 @@ impl PublishOptions {
         self
     }
 
-    /// Names a delayed event, so that [`Bus::cancel`](struct.Bus.html#method.cancel) finds it. The event replaces the waiting event of
-    /// the same name. Without a delay, it cancels that event and is published at once.
+    /// Names a delayed event, so that [`Bus::cancel`](struct.Bus.html#method.cancel) finds it. The event replaces the waiting
+    /// event of the same name. Without a delay, the event cancels the waiting event and is published at once.
     ///
     /// A name belongs to the service, and not to one type of event. It has 1 to 255 bytes without control characters, and
     /// does not begin with `schedule:`. Operators see it. Consumers do not.
