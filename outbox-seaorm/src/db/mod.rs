@@ -27,4 +27,4 @@ pub(crate) mod text;
 mod uncancelled;
 pub(crate) mod unguarded;
 
-pub(crate) use handle::{Db, Upsert, step};
+pub(crate) use handle::{Db, SharedRow, Upsert, step};

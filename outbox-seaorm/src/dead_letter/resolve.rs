@@ -79,7 +79,7 @@ impl<'a> Locked<'a> {
     async fn commit(self, change: &str, mut values: Vec<Value>) -> Result<bool, StoreError> {
         let Self { tx, queue, .. } = self;
         if let Some((seq, chain)) = self.blocks {
-            let next = queue.remove(&tx, &[seq], vec![chain]).await?;
+            let next = queue.delete_and_find_next(&tx, &[seq], vec![chain]).await?;
             if !next.is_empty() {
                 tx.execute(queue.release(&next)).await?;
             }

@@ -28,6 +28,7 @@ use crate::{
     db::{error::is_untranslatable, text::ascii},
     outbox::lease,
     queue,
+    store::Renewal,
 };
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -227,13 +228,20 @@ impl Worker {
         caught_up: bool,
         stop: &CancellationToken,
     ) -> Result<(), StoreError> {
+        let renewal = if caught_up {
+            Renewal::CaughtUp
+        } else {
+            Renewal::Plain
+        };
         let mut failures = 0;
         let result = loop {
-            let error = match queue::add(&self.store, &self.queue, messages, lease, caught_up).await
-            {
-                Err(error) if error.kind() != StoreErrorKind::Fenced => error,
-                result => break result,
-            };
+            let error =
+                match queue::append_transferred(&self.store, &self.queue, messages, lease, renewal)
+                    .await
+                {
+                    Err(error) if error.kind() != StoreErrorKind::Fenced => error,
+                    result => break result,
+                };
             if is_untranslatable(&error) {
                 messages
                     .iter_mut()

@@ -10,13 +10,15 @@ use crate::SeaOrm;
 
 const LIST: &str = "list blocked messages";
 
+/// Lists up to `limit` blocked messages of one consumer or of all, each with the message that it waits for.
 pub(crate) async fn list(
     store: &SeaOrm,
     consumer: Option<&str>,
     limit: u32,
 ) -> Result<Vec<BlockedMessage>, StoreError> {
     let tables = store.tables();
-    let (claims, messages) = (&tables.queue_claim, &tables.queue_message);
+    let claims = &tables.queue_claim;
+    let messages = &tables.queue_message;
     let mut values: Vec<Value> = consumer.map(Value::from).into_iter().collect();
     values.push(i64::from(limit).into());
     let sql = format!(
@@ -61,14 +63,14 @@ pub(crate) async fn list(
 /// A message of an ordered consumer that waits for an earlier message of its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BlockedMessage {
-    /// Its consumer.
+    /// The name of the consumer in whose queue the message waits.
     pub(crate) consumer: String,
     /// The message, without its payload.
     pub(crate) message: WireMessage,
-    /// When the stream stored it.
+    /// The time at which the stream stored the message.
     pub(crate) stored_at: SystemTime,
-    /// The first message of its key, without its payload.
+    /// The earliest unsettled message with the same key, without its payload.
     pub(crate) first: WireMessage,
-    /// The number of that message's dead letter, if it is dead.
+    /// The number of the dead letter of `first`, if that message is dead.
     pub(crate) dead_letter: Option<u64>,
 }

@@ -1,6 +1,7 @@
-//! The subscription of one instance to the stream. It only reads, so it leaves no row behind and takes no lock.
+//! The subscription of a consumer that runs on every instance. Each instance reads the stream into its own memory.
 //!
-//! The stream's numbers are given under a lock, so they become visible in order. Reading from the last number on misses nothing.
+//! The subscription only reads, so it leaves no row behind and takes no lock. The stream's numbers are assigned under a
+//! lock, so they become visible in order, and a reader that continues after its last number misses nothing.
 
 use std::{error::Error, sync::Arc, time::Duration};
 
@@ -17,7 +18,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::message;
+use super::{message, stream::summary::MessageSummary};
 use crate::{
     SeaOrm,
     db::clock::duration_micros,
@@ -25,41 +26,50 @@ use crate::{
 };
 
 const READ: &str = "read the stream for this instance";
-/// Messages of the stream that one read looks at.
+/// The largest number of the stream's messages that one read scans.
 const PAGE: usize = 200;
-/// Bytes that one read returns, or one message.
+/// A page ends with the message at which its payloads reach this size.
 const PAGE_BYTES: i64 = 4 << 20;
-/// The shortest and the longest time between two looks for messages that other processes have stored.
-const POLL: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
-/// Without notifications, the process's other polls need a part of the rate. This is the time between two looks while no messages flow.
+/// The shortest time between two polls for messages that other processes have stored.
+const MIN_POLL: Duration = Duration::from_millis(25);
+/// The longest time between two polls, in a process that receives notifications.
+const MAX_POLL: Duration = Duration::from_millis(250);
+/// The time between two polls while no messages flow, in a process without notifications. It is longer than
+/// [`MAX_POLL`], because the relay and the queues of such a process also poll.
 const IDLE_POLL: Duration = Duration::from_millis(500);
-const AFTER_ERROR: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct BroadcastSubscription {
     store: SeaOrm,
-    tail: Arc<BroadcastBuffer>,
-    /// Changes when a test has moved its clock.
+    buffer: Arc<BroadcastBuffer>,
+    /// This signal also fires when a test has moved its clock, which can make a retry due.
     changes: watch::Receiver<Option<Instant>>,
     _reading: AbortOnDropHandle<()>,
 }
 
 impl BroadcastSubscription {
+    /// Starts to read at the end of the stream. A late subscription goes back to the start of its instance.
     pub(crate) async fn open(
         store: &SeaOrm,
         spec: &ConsumerSpec,
         instance: &Instance,
     ) -> Result<Self, StoreError> {
-        let start = match instance.is_late {
-            true => last_before(store, instance.started.elapsed()).await?,
-            false => numbers(store, &mut Instant::now()).await?.1,
+        let start_seq = if instance.is_late {
+            last_seq_older_than(store, instance.started.elapsed()).await?
+        } else {
+            read_bounds(store, &mut Instant::now()).await?.last_seq
         };
-        let tail = Arc::new(BroadcastBuffer::new(start, store.clock.clone()));
-        store.inner.subscriptions.add_broadcast(&tail);
-        let reading = tokio::spawn(follow(store.clone(), spec.clone(), Arc::clone(&tail)));
+        let buffer = Arc::new(BroadcastBuffer::new(start_seq, store.clock.clone()));
+        store.inner.subscriptions.add_broadcast(&buffer);
+        let reading = tokio::spawn(follow_stream(
+            store.clone(),
+            spec.clone(),
+            Arc::clone(&buffer),
+        ));
         Ok(Self {
             store: store.clone(),
-            tail,
+            buffer,
             changes: store.inner.subscriptions.changes(),
             _reading: AbortOnDropHandle::new(reading),
         })
@@ -70,199 +80,239 @@ impl BroadcastSubscription {
 impl Subscription for BroadcastSubscription {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         loop {
-            let taken = self.pull_waiting(demand.max(1)).await?;
-            if !taken.is_empty() {
-                return Ok(taken);
+            let messages = self.pull_waiting(demand.max(1)).await?;
+            if !messages.is_empty() {
+                return Ok(messages);
             }
-            let due = self.tail.next_due();
+            let retry_in = self.buffer.next_due();
             tokio::select! {
-                () = self.tail.added.notified() => {}
-                _ = self.changes.changed(), if due.is_some() => {}
-                () = sleep(due.unwrap_or_default().max(POLL.0)), if due.is_some() => {}
+                () = self.buffer.added.notified() => {}
+                _ = self.changes.changed(), if retry_in.is_some() => {}
+                () = sleep(retry_in.unwrap_or_default().max(MIN_POLL)), if retry_in.is_some() => {}
             }
         }
     }
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        Ok(self.tail.take(demand, &self.store.inner.in_flight))
+        Ok(self.buffer.take(demand, &self.store.inner.in_flight))
     }
 
-    /// No other process can take these messages.
+    /// Returns nothing, because no other process could take over the buffered messages.
     async fn close(&mut self) -> Vec<Delivered> {
         Vec::new()
     }
 
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
-        Box::pin(std::future::ready(Ok(self.tail.backlog())))
+        Box::pin(std::future::ready(Ok(self.buffer.backlog())))
     }
 
     fn problem(&self) -> Option<String> {
-        self.tail.state.lock().error.clone()
+        self.buffer.state.lock().error.clone()
     }
 }
 
-/// Reads the stream, whenever the consumer has room. After an error, it continues at the same message.
-async fn follow(store: SeaOrm, spec: ConsumerSpec, tail: Arc<BroadcastBuffer>) {
-    let (mut moved_at, mut read_at) = (Instant::now(), Instant::now());
+/// The result of one attempt to read the stream.
+enum StreamRead {
+    /// A page was read. So many of its messages were for the consumer.
+    Page { messages: usize },
+    /// The stream has no new message, or the buffer has no room.
+    Nothing,
+}
+
+/// Reads the stream into `buffer` whenever the buffer has room. After an error, reading continues at the same message.
+async fn follow_stream(store: SeaOrm, spec: ConsumerSpec, buffer: Arc<BroadcastBuffer>) {
+    let mut last_page_at = Instant::now();
+    let mut read_at = Instant::now();
     let mut is_poll = false;
     loop {
-        let read = read(&store, &spec, &tail, &mut read_at).await;
-        let error = read.as_ref().err().map(|error| match error.source() {
-            Some(cause) => format!("{error}: {cause}"),
-            None => error.to_string(),
-        });
-        let before = std::mem::replace(&mut tail.state.lock().error, error.clone());
-        if let (None, Some(error)) = (before, error) {
-            tracing::warn!(
-                consumer = spec.name,
-                error,
-                "the stream cannot be read; the consumer continues when it can"
-            );
-        }
+        let read = read_next(&store, &spec, &buffer, &mut read_at).await;
+        record_error(&spec, &buffer, read.as_ref().err());
         match read {
-            Ok(Some(messages)) => {
-                moved_at = Instant::now();
-                // The relay of this process wakes the reader, also for a message that a poll has just found.
-                if messages > 0 && is_poll && tail.read.notified().now_or_never().is_none() {
+            Ok(StreamRead::Page { messages }) => {
+                last_page_at = Instant::now();
+                // Only the messages of other processes raise the poll rate. If a wake is pending, the poll has just
+                // been faster than the relay of this process.
+                if messages > 0 && is_poll && buffer.wake_reader.notified().now_or_never().is_none()
+                {
                     store.inner.poll_rate.found(Poller::Stream);
                 }
             }
-            Ok(None) => {
-                let pause = match store.inner.notifier.is_receiving() {
-                    true => (moved_at.elapsed() / 4).clamp(POLL.0, POLL.1),
-                    false => store
-                        .inner
-                        .poll_rate
-                        .interval(&Poller::Stream)
-                        .unwrap_or(IDLE_POLL),
-                };
-                // If the query took longer than the pause, the shortest pause still follows.
-                let next = (read_at + pause).max(Instant::now() + POLL.0);
-                is_poll = timeout_at(next, tail.read.notified()).await.is_err();
+            Ok(StreamRead::Nothing) => {
+                let interval = poll_interval(&store, last_page_at);
+                // The shortest pause also follows a query that took longer than the interval.
+                let poll_at = (read_at + interval).max(Instant::now() + MIN_POLL);
+                is_poll = timeout_at(poll_at, buffer.wake_reader.notified())
+                    .await
+                    .is_err();
                 if !is_poll {
                     read_at = Instant::now();
                 }
             }
-            Err(_) => sleep(AFTER_ERROR).await,
+            Err(_) => sleep(PAUSE_AFTER_ERROR).await,
         }
     }
 }
 
-/// Reads the next page, if there is one and the consumer has room. Returns how many of its messages are for the consumer.
-async fn read(
+/// Sets or clears the subscription's problem. Only the first error of a series is logged.
+fn record_error(spec: &ConsumerSpec, buffer: &BroadcastBuffer, error: Option<&StoreError>) {
+    let text = error.map(|error| match error.source() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    });
+    let previous = std::mem::replace(&mut buffer.state.lock().error, text.clone());
+    if let (None, Some(error)) = (previous, text) {
+        tracing::warn!(
+            consumer = spec.name,
+            error,
+            "the stream cannot be read; the consumer continues when it can"
+        );
+    }
+}
+
+fn poll_interval(store: &SeaOrm, last_page_at: Instant) -> Duration {
+    if store.inner.notifier.is_receiving() {
+        return (last_page_at.elapsed() / 4).clamp(MIN_POLL, MAX_POLL);
+    }
+    store
+        .inner
+        .poll_rate
+        .interval(&Poller::Stream)
+        .unwrap_or(IDLE_POLL)
+}
+
+/// Reads the next page into `buffer`, if the stream has one and the buffer has room.
+async fn read_next(
     store: &SeaOrm,
     spec: &ConsumerSpec,
-    tail: &BroadcastBuffer,
+    buffer: &BroadcastBuffer,
     read_at: &mut Instant,
-) -> Result<Option<usize>, StoreError> {
-    let (pruned_seq, last_seq) = numbers(store, read_at).await?;
-    let after = {
-        let mut state = tail.state.lock();
-        let possible = state.read_seq.max(pruned_seq).min(last_seq);
-        if possible != state.read_seq {
+) -> Result<StreamRead, StoreError> {
+    let bounds = read_bounds(store, read_at).await?;
+    let after_seq = {
+        let mut state = buffer.state.lock();
+        let after_seq = state.read_seq.max(bounds.pruned_seq).min(bounds.last_seq);
+        if after_seq != state.read_seq {
             tracing::warn!(
                 consumer = spec.name,
                 "this instance can have missed messages: they were older than the retention, or the database was restored"
             );
         }
-        (state.read_seq, state.last_seq) = (possible, last_seq);
-        if possible == last_seq || !state.has_room() {
-            return Ok(None);
+        state.read_seq = after_seq;
+        state.last_seq = bounds.last_seq;
+        if after_seq == bounds.last_seq || !state.has_room() {
+            return Ok(StreamRead::Nothing);
         }
-        possible
+        after_seq
     };
-    let (messages, read_seq) = page(store, &spec.subjects, after, last_seq).await?;
-    let mut state = tail.state.lock();
-    let count = messages.len();
-    state.unread.extend(messages);
-    state.read_seq = read_seq;
-    tail.added.notify_one();
-    Ok(Some(count))
+    let page = read_page(store, &spec.subjects, after_seq, bounds.last_seq).await?;
+    let messages = page.messages.len();
+    let mut state = buffer.state.lock();
+    state.undelivered.extend(page.messages);
+    state.read_seq = page.scanned_seq;
+    buffer.added.notify_one();
+    Ok(StreamRead::Page { messages })
 }
 
-/// The next messages of these subjects, and the number that they reach.
-async fn page(
+struct BroadcastPage {
+    messages: Vec<StoredMessage>,
+    /// The last number that the page covers, including the messages of other subjects.
+    scanned_seq: i64,
+}
+
+/// Reads the next messages of `subjects`. A first query finds them, so that no payload of another subject is read.
+async fn read_page(
     store: &SeaOrm,
     subjects: &[String],
-    after: i64,
-    last: i64,
-) -> Result<(Vec<StoredMessage>, i64), StoreError> {
-    let (table, dialect) = (&store.tables().stream_message, store.dialect());
-    let sql = format!(
-        "SELECT seq, subject, CAST({} AS {}) AS size FROM {table} WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT {PAGE}",
-        dialect.payload_size(),
-        dialect.bigint_type(),
+    after_seq: i64,
+    last_seq: i64,
+) -> Result<BroadcastPage, StoreError> {
+    let table = &store.tables().stream_message;
+    let scan = format!(
+        "SELECT {} FROM {table} WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT {PAGE}",
+        MessageSummary::columns(store),
     );
-    let page = store.fetch(
-        READ,
-        store.sql(&sql, vec![after.into(), last.into()]),
-        |row| {
-            Ok((
-                row.get::<i64>("seq")?,
-                row.get::<String>("subject")?,
-                row.get::<i64>("size")?,
-            ))
-        },
-    );
-    let (mut wanted, mut reached, mut bytes) = (Vec::new(), last, 0);
-    for (seq, subject, size) in page.await? {
-        reached = seq;
+    let scan = store.sql(&scan, vec![after_seq.into(), last_seq.into()]);
+    let mut wanted = Vec::new();
+    let mut scanned_seq = last_seq;
+    let mut bytes = 0;
+    for summary in store.fetch(READ, scan, MessageSummary::read).await? {
+        scanned_seq = summary.seq;
         if subjects
             .iter()
-            .any(|filter| subject::matches(filter, &subject))
+            .any(|filter| subject::matches(filter, &summary.subject))
         {
-            wanted.push(seq);
-            bytes += size;
+            wanted.push(summary.seq);
+            bytes += summary.size;
         }
         if bytes >= PAGE_BYTES {
             break;
         }
     }
     let Some(&first) = wanted.first() else {
-        return Ok((Vec::new(), reached));
+        return Ok(BroadcastPage {
+            messages: Vec::new(),
+            scanned_seq,
+        });
     };
-    // Few different lengths, so that the driver prepares few statements.
+    // The list is padded to a power of two, so that the driver prepares only a few different statements.
     wanted.resize(wanted.len().next_power_of_two(), first);
-    let sql = format!(
+    let select = format!(
         "SELECT {} FROM {table} WHERE seq IN ({}) ORDER BY seq",
         message::stream_columns(store),
         vec!["?"; wanted.len()].join(", ")
     );
     let values = wanted.into_iter().map(Into::into).collect();
-    let messages = store.fetch(READ, store.sql(&sql, values), message::read);
-    Ok((messages.await?, reached))
+    let messages = store
+        .fetch(READ, store.sql(&select, values), message::read)
+        .await?;
+    Ok(BroadcastPage {
+        messages,
+        scanned_seq,
+    })
 }
 
-/// The last number that the stream has deleted, and the last one that it has given.
+/// The stream has the messages after `pruned_seq`, up to and including `last_seq`.
+#[derive(Default)]
+struct StreamBounds {
+    pruned_seq: i64,
+    last_seq: i64,
+}
+
+/// Reads the bounds of the stream, with a query that the consumers of a process share.
 ///
-/// The consumers of a process share this query. It began after `read_at`, and `read_at` is set to its start.
-async fn numbers(store: &SeaOrm, read_at: &mut Instant) -> Result<(i64, i64), StoreError> {
+/// The query has begun after `read_at`. This function sets `read_at` to the time at which the query began.
+async fn read_bounds(store: &SeaOrm, read_at: &mut Instant) -> Result<StreamBounds, StoreError> {
     let tables = store.tables();
-    // Without its row, the stream continues after its last message.
+    // If the counter's row was deleted, the stream continues after its last message.
     let sql = format!(
         "SELECT 'stream' AS name, COALESCE((SELECT pruned_seq FROM {stream} WHERE singleton = 1), 0) AS pruned_seq, \
          COALESCE((SELECT last_seq FROM {stream} WHERE singleton = 1), (SELECT MAX(seq) FROM {}), 0) AS last_seq",
         tables.stream_message,
         stream = tables.stream
     );
-    let numbers = store.fetch_shared(READ, &sql, "stream", *read_at, |row| {
-        Ok((row.get("pruned_seq")?, row.get("last_seq")?))
-    });
-    let numbers = numbers.await?;
-    *read_at = numbers.read_at;
-    Ok(numbers.row.unwrap_or_default())
+    let bounds = store
+        .fetch_shared(READ, &sql, "stream", *read_at, |row| {
+            Ok(StreamBounds {
+                pruned_seq: row.get("pruned_seq")?,
+                last_seq: row.get("last_seq")?,
+            })
+        })
+        .await?;
+    *read_at = bounds.read_at;
+    Ok(bounds.row.unwrap_or_default())
 }
 
-/// The number of the last message that is older than `age`.
-async fn last_before(store: &SeaOrm, age: Duration) -> Result<i64, StoreError> {
-    let (pruned_seq, _) = numbers(store, &mut Instant::now()).await?;
+/// Returns the number of the last message that is older than `age`.
+async fn last_seq_older_than(store: &SeaOrm, age: Duration) -> Result<i64, StoreError> {
+    let bounds = read_bounds(store, &mut Instant::now()).await?;
     let sql = format!(
         "SELECT seq FROM {} WHERE {} > ? ORDER BY seq DESC LIMIT 1",
         store.tables().stream_message,
         store.age("stored_at")
     );
-    // The statement can wait for a connection. A start that is too early only repeats what the application has loaded.
+    // The margin covers the time for which the statement waits for a connection. Starting too early is harmless,
+    // because it only repeats changes that the application has already loaded.
     let values = vec![duration_micros(age + Duration::from_secs(10)).into()];
-    let last = store.fetch_one(READ, store.sql(&sql, values), |row| row.get("seq"));
-    Ok(last.await?.unwrap_or(pruned_seq))
+    let last_seq = store.fetch_one(READ, store.sql(&sql, values), |row| row.get("seq"));
+    Ok(last_seq.await?.unwrap_or(bounds.pruned_seq))
 }

@@ -1,4 +1,4 @@
-//! The queue of one consumer, and what its statements have in common.
+//! The handle of one consumer's queue. Other files add their operations to [`Queue`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,27 +16,35 @@ use crate::{
 
 pub(super) const SETTLE: &str = "delete settled messages";
 
-/// The queue of a consumer.
+/// The name of a consumer's queue, with the settings that this process has for the consumer.
 #[derive(Debug, Clone)]
 pub(crate) struct Queue {
     pub(crate) store: SeaOrm,
     pub(crate) name: Arc<str>,
-    /// The subjects that this process needs in it.
+    /// The subjects that this process needs. The queue's row can have more, which other builds have added.
     pub(crate) subjects: Arc<[String]>,
     pub(crate) ack_wait: Duration,
-    /// Set if the messages of each key are delivered one after the other.
+    /// The policy of an ordered consumer for dead messages. It is `None` if the consumer is not ordered.
     pub(crate) order: Option<DeadKeyPolicy>,
     /// The `key` functions of an ordered consumer, if it has any.
     pub(crate) keys: Option<Arc<KeyFunctions>>,
-    /// Set for a subscription.
+    /// The function that an acknowledged replay calls. Only the queue of a subscription has it.
     pub(crate) resolve_replay: Option<ResolveReplay>,
 }
 
-/// Deletes the dead letter of a replay that was handled.
+/// The `WHERE` condition that selects some messages or claims of one queue, with its parameters.
+pub(crate) struct SeqFilter {
+    pub(crate) condition: String,
+    pub(crate) values: Vec<Value>,
+}
+
+/// A function that deletes the dead letter of a replay that was handled.
+///
+/// The queue gets a pointer, because `dead_letter` imports this module and the reverse import would be a cycle.
 pub(crate) type ResolveReplay = fn(&Queue, Replayed) -> BoxFuture<'_, Result<(), StoreError>>;
 
 impl Queue {
-    /// A queue without the settings of a subscription.
+    /// Returns a handle that knows only the queue's name. It suffices for statements, but not for a subscription.
     pub(crate) fn named(store: &SeaOrm, name: impl Into<Arc<str>>) -> Self {
         Self {
             store: store.clone(),
@@ -49,7 +57,7 @@ impl Queue {
         }
     }
 
-    /// Tells the subscriptions of all processes that they may have messages.
+    /// Notifies the subscriptions to this queue, in all processes, that they may have messages.
     pub(crate) fn notify(&self) {
         self.store.notify_queues(&[&self.name]);
     }
@@ -61,10 +69,10 @@ impl Queue {
         seqs: &[i64],
     ) -> Result<(), StoreError> {
         let tables = self.store.tables();
-        let (these, values) = self.these(seqs);
+        let SeqFilter { condition, values } = self.seq_filter(seqs);
         let delete = |table| {
             self.store.sql(
-                &format!("DELETE FROM {table} WHERE {these}"),
+                &format!("DELETE FROM {table} WHERE {condition}"),
                 values.clone(),
             )
         };
@@ -75,9 +83,9 @@ impl Queue {
         .await
     }
 
-    /// The condition for the messages with these numbers, and its values.
-    pub(crate) fn these(&self, seqs: &[i64]) -> (String, Vec<Value>) {
-        // Two deliveries of one message may be settled together.
+    /// Returns the condition for the messages with the numbers `seqs`.
+    pub(crate) fn seq_filter(&self, seqs: &[i64]) -> SeqFilter {
+        // A number occurs twice if two deliveries of one message are settled together. That could hide a gap below.
         let mut seqs = seqs.to_vec();
         seqs.sort_unstable();
         seqs.dedup();
@@ -92,6 +100,6 @@ impl Queue {
             condition.push_str(&format!(" AND seq IN ({})", binds(seqs.clone().count())));
             values.extend(seqs);
         }
-        (condition, values)
+        SeqFilter { condition, values }
     }
 }

@@ -11,11 +11,11 @@ use outbox_core::{
 
 use super::{
     queue_row::{self, QueueRow, QueueState},
-    stream::counter::{self, Stream},
+    stream::counter::{self, LockedStream, StreamCounter},
 };
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, system_transaction::SystemTransaction},
+    db::{clock::duration_micros, system_transaction::SystemTransaction, tables::Table},
 };
 
 const REGISTER: &str = "register a consumer";
@@ -26,67 +26,82 @@ const PAGE: u32 = 1000;
 /// Creates the queue of a consumer, or adds subjects to it. Other subjects stay, since another build may need them.
 pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), StoreError> {
     let name = store.service.qualify(&spec.name);
-    let known = queue_row::get(store, &name).await?;
-    if known
+    let existing = queue_row::get(store, &name).await?;
+    if existing
         .as_ref()
-        .is_some_and(|head| head.has_all(&spec.subjects))
+        .is_some_and(|queue| queue.has_subjects(&spec.subjects))
     {
         return Ok(());
     }
-    let start = match (spec.start, &known) {
+    let start_after = match (spec.start, &existing) {
         (StartAt::Now, Some(_)) => None,
         (StartAt::Now, None) => lost_position(store, &spec.name).await?,
         _ => Some(0),
     };
-    let (tx, stream, mut head) = lock_or_create(store, &spec.name, &name).await?;
-    let mut added = spec.subjects.clone();
-    added.retain(|subject| !head.subjects.contains(subject));
-    let start = start.map_or(stream.last_seq, |start| start.max(stream.pruned_seq));
-    // A narrower filter continues where the wider one is. Its earlier messages are copied already.
-    let position = |narrow: &String| {
-        let wider = head
-            .subjects
-            .iter()
-            .filter(|wide| subject::covers(wide, narrow));
-        let copied = wider.map(|wide| *head.copied.get(wide).unwrap_or(&stream.last_seq));
-        (narrow.clone(), copied.min().unwrap_or(start))
+    let LockedStream { tx, counter } = counter::lock(store, REGISTER).await?;
+    let mut queue = match queue_row::lock(&tx, &name).await? {
+        Some(queue) => queue,
+        None => create(&tx, counter, &spec.name, &name).await?,
     };
-    let positions = BTreeMap::from_iter(added.iter().map(position));
-    if positions
-        .values()
-        .any(|seq| *seq < stream.last_seq || head.state != QueueState::Live)
-    {
-        if head.state == QueueState::Live {
-            head.copied.extend(
-                head.subjects
-                    .iter()
-                    .map(|subject| (subject.clone(), stream.last_seq)),
-            );
-        }
-        head.copied.extend(positions);
-        let must_merge = spec.order.is_some() && head.last_seq > head.delivered_seq;
-        if head.state != QueueState::Rewinding {
-            head.state = if must_merge {
-                QueueState::Rewinding
-            } else {
-                QueueState::Backfilling
-            };
-        }
-    }
-    head.subjects.extend(added);
-    tx.execute(head.update(store)).await?;
+    let start_seq = start_after.map_or(counter.last_seq, |seq| seq.max(counter.pruned_seq));
+    add_subjects(&mut queue, spec, counter, start_seq);
+    tx.execute(queue.update(store)).await?;
     tx.commit().await
 }
 
-/// Where a consumer with [`StartAt::Now`] continues if its queue is gone: at the oldest message that its inbox remembers.
-/// `None` if it is new.
+/// Adds the missing subjects of `spec` to a queue's row. They get the stream's messages after `start_seq`, so a
+/// backfill begins if the stream has such messages.
+fn add_subjects(queue: &mut QueueRow, spec: &ConsumerSpec, counter: StreamCounter, start_seq: i64) {
+    let mut added = spec.subjects.clone();
+    added.retain(|subject| !queue.subjects.contains(subject));
+    // If an existing filter covers an added one, the added one continues at its position. The queue has already got
+    // the earlier messages through the existing filter.
+    let position = |added: &String| {
+        let covering = queue
+            .subjects
+            .iter()
+            .filter(|existing| subject::covers(existing, added));
+        let copied_seqs =
+            covering.map(|existing| *queue.copied_seqs.get(existing).unwrap_or(&counter.last_seq));
+        (added.clone(), copied_seqs.min().unwrap_or(start_seq))
+    };
+    let positions = BTreeMap::from_iter(added.iter().map(position));
+    let is_live = queue.state == QueueState::Live;
+    let needs_backfill = positions
+        .values()
+        .any(|seq| *seq < counter.last_seq || !is_live);
+    if needs_backfill {
+        if is_live {
+            let up_to_date = queue
+                .subjects
+                .iter()
+                .map(|subject| (subject.clone(), counter.last_seq));
+            queue.copied_seqs.extend(up_to_date);
+        }
+        queue.copied_seqs.extend(positions);
+        // An ordered consumer must get the older messages of the added subjects before its unread messages.
+        let must_rewind = spec.order.is_some() && queue.unread() > 0;
+        queue.state = if must_rewind || queue.state == QueueState::Rewinding {
+            QueueState::Rewinding
+        } else {
+            QueueState::Backfilling
+        };
+    }
+    queue.subjects.extend(added);
+}
+
+/// Returns the stream's number after which a consumer with [`StartAt::Now`] continues if its queue was deleted.
+///
+/// The consumer goes back as far as its inbox remembers. The result is `None` for a new consumer, whose inbox is empty.
 async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, StoreError> {
     let Some(oldest) = store.handled(consumer).await?.map(|ages| ages.oldest) else {
         return Ok(None);
     };
-    // Without such a message, the position is the stream's present end. More messages can arrive before the queue exists.
+    // If the stream has no message of that age or younger, the position is the stream's present end. The consumer then
+    // still gets the messages that arrive before its queue exists.
     let sql = format!(
-        "SELECT COALESCE((SELECT MIN(seq) - 1 FROM {messages} WHERE stored_at >= {}), (SELECT MAX(seq) FROM {messages}), 0) AS seq",
+        "SELECT COALESCE((SELECT MIN(seq) - 1 FROM {messages} WHERE stored_at >= {}), \
+         (SELECT MAX(seq) FROM {messages}), 0) AS seq",
         store.later(),
         messages = store.tables().stream_message,
     );
@@ -96,32 +111,27 @@ async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, St
         .await
 }
 
-/// Locks the stream and a queue. A new queue has no subjects, and keeps the messages of a queue whose row was deleted.
-async fn lock_or_create<'a>(
-    store: &'a SeaOrm,
+/// Inserts the row of a queue, without subjects. If an earlier row was deleted by hand, its messages become unread.
+async fn create(
+    tx: &SystemTransaction<'_>,
+    counter: StreamCounter,
     consumer: &str,
     name: &str,
-) -> Result<(SystemTransaction<'a>, Stream, QueueRow), StoreError> {
-    let (tx, stream) = counter::lock(store, REGISTER).await?;
-    if let Some(head) = queue_row::lock(&tx, name).await? {
-        return Ok((tx, stream, head));
-    }
+) -> Result<QueueRow, StoreError> {
+    let store = tx.db;
     let tables = store.tables();
     let sql = format!(
         "SELECT MIN(seq) - 1 AS before_first, MAX(seq) AS last_seq FROM {} WHERE queue = ?",
         tables.queue_message
     );
-    let left = tx.fetch(store.sql(&sql, vec![name.into()]), |row| {
-        Ok(row
-            .get::<Option<i64>>("before_first")?
-            .zip(row.get("last_seq")?))
+    let leftovers = tx.fetch(store.sql(&sql, vec![name.into()]), |row| {
+        let before_first: Option<i64> = row.get("before_first")?;
+        Ok(before_first.zip(row.get("last_seq")?))
     });
-    // The numbers begin at the time. So a late acknowledgement for a deleted queue cannot hit a new message.
-    let (delivered_seq, last_seq) = left
-        .await?
-        .pop()
-        .flatten()
-        .unwrap_or((stream.read_at, stream.read_at));
+    // An empty queue begins its numbers at the current time in microseconds. So a late acknowledgement for a deleted
+    // queue of the same name cannot delete a new message.
+    let empty = (counter.read_at, counter.read_at);
+    let (delivered_seq, last_seq) = leftovers.await?.pop().flatten().unwrap_or(empty);
     let insert = format!(
         "INSERT INTO {} (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, low_due_at) \
          VALUES (?, {}, ?, '', 'live', ?, ?, ?, {})",
@@ -143,16 +153,15 @@ async fn lock_or_create<'a>(
         store.sql(&delete, vec![name.into()]),
     ])
     .await?;
-    let head = QueueRow {
+    Ok(QueueRow {
         name: name.to_owned(),
         subjects: Vec::new(),
-        copied: BTreeMap::new(),
+        copied_seqs: BTreeMap::new(),
         state: QueueState::Live,
         last_seq,
         delivered_seq,
         low_seq: delivered_seq + 1,
-    };
-    Ok((tx, stream, head))
+    })
 }
 
 /// Removes all subjects of a consumer's queue that `kept` does not cover. The queue keeps its messages.
@@ -161,53 +170,54 @@ pub(crate) async fn keep_subjects(
     consumer: &str,
     kept: &[String],
 ) -> Result<(), StoreError> {
-    let (tx, _) = counter::lock(store, UNSUBSCRIBE).await?;
-    if let Some(mut head) = queue_row::lock(&tx, &store.service.qualify(consumer)).await? {
-        head.subjects
-            .retain(|own| kept.iter().any(|it| subject::covers(it, own)));
-        tx.execute(head.update(store)).await?;
+    let tx = counter::lock(store, UNSUBSCRIBE).await?.tx;
+    if let Some(mut queue) = queue_row::lock(&tx, &store.service.qualify(consumer)).await? {
+        queue
+            .subjects
+            .retain(|own| kept.iter().any(|filter| subject::covers(filter, own)));
+        tx.execute(queue.update(store)).await?;
     }
     tx.commit().await
 }
 
-/// Deletes the queue of a consumer. Returns whether it had one.
+/// Deletes the queue of a consumer, with its messages and claims. Returns whether any row was changed.
 pub(crate) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
-    let (tables, name) = (store.tables(), store.service.qualify(consumer));
-    let mut deleted = 0;
-
-    for sql in [
-        format!("DELETE FROM {} WHERE name = ?", tables.queue),
-        format!(
-            "UPDATE {} SET blocking_seq = NULL WHERE consumer = ? AND blocking_seq IS NOT NULL",
-            tables.dead_letter
-        ),
-    ] {
+    let tables = store.tables();
+    let name = store.service.qualify(consumer);
+    let delete_queue = format!("DELETE FROM {} WHERE name = ?", tables.queue);
+    let unlink_letters = format!(
+        "UPDATE {} SET blocking_seq = NULL WHERE consumer = ? AND blocking_seq IS NOT NULL",
+        tables.dead_letter
+    );
+    let mut changed = 0;
+    for sql in [delete_queue, unlink_letters] {
         let statement = store.sql(&sql, vec![name.as_str().into()]);
-        deleted += store.execute(REMOVE, statement).await?.rows_affected();
+        changed += store.execute(REMOVE, statement).await?.rows_affected();
     }
     for table in [&tables.queue_message, &tables.queue_claim] {
-        let rest = format!("FROM {table} WHERE queue = ? AND seq > ?");
-        let (select, delete) = (
-            format!("SELECT seq {rest} ORDER BY seq LIMIT {PAGE}"),
-            format!("DELETE {rest} AND seq <= ?"),
-        );
-        let mut after = 0_i64;
-        loop {
-            let page = store.sql(&select, vec![name.as_str().into(), after.into()]);
-            let Some(last) = store
-                .fetch(REMOVE, page, |row| row.get::<i64>("seq"))
-                .await?
-                .pop()
-            else {
-                break;
-            };
-            let values = vec![name.as_str().into(), after.into(), last.into()];
-            deleted += store
-                .execute(REMOVE, store.sql(&delete, values))
-                .await?
-                .rows_affected();
-            after = last;
-        }
+        changed += delete_in_pages(store, table, &name).await?;
     }
-    Ok(deleted > 0)
+    Ok(changed > 0)
+}
+
+/// Deletes the rows of `queue` from `table`, and returns their number. Pages keep each statement short.
+async fn delete_in_pages(store: &SeaOrm, table: &Table, queue: &str) -> Result<u64, StoreError> {
+    let remaining = format!("FROM {table} WHERE queue = ? AND seq > ?");
+    let select = format!("SELECT seq {remaining} ORDER BY seq LIMIT {PAGE}");
+    let delete = format!("DELETE {remaining} AND seq <= ?");
+    let mut deleted = 0;
+    let mut after_seq = 0_i64;
+    loop {
+        let statement = store.sql(&select, vec![queue.into(), after_seq.into()]);
+        let page: Vec<i64> = store.fetch(REMOVE, statement, |row| row.get("seq")).await?;
+        let Some(&page_end) = page.last() else {
+            return Ok(deleted);
+        };
+        let statement = store.sql(
+            &delete,
+            vec![queue.into(), after_seq.into(), page_end.into()],
+        );
+        deleted += store.execute(REMOVE, statement).await?.rows_affected();
+        after_seq = page_end;
+    }
 }

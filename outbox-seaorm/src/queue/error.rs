@@ -1,4 +1,4 @@
-//! Errors of the database as errors of a broker.
+//! Converts errors of the database into errors of a broker.
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind},

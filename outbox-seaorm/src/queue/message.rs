@@ -1,34 +1,27 @@
-//! Messages as rows.
-
-use std::time::SystemTime;
+//! Converts between messages and the columns that store them.
 
 use outbox_core::{
     Headers,
     broker::{StreamPosition, WireMessage},
 };
 use sea_orm::DbErr;
-use uuid::Uuid;
 
 use crate::{
-    db::{
-        Db,
-        clock::time_micros,
-        dialect::{Column, Items, literal},
-        rows::Row,
-    },
+    db::{Db, rows::Row},
     state::stored::StoredMessage,
 };
 
 /// The name of the broker's one stream.
 pub(crate) const STREAM: &str = "database";
 
-/// The origin of a replayed dead letter in a queue. No stream of a broker has a space in its name.
+/// The `origin_stream` of a replayed dead letter in a queue. It cannot collide with a real stream, because no stream
+/// has a space in its name.
 pub(crate) const LETTERS: &str = "dead letters";
 
 /// The columns that the stream, the queues and the dead letters have in common.
 pub(crate) const CONTENT: &str = "message_id, subject, headers, payload, stored_at";
 
-/// Headers, one per line. PostgreSQL has no NUL character in texts.
+/// Formats headers for the column `headers`, one per line. NUL characters are dropped, because PostgreSQL refuses them.
 pub(crate) fn lines(headers: &Headers) -> String {
     let line = |(name, value): (&str, &str)| format!("{name}: {value}\n");
     headers
@@ -38,6 +31,7 @@ pub(crate) fn lines(headers: &Headers) -> String {
         .replace('\0', "")
 }
 
+/// Parses the column `headers`, which [`lines`] has written.
 pub(crate) fn headers(lines: &str) -> Headers {
     let pairs = lines.lines().filter_map(|line| line.split_once(": "));
     pairs
@@ -45,36 +39,7 @@ pub(crate) fn headers(lines: &str) -> Headers {
         .collect()
 }
 
-/// The values of [`CONTENT`].
-pub(crate) fn content(store: &Db, messages: &[(&WireMessage, SystemTime)]) -> Vec<Column> {
-    let times = messages
-        .iter()
-        .map(|(_, stored_at)| time_micros(*stored_at));
-    let messages = messages.iter().map(|(message, _)| *message);
-    let text =
-        |text: fn(&WireMessage) -> String| Items::Texts(messages.clone().map(text).collect());
-    let ids = messages
-        .clone()
-        .map(|message| message.id.unwrap_or_default());
-    let id = format!(
-        "NULLIF(?, {})",
-        literal::id(store.dialect().backend(), Uuid::nil())
-    );
-    let payloads = messages.clone().map(|message| message.payload.to_vec());
-    vec![
-        Column::with("message_id", id, Items::Ids(ids.collect())),
-        Column::new("subject", text(|message| message.subject.replace('\0', ""))),
-        Column::new("headers", text(|message| lines(&message.headers))),
-        Column::new("payload", Items::Bytes(payloads.collect())),
-        Column::with(
-            "stored_at",
-            store.time_parameter(),
-            Items::Numbers(times.collect()),
-        ),
-    ]
-}
-
-/// The columns for [`read`] in a queue or in the dead letters.
+/// Returns the columns that [`read`] needs, for a query on the queues' messages or on the dead letters.
 pub(crate) fn columns(store: &Db) -> String {
     let stored = store.dialect().micros("stored_at");
     format!(
@@ -82,7 +47,7 @@ pub(crate) fn columns(store: &Db) -> String {
     )
 }
 
-/// The same in the stream.
+/// Returns the columns that [`read`] needs, for a query on the stream. There, a message is its own origin.
 pub(crate) fn stream_columns(store: &Db) -> String {
     let origin = format!("'{STREAM}' AS origin_stream, seq AS origin_seq");
     columns(store).replace("origin_stream, origin_seq", &origin)

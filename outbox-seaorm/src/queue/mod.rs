@@ -3,15 +3,18 @@
 //! | table | a row is |
 //! |---|---|
 //! | `outbox_stream` | the counter of the stream |
-//! | `outbox_stream_message` | a message within the retention, for consumers and handlers that are added later, and for those on every instance |
-//! | `outbox_queue` | a queue: its subjects, the number of its last message, and that of the last one delivered |
-//! | `outbox_queue_message` | a message in one queue. Each queue counts without gaps |
+//! | `outbox_stream_message` | a message within the retention. Backfills and consumers on every instance read it |
+//! | `outbox_queue` | a queue: its subjects, the number of its last message, and that of the last claimed one |
+//! | `outbox_queue_message` | a message in one queue. Each queue numbers its messages without gaps |
 //! | `outbox_queue_claim` | a message that was read and is not settled: its state, and when it is delivered again |
 //!
-//! Numbers are given under a lock on the queue's row, so they become visible in order, and reading from the last
-//! delivered number on misses nothing.
+//! A message enters through `publisher`, is copied into the queues by `enqueue`, and leaves through `delivery`.
 //!
-//! All transactions lock in this order: lease, stream, queues by name, dead letter, messages, claims.
+//! A message gets its number under a lock on the queue's row. So the numbers become visible in order, and a consumer
+//! that continues after the last claimed number misses nothing.
+//!
+//! To prevent deadlocks, all transactions lock in this order: lease, stream, queues by name, dead letter, messages,
+//! claims.
 
 pub(crate) mod blocked;
 pub(crate) mod broadcast;
@@ -21,6 +24,7 @@ pub(crate) mod consumers;
 pub(crate) mod delivery;
 mod enqueue;
 mod error;
+mod insert;
 mod level;
 pub(crate) mod message;
 pub(crate) mod progress;
@@ -46,9 +50,10 @@ use crate::SeaOrm;
 pub(crate) use self::stream::search::all;
 
 pub(crate) use self::{
-    enqueue::{add, check_insert},
+    enqueue::append_transferred,
     error::broker_error,
-    level::{Level, count_blocked, level},
+    insert::check_insert,
+    level::{Level, level},
     publisher::writer,
     source_gate::{times_caught_up, transfer_lease},
     stream::retention::delete_old,
@@ -60,7 +65,7 @@ struct DatabaseBroker {
 }
 
 impl SeaOrm {
-    /// The broker in this database.
+    /// Returns the broker in this database. It needs no other server, and keeps one queue per consumer in tables.
     #[must_use]
     pub fn broker(&self) -> Broker {
         Broker::Database(Arc::new(DatabaseBroker {
@@ -69,13 +74,13 @@ impl SeaOrm {
     }
 }
 
-/// Whether a consumer has a queue.
+/// Returns whether a consumer has a queue.
 pub(crate) async fn exists(store: &SeaOrm, consumer: &str) -> Result<bool, BrokerError> {
-    let head = queue_row::get(store, &store.service.qualify(consumer)).await;
-    Ok(head.map_err(broker_error)?.is_some())
+    let row = queue_row::get(store, &store.service.qualify(consumer)).await;
+    Ok(row.map_err(broker_error)?.is_some())
 }
 
-/// Opens the queue of a consumer. Creates it, or adds subjects to it, if that is needed.
+/// Opens the queue of a consumer. Creates the queue if it is missing, and adds the subjects that it lacks.
 pub(crate) async fn subscribe(
     store: &SeaOrm,
     spec: &ConsumerSpec,
@@ -84,20 +89,21 @@ pub(crate) async fn subscribe(
     consumers::register(store, spec)
         .await
         .map_err(broker_error)?;
+    let needs_keys = spec.order.is_some() && !spec.keys.is_empty();
     Ok(QueueSubscription::new(Queue {
         ack_wait: spec.ack_wait,
         order: spec.order,
         resolve_replay: Some(resolve),
-        keys: (spec.order.is_some() && !spec.keys.is_empty()).then(|| Arc::new(spec.keys.clone())),
+        keys: needs_keys.then(|| Arc::new(spec.keys.clone())),
         subjects: spec.subjects.as_slice().into(),
         ..Queue::named(store, store.service.qualify(&spec.name))
     }))
 }
 
-/// Whether a queue still copies older messages from the stream.
+/// Returns whether a queue still copies older messages from the stream.
 pub(crate) async fn is_backfilling(store: &SeaOrm, queue: &str) -> Result<bool, StoreError> {
-    let head = queue_row::get(store, queue).await?;
-    Ok(head.is_some_and(|head| head.state != queue_row::QueueState::Live))
+    let row = queue_row::get(store, queue).await?;
+    Ok(row.is_some_and(|row| row.state != queue_row::QueueState::Live))
 }
 
 #[async_trait]
@@ -111,7 +117,7 @@ impl PublishingBroker for DatabaseBroker {
     }
 }
 
-/// Reads the headers of a message.
+/// Parses the `headers` column of a message, for the fuzz targets.
 #[cfg(fuzzing)]
 pub fn parse_headers(lines: &str) {
     message::headers(lines);

@@ -7,6 +7,7 @@ use outbox_core::{
     error::StoreError,
     store::Backlog,
 };
+use sea_orm::DbErr;
 use tokio::time::Instant;
 
 use super::{
@@ -15,51 +16,74 @@ use super::{
     queue_row::{self, QueueRow},
     watermark::{Watermark, low_seq},
 };
-use crate::SeaOrm;
+use crate::{SeaOrm, db::rows::Row};
 
 const COUNT: &str = "count the messages of a queue";
 
 /// The counts of a queue. Claims are counted up to [`Backlog::COUNT_LIMIT`].
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
-    pub(crate) pending: ConsumerBacklog,
+pub(crate) struct QueueProgress {
+    pub(crate) backlog: ConsumerBacklog,
     redelivered: u64,
-    /// Messages that wait for an earlier one of their key.
+    /// The number of messages that wait for an earlier message of their key.
     pub(crate) blocked: u64,
-    /// The number of the first message, or of the next one.
+    /// The number of the queue's first message. In an empty queue, it is the number that the next message will get.
     pub(crate) first_seq: i64,
-    /// The age of the oldest message, and of the oldest one that is not dead.
+    /// The age of the oldest message.
     pub(crate) oldest: Option<Duration>,
+    /// The age of the oldest message that is not dead.
     oldest_not_dead: Option<Duration>,
-    /// The number of the first message, if it was delivered and its claim was deleted by hand.
-    pub(crate) unclaimed: Option<i64>,
-    /// The present watermark and a better one.
-    watermarks: Option<(Watermark, Watermark)>,
+    /// The number of the first message, if that message was claimed and its claim was deleted by hand.
+    pub(crate) unclaimed_seq: Option<i64>,
+    /// The stream's number after which the queue's backfill continues, if the queue has a backfill.
+    copied_seq: Option<i64>,
+    watermark_move: Option<WatermarkMove>,
 }
 
-/// The counts at some time after `after`. All zeros if the queue does not exist.
-pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
-    match queue_row::shared(&queue.store, &queue.name, after, QueueRow::read)
-        .await?
-        .0
-    {
-        None => Ok(Progress::default()),
-        Some(head) if head.is_drained() => Ok(Progress {
-            first_seq: head.low_seq,
-            ..Progress::default()
+/// An update of the queue's watermarks that the counts justify.
+#[derive(Debug, Clone, Copy)]
+struct WatermarkMove {
+    from: Watermark,
+    to: Watermark,
+}
+
+/// Returns the counts of some time after `after`. All counts are zero if the queue does not exist.
+///
+/// A drained queue needs only the query that all queues share.
+pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<QueueProgress, StoreError> {
+    let shared = queue_row::read_shared(&queue.store, &queue.name, after, QueueRow::read).await?;
+    match shared.row {
+        None => Ok(QueueProgress::default()),
+        Some(row) if row.is_drained() => Ok(QueueProgress {
+            first_seq: row.low_seq,
+            ..QueueProgress::default()
         }),
         Some(_) => count(queue).await,
     }
 }
 
-/// The present counts, with a statement for this queue alone.
-pub(crate) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
-    let (store, limit) = (&queue.store, Backlog::COUNT_LIMIT);
-    let (messages, claims) = (&store.tables().queue_message, &store.tables().queue_claim);
+/// Counts the messages now, with a statement for this queue alone.
+pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
+    let store = &queue.store;
+    let sql = count_sql(store);
+    let values = vec![queue.name.as_ref().into(); sql.matches('?').count()];
+    let counted = store.fetch_one(COUNT, store.sql(&sql, values), read_counts);
+    let progress = counted.await?.unwrap_or_default();
+    match progress.copied_seq {
+        Some(copied_seq) => with_backfill(queue, copied_seq, progress).await,
+        None => Ok(progress),
+    }
+}
+
+/// Returns the query for [`read_counts`]. Each of its parameters is the queue's name.
+fn count_sql(store: &SeaOrm) -> String {
+    let limit = Backlog::COUNT_LIMIT;
+    let messages = &store.tables().queue_message;
+    let claims = &store.tables().queue_claim;
     let by_key = store.dialect().by_primary_key();
     let dead = in_state(store, "dead");
     let own = format!("queue = ? AND seq >= {}", low_seq(store));
-    let sql = format!(
+    format!(
         "SELECT {}, c.*, {} AS low_due, {} AS read_at, \
          {} AS next_due, \
          (SELECT MIN(seq) FROM {messages} WHERE {own}) AS first_seq, \
@@ -82,69 +106,69 @@ pub(crate) async fn count(queue: &Queue) -> Result<Progress, StoreError> {
         store.micros("MIN(due_at)"),
         store.tables().queue,
         age = store.age("stored_at"),
-    );
-    let values = vec![queue.name.as_ref().into(); sql.matches('?').count()];
-    let found = store.fetch_one(COUNT, store.sql(&sql, values), |row| {
-        let head = QueueRow::read(row)?;
-        let first_delivered = row
-            .get::<Option<i64>>("first_seq")?
-            .filter(|seq| *seq <= head.delivered_seq);
-        let first_claim: Option<i64> = row.get("first_claim")?;
-        // `first_due` also finds a claim below the watermark, whose transaction has committed very late.
-        let due: [Option<i64>; 2] = [row.get("first_due")?, row.get("next_due")?];
-        let low = Watermark {
-            seq: head.low_seq,
-            due_at: row.get("low_due")?,
-        };
-        let first_seq = first_delivered.unwrap_or(head.delivered_seq + 1);
-        let next = low.next(
-            first_seq,
-            head.delivered_seq,
-            due.into_iter().flatten().min(),
-            row.get("read_at")?,
-        );
-        let unread = (head.last_seq - head.delivered_seq).max(0).cast_unsigned();
-        let mut backlog = ConsumerBacklog::default();
-        backlog.pending = unread + row.get::<u64>("undelivered")?;
-        backlog.ack_pending = row.get("unsettled")?;
-        backlog.blocked_keys = row.get("dead")?;
-        let progress = Progress {
-            pending: backlog,
-            redelivered: row.get("redelivered")?,
-            blocked: row.get("blocked")?,
-            first_seq,
-            oldest: row.get("oldest")?,
-            oldest_not_dead: row.get("oldest_not_dead")?,
-            watermarks: next.map(|next| (low, next)),
-            unclaimed: first_delivered.filter(|seq| first_claim.is_none_or(|claim| *seq < claim)),
-        };
-        Ok((head.copied_seq(), progress))
-    });
-    match found.await? {
-        Some((None, progress)) => Ok(progress),
-        Some((Some(copied_seq), progress)) => with_backfill(queue, copied_seq, progress).await,
-        None => Ok(Progress::default()),
-    }
+    )
 }
 
-/// As [`of`], for a subscription. Also moves the queue's watermarks.
-pub(crate) async fn track(queue: &Queue, after: Instant) -> Result<Progress, StoreError> {
+fn read_counts(row: Row<'_>) -> Result<QueueProgress, DbErr> {
+    let queue = QueueRow::read(row)?;
+    let first_message: Option<i64> = row.get("first_seq")?;
+    let first_delivered = first_message.filter(|seq| *seq <= queue.delivered_seq);
+    let first_seq = first_delivered.unwrap_or(queue.delivered_seq + 1);
+    let first_claim: Option<i64> = row.get("first_claim")?;
+
+    // `next_due` begins at the watermark. `first_due` also finds a claim below it, which was committed very late.
+    let due_times: [Option<i64>; 2] = [row.get("first_due")?, row.get("next_due")?];
+    let first_due = due_times.into_iter().flatten().min();
+    let watermark = Watermark {
+        seq: queue.low_seq,
+        due_at: row.get("low_due")?,
+    };
+    let next_watermark = watermark.next(
+        first_seq,
+        queue.delivered_seq,
+        first_due,
+        row.get("read_at")?,
+    );
+
+    let mut backlog = ConsumerBacklog::default();
+    backlog.pending = queue.unread().max(0).cast_unsigned() + row.get::<u64>("undelivered")?;
+    backlog.ack_pending = row.get("unsettled")?;
+    backlog.blocked_keys = row.get("dead")?;
+    Ok(QueueProgress {
+        backlog,
+        redelivered: row.get("redelivered")?,
+        blocked: row.get("blocked")?,
+        first_seq,
+        oldest: row.get("oldest")?,
+        oldest_not_dead: row.get("oldest_not_dead")?,
+        unclaimed_seq: first_delivered.filter(|seq| first_claim.is_none_or(|claim| *seq < claim)),
+        copied_seq: queue.copied_seq(),
+        watermark_move: next_watermark.map(|to| WatermarkMove {
+            from: watermark,
+            to,
+        }),
+    })
+}
+
+/// Returns the counts as [`of`] does, and also moves the queue's watermarks. Only a subscription calls this function.
+pub(crate) async fn track(queue: &Queue, after: Instant) -> Result<QueueProgress, StoreError> {
     let progress = of(queue, after).await?;
-    if let Some((old, new)) = progress.watermarks
-        && let Err(error) = new.store(queue, old).await
+    if let Some(WatermarkMove { from, to }) = progress.watermark_move
+        && let Err(error) = to.store(queue, from).await
     {
         tracing::debug!(queue = %queue.name, %error, "the low watermark stays until the next count");
     }
     Ok(progress)
 }
 
-/// Adds the messages of the stream that are not copied yet. Their number includes those of other subjects.
+/// Adds the stream's messages that the backfill has not reached. That count includes the messages of other subjects.
 async fn with_backfill(
     queue: &Queue,
     copied_seq: i64,
-    mut progress: Progress,
-) -> Result<Progress, StoreError> {
-    let (store, tables) = (&queue.store, queue.store.tables());
+    mut progress: QueueProgress,
+) -> Result<QueueProgress, StoreError> {
+    let store = &queue.store;
+    let tables = store.tables();
     let sql = format!(
         "SELECT (SELECT MAX(last_seq) FROM {}) - seq + 1 AS uncopied, {} AS age FROM {} \
          WHERE seq > ? ORDER BY seq LIMIT 1",
@@ -156,14 +180,14 @@ async fn with_backfill(
         Ok((row.get::<Option<u64>>("uncopied")?, row.get("age")?))
     });
     let (uncopied, age) = rest.await?.unwrap_or_default();
-    progress.pending.pending += uncopied.unwrap_or(0);
-    progress.pending.needs_backfill = true;
+    progress.backlog.pending += uncopied.unwrap_or(0);
+    progress.backlog.needs_backfill = true;
     progress.oldest = progress.oldest.max(age);
     progress.oldest_not_dead = progress.oldest_not_dead.max(age);
     Ok(progress)
 }
 
-/// How far the service's consumers are.
+/// Returns the progress of each consumer of the service whose queue has subjects.
 pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
     let sql = format!(
         "SELECT consumer, {} FROM {} WHERE subjects <> '' AND {} ORDER BY name",
@@ -171,21 +195,22 @@ pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>
         store.tables().queue,
         store.service.owns("service")
     );
-    let heads = store.fetch(COUNT, store.sql(&sql, vec![]), |row| {
+    let queues = store.fetch(COUNT, store.sql(&sql, vec![]), |row| {
         Ok((row.get("consumer")?, QueueRow::read(row)?))
     });
-    let (mut consumers, now) = (Vec::new(), Instant::now());
-    for (consumer, head) in heads.await? {
-        let own = of(&Queue::named(store, head.name), now).await?;
+    let mut consumers = Vec::new();
+    let now = Instant::now();
+    for (consumer, queue) in queues.await? {
+        let counts = of(&Queue::named(store, queue.name), now).await?;
         let mut progress = ConsumerProgress::default();
         progress.name = consumer;
         progress.stream = BrokerInfo::database().kind;
-        progress.subjects = head.subjects;
-        progress.pending = own.pending.pending;
-        progress.ack_pending = own.pending.ack_pending;
-        progress.redelivered = own.redelivered;
-        progress.oldest = own.oldest_not_dead;
-        progress.blocked_keys = own.pending.blocked_keys;
+        progress.subjects = queue.subjects;
+        progress.pending = counts.backlog.pending;
+        progress.ack_pending = counts.backlog.ack_pending;
+        progress.redelivered = counts.redelivered;
+        progress.oldest = counts.oldest_not_dead;
+        progress.blocked_keys = counts.backlog.blocked_keys;
         consumers.push(progress);
     }
     Ok(consumers)

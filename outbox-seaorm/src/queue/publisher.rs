@@ -1,4 +1,7 @@
-//! The publishing side of the broker in the database. It collects messages, so that many share one commit.
+//! The publishing side of the broker in the database. It collects messages into batches, so that many share one commit.
+//!
+//! A relay whose outbox belongs to the same store uses a [`RowWriter`], which also deletes the outbox rows in that
+//! commit. Any other caller uses the [`DatabasePublisher`].
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -17,14 +20,15 @@ use crate::{
     db::{batches::Batches, tables::Table},
 };
 
-/// The most requests of one commit.
-const REQUESTS: usize = 1000;
+/// The largest number of requests that share one commit.
+const MAX_BATCH: usize = 1000;
 
-/// The time from the start of a commit with so many requests to the start of the next one.
+/// Returns the time from the start of a commit with so many `requests` to the start of the next commit.
 ///
-/// A commit costs the server as much as dozens of messages. Above 500 requests per second, the interval grows to 20 ms. Below that
-/// rate, it shrinks to nothing. A backlog fills its commits without a pause.
-const fn interval(requests: usize) -> Duration {
+/// A commit costs the server as much as dozens of messages. Above 500 requests per second, the interval therefore grows
+/// to 20 ms, and the batches grow with it. Below that rate, the interval shrinks to zero. A backlog fills its batches
+/// without a pause.
+const fn commit_interval(requests: usize) -> Duration {
     Duration::from_millis(match requests {
         0..2 | 256.. => 0,
         2..10 => 2 * requests as u64,
@@ -32,41 +36,46 @@ const fn interval(requests: usize) -> Duration {
     })
 }
 
-type Answer<T> = Result<T, PublishFailure>;
-
-/// Stores messages whose rows its caller deletes. A relay of the same database uses a [`RowWriter`] instead.
+/// Stores messages. The caller deletes their outbox rows after the confirmation, as with any other broker.
 #[derive(Debug)]
 pub(super) struct DatabasePublisher {
     store: SeaOrm,
     gate: Arc<Mutex<SourceGate>>,
-    messages: Batches<WireMessage, Answer<PublishAck>>,
+    batches: Batches<WireMessage, Result<PublishAck, PublishFailure>>,
 }
 
 impl DatabasePublisher {
     pub(super) fn new(store: &SeaOrm) -> Self {
         let gate = Arc::<Mutex<SourceGate>>::default();
-        let shared = (store.clone(), Arc::clone(&gate));
-        let messages = Batches::paced(REQUESTS, interval, move |messages| {
-            let (store, gate) = shared.clone();
-            async move { publish(&store, &mut *gate.lock().await, messages).await }
+        let batches = Batches::paced(MAX_BATCH, commit_interval, {
+            let store = store.clone();
+            let gate = Arc::clone(&gate);
+            move |messages| {
+                let store = store.clone();
+                let gate = Arc::clone(&gate);
+                async move { publish_batch(&store, &mut *gate.lock().await, messages).await }
+            }
         });
         Self {
             store: store.clone(),
             gate,
-            messages,
+            batches,
         }
     }
 }
 
 impl Publisher for DatabasePublisher {
-    fn publish(&self, message: WireMessage) -> BoxFuture<'static, Answer<PublishAck>> {
-        let messages = self.messages.clone();
+    fn publish(
+        &self,
+        message: WireMessage,
+    ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>> {
+        let batches = self.batches.clone();
         let connected = check_connected(&self.store);
         Box::pin(async move {
             connected?;
             subject::validate(&message.subject)
                 .map_err(|error| PublishFailure::new(FailureKind::Rejected, error.to_string()))?;
-            messages.ask(message).await.unwrap_or_else(no_answer)
+            batches.ask(message).await.unwrap_or_else(no_answer)
         })
     }
 
@@ -75,13 +84,13 @@ impl Publisher for DatabasePublisher {
     }
 }
 
-/// Moves the rows of one outbox into the queues.
+/// Moves the rows of one outbox into the queues. Each request is a *run*: rows that move together and in their order.
 struct RowWriter {
     store: SeaOrm,
-    runs: Batches<Vec<EncodedRow>, Answer<WriteOutcome>>,
+    batches: Batches<Vec<EncodedRow>, Result<WriteOutcome, PublishFailure>>,
 }
 
-/// The writer for the outbox of `target`, if `publisher` belongs to the broker of `store`.
+/// Returns the writer for the outbox of `target`, or `None` if `publisher` does not belong to the broker of `store`.
 pub(crate) fn writer(
     store: &SeaOrm,
     target: &str,
@@ -91,53 +100,59 @@ pub(crate) fn writer(
     if !Arc::ptr_eq(&publisher.store.inner, &store.inner) {
         return None;
     }
-    let outbox = store.tables().outbox(target)?;
-    let shared = (store.clone(), Arc::clone(&publisher.gate), outbox.clone());
-    let runs = Batches::paced(REQUESTS, interval, move |runs| {
-        let (store, gate, outbox) = shared.clone();
-        async move { write(&store, &mut *gate.lock().await, &outbox, runs).await }
+    let outbox = store.tables().outbox(target)?.clone();
+    let gate = Arc::clone(&publisher.gate);
+    let batches = Batches::paced(MAX_BATCH, commit_interval, {
+        let store = store.clone();
+        move |runs| {
+            let store = store.clone();
+            let gate = Arc::clone(&gate);
+            let outbox = outbox.clone();
+            async move { write_batch(&store, &mut *gate.lock().await, &outbox, runs).await }
+        }
     });
     Some(Arc::new(RowWriter {
         store: store.clone(),
-        runs,
+        batches,
     }))
 }
 
 impl QueueWriter for RowWriter {
-    fn write(&self, rows: Vec<EncodedRow>) -> BoxFuture<'static, Answer<WriteOutcome>> {
-        let runs = self.runs.clone();
+    fn write(
+        &self,
+        rows: Vec<EncodedRow>,
+    ) -> BoxFuture<'static, Result<WriteOutcome, PublishFailure>> {
+        let batches = self.batches.clone();
         let connected = check_connected(&self.store);
         Box::pin(async move {
             connected?;
-            runs.ask(rows).await.unwrap_or_else(no_answer)
+            batches.ask(rows).await.unwrap_or_else(no_answer)
         })
     }
 }
 
-/// Stores the messages that `gate` lets pass. Returns an answer for each message.
-async fn publish(
+/// Stores the messages that `gate` does not hold back. Returns one result per message.
+async fn publish_batch(
     store: &SeaOrm,
     gate: &mut SourceGate,
     messages: Vec<WireMessage>,
-) -> Vec<Answer<PublishAck>> {
-    let stored = async {
-        gate.refresh(store).await?;
-        let passing = Vec::from_iter(
-            messages
-                .iter()
-                .filter(|message| pass(gate, message).is_ok()),
-        );
-        match passing.is_empty() {
-            true => Ok(0),
-            false => enqueue::store_messages(store, &passing).await,
+) -> Vec<Result<PublishAck, PublishFailure>> {
+    if let Err(error) = gate.refresh(store).await {
+        return vec![Err(publish_failure(&error)); messages.len()];
+    }
+    let admitted: Vec<_> = messages
+        .iter()
+        .filter(|message| check_gate(gate, message).is_ok())
+        .collect();
+    let mut sequence = 0;
+    if !admitted.is_empty() {
+        match enqueue::store_messages(store, &admitted).await {
+            Ok(before_first) => sequence = before_first.cast_unsigned(),
+            Err(error) => return vec![Err(publish_failure(&error)); messages.len()],
         }
-    };
-    let mut sequence = match stored.await {
-        Ok(before_first) => before_first.cast_unsigned(),
-        Err(error) => return vec![Err(failure(&error)); messages.len()],
-    };
-    let answer = |message| {
-        pass(gate, message)?;
+    }
+    let confirm = |message| {
+        check_gate(gate, message)?;
         sequence += 1;
         Ok(PublishAck {
             stream: STREAM.into(),
@@ -145,32 +160,37 @@ async fn publish(
             duplicate: false,
         })
     };
-    messages.iter().map(answer).collect()
+    messages.iter().map(confirm).collect()
 }
 
-/// Moves the runs that `gate` lets pass. Returns an answer for each run.
-async fn write(
+/// Moves the runs in which `gate` holds back no row. Returns one result per run.
+async fn write_batch(
     store: &SeaOrm,
     gate: &mut SourceGate,
     outbox: &Table,
     runs: Vec<Vec<EncodedRow>>,
-) -> Vec<Answer<WriteOutcome>> {
+) -> Vec<Result<WriteOutcome, PublishFailure>> {
     if let Err(error) = gate.refresh(store).await {
-        return vec![Err(failure(&error)); runs.len()];
+        return vec![Err(publish_failure(&error)); runs.len()];
     }
-    let pass_run = |run: &Vec<EncodedRow>| run.iter().try_for_each(|row| pass(gate, &row.message));
-    let passing = Vec::from_iter(runs.iter().filter(|run| pass_run(run).is_ok()).flatten());
-    let outcome = match passing.is_empty() {
-        true => Ok(WriteOutcome::Moved),
-        false => path::move_rows(store, outbox, &passing).await,
+    let check_run = |run: &Vec<EncodedRow>| {
+        run.iter()
+            .try_for_each(|row| check_gate(gate, &row.message))
     };
-    let outcome = outcome.map_err(|error| failure(&error));
+    let admitted = Vec::from_iter(runs.iter().filter(|run| check_run(run).is_ok()).flatten());
+    let outcome = if admitted.is_empty() {
+        Ok(WriteOutcome::Moved)
+    } else {
+        let moved = path::move_rows(store, outbox, &admitted).await;
+        moved.map_err(|error| publish_failure(&error))
+    };
     runs.iter()
-        .map(|run| pass_run(run).and(outcome.clone()))
+        .map(|run| check_run(run).and(outcome.clone()))
         .collect()
 }
 
-fn pass(gate: &SourceGate, message: &WireMessage) -> Answer<()> {
+/// Fails if the message has to wait until an ordered consumer has got the earlier events from its other broker.
+fn check_gate(gate: &SourceGate, message: &WireMessage) -> Result<(), PublishFailure> {
     let Some(consumer) = gate.holder_of(&message.subject) else {
         return Ok(());
     };
@@ -185,7 +205,7 @@ fn pass(gate: &SourceGate, message: &WireMessage) -> Answer<()> {
     not(feature = "testing"),
     allow(unused_variables, reason = "only a test can disconnect this broker")
 )]
-fn check_connected(store: &SeaOrm) -> Answer<()> {
+fn check_connected(store: &SeaOrm) -> Result<(), PublishFailure> {
     #[cfg(feature = "testing")]
     if store
         .inner
@@ -199,12 +219,13 @@ fn check_connected(store: &SeaOrm) -> Answer<()> {
     Ok(())
 }
 
-fn no_answer<T>() -> Answer<T> {
+fn no_answer<T>() -> Result<T, PublishFailure> {
     let message = "the tokio runtime has ended, or the database driver panicked";
     Err(PublishFailure::new(FailureKind::Disconnected, message))
 }
 
-fn failure(error: &StoreError) -> PublishFailure {
+/// Converts the error of a batch. The error concerns the whole batch, so it never rejects a message.
+fn publish_failure(error: &StoreError) -> PublishFailure {
     let kind = match error.kind() {
         StoreErrorKind::Unavailable | StoreErrorKind::Busy | StoreErrorKind::CommitUnknown => {
             FailureKind::Disconnected

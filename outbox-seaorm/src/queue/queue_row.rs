@@ -1,4 +1,11 @@
-//! The row of a queue: its subjects, its state and its numbers.
+//! Reads, locks and updates the row of a queue in `outbox_queue`.
+//!
+//! The row's numbers divide the queue's messages:
+//!
+//! ```text
+//!     deleted    │  claimed or deleted  │    unread    │
+//!             low_seq             delivered_seq     last_seq
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,22 +14,22 @@ use sea_orm::{DbErr, Statement, Value};
 use tokio::time::Instant;
 
 use crate::db::{
-    Db,
+    Db, SharedRow,
     dialect::{binds, padded},
     rows::Row,
     system_transaction::SystemTransaction,
 };
 
-/// The columns of a [`QueueRow`].
+/// The columns that [`QueueRow::read`] needs.
 pub(crate) const COLUMNS: &str =
     "name, subjects, copied_seqs, state, last_seq, delivered_seq, low_seq";
 
-/// Where a queue gets its messages from.
+/// The way on which a queue gets its messages. The module [`backfill`](super::stream::backfill) has the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueState {
     /// The publisher adds each new message.
     Live,
-    /// Undelivered messages are removed, to be copied again together with those of an added subject.
+    /// Unread messages are removed, to be copied again together with those of an added subject.
     Rewinding,
     /// The consumer copies its messages from the stream, until it reaches the end.
     Backfilling,
@@ -42,8 +49,8 @@ impl QueueState {
 pub(crate) struct QueueRow {
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
-    /// During a backfill: the number of the stream up to which each subject is copied. Stored as one line per subject.
-    pub(crate) copied: BTreeMap<String, i64>,
+    /// The stream's number up to which a backfill has copied each subject. The map is empty while the queue is live.
+    pub(crate) copied_seqs: BTreeMap<String, i64>,
     pub(crate) state: QueueState,
     /// The number of the last message.
     pub(crate) last_seq: i64,
@@ -55,31 +62,24 @@ pub(crate) struct QueueRow {
 
 impl QueueRow {
     pub(crate) fn read(row: Row<'_>) -> Result<Self, DbErr> {
-        let state: String = row.get("state")?;
-        let states = [
+        let state_name: String = row.get("state")?;
+        let state = [
             QueueState::Live,
             QueueState::Rewinding,
             QueueState::Backfilling,
-        ];
-        let state = states.into_iter().find(|known| known.as_str() == state);
-        let state = state.ok_or_else(|| DbErr::Type("`state` is unknown".to_owned()))?;
+        ]
+        .into_iter()
+        .find(|state| state.as_str() == state_name)
+        .ok_or_else(|| DbErr::Type("`state` is unknown".to_owned()))?;
         let subjects = Vec::from_iter(row.get::<String>("subjects")?.lines().map(str::to_owned));
-        let numbers = row
-            .get::<Option<String>>("copied_seqs")?
-            .unwrap_or_default();
-        // A subject whose number was deleted begins again.
-        let numbers = numbers
-            .lines()
-            .map(|line| line.parse().unwrap_or(0))
-            .chain(std::iter::repeat(0));
+        let copied_lines: Option<String> = row.get("copied_seqs")?;
+        let copied_seqs = match state {
+            QueueState::Live => BTreeMap::new(),
+            _ => parse_copied_seqs(&subjects, &copied_lines.unwrap_or_default()),
+        };
         Ok(Self {
             name: row.get("name")?,
-            copied: subjects
-                .iter()
-                .filter(|_| state != QueueState::Live)
-                .cloned()
-                .zip(numbers)
-                .collect(),
+            copied_seqs,
             subjects,
             state,
             last_seq: row.get("last_seq")?,
@@ -88,16 +88,21 @@ impl QueueRow {
         })
     }
 
-    /// Whether this row proves that the queue has no message, and no older ones to copy.
+    /// Returns the number of messages that no process has claimed yet.
+    pub(crate) const fn unread(&self) -> i64 {
+        self.last_seq - self.delivered_seq
+    }
+
+    /// Returns whether this row proves that the queue has no message, and no older ones to copy.
     pub(crate) fn is_drained(&self) -> bool {
         self.state == QueueState::Live
             && self.delivered_seq == self.last_seq
             && self.low_seq > self.last_seq
     }
 
-    /// A backfill still needs the stream's messages after this number.
+    /// Returns the stream's number after which the queue's backfill continues, or `None` without a backfill.
     pub(crate) fn copied_seq(&self) -> Option<i64> {
-        self.copied.values().copied().min()
+        self.copied_seqs.values().copied().min()
     }
 
     pub(crate) fn wants(&self, subject: &str) -> bool {
@@ -105,13 +110,13 @@ impl QueueRow {
         filters.any(|filter| subject::matches(filter, subject))
     }
 
-    pub(crate) fn has_all(&self, subjects: &[String]) -> bool {
+    pub(crate) fn has_subjects(&self, subjects: &[String]) -> bool {
         subjects
             .iter()
             .all(|subject| self.subjects.contains(subject))
     }
 
-    /// Writes all columns except the watermark. The row is locked.
+    /// Returns the statement that writes this row back, except its watermarks. The caller must have locked the row.
     pub(crate) fn update(&self, store: &Db) -> Statement {
         let sql = format!(
             "UPDATE {} SET subjects = ?, copied_seqs = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
@@ -120,7 +125,7 @@ impl QueueRow {
         let copied = self
             .subjects
             .iter()
-            .map(|subject| self.copied.get(subject).unwrap_or(&0).to_string());
+            .map(|subject| self.copied_seqs.get(subject).unwrap_or(&0).to_string());
         let values = vec![
             self.subjects.join("\n").into(),
             (self.state != QueueState::Live)
@@ -135,6 +140,16 @@ impl QueueRow {
     }
 }
 
+/// Parses the column `copied_seqs`, which has one line per subject. A subject without a valid line is copied from the
+/// beginning.
+fn parse_copied_seqs(subjects: &[String], lines: &str) -> BTreeMap<String, i64> {
+    let seqs = lines
+        .lines()
+        .map(|line| line.parse().unwrap_or(0))
+        .chain(std::iter::repeat(0));
+    subjects.iter().cloned().zip(seqs).collect()
+}
+
 fn select(store: &Db, name: &str, lock: &str) -> Statement {
     let sql = format!(
         "SELECT {COLUMNS} FROM {} WHERE name = ?{lock}",
@@ -143,30 +158,31 @@ fn select(store: &Db, name: &str, lock: &str) -> Statement {
     store.sql(&sql, vec![name.into()])
 }
 
-/// Reads a queue without a lock. `None` if it does not exist.
+/// Reads a queue's row without a lock. Returns `None` if the queue does not exist.
 pub(crate) async fn get(store: &Db, name: &str) -> Result<Option<QueueRow>, StoreError> {
     store
         .fetch_one("look for a queue", select(store, name, ""), QueueRow::read)
         .await
 }
 
-/// Reads [`COLUMNS`] and `read_at` of a queue, with a query that the service's queues [share](Db::fetch_shared).
-pub(crate) async fn shared<T>(
+/// Reads [`COLUMNS`] and the database's time `read_at` for one queue, with a query that has begun after `after`.
+///
+/// All queues of the service [share](Db::fetch_shared) that query.
+pub(crate) async fn read_shared<T>(
     store: &Db,
     name: &str,
     after: Instant,
     read: fn(Row<'_>) -> Result<T, DbErr>,
-) -> Result<(Option<T>, Instant), StoreError> {
+) -> Result<SharedRow<T>, StoreError> {
     let sql = format!(
         "SELECT {COLUMNS}, {} AS read_at FROM {} WHERE {}",
         store.dialect().micros(&store.now()),
         store.tables().queue,
         store.service.sees("service")
     );
-    let shared = store
+    store
         .fetch_shared("look into the queues", &sql, name, after, read)
-        .await?;
-    Ok((shared.row, shared.read_at))
+        .await
 }
 
 /// Reads the queues of all services without a lock.
@@ -177,7 +193,7 @@ pub(crate) async fn all(store: &Db) -> Result<Vec<QueueRow>, StoreError> {
         .await
 }
 
-/// Locks a queue. `None` if it does not exist.
+/// Locks a queue's row, and waits for the lock if necessary. Returns `None` if the queue does not exist.
 pub(crate) async fn lock(
     tx: &SystemTransaction<'_>,
     name: &str,
@@ -186,18 +202,13 @@ pub(crate) async fn lock(
     Ok(tx.fetch(statement, QueueRow::read).await?.pop())
 }
 
-/// Locks a queue. `None` if it does not exist, or if another transaction has locked it.
+/// Locks a queue's row without waiting. Returns `None` if the queue does not exist, or if its row is already locked.
 pub(crate) async fn try_lock(
     tx: &SystemTransaction<'_>,
     name: &str,
 ) -> Result<Option<QueueRow>, StoreError> {
-    Ok(tx
-        .fetch(
-            select(tx.db, name, tx.db.dialect().skip_locked()),
-            QueueRow::read,
-        )
-        .await?
-        .pop())
+    let statement = select(tx.db, name, tx.db.dialect().skip_locked());
+    Ok(tx.fetch(statement, QueueRow::read).await?.pop())
 }
 
 /// Locks the live queues of all services that may want one of these subjects.
@@ -207,56 +218,68 @@ pub(crate) async fn lock_live(
     tx: &SystemTransaction<'_>,
     subjects: &BTreeSet<&str>,
 ) -> Result<Vec<QueueRow>, StoreError> {
-    /// PostgreSQL compares up to so many subjects with each filter, which saves a round trip.
+    /// Up to this number of subjects, a database that can match subjects does so itself, which saves a round trip.
     const FEW: usize = 8;
-    let (store, dialect) = (tx.db, tx.db.dialect());
+    let store = tx.db;
+    let dialect = store.dialect();
     let live = format!(
         "SELECT {COLUMNS} FROM {}{} WHERE state = 'live' AND subjects <> ''",
         store.tables().queue,
         dialect.by_primary_key()
     );
-    let (condition, values) = if let Some(condition) = dialect.may_want_subjects()
+    let lock_where = |condition: &str, values| {
+        let sql = format!(
+            "{live} AND {condition} ORDER BY name{}",
+            dialect.for_update()
+        );
+        store.sql(&sql, values)
+    };
+    if let Some(may_want) = dialect.may_want_subjects()
         && subjects.len() <= FEW
     {
-        (
-            condition.to_owned(),
-            vec![Vec::from_iter(subjects.iter().copied()).join("\n").into()],
-        )
-    } else {
-        let mut heads = tx.fetch(store.sql(&live, vec![]), QueueRow::read).await?;
-        heads.retain(|head| subjects.iter().any(|subject| head.wants(subject)));
-        if heads.is_empty() || dialect.for_update().is_empty() {
-            return Ok(heads);
-        }
-        let names: Vec<Value> = padded(&heads)
-            .map(|head| head.name.as_str().into())
-            .collect();
-        (format!("name IN ({})", binds(names.len())), names)
-    };
-    let sql = format!(
-        "{live} AND {condition} ORDER BY name{}",
-        dialect.for_update()
-    );
-    tx.fetch(store.sql(&sql, values), QueueRow::read).await
+        let lines = Vec::from_iter(subjects.iter().copied()).join("\n");
+        return tx
+            .fetch(lock_where(may_want, vec![lines.into()]), QueueRow::read)
+            .await;
+    }
+
+    let mut queues = tx.fetch(store.sql(&live, vec![]), QueueRow::read).await?;
+    queues.retain(|queue| subjects.iter().any(|subject| queue.wants(subject)));
+    // A database without row locks has locked all tables for this transaction, so the rows above are current.
+    if queues.is_empty() || dialect.for_update().is_empty() {
+        return Ok(queues);
+    }
+    let names: Vec<Value> = padded(&queues)
+        .map(|queue| queue.name.as_str().into())
+        .collect();
+    let has_name = format!("name IN ({})", binds(names.len()));
+    tx.fetch(lock_where(&has_name, names), QueueRow::read).await
 }
 
-/// Records `last_seq` and `delivered_seq` of locked queues.
-pub(crate) fn set_numbers(store: &Db, queues: &[(&str, i64, i64)]) -> Statement {
+/// The new numbers of a queue after messages were added or claimed.
+pub(crate) struct QueuePosition<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) last_seq: i64,
+    pub(crate) delivered_seq: i64,
+}
+
+/// Returns the statement that writes the positions of queues. The caller must have locked their rows.
+pub(crate) fn set_positions(store: &Db, queues: &[QueuePosition<'_>]) -> Statement {
     let cases = vec!["WHEN ? THEN ?"; queues.len()].join(" ");
     let sql = format!(
-        "UPDATE {} SET last_seq = CASE name {cases} ELSE last_seq END, delivered_seq = CASE name {cases} ELSE delivered_seq END \
+        "UPDATE {} SET last_seq = CASE name {cases} ELSE last_seq END, \
+         delivered_seq = CASE name {cases} ELSE delivered_seq END \
          WHERE name IN ({})",
         store.tables().queue,
         binds(queues.len())
     );
-    let last = queues.iter().map(|(name, last, _)| (*name, *last));
-    let delivered = queues
-        .iter()
-        .map(|(name, _, delivered)| (*name, *delivered));
-    let mut values: Vec<Value> = last
-        .chain(delivered)
-        .flat_map(|(name, number)| [name.into(), number.into()])
-        .collect();
-    values.extend(queues.iter().map(|(name, ..)| Value::from(*name)));
+    let mut values: Vec<Value> = Vec::new();
+    for queue in queues {
+        values.extend([queue.name.into(), queue.last_seq.into()]);
+    }
+    for queue in queues {
+        values.extend([queue.name.into(), queue.delivered_seq.into()]);
+    }
+    values.extend(queues.iter().map(|queue| Value::from(queue.name)));
     store.sql(&sql, values)
 }

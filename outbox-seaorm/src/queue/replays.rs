@@ -1,4 +1,4 @@
-//! Replayed dead letters in the queue of an ordered consumer. There they pass the chain of their key, like each new message.
+//! Puts replayed dead letters into the queue of an ordered consumer, where they wait for their key like new messages.
 //!
 //! The row of such a message has the stream [`LETTERS`] as its origin, and the letter's number as its position.
 
@@ -11,11 +11,11 @@ use outbox_core::{
 use sea_orm::{DbErr, Value};
 
 use super::{
-    consumer_queue::Queue,
-    enqueue::{self, Copy},
+    consumer_queue::{Queue, SeqFilter},
+    insert::{NewMessageRow, insert_rows},
     message,
     message::LETTERS,
-    queue_row::{self, QueueRow},
+    queue_row::{self, QueuePosition, QueueRow},
 };
 use crate::{
     SeaOrm,
@@ -33,10 +33,10 @@ const READ: &str = "read the dead letters of replays";
 pub(crate) const COLUMNS: &str = "number, replays, reason, fingerprint";
 
 /// A dead letter on its way into the queue.
-pub(crate) struct Replay {
+pub(crate) struct RequeuedLetter {
     pub(crate) number: u64,
     pub(crate) message: WireMessage,
-    /// Its number in the queue, if it blocks its key there.
+    /// The number of the letter's dead message in the queue, if that message blocks its key.
     pub(crate) blocking_seq: Option<i64>,
 }
 
@@ -54,39 +54,49 @@ pub(crate) fn replayed(row: Row<'_>) -> Result<Replayed, DbErr> {
 pub(crate) async fn add(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
-    head: &QueueRow,
-    replays: &[Replay],
+    row: &QueueRow,
+    letters: &[RequeuedLetter],
     now: SystemTime,
 ) -> Result<(), StoreError> {
     let store = &queue.store;
-    let blocking: Vec<_> = replays.iter().filter_map(|it| it.blocking_seq).collect();
-    let mut places = revive(queue, tx, &blocking).await?;
-    let mut last_seq = head.last_seq;
-    let mut copies = Vec::new();
-    for replay in replays {
-        let place = places
+    let blocking: Vec<_> = letters
+        .iter()
+        .filter_map(|letter| letter.blocking_seq)
+        .collect();
+    let mut vacated_seqs = revive(queue, tx, &blocking).await?;
+    let mut last_seq = row.last_seq;
+    let mut rows = Vec::new();
+    for letter in letters {
+        let own_place = vacated_seqs
             .iter()
-            .position(|seq| Some(*seq) == replay.blocking_seq);
-        let seq = place.map(|it| places.swap_remove(it)).unwrap_or_else(|| {
+            .position(|seq| Some(*seq) == letter.blocking_seq);
+        let seq = if let Some(index) = own_place {
+            vacated_seqs.swap_remove(index)
+        } else {
             last_seq += 1;
             last_seq
-        });
-        copies.push(Copy {
+        };
+        rows.push(NewMessageRow {
             queue: Some(&queue.name),
             seq,
-            stream: LETTERS,
-            number: replay.number.cast_signed(),
+            origin_stream: LETTERS,
+            origin_seq: letter.number.cast_signed(),
             stored_at: now,
-            message: &replay.message,
+            message: &letter.message,
         });
     }
-    let mut statements = enqueue::insert(tx, &copies).await?;
-    let numbers = (&*queue.name, last_seq, head.delivered_seq);
-    statements.push(queue_row::set_numbers(store, &[numbers]));
+    let position = QueuePosition {
+        name: &queue.name,
+        last_seq,
+        delivered_seq: row.delivered_seq,
+    };
+    let mut statements = insert_rows(tx, &rows).await?;
+    statements.push(queue_row::set_positions(store, &[position]));
     tx.execute_all(statements).await
 }
 
-/// Makes dead claims due, and deletes their messages. Returns their numbers.
+/// Makes the dead claims among `seqs` due, and deletes their messages. Returns their numbers, under which the caller
+/// inserts the replays.
 async fn revive(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -97,37 +107,47 @@ async fn revive(
     }
     let store = &queue.store;
     let claims = &store.tables().queue_claim;
-    let (these, values) = queue.these(seqs);
-    let select = format!("SELECT seq FROM {claims} WHERE {these} AND state = 'dead'");
-    let dead = tx.fetch(store.sql(&select, values), |row| row.get("seq"));
-    let dead: Vec<i64> = dead.await?;
+    let SeqFilter { condition, values } = queue.seq_filter(seqs);
+    let select = format!("SELECT seq FROM {claims} WHERE {condition} AND state = 'dead'");
+    let dead: Vec<i64> = tx
+        .fetch(store.sql(&select, values), |row| row.get("seq"))
+        .await?;
     if !dead.is_empty() {
-        let (these, values) = queue.these(&dead);
+        let SeqFilter { condition, values } = queue.seq_filter(&dead);
         let update = format!(
-            "UPDATE {claims} SET state = 'active', deliveries = 0, due_at = {} WHERE {these}",
+            "UPDATE {claims} SET state = 'active', deliveries = 0, due_at = {} WHERE {condition}",
             store.now()
         );
-        let delete = format!("DELETE FROM {} WHERE {these}", store.tables().queue_message);
-        let delete = store.sql(&delete, values.clone());
-        tx.execute_all(vec![delete, store.sql(&update, values)])
-            .await?;
+        let delete = format!(
+            "DELETE FROM {} WHERE {condition}",
+            store.tables().queue_message
+        );
+        tx.execute_all(vec![
+            store.sql(&delete, values.clone()),
+            store.sql(&update, values),
+        ])
+        .await?;
     }
     Ok(dead)
 }
 
-/// Gives the replays among these messages their dead letters and their origins. A replay without a letter stays a plain message.
+/// Looks up the dead letter of each replay among `messages`, and restores the replay's original position.
+///
+/// A replay whose letter no longer exists is delivered as a plain message.
 pub(super) async fn identify(
     store: &SeaOrm,
     messages: &mut [ClaimedMessage],
 ) -> Result<(), StoreError> {
-    let messages = messages.iter_mut().map(|claimed| &mut claimed.stored);
-    let replays: Vec<&mut StoredMessage> =
-        messages.filter(|it| it.origin.stream == LETTERS).collect();
+    let replays: Vec<&mut StoredMessage> = messages
+        .iter_mut()
+        .map(|claimed| &mut claimed.stored)
+        .filter(|stored| stored.origin.stream == LETTERS)
+        .collect();
     if replays.is_empty() {
         return Ok(());
     }
     let numbers: Vec<Value> = padded(&replays)
-        .map(|it| signed(it.origin.sequence))
+        .map(|stored| signed(stored.origin.sequence))
         .collect();
     let sql = format!(
         "SELECT {COLUMNS}, origin_stream, origin_seq, {} AS stored_micros FROM {} WHERE number IN ({})",

@@ -3,8 +3,8 @@
 //! The other broker can still have earlier events of an ordered consumer. So a new leader of the relay holds back that
 //! consumer's subjects until the transfer has moved those events into the queue.
 //!
-//! The transfer counts in its lease each time that it finds the other broker empty. The first count after the takeover can
-//! be of an earlier check. The second one cannot.
+//! Each time that the transfer finds the other broker empty, it increments a counter in its lease. The first increment
+//! after the takeover can stem from a check before the takeover. So the gate waits for the second increment.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,9 @@ use crate::SeaOrm;
 
 const READ: &str = "check whether ordered consumers have left their other broker";
 
-/// The name of the lease of the transfer from `broker` into a queue. While a service changes its broker, a queue has two transfers.
+/// Returns the name of the lease for the transfer from `broker` into `queue`.
+///
+/// The name depends on the broker, because a queue has two transfers while its service changes brokers.
 pub(crate) fn transfer_lease(queue: &str, broker: &BrokerInfo) -> String {
     if !broker.is_source {
         return format!("transfer {queue}");
@@ -29,7 +31,7 @@ pub(crate) fn transfer_lease(queue: &str, broker: &BrokerInfo) -> String {
     format!("transfer {queue} {:08x}", id.as_fields().0)
 }
 
-/// How often the source of a transfer has had no more messages. `None` if the transfer has never had its lease.
+/// Returns how often a transfer has found its broker empty, or `None` if no process has ever held the transfer's lease.
 pub(crate) async fn times_caught_up(
     store: &SeaOrm,
     lease: &str,
@@ -44,63 +46,79 @@ pub(crate) async fn times_caught_up(
         .await
 }
 
-/// The gate of one leader.
+/// The subjects that one leader of the relay still holds back.
 #[derive(Debug, Default)]
 pub(crate) struct SourceGate {
+    /// All transfers have caught up. An open gate never closes again.
     is_open: bool,
-    /// The counts at the takeover, by lease.
+    /// The counter of each transfer at the takeover, by the name of its lease.
     first_counts: HashMap<String, i64>,
-    /// The queues that still wait, with their subjects.
-    waiting: Vec<(String, Vec<String>)>,
+    unfinished: Vec<OrderedTransfer>,
+}
+
+/// A transfer that moves the messages of an ordered consumer from another broker into its queue.
+#[derive(Debug)]
+struct OrderedTransfer {
+    queue: String,
+    lease: String,
+    subjects: Vec<String>,
 }
 
 impl SourceGate {
-    /// Needs no statement once all transfers have caught up.
+    /// Checks which transfers have caught up. Once the gate is open, this function runs no statement.
     pub(crate) async fn refresh(&mut self, store: &SeaOrm) -> Result<(), StoreError> {
         if self.is_open {
             return Ok(());
         }
-        let mut waiting = Vec::new();
-        for (queue, lease, subjects) in store.processes().await?.iter().flat_map(transfers) {
-            let count = times_caught_up(store, &lease).await?.unwrap_or(0);
-            let first = self.first_counts.entry(lease).or_insert(count);
-            // The lease's row may have been deleted.
-            *first = count.min(*first);
-            if count < *first + 2 {
-                waiting.push((queue, subjects));
+        let mut unfinished = Vec::new();
+        for transfer in store.processes().await?.iter().flat_map(ordered_transfers) {
+            let count = times_caught_up(store, &transfer.lease).await?.unwrap_or(0);
+            let first_count = self
+                .first_counts
+                .entry(transfer.lease.clone())
+                .or_insert(count);
+            // If the lease's row was deleted, its counter has begun again at zero.
+            *first_count = count.min(*first_count);
+            if count < *first_count + 2 {
+                unfinished.push(transfer);
             }
         }
-        (self.is_open, self.waiting) = (waiting.is_empty(), waiting);
+        self.is_open = unfinished.is_empty();
+        self.unfinished = unfinished;
         Ok(())
     }
 
-    /// The consumer for which events of this subject have to wait.
+    /// Returns the queue for whose transfer the events of `subject` have to wait.
     pub(crate) fn holder_of(&self, subject: &str) -> Option<&str> {
-        let holds = |subjects: &[String]| {
-            subjects
-                .iter()
-                .any(|filter| subject::matches(filter, subject))
-        };
-        let mut waiting = self.waiting.iter();
-        waiting
-            .find(|(_, subjects)| holds(subjects))
-            .map(|(queue, _)| queue.as_str())
+        let matches = |filter: &String| subject::matches(filter, subject);
+        self.unfinished
+            .iter()
+            .find(|transfer| transfer.subjects.iter().any(matches))
+            .map(|transfer| transfer.queue.as_str())
     }
 }
 
-/// The queues, leases and subjects of the ordered consumers with which a process reads another broker.
-fn transfers(process: &Process) -> Vec<(String, String, Vec<String>)> {
+/// Lists the transfers of a process's ordered consumers. The list is empty unless the process is live and uses another
+/// broker.
+fn ordered_transfers(process: &Process) -> Vec<OrderedTransfer> {
     let description = &process.description;
-    let broker = description.targets.first().map(|target| &target.broker);
-    let Some(broker) = broker.filter(|broker| !broker.is_database() && process.is_live()) else {
+    let Some(broker) = description.targets.first().map(|target| &target.broker) else {
         return Vec::new();
     };
-    let ordered = description.consumers.iter().filter(|it| it.ordered);
-    ordered
+    if broker.is_database() || !process.is_live() {
+        return Vec::new();
+    }
+    description
+        .consumers
+        .iter()
+        .filter(|consumer| consumer.ordered)
         .map(|consumer| {
             let queue = format!("{}.{}", process.service, consumer.name);
-            let lease = transfer_lease(&queue, broker);
-            (queue, lease, consumer.subjects.clone())
+            OrderedTransfer {
+                lease: transfer_lease(&queue, broker),
+                queue,
+                subjects: consumer.subjects.clone(),
+            }
         })
         .collect()
 }

@@ -1,4 +1,4 @@
-//! The low watermarks of a queue. Below them, its indexes have only deleted rows.
+//! Maintains the low watermarks of a queue. Below the watermarks, the queue's indexes have only deleted rows.
 //!
 //! While an old snapshot needs deleted rows, PostgreSQL and MySQL keep them in their indexes. A recurring statement that
 //! began at the start of an index would read more of them each time.
@@ -13,20 +13,21 @@ use super::consumer_queue::Queue;
 use crate::db::{Db, clock::duration_micros};
 
 const MOVE: &str = "move the low watermark of a queue";
-/// Behind a message that stays, `due_at` moves after so many later messages.
-const STEP: i64 = 1000;
-/// A claim can become visible so long after the time that it has.
+/// While an old message keeps `seq` from moving, `due_at` moves only after so many later messages were claimed.
+const PINNED_AFTER: i64 = 1000;
+/// The longest time from the due time of a claim to its commit. The watermark `due_at` lags by this margin, so that it
+/// does not pass a claim that is not yet visible.
 const LATE_COMMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Watermark {
     /// No message and no claim has a lower number.
     pub(crate) seq: i64,
-    /// No claim is due earlier. In microseconds since 1970.
+    /// No claim is due before this time, which is in microseconds since 1970.
     pub(crate) due_at: i64,
 }
 
-/// The expression for a queue's [`Watermark::seq`]. Its parameter is the queue's name.
+/// Returns a subquery for a queue's [`Watermark::seq`]. Its parameter is the queue's name.
 pub(crate) fn low_seq(store: &Db) -> String {
     format!(
         "(SELECT low_seq FROM {} WHERE name = ?)",
@@ -34,7 +35,7 @@ pub(crate) fn low_seq(store: &Db) -> String {
     )
 }
 
-/// The same for [`Watermark::due_at`].
+/// Returns a subquery for a queue's [`Watermark::due_at`]. Its parameter is the queue's name.
 pub(crate) fn low_due_at(store: &Db) -> String {
     format!(
         "(SELECT low_due_at FROM {} WHERE name = ?)",
@@ -43,7 +44,9 @@ pub(crate) fn low_due_at(store: &Db) -> String {
 }
 
 impl Watermark {
-    /// The watermark that should replace this one, from what a query has found at the time `now`.
+    /// Returns the watermark that should replace this one, or `None` if an update is not worth its write.
+    ///
+    /// The arguments are what one query has found at the database's time `now`.
     pub(crate) fn next(
         self,
         first_seq: i64,
@@ -56,14 +59,16 @@ impl Watermark {
             seq: first_seq,
             due_at: first_due.unwrap_or(i64::MAX).min(now - margin),
         };
-        // A message that stays for long keeps `seq` low, and must not keep `due_at` low.
-        let is_pinned = delivered_seq - self.seq >= STEP && next.due_at - self.due_at > 4 * margin;
+        // A message that stays for long pins `seq`. `due_at` must still move, or each fetch would scan more deleted claims.
+        let is_pinned =
+            delivered_seq - self.seq >= PINNED_AFTER && next.due_at - self.due_at > 4 * margin;
         (next.seq > self.seq || is_pinned || next.due_at < self.due_at).then_some(next)
     }
 
-    /// Replaces `old`, unless the queue was created again, or another process was first.
+    /// Writes this watermark, unless the queue was created again or another process has already replaced `old`.
     pub(crate) async fn store(self, queue: &Queue, old: Self) -> Result<(), StoreError> {
-        let (store, time) = (&queue.store, queue.store.time_parameter());
+        let store = &queue.store;
+        let time = store.time_parameter();
         let sql = format!(
             "UPDATE {} SET low_seq = ?, low_due_at = {time} WHERE name = ? AND low_seq = ? AND delivered_seq >= ?",
             store.tables().queue

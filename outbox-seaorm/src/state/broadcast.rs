@@ -1,4 +1,7 @@
-//! The messages that one instance has read from the stream and not settled. They exist only in its memory.
+//! The buffer of a consumer that runs on every instance.
+//!
+//! The buffer holds the messages that this instance has read from the stream and has not settled. No table records
+//! them, so their retries also wait in memory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,111 +17,142 @@ use tokio::{sync::Notify, time::Instant};
 use super::{in_flight::InFlightToken, stored::StoredMessage};
 use crate::Clock;
 
-/// No further messages are read while so many wait for their retry.
+/// The reader stops while so many messages wait for their retry, which bounds the memory.
 const MAX_RETRIES: usize = 10_000;
-/// The longest delay of a retry, so that adding it to a time cannot overflow.
+/// The longest delay of a retry, so that adding the delay to a time cannot overflow.
 const LONGEST_DELAY: Duration = Duration::from_hours(24 * 365);
 
+/// The messages of one consumer that runs on every instance. A reader task fills the buffer, and pulls empty it.
 #[derive(Debug)]
 pub(crate) struct BroadcastBuffer {
-    pub(crate) state: Mutex<State>,
-    /// Messages were read, or returned for a retry.
+    pub(crate) state: Mutex<BroadcastState>,
+    /// The signal for the pull that messages were read, or were returned for a retry.
     pub(crate) added: Notify,
-    /// The stream has new messages, or there is room for them.
-    pub(crate) read: Notify,
+    /// The signal for the reader that the stream has new messages, or that the buffer has room again.
+    pub(crate) wake_reader: Notify,
     clock: Clock,
-    /// The time of the opening by the system's clock, which can jump, and by one that cannot.
-    opened: (SystemTime, Instant),
+    /// The system's time when the buffer was created.
+    created_at: SystemTime,
+    /// The monotonic time when the buffer was created. Due times count from here, because the system's time can jump.
+    created_instant: Instant,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct BroadcastState {
     /// The stream is read up to this number.
     pub(crate) read_seq: i64,
     /// The stream's last number at the last read.
     pub(crate) last_seq: i64,
-    pub(crate) unread: VecDeque<StoredMessage>,
-    /// Why the last read has failed.
+    /// The messages that wait for their first delivery.
+    pub(crate) undelivered: VecDeque<StoredMessage>,
+    /// The error of the last read, if that read has failed.
     pub(crate) error: Option<String>,
-    /// Messages and their deliveries so far, by due time and number.
-    retries: BTreeMap<(SystemTime, u64), (StoredMessage, u64)>,
+    retries: BTreeMap<RetryKey, BroadcastMessage>,
+    /// The number of deliveries whose handle still exists.
     running: u64,
 }
 
-impl State {
+/// The order of retries: by due time, and then by the message's number in the stream.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RetryKey {
+    due_at: SystemTime,
+    sequence: u64,
+}
+
+#[derive(Debug, Clone)]
+struct BroadcastMessage {
+    stored: StoredMessage,
+    /// The number of deliveries so far.
+    deliveries: u64,
+}
+
+impl BroadcastState {
     pub(crate) fn has_room(&self) -> bool {
-        self.unread.is_empty() && self.retries.len() < MAX_RETRIES
+        self.undelivered.is_empty() && self.retries.len() < MAX_RETRIES
+    }
+
+    /// Removes the first retry that is due, or else the first new message.
+    fn pop(&mut self, now: SystemTime) -> Option<BroadcastMessage> {
+        if let Some(retry) = self.retries.first_entry()
+            && retry.key().due_at <= now
+        {
+            return Some(retry.remove());
+        }
+        let stored = self.undelivered.pop_front()?;
+        Some(BroadcastMessage {
+            stored,
+            deliveries: 0,
+        })
     }
 }
 
 impl BroadcastBuffer {
     pub(crate) fn new(read_seq: i64, clock: Clock) -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(BroadcastState {
                 read_seq,
                 last_seq: read_seq,
-                ..State::default()
+                ..BroadcastState::default()
             }),
             added: Notify::new(),
-            read: Notify::new(),
+            wake_reader: Notify::new(),
             clock,
-            opened: (SystemTime::now(), Instant::now()),
+            created_at: SystemTime::now(),
+            created_instant: Instant::now(),
         }
     }
 
     fn now(&self) -> SystemTime {
         match &self.clock {
             Clock::Manual(clock) => clock.now(),
-            Clock::Database => self.opened.0 + self.opened.1.elapsed(),
+            Clock::Database => self.created_at + self.created_instant.elapsed(),
         }
     }
 
-    /// Takes up to `demand` messages: due retries first.
+    /// Takes up to `demand` messages. Due retries come before new messages.
     pub(crate) fn take(
         self: &Arc<Self>,
         demand: usize,
         in_flight: &InFlightToken,
     ) -> Vec<Delivered> {
-        let (now, mut state, mut taken) = (self.now(), self.state.lock(), Vec::new());
-        while taken.len() < demand {
-            let due = state.retries.first_entry().filter(|it| it.key().0 <= now);
-            let due = due.map(|entry| entry.remove());
-            let Some((stored, before)) = due.or_else(|| Some((state.unread.pop_front()?, 0)))
-            else {
-                break;
-            };
+        let now = self.now();
+        let mut state = self.state.lock();
+        let mut taken = Vec::new();
+        while taken.len() < demand
+            && let Some(mut message) = state.pop(now)
+        {
+            message.deliveries += 1;
             state.running += 1;
             taken.push(Delivered {
-                message: stored.message.clone(),
-                origin: stored.origin.clone(),
-                deliveries: before + 1,
+                message: message.stored.message.clone(),
+                origin: message.stored.origin.clone(),
+                deliveries: message.deliveries,
                 replay: None,
                 handle: Box::new(BroadcastDelivery {
-                    tail: Arc::clone(self),
-                    stored,
-                    deliveries: before + 1,
+                    buffer: Arc::clone(self),
+                    message,
                     _in_flight: in_flight.clone(),
                 }),
             });
         }
         if state.has_room() && state.read_seq < state.last_seq {
-            self.read.notify_one();
+            self.wake_reader.notify_one();
         }
         taken
     }
 
-    /// The time until the next retry.
+    /// Returns the time until the next retry is due.
     pub(crate) fn next_due(&self) -> Option<Duration> {
-        let (due, _) = *self.state.lock().retries.first_key_value()?.0;
-        Some(due.duration_since(self.now()).unwrap_or_default())
+        let due_at = self.state.lock().retries.keys().next()?.due_at;
+        Some(due_at.duration_since(self.now()).unwrap_or_default())
     }
 
-    /// Messages that are not read yet count with those of other subjects.
+    /// Counts the unsettled messages. All unread messages of the stream count, also those of other subjects.
     pub(crate) fn backlog(&self) -> ConsumerBacklog {
         let state = self.state.lock();
-        let ahead = u64::try_from(state.last_seq - state.read_seq).unwrap_or_default();
+        let unread = u64::try_from(state.last_seq - state.read_seq).unwrap_or_default();
         let mut backlog = ConsumerBacklog::default();
-        backlog.pending = ahead + state.unread.len() as u64;
+        backlog.pending = unread + state.undelivered.len() as u64;
         backlog.ack_pending = state.running + state.retries.len() as u64;
         backlog
     }
@@ -129,12 +163,11 @@ impl BroadcastBuffer {
     }
 }
 
-/// A delivered message. It is settled when this is dropped.
+/// One delivery from a [`BroadcastBuffer`]. Dropping it settles the message, unless `nak` has scheduled a retry.
 #[derive(Debug)]
-pub(crate) struct BroadcastDelivery {
-    tail: Arc<BroadcastBuffer>,
-    stored: StoredMessage,
-    deliveries: u64,
+struct BroadcastDelivery {
+    buffer: Arc<BroadcastBuffer>,
+    message: BroadcastMessage,
     _in_flight: InFlightToken,
 }
 
@@ -145,13 +178,13 @@ impl DeliveryHandle for BroadcastDelivery {
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
-        let key = (
-            self.tail.now() + delay.min(LONGEST_DELAY),
-            self.stored.origin.sequence,
-        );
-        let retry = (self.stored.clone(), self.deliveries);
-        self.tail.state.lock().retries.insert(key, retry);
-        self.tail.added.notify_one();
+        let key = RetryKey {
+            due_at: self.buffer.now() + delay.min(LONGEST_DELAY),
+            sequence: self.message.stored.origin.sequence,
+        };
+        let retry = self.message.clone();
+        self.buffer.state.lock().retries.insert(key, retry);
+        self.buffer.added.notify_one();
         Ok(())
     }
 
@@ -166,6 +199,6 @@ impl DeliveryHandle for BroadcastDelivery {
 
 impl Drop for BroadcastDelivery {
     fn drop(&mut self) {
-        self.tail.state.lock().running -= 1;
+        self.buffer.state.lock().running -= 1;
     }
 }

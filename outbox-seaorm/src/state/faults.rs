@@ -1,4 +1,4 @@
-//! Faults that a test can cause.
+//! The switches with which a test injects faults into a store and into its broker.
 
 use std::{
     collections::HashSet,
@@ -23,11 +23,11 @@ const REORDER_STEPS: u32 = 90_000;
 pub struct Faults {
     /// The first success of a handler for each message is rolled back, and the first acknowledgement is lost.
     pub repeat: AtomicBool,
-    /// Messages change places.
+    /// Each first delivery is delayed, so that later messages overtake it.
     pub reorder: AtomicBool,
-    /// The broker takes no events.
+    /// The broker refuses all events, as if its connection were lost.
     pub disconnected: AtomicBool,
-    /// The commit with this number fails, counted from now on. 0 if none does.
+    /// The commit with this number fails, counted from now on. With 0, no commit fails.
     pub failing_commit: AtomicU32,
     lost: Mutex<HashSet<(Arc<str>, i64)>>,
     repeated: Mutex<HashSet<(String, Uuid)>>,
@@ -40,20 +40,29 @@ impl Faults {
     }
 
     pub(crate) fn loses_success(&self, consumer: &str, messages: &[MessageKey]) -> bool {
-        let is_first =
-            |key: &&MessageKey| self.repeated.lock().insert((consumer.to_owned(), key.id()));
-        self.repeat.load(Ordering::Relaxed) && messages.iter().filter(is_first).count() > 0
+        if !self.repeat.load(Ordering::Relaxed) {
+            return false;
+        }
+        let mut has_first_success = false;
+        for key in messages {
+            has_first_success |= self.repeated.lock().insert((consumer.to_owned(), key.id()));
+        }
+        has_first_success
     }
 
-    /// The clock of a test stands still while messages can be handled. So these delays reverse all messages that wait together.
+    /// Returns the delay of the next reordered message, which is shorter than that of the message before.
+    ///
+    /// A test's clock stands still while messages can be handled. So the delays reverse all messages that wait together.
     pub(crate) fn reorder_delay(&self) -> Duration {
         let earlier = self.reordered.fetch_add(1, Ordering::Relaxed) % REORDER_STEPS;
         REORDER_DELAY - REORDER_STEP * earlier
     }
 
     pub(crate) fn fails_commit(&self) -> bool {
-        let counted = |left: u32| left.checked_sub(1);
-        let (set, fetch) = (Ordering::Relaxed, Ordering::Relaxed);
-        self.failing_commit.fetch_update(set, fetch, counted) == Ok(1)
+        let count_down = |left: u32| left.checked_sub(1);
+        let left =
+            self.failing_commit
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
+        left == Ok(1)
     }
 }

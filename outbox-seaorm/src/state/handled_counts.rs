@@ -1,4 +1,4 @@
-//! The counts of inbox rows that this process has read. An open dashboard then reads only the latest rows.
+//! Caches the counts of inbox rows for the throughput chart, so that an open dashboard reads only the latest rows.
 //!
 //! Times are the database's, in microseconds since 1970.
 
@@ -8,18 +8,19 @@ use std::collections::{BTreeMap, HashMap};
 pub(crate) const BUCKET: i64 = 10_000_000;
 const MINUTE: i64 = 60_000_000;
 const HOUR: i64 = 60 * MINUTE;
-/// A row has the time of its handler's start, and becomes visible at the commit.
+/// Each read overlaps the last one by this time, because a row has the time of its handler's start and becomes visible
+/// only at the commit.
 const LATE_COMMIT: i64 = 2 * MINUTE;
 
 #[derive(Default)]
 pub(crate) struct HandledCounts {
     read_at: i64,
-    /// By consumer and start of the interval.
+    /// The number of rows, by consumer and start of the interval.
     counts: HashMap<(String, i64), u64>,
 }
 
 impl HandledCounts {
-    /// The time from which rows have to be read.
+    /// Returns the time from which the next read has to count rows.
     pub(crate) fn incomplete_since(&self, now: i64) -> i64 {
         let since = (self.read_at.min(now) - LATE_COMMIT).max(now - HOUR);
         since - since % BUCKET
@@ -33,7 +34,7 @@ impl HandledCounts {
     ) -> BTreeMap<(String, i64), u64> {
         self.read_at = now;
         for (bucket, count) in read {
-            // The limit of a read can cut an interval that an earlier read had in full.
+            // The larger count wins, because the row limit of a read can cut an interval that an earlier read had in full.
             let known = self.counts.entry(bucket).or_default();
             *known = count.max(*known);
         }

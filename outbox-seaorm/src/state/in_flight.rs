@@ -1,4 +1,4 @@
-//! Tells a test whether messages are in flight.
+//! Lets a test find out whether any message is in flight.
 
 #[cfg(feature = "testing")]
 use std::sync::{
@@ -6,10 +6,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-/// Each message has a clone, from before it is claimed until its delivery has ended. Without the feature `testing`, it is nothing.
+/// A token whose clones mark work in flight. Each message holds a clone from before its claim until its delivery ends.
+///
+/// Without the feature `testing`, the token is empty and costs nothing.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightToken {
-    /// Counts the clones that were ever made.
+    /// The number of clones that were ever made. The `Arc` itself counts the clones that still exist.
     #[cfg(feature = "testing")]
     clones: Arc<AtomicU64>,
 }
@@ -27,7 +29,9 @@ impl Clone for InFlightToken {
 
 #[cfg(feature = "testing")]
 impl InFlightToken {
-    /// `None` while a message is in flight. Two equal numbers prove that none was in flight between the two calls.
+    /// Returns `None` while a message is in flight, and otherwise the number of clones so far.
+    ///
+    /// If two calls return the same number, no message was in flight between them.
     pub(crate) fn idle(&self) -> Option<u64> {
         let clones = self.clones.load(Ordering::SeqCst);
         (Arc::strong_count(&self.clones) == 1).then_some(clones)

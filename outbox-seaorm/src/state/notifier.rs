@@ -16,14 +16,14 @@ use uuid::Uuid;
 /// The topic of a notification.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Notification {
-    /// Events in an outbox.
+    /// An outbox has new events.
     Events,
-    /// Messages in the queues of the broker in the database.
+    /// Queues of the broker in the database have new messages.
     Messages,
 }
 
 impl Notification {
-    /// The channel's name.
+    /// Returns the name of the channel for `LISTEN` and `NOTIFY`.
     #[cfg(feature = "postgres")]
     pub(crate) const fn channel(self) -> &'static str {
         match self {
@@ -35,18 +35,18 @@ impl Notification {
 
 #[derive(Debug)]
 pub(crate) struct Notifier {
-    /// Tells the own notifications from those of others.
+    /// The random id that this process puts into its notifications, so that its listener can ignore them.
     pub(crate) sender: String,
     events: OutgoingNotifications,
     messages: OutgoingNotifications,
-    /// Changes when others have told of events.
+    /// The signal for the relay that another process may have committed events.
     pub(crate) events_committed: watch::Sender<()>,
-    /// Whether notifications arrive.
+    /// The listener sets this flag while notifications reach this process.
     pub(crate) receiving: AtomicBool,
     pub(crate) listener: Mutex<Weak<ListenerTask>>,
 }
 
-/// At most one notification is in flight, and one waits.
+/// The notifications of one topic that are being sent. At most one is in flight, and at most one waits for its turn.
 #[derive(Debug)]
 pub(crate) struct OutgoingNotifications {
     pub(crate) waiting: Arc<Semaphore>,
@@ -65,7 +65,7 @@ impl Default for OutgoingNotifications {
     }
 }
 
-/// Listens until it is dropped.
+/// The task that receives notifications. Dropping the handle ends the task.
 pub(crate) type ListenerTask = AbortOnDropHandle<()>;
 
 impl Default for Notifier {
@@ -82,12 +82,12 @@ impl Default for Notifier {
 }
 
 impl Notifier {
-    /// Whether other processes can tell this one that there is something for it.
+    /// Returns whether the notifications of other processes reach this process. If they do not, it has to poll more often.
     pub(crate) fn is_receiving(&self) -> bool {
         self.receiving.load(Ordering::Relaxed)
     }
 
-    /// Wakes the relay when it is sent to.
+    /// Returns a sender that wakes the relay of this process.
     #[cfg(feature = "replication")]
     pub(crate) fn waker(&self) -> watch::Sender<()> {
         self.events_committed.clone()

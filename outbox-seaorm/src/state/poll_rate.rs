@@ -1,6 +1,7 @@
-//! How often a process polls if it gets no notifications.
+//! Decides how often a process polls if it gets no notifications.
 //!
-//! An idle poller waits for a second. While messages of other processes flow, the pollers that wait for them share a faster rate.
+//! An idle poller waits for a second. A poller that has recently found messages of other processes polls faster. All
+//! fast pollers share one rate, so the load on the database does not grow with their number.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -25,19 +26,19 @@ pub(crate) enum Poller {
 
 #[derive(Debug, Default)]
 pub(crate) struct PollRate {
-    /// Until when each poller is fast.
+    /// The time until which each poller counts as fast.
     fast_until: Mutex<HashMap<Poller, Instant>>,
 }
 
 impl PollRate {
-    /// A poll for consumers has found messages that another process has stored.
+    /// Records that `poller` has found messages that another process has stored, which makes the poller fast for a while.
     pub(crate) fn found(&self, poller: Poller) {
         self.fast_until
             .lock()
             .insert(poller, Instant::now() + Periods::current().flow);
     }
 
-    /// The time until the next poll. `None` if no messages flow.
+    /// Returns the time between two polls of a fast poller, or `None` if `poller` is idle.
     pub(crate) fn interval(&self, poller: &Poller) -> Option<Duration> {
         let now = Instant::now();
         let mut fast_until = self.fast_until.lock();
@@ -46,7 +47,9 @@ impl PollRate {
         fast_until.contains_key(poller).then(|| FAST * sharing)
     }
 
-    /// The time until the next read of a relay that expects events. The relay has its part of the rate while it keeps asking.
+    /// Returns the time between two reads of a relay that expects events.
+    ///
+    /// Each call makes the relay a fast poller for one second, so the relay gives up its share when it stops calling.
     pub(crate) fn relay_interval(&self, target: &str) -> Duration {
         let poller = Poller::Relay(target.to_owned());
         self.fast_until

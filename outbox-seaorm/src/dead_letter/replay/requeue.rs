@@ -20,7 +20,7 @@ use crate::{
         consumer_queue::Queue,
         message,
         queue_row::{self, QueueState},
-        replays::{self, Replay},
+        replays::{self, RequeuedLetter},
     },
     state::stored::StoredMessage,
 };
@@ -127,7 +127,7 @@ async fn take(
     tx: &SystemTransaction<'_>,
     due: Vec<Due>,
     spec: &ConsumerSpec,
-) -> Result<Vec<Replay>, StoreError> {
+) -> Result<Vec<RequeuedLetter>, StoreError> {
     let db = tx.db;
     let table = &db.tables().dead_letter;
     let numbers: Vec<Value> = padded(&due).map(|it| signed(it.replay.number)).collect();
@@ -152,7 +152,7 @@ async fn take(
         };
         // The build that has stored the letter may not have had the `key` function.
         spec.keys.apply(&mut stored.message, &stored.origin);
-        taken.push(Replay {
+        taken.push(RequeuedLetter {
             number: replay.number,
             message: stored.message,
             blocking_seq,

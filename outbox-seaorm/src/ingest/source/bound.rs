@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{
     SeaOrm,
-    queue::{Level, count_blocked},
+    queue::{Level, consumer_queue::Queue, progress},
 };
 
 /// The most unread messages of a queue. It also limits the messages that wait for an earlier one of their key.
@@ -49,7 +49,9 @@ impl Bound {
             .blocked
             .is_none_or(|(_, at)| at.elapsed() > COUNT_EVERY)
         {
-            let (blocked, first) = count_blocked(store, queue).await?;
+            let progress = progress::count(&Queue::named(store, queue)).await?;
+            let blocked = progress.blocked;
+            let first = progress.first_seq;
             self.blocked = Some((blocked, Instant::now()));
             if self.first.is_none_or(|(known, _)| known != first) {
                 self.first = Some((first, Instant::now()));

@@ -1,11 +1,13 @@
-//! Fetching the messages of a queue.
+//! Claims the next messages of a queue with a transaction, and reads them. This general path works on every database.
+//!
+//! A fetch reads the queue's row without a lock, plans what to claim, claims it, and then reads the messages.
 
 use std::{collections::HashMap, time::Duration};
 
 use outbox_core::error::{StoreError, StoreErrorKind};
 use tokio::time::Instant;
 
-use super::ordering;
+use super::ordering::{self, Advance};
 use crate::{
     db::{
         clock::{duration_micros, to_duration},
@@ -13,10 +15,10 @@ use crate::{
         system_transaction::SystemTransaction,
     },
     queue::{
-        claims::{Claim, claims, first_due, in_state},
-        consumer_queue::Queue,
+        claims::{self, Claim, first_due, in_state},
+        consumer_queue::{Queue, SeqFilter},
         message,
-        queue_row::{self, QueueRow, QueueState},
+        queue_row::{self, QueuePosition, QueueRow, QueueState},
         replays,
         stream::backfill,
         watermark::low_due_at,
@@ -24,282 +26,362 @@ use crate::{
     state::stored::ClaimedMessage,
 };
 
-const LOOK: &str = "look into a queue";
+const READ_STATUS: &str = "look into a queue";
 pub(super) const FETCH: &str = "fetch the messages of a queue";
-/// A process fetches at most one sixteenth of the waiting messages ahead, so that others get some as well.
-pub(super) const PART: i64 = 16;
-/// Larger messages are not fetched ahead.
-pub(super) const SMALL: usize = 64 << 10;
+/// A process prefetches at most one sixteenth of the unread messages, so that other processes get messages too.
+pub(super) const PREFETCH_DIVISOR: i64 = 16;
+/// Messages with more bytes of payload are not prefetched, which bounds the memory of the buffer.
+pub(super) const MAX_PREFETCH_PAYLOAD: usize = 64 << 10;
 
-/// The messages that a subscription wants.
+/// The messages that a subscription wants from one fetch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Demand {
-    pub(super) asked: usize,
-    /// It takes up to so many if many wait.
-    pub(super) ahead: usize,
-    /// Redeliveries go first, unless this is set.
+pub(super) struct FetchRequest {
+    /// The number of messages that the pull waits for.
+    pub(super) demand: usize,
+    /// The fetch may claim up to this number instead, if the queue has a backlog of small messages.
+    pub(super) prefetch: usize,
+    /// If this flag is set, the fetch skips due redeliveries, which otherwise come before new messages.
     pub(super) new_only: bool,
 }
 
-/// The result of a fetch.
+/// The messages that a fetch has claimed, and what the fetch has learnt about the queue.
 #[derive(Debug)]
-pub(crate) struct Fetched {
-    pub(crate) messages: Vec<ClaimedMessage>,
-    /// When they were claimed.
-    pub(crate) claimed: Instant,
-    /// More messages waited.
-    pub(crate) more: bool,
-    /// New messages waited, and only redeliveries were fetched.
-    pub(crate) starved: bool,
-    /// How long until the first message that is not settled is delivered again.
-    pub(crate) due_in: Option<Duration>,
-    /// The queue's last number, if no message waits and none will be delivered again.
-    pub(crate) settled_seq: Option<i64>,
+pub(super) struct FetchOutcome {
+    pub(super) messages: Vec<ClaimedMessage>,
+    /// A time that is not later than the claims, so that the subscription never overestimates their ack wait.
+    pub(super) claimed_at: Instant,
+    /// The queue has further unread messages, or its backfill is unfinished.
+    pub(super) has_more: bool,
+    /// The queue had unread messages, but the fetch has claimed only redeliveries.
+    pub(super) starved_new: bool,
+    /// The time until the first claim is due, as read before this fetch added its claims.
+    pub(super) due_in: Option<Duration>,
+    /// The queue's last number, if no message is unread and no message can be redelivered.
+    pub(super) settled_seq: Option<i64>,
 }
 
-/// Fetches with a transaction.
-pub(super) async fn fetch(queue: &Queue, demand: Demand) -> Result<Fetched, StoreError> {
-    let Demand {
-        asked,
-        ahead,
-        new_only,
-    } = demand;
-    let (mut head, mut due_in) = look(queue).await?;
-    if head.state == QueueState::Rewinding
-        || head.state == QueueState::Backfilling
-            && head.last_seq - head.delivered_seq < backfill::PAGE
-    {
+/// The state of a queue before a fetch, read without a lock.
+struct QueueStatus {
+    row: QueueRow,
+    /// The time until the first active claim is due. It is `None` if the queue has no active claim.
+    due_in: Option<Duration>,
+}
+
+impl QueueStatus {
+    fn has_due_claim(&self) -> bool {
+        self.due_in == Some(Duration::ZERO)
+    }
+
+    fn needs_backfill_step(&self) -> bool {
+        match self.row.state {
+            QueueState::Live => false,
+            QueueState::Rewinding => true,
+            QueueState::Backfilling => self.row.unread() < backfill::PAGE,
+        }
+    }
+}
+
+/// The kinds of messages that a fetch claims.
+#[derive(Clone, Copy)]
+enum FetchScope {
+    New,
+    Due,
+    DueThenNew,
+}
+
+/// The result of the transaction of a fetch.
+struct NewClaims {
+    /// The number of deliveries of each claimed message, by the message's number.
+    deliveries: HashMap<i64, i64>,
+    claimed_at: Instant,
+}
+
+/// Claims and reads the messages for `request`. Continues the queue's backfill first, if the queue runs low.
+pub(super) async fn fetch(
+    queue: &Queue,
+    request: FetchRequest,
+) -> Result<FetchOutcome, StoreError> {
+    let mut status = read_status(queue).await?;
+    if status.needs_backfill_step() {
         backfill::step(&queue.store, &queue.name).await?;
-        (head, due_in) = look(queue).await?;
+        status = read_status(queue).await?;
     }
-    let (delivered, waiting) = (head.delivered_seq, head.last_seq - head.delivered_seq);
-    let is_backfilling = head.state != QueueState::Live;
-    let is_due = due_in.is_some_and(|due| due.is_zero());
-    if waiting <= 0 && !is_due {
-        // An operator can release a blocked message of an ordered queue.
-        let is_settled = head.is_drained() || due_in.is_none() && queue.order.is_none();
-        return Ok(Fetched {
-            messages: Vec::new(),
-            claimed: Instant::now(),
-            more: is_backfilling,
-            starved: false,
-            due_in,
-            settled_seq: is_settled.then_some(head.last_seq),
-        });
+    let unread = status.row.unread();
+    if unread <= 0 && !status.has_due_claim() {
+        return Ok(nothing_to_claim(queue, &status));
     }
-    let number = |count| i64::try_from(count).unwrap_or(i64::MAX);
-    let asked = number(asked);
-    let ahead = number(ahead).min(waiting / PART);
-    let limit = if ahead > asked && are_small(queue, delivered, ahead).await? {
-        ahead
-    } else {
-        asked
-    };
-    let redeliveries = if is_due && !new_only { limit } else { 0 };
-    let (messages, claimed) = take(queue, limit, redeliveries, waiting > 0).await?;
-    let has_new = messages.iter().any(ClaimedMessage::is_first_delivery);
-    Ok(Fetched {
-        starved: waiting > 0 && !messages.is_empty() && !has_new,
+
+    let limit = choose_limit(queue, &status.row, request).await?;
+    let scope = choose_scope(&status, request, limit);
+    let claims = claim(queue, scope, limit).await?;
+    // The messages can be large, so they are read after the commit has released the locks.
+    let messages = read_claimed(queue, &claims.deliveries).await?;
+
+    let left_all_unread = unread > 0 && !messages.iter().any(ClaimedMessage::is_first_delivery);
+    Ok(FetchOutcome {
+        starved_new: left_all_unread && !messages.is_empty(),
         messages,
-        claimed,
-        more: waiting > limit || waiting > 0 && !has_new || is_backfilling,
-        due_in,
+        claimed_at: claims.claimed_at,
+        has_more: unread > limit || left_all_unread || status.row.state != QueueState::Live,
+        due_in: status.due_in,
         settled_seq: None,
     })
 }
 
-/// Reads the queue's row, and how long it is until a claim is due.
-async fn look(queue: &Queue) -> Result<(QueueRow, Option<Duration>), StoreError> {
-    let (store, tables) = (&queue.store, queue.store.tables());
+/// Reads the queue's row and the due time of its first claim. Fails if an operator has removed the queue or a subject.
+async fn read_status(queue: &Queue) -> Result<QueueStatus, StoreError> {
+    let store = &queue.store;
     let sql = format!(
         "SELECT {}, {} AS read_at, {} AS first_due FROM {} WHERE name = ?",
         queue_row::COLUMNS,
         store.dialect().micros(&store.now()),
         first_due(store),
-        tables.queue
+        store.tables().queue
     );
     let name = queue.name.as_ref();
-    let found = store.fetch_one(LOOK, store.sql(&sql, vec![name.into(); 3]), |row| {
-        let (now, due) = (
-            row.get::<i64>("read_at")?,
-            row.get::<Option<i64>>("first_due")?,
-        );
-        Ok((QueueRow::read(row)?, due.map(|due| to_duration(due - now))))
+    let status = store.fetch_one(READ_STATUS, store.sql(&sql, vec![name.into(); 3]), |row| {
+        let now: i64 = row.get("read_at")?;
+        let due_at: Option<i64> = row.get("first_due")?;
+        Ok(QueueStatus {
+            row: QueueRow::read(row)?,
+            due_in: due_at.map(|due_at| to_duration(due_at - now)),
+        })
     });
-    let found = found
-        .await?
-        .filter(|(head, _)| head.has_all(&queue.subjects));
-    // The runtime then subscribes again.
-    found.ok_or_else(|| {
-        let message =
-            format!("the queue `{name}` or one of its subjects was removed, and is added again");
-        refused(StoreErrorKind::Other, LOOK, message)
-    })
+    match status.await? {
+        Some(status) if status.row.has_subjects(&queue.subjects) => Ok(status),
+        _ => {
+            // The error makes the runtime subscribe again, which restores the queue and its subjects.
+            let message = format!(
+                "the queue `{name}` or one of its subjects was removed, and is added again"
+            );
+            Err(refused(StoreErrorKind::Other, READ_STATUS, message))
+        }
+    }
 }
 
-/// Takes up to `limit` messages: up to `redeliveries` of those that are due again, then new ones.
-async fn take(
+/// Returns the outcome for a queue that has neither an unread message nor a due claim.
+fn nothing_to_claim(queue: &Queue, status: &QueueStatus) -> FetchOutcome {
+    // An ordered queue without active claims can still have blocked messages, which an operator can release.
+    let has_no_claims = status.due_in.is_none() && queue.order.is_none();
+    let is_settled = status.row.is_drained() || has_no_claims;
+    FetchOutcome {
+        messages: Vec::new(),
+        claimed_at: Instant::now(),
+        has_more: status.row.state != QueueState::Live,
+        starved_new: false,
+        due_in: status.due_in,
+        settled_seq: is_settled.then_some(status.row.last_seq),
+    }
+}
+
+/// Returns the number of messages to claim: the pull's demand, or more if prefetching is worthwhile.
+async fn choose_limit(
     queue: &Queue,
-    limit: i64,
-    redeliveries: i64,
-    has_unread: bool,
-) -> Result<(Vec<ClaimedMessage>, Instant), StoreError> {
-    let (store, name) = (&queue.store, queue.name.as_ref());
-    // If the database crashes and loses a claim, the message is delivered twice, and the inbox knows it.
+    row: &QueueRow,
+    request: FetchRequest,
+) -> Result<i64, StoreError> {
+    let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);
+    let demand = signed(request.demand);
+    let prefetch = signed(request.prefetch).min(row.unread() / PREFETCH_DIVISOR);
+    if prefetch > demand && are_small(queue, row.delivered_seq, prefetch).await? {
+        return Ok(prefetch);
+    }
+    Ok(demand)
+}
+
+fn choose_scope(status: &QueueStatus, request: FetchRequest, limit: i64) -> FetchScope {
+    let claims_due = status.has_due_claim() && !request.new_only && limit > 0;
+    if !claims_due {
+        FetchScope::New
+    } else if status.row.unread() > 0 {
+        FetchScope::DueThenNew
+    } else {
+        FetchScope::Due
+    }
+}
+
+/// Returns whether all of the `count` messages after `delivered_seq` are small enough to be prefetched.
+async fn are_small(queue: &Queue, delivered_seq: i64, count: i64) -> Result<bool, StoreError> {
+    let store = &queue.store;
+    // The range is passed as two numbers. With a join to the queue's row, PostgreSQL could read the whole queue.
+    let sql = format!(
+        "SELECT COUNT(*) AS large FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? \
+         AND LENGTH(payload) > {MAX_PREFETCH_PAYLOAD}",
+        store.tables().queue_message
+    );
+    let values = vec![
+        queue.name.as_ref().into(),
+        (delivered_seq + 1).into(),
+        (delivered_seq + count).into(),
+    ];
+    let large = store.fetch_one(FETCH, store.sql(&sql, values), |row| {
+        row.get::<u64>("large")
+    });
+    Ok(large.await? == Some(0))
+}
+
+/// Claims up to `limit` messages with one transaction.
+async fn claim(queue: &Queue, scope: FetchScope, limit: i64) -> Result<NewClaims, StoreError> {
+    let store = &queue.store;
+    // The commit need not be durable. If a crash of the database loses a claim, the message is delivered twice, and
+    // the inbox drops the copy.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
     let _in_flight = store.inner.in_flight.clone();
-    // Only new messages need the lock. Processes that waited for it with each released message of a key would take turns.
-    let head = match redeliveries {
-        0 => queue_row::lock(&tx, name).await?,
-        _ if has_unread => queue_row::try_lock(&tx, name).await?,
-        _ => None,
+    // Only new messages need the queue's lock. A fetch with due claims does not wait for that lock, because the
+    // processes of an ordered consumer would otherwise wait for each other with each released message.
+    let locked_row = match scope {
+        FetchScope::New => queue_row::lock(&tx, &queue.name).await?,
+        FetchScope::DueThenNew => queue_row::try_lock(&tx, &queue.name).await?,
+        FetchScope::Due => None,
     };
-    let claimed = Instant::now();
-    let mut deliveries = match redeliveries {
-        0 => HashMap::new(),
-        _ => claim_due(queue, &tx, redeliveries).await?,
+    let claimed_at = Instant::now();
+    let mut deliveries = match scope {
+        FetchScope::New => HashMap::new(),
+        FetchScope::Due | FetchScope::DueThenNew => claim_due(queue, &tx, limit).await?,
     };
     let room = limit - i64::try_from(deliveries.len()).unwrap_or(i64::MAX);
-    if let Some(head) = head.filter(|head| room > 0 && head.state != QueueState::Rewinding) {
-        let new = advance(queue, &tx, &head, room).await?;
+    if let Some(row) = locked_row
+        && room > 0
+        && row.state != QueueState::Rewinding
+    {
+        let new = claim_new(queue, &tx, &row, room).await?;
         deliveries.extend(new.into_iter().map(|seq| (seq, 1)));
     }
     tx.commit().await?;
-    // Without locks, as the messages may be large.
-    Ok((read(queue, &deliveries).await?, claimed))
+    Ok(NewClaims {
+        deliveries,
+        claimed_at,
+    })
 }
 
-/// Claims up to `limit` messages that are due again. Returns their numbers and their counts of deliveries.
+/// Renews up to `limit` claims that are due. Returns the number of deliveries of each message, by its number.
 async fn claim_due(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     limit: i64,
 ) -> Result<HashMap<i64, i64>, StoreError> {
-    let (store, name) = (&queue.store, queue.name.as_ref());
-    let tables = store.tables();
-    // A claim that is being settled is not waited for.
-    let skip = store.dialect().skip_locked();
-    let sql = format!(
+    let store = &queue.store;
+    let name = queue.name.as_ref();
+    // Another transaction is settling or renewing each claim that is locked, so waiting for the lock gains nothing.
+    let skip_locked = store.dialect().skip_locked();
+    let select = format!(
         "SELECT seq, deliveries FROM {} AND due_at >= {} AND due_at <= {} \
-         ORDER BY due_at LIMIT ?{skip}",
+         ORDER BY due_at LIMIT ?{skip_locked}",
         in_state(store, "active"),
         low_due_at(store),
         store.statement_time()
     );
     let due = tx.fetch(
-        store.sql(&sql, vec![name.into(), name.into(), limit.into()]),
+        store.sql(&select, vec![name.into(), name.into(), limit.into()]),
         |row| Ok((row.get("seq")?, row.get::<i64>("deliveries")? + 1)),
     );
     let deliveries: HashMap<i64, i64> = due.await?.into_iter().collect();
     if !deliveries.is_empty() {
         let seqs: Vec<_> = deliveries.keys().copied().collect();
-        let (these, values) = queue.these(&seqs);
-        let sql = format!(
-            "UPDATE {} SET deliveries = deliveries + 1, due_at = {} WHERE {these}",
-            tables.queue_claim,
-            store
-                .dialect()
-                .add_micros(&store.now(), &duration_micros(queue.ack_wait).to_string())
+        let SeqFilter { condition, values } = queue.seq_filter(&seqs);
+        let ack_wait = duration_micros(queue.ack_wait).to_string();
+        let update = format!(
+            "UPDATE {} SET deliveries = deliveries + 1, due_at = {} WHERE {condition}",
+            store.tables().queue_claim,
+            store.dialect().add_micros(&store.now(), &ack_wait)
         );
-        tx.execute(store.sql(&sql, values)).await?;
+        tx.execute(store.sql(&update, values)).await?;
     }
     Ok(deliveries)
 }
 
-/// Whether the next `count` messages after this number take little memory.
-async fn are_small(queue: &Queue, delivered: i64, count: i64) -> Result<bool, StoreError> {
-    // Numbers, and no join: PostgreSQL could read the whole queue to find them.
-    let sql = format!(
-        "SELECT COUNT(*) AS large FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? AND LENGTH(payload) > {SMALL}",
-        queue.store.tables().queue_message
-    );
-    let values = vec![
-        queue.name.as_ref().into(),
-        (delivered + 1).into(),
-        (delivered + count).into(),
-    ];
-    let statement = queue.store.sql(&sql, values);
-    let large = queue
-        .store
-        .fetch_one(FETCH, statement, |row| row.get::<u64>("large"));
-    Ok(large.await? == Some(0))
-}
-
-/// Claims up to `room` new messages, and returns the numbers of those that can be delivered.
-async fn advance(
+/// Claims unread messages of a locked queue. Returns the numbers of up to `room` messages that can be delivered.
+async fn claim_new(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
-    head: &QueueRow,
+    row: &QueueRow,
     room: i64,
 ) -> Result<Vec<i64>, StoreError> {
-    let store = &queue.store;
-    let (stored, delivered) = (head.last_seq, head.delivered_seq);
-    let new = if queue.order.is_some() {
-        ordering::advance(queue, tx, room, delivered, stored).await?
-    } else {
-        let last = stored.min(delivered.saturating_add(room));
-        let free: Vec<_> = (delivered + 1..=last).collect();
-        let claimed = free
-            .iter()
-            .map(|seq| Claim::delivered(&queue.name, *seq, queue.ack_wait));
-        ordering::Advance {
-            last,
-            claims: claims(store, &claimed.collect::<Vec<_>>()),
-            free,
-        }
+    let advance = match queue.order {
+        Some(_) => ordering::advance(queue, tx, row, room).await?,
+        None => advance_unordered(queue, row, room),
     };
-    if new.last > delivered {
-        let mut statements = new.claims;
-        statements.push(queue_row::set_numbers(
-            store,
-            &[(&queue.name, stored, new.last)],
-        ));
+    if advance.delivered_seq > row.delivered_seq {
+        let position = QueuePosition {
+            name: &queue.name,
+            last_seq: row.last_seq,
+            delivered_seq: advance.delivered_seq,
+        };
+        let mut statements = advance.claim_inserts;
+        statements.push(queue_row::set_positions(&queue.store, &[position]));
         tx.execute_all(statements).await?;
     }
-    Ok(new.free)
+    Ok(advance.deliverable)
 }
 
-/// Reads messages by their numbers. A claim whose message is gone is deleted: the message was settled.
-pub(crate) async fn read(
+/// Chooses the next `room` messages. A queue numbers its messages without gaps, so no statement has to find them.
+fn advance_unordered(queue: &Queue, row: &QueueRow, room: i64) -> Advance {
+    let delivered_seq = row.last_seq.min(row.delivered_seq.saturating_add(room));
+    let deliverable: Vec<_> = (row.delivered_seq + 1..=delivered_seq).collect();
+    let new_claims: Vec<_> = deliverable
+        .iter()
+        .map(|seq| Claim::active(&queue.name, *seq, queue.ack_wait))
+        .collect();
+    Advance {
+        deliverable,
+        delivered_seq,
+        claim_inserts: claims::inserts(&queue.store, &new_claims),
+    }
+}
+
+/// Reads claimed messages. `deliveries` has the number of deliveries of each message, by the message's number.
+///
+/// A claim can outlive its message, if the message was settled meanwhile. Such a claim is deleted.
+pub(super) async fn read_claimed(
     queue: &Queue,
     deliveries: &HashMap<i64, i64>,
 ) -> Result<Vec<ClaimedMessage>, StoreError> {
     if deliveries.is_empty() {
         return Ok(Vec::new());
     }
-    let (store, tables) = (&queue.store, queue.store.tables());
+    let store = &queue.store;
     let seqs: Vec<_> = deliveries.keys().copied().collect();
-    let (these, values) = queue.these(&seqs);
+    let SeqFilter { condition, values } = queue.seq_filter(&seqs);
     let sql = format!(
-        "SELECT {}, seq FROM {} WHERE {these} ORDER BY seq",
+        "SELECT {}, seq FROM {} WHERE {condition} ORDER BY seq",
         message::columns(store),
-        tables.queue_message,
+        store.tables().queue_message,
     );
-    let taken = store.fetch(FETCH, store.sql(&sql, values), |row| {
-        let seq = row.get("seq")?;
-        let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
-        Ok(ClaimedMessage {
-            seq,
-            deliveries: deliveries.try_into().unwrap_or(1),
-            stored: queue.with_key(message::read(row)?),
-            in_flight: store.inner.in_flight.clone(),
+    let mut messages = store
+        .fetch(FETCH, store.sql(&sql, values), |row| {
+            let seq = row.get("seq")?;
+            let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
+            Ok(ClaimedMessage {
+                seq,
+                deliveries: deliveries.try_into().unwrap_or(1),
+                stored: queue.with_key(message::read(row)?),
+                in_flight: store.inner.in_flight.clone(),
+            })
         })
-    });
-    let mut taken: Vec<ClaimedMessage> = taken.await?;
-    replays::identify(store, &mut taken).await?;
-    let gone = seqs
+        .await?;
+    replays::identify(store, &mut messages).await?;
+
+    let missing: Vec<_> = seqs
         .into_iter()
-        .filter(|seq| taken.iter().all(|message| message.seq != *seq));
-    let gone: Vec<_> = gone.collect();
-    if !gone.is_empty() {
-        // The server that deletes them looks again: the one that was read from can be a replica that lags behind.
-        let (claims, (these, values)) = (&tables.queue_claim, queue.these(&gone));
-        let sql = format!(
-            "DELETE FROM {claims} WHERE {these} AND NOT EXISTS (\
-               SELECT 1 FROM {} AS m WHERE m.queue = {claims}.queue AND m.seq = {claims}.seq)",
-            tables.queue_message
-        );
-        store.execute(FETCH, store.sql(&sql, values)).await?;
+        .filter(|seq| messages.iter().all(|message| message.seq != *seq))
+        .collect();
+    if !missing.is_empty() {
+        delete_orphaned_claims(queue, &missing).await?;
     }
-    Ok(taken)
+    Ok(messages)
+}
+
+/// Deletes the claims of messages that a read has not found.
+async fn delete_orphaned_claims(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
+    let store = &queue.store;
+    let claims = &store.tables().queue_claim;
+    let SeqFilter { condition, values } = queue.seq_filter(seqs);
+    // The statement checks again that each message is missing, because the read can have run on a lagging replica.
+    let sql = format!(
+        "DELETE FROM {claims} WHERE {condition} AND NOT EXISTS (\
+           SELECT 1 FROM {} AS m WHERE m.queue = {claims}.queue AND m.seq = {claims}.seq)",
+        store.tables().queue_message
+    );
+    store.execute(FETCH, store.sql(&sql, values)).await?;
+    Ok(())
 }

@@ -1,13 +1,14 @@
-//! A queue that has nothing to fetch. The idle queues of a process share one poll, which reads only their rows.
+//! Polls a queue that had nothing to fetch. The idle queues of a process share one query, which reads only their rows.
 //!
-//! A queue's row shows new messages, but no claim that becomes due. So a queue with claims also fetches from time to time.
+//! A queue's row shows new messages, but does not show a claim that becomes due. So an idle queue that can have claims
+//! also fetches from time to time.
 
 use std::time::Duration;
 
 use outbox_core::error::StoreError;
 use tokio::time::Instant;
 
-use super::fetch::Fetched;
+use super::fetch::FetchOutcome;
 use crate::{
     queue::{
         consumer_queue::Queue,
@@ -16,10 +17,10 @@ use crate::{
     state::poll_rate::{IDLE, Poller},
 };
 
-/// How often a queue is looked into, in case a notification was lost.
+/// The time between two polls while notifications arrive. The poll only covers a notification that was lost.
 const POLL_WITH_NOTIFICATIONS: Duration = Duration::from_secs(15);
 
-/// The time between two polls of a queue.
+/// Returns the time between two polls of a queue.
 pub(super) fn poll_interval(queue: &Queue) -> Duration {
     let inner = &queue.store.inner;
     if inner.notifier.is_receiving() {
@@ -28,53 +29,72 @@ pub(super) fn poll_interval(queue: &Queue) -> Duration {
     inner.poll_rate.interval(&Poller::Queues).unwrap_or(IDLE)
 }
 
+/// The facts from which a poll decides whether an idle queue needs a fetch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Idle {
-    /// When the last poll or fetch began.
-    pub(super) seen_at: Instant,
+pub(super) struct IdleQueue {
+    /// The time at which the last poll or fetch began.
+    pub(super) polled_at: Instant,
     fetched_at: Instant,
-    /// A fetch looks for due claims after this time. Another process can make a claim due without a notification.
+    /// The time from one fetch to the next, while the queue can have claims. Another process can make a claim due
+    /// without a notification, and only a fetch finds that claim.
     claims_interval: Duration,
-    /// See [`Fetched::settled_seq`].
+    /// The [`FetchOutcome::settled_seq`] of the last fetch.
     settled_seq: Option<i64>,
 }
 
-impl Idle {
-    /// The state after a fetch that has left no message. `None` if each poll needs a fetch anyway.
-    pub(super) fn after(queue: &Queue, fetched: &Fetched, began: Instant) -> Option<Self> {
-        let claims_interval = match queue.store.inner.notifier.is_receiving() {
-            true if fetched.settled_seq.is_none() => return None,
-            true => Duration::ZERO,
-            false => fetched.due_in.map_or(IDLE, |due| due.min(IDLE)),
+impl IdleQueue {
+    /// Returns the idle state after a fetch that has left no message, or `None` if each poll would need a fetch anyway.
+    pub(super) fn after(queue: &Queue, fetched: &FetchOutcome, began: Instant) -> Option<Self> {
+        let has_notifications = queue.store.inner.notifier.is_receiving();
+        if has_notifications && fetched.settled_seq.is_none() {
+            return None;
+        }
+        let claims_interval = if has_notifications {
+            Duration::ZERO
+        } else {
+            fetched.due_in.map_or(IDLE, |due_in| due_in.min(IDLE))
         };
         Some(Self {
-            seen_at: began,
+            polled_at: began,
             fetched_at: began,
             claims_interval,
             settled_seq: fetched.settled_seq,
         })
     }
 
-    /// Reads the queue's row with a poll that has begun after `changed_at`. `None` if the queue needs a fetch.
+    /// Reads the queue's row with a shared query that has begun after `changed_at`.
+    ///
+    /// Returns the new idle state, or `None` if the queue needs a fetch.
     pub(super) async fn poll(
         self,
         queue: &Queue,
         changed_at: Option<Instant>,
     ) -> Result<Option<Self>, StoreError> {
-        let after = changed_at.map_or(self.seen_at, |at| at.max(self.seen_at));
-        let (head, seen_at) =
-            queue_row::shared(&queue.store, &queue.name, after, QueueRow::read).await?;
-        let lasts = head.is_some_and(|head| head.has_all(&queue.subjects) && self.lasts(&head));
-        Ok(lasts.then_some(Self { seen_at, ..self }))
+        let after = changed_at.map_or(self.polled_at, |at| at.max(self.polled_at));
+        let polled =
+            queue_row::read_shared(&queue.store, &queue.name, after, QueueRow::read).await?;
+        let stays_idle = polled
+            .row
+            .is_some_and(|row| row.has_subjects(&queue.subjects) && self.stays_idle(&row));
+        Ok(stays_idle.then_some(Self {
+            polled_at: polled.read_at,
+            ..self
+        }))
     }
 
-    fn lasts(&self, head: &QueueRow) -> bool {
-        let has_unread = head.state != QueueState::Live || head.delivered_seq < head.last_seq;
-        // Only new messages and the repair of a queue add claims.
-        let interval = match self.settled_seq == Some(head.last_seq) {
-            true => POLL_WITH_NOTIFICATIONS,
-            false => self.claims_interval,
+    fn stays_idle(&self, row: &QueueRow) -> bool {
+        if row.is_drained() {
+            return true;
+        }
+        if row.state != QueueState::Live || row.unread() > 0 {
+            return false;
+        }
+        // A queue that was settled and has no new message can get claims only from a repair, so it rarely fetches.
+        let fetch_interval = if self.settled_seq == Some(row.last_seq) {
+            POLL_WITH_NOTIFICATIONS
+        } else {
+            self.claims_interval
         };
-        head.is_drained() || !has_unread && self.fetched_at.elapsed() < interval
+        self.fetched_at.elapsed() < fetch_interval
     }
 }

@@ -1,13 +1,13 @@
-//! The order of keys: an ordered consumer gets one message of each ordering key at a time.
+//! Keeps the order of keys: an ordered consumer gets one message of each ordering key at a time.
 //!
-//! The messages of a key form a chain. When the consumer reads a message, its claim records the chain. The first message of a
-//! chain is delivered. The others are blocked. When a message is settled, the next one of
-//! its chain is released.
+//! The claimed messages of a key form a *chain*, whose number is in each claim. The first message of a chain is
+//! delivered, and the later ones are blocked. Settling a message releases the next message of its chain.
 //!
-//! Blocking a message locks the queue's row, and so does settling the last message of a chain. So no message is blocked behind one that is gone.
-//! Settling any other message needs no lock, because its chain stays.
+//! A transaction that blocks a message locks the queue's row. So does one that settles the last message of a chain.
+//! Therefore no message is blocked behind a message that has just been deleted. Settling any other message needs no
+//! lock, because its chain continues to exist.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, ops::RangeInclusive};
 
 use outbox_core::{broker::WireMessage, error::StoreError, foreign, wire};
 use sea_orm::Statement;
@@ -15,26 +15,30 @@ use sea_orm::Statement;
 use crate::{
     db::{dialect::Items, system_transaction::SystemTransaction},
     queue::{
-        claims::{Claim, claims, in_state},
-        consumer_queue::Queue,
+        claims::{self, Claim, in_state},
+        consumer_queue::{Queue, SeqFilter},
         message,
+        queue_row::QueueRow,
         watermark::low_seq,
     },
     state::stored::StoredMessage,
 };
 
 const RELEASE: &str = "release messages that wait for their key";
-/// How many messages are looked through with one transaction, if most of them are blocked.
-const LOOK: i64 = 500;
-/// How many of them one statement reads, if `key` functions need their payloads.
-const PAYLOADS: i64 = 32;
+/// The largest number of messages that one transaction scans for deliverable ones, or that one statement releases.
+const MAX_SCAN: i64 = 500;
+/// The number of messages that one statement of a scan reads, if `key` functions need the payloads.
+const PAGE_WITH_PAYLOADS: i64 = 32;
 
-/// The number of a message's chain; `None` if it has no key. Two keys may have the same number: then they wait for each other.
+/// Returns the number of a message's chain, or `None` if the message has no ordering key.
+///
+/// The number is a hash. If two keys collide, their messages wait for each other, and each key still keeps its order.
 pub(crate) fn chain(consumer: &str, message: &WireMessage) -> Option<i64> {
-    Some(hash(&[consumer, &wire::ordering_key(message).ok()??]).cast_signed())
+    let key = wire::ordering_key(message).ok().flatten()?;
+    Some(hash(&[consumer, &key]).cast_signed())
 }
 
-/// FNV-1a. All builds have to find the same number.
+/// Computes FNV-1a. The hash is stored in claims, so it must not differ between builds as the hasher of `std` can.
 fn hash(texts: &[&str]) -> u64 {
     let bytes = texts.iter().flat_map(|text| text.bytes().chain([0]));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -42,80 +46,117 @@ fn hash(texts: &[&str]) -> u64 {
     })
 }
 
-/// The result of [`advance`].
-pub(crate) struct Advance {
-    /// Those that can be delivered.
-    pub(crate) free: Vec<i64>,
-    /// The last one that was looked at.
-    pub(crate) last: i64,
-    /// The statements that record the claims.
-    pub(crate) claims: Vec<Statement>,
+/// The unread messages that a fetch has decided to claim.
+pub(super) struct Advance {
+    /// The numbers of the messages that can be delivered now.
+    pub(super) deliverable: Vec<i64>,
+    /// The queue's new `delivered_seq`: the last number that the claims cover, whether delivered or blocked.
+    pub(super) delivered_seq: i64,
+    /// The statements that insert the claims. The caller runs them.
+    pub(super) claim_inserts: Vec<Statement>,
 }
 
-/// Looks for up to `room` messages after `delivered` that can be delivered, and blocks those between them that cannot. The
-/// queue's row is locked.
-pub(crate) async fn advance(
+/// An unread message, reduced to what decides whether it is blocked.
+struct ScannedMessage {
+    seq: i64,
+    chain: Option<i64>,
+}
+
+/// Scans the unread messages of a locked queue until `room` of them can be delivered.
+///
+/// A scanned message gets a blocked claim if its chain already has a claim.
+pub(super) async fn advance(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
+    row: &QueueRow,
     room: i64,
-    delivered: i64,
-    stored: i64,
 ) -> Result<Advance, StoreError> {
-    let name = queue.name.as_ref();
-    let (columns, page) = match queue.keys {
-        Some(_) => (message::columns(&queue.store), PAYLOADS),
-        None => ("subject, headers".to_owned(), LOOK),
+    let max_page = match queue.keys {
+        Some(_) => PAGE_WITH_PAYLOADS,
+        None => MAX_SCAN,
     };
-    let sql = format!(
-        "SELECT seq, {columns} FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
-        queue.store.tables().queue_message
-    );
+    let select = scan_sql(queue);
     let room = usize::try_from(room).unwrap_or_default();
-    let end = stored.min(delivered.saturating_add(LOOK));
-    let (mut free, mut last) = (Vec::new(), delivered);
-    let (mut taken, mut claimed) = (HashSet::new(), Vec::new());
-    while free.len() < room && last < end {
-        // More at a time if many are blocked.
-        let missing = i64::try_from(room - free.len()).unwrap_or(LOOK);
-        let to = end.min(last + missing.max(last - delivered).min(page));
-        let values = vec![name.into(), (last + 1).into(), to.into()];
-        let messages = tx.fetch(queue.store.sql(&sql, values), |row| {
-            let message = match queue.keys {
-                Some(_) => queue.with_key(message::read(row)?).message,
-                None => WireMessage {
-                    subject: row.get("subject")?,
-                    headers: message::headers(&row.get::<String>("headers")?),
-                    ..WireMessage::default()
-                },
-            };
-            Ok((row.get::<i64>("seq")?, chain(name, &message)))
-        });
-        let messages = messages.await?;
-        let chains = messages.iter().filter_map(|(_, chain)| *chain).collect();
-        taken.extend(not_empty(queue, tx, chains).await?);
-        last = to;
-        for (seq, chain) in messages {
-            if free.len() == room {
-                last = seq - 1;
+    let scan_end = row.last_seq.min(row.delivered_seq.saturating_add(MAX_SCAN));
+
+    let mut scanned_seq = row.delivered_seq;
+    let mut deliverable = Vec::new();
+    let mut busy_chains = HashSet::new();
+    let mut new_claims = Vec::new();
+    while deliverable.len() < room && scanned_seq < scan_end {
+        let lacking = i64::try_from(room - deliverable.len()).unwrap_or(MAX_SCAN);
+        // A page is at least as long as all earlier pages together, so many blocked messages need few statements.
+        let page_size = lacking.max(scanned_seq - row.delivered_seq).min(max_page);
+        let page_end = scan_end.min(scanned_seq + page_size);
+        let page = scan_page(queue, tx, &select, scanned_seq + 1..=page_end).await?;
+        let chains = page.iter().filter_map(|message| message.chain).collect();
+        busy_chains.extend(chains_with_claims(queue, tx, chains).await?);
+
+        scanned_seq = page_end;
+        for ScannedMessage { seq, chain } in page {
+            if deliverable.len() == room {
+                scanned_seq = seq - 1;
                 break;
             }
-            let blocked = chain.is_some_and(|chain| !taken.insert(chain));
-            if !blocked {
-                free.push(seq);
-            }
-            claimed.push(Claim::ordered(queue, seq, chain, blocked));
+            let is_first_of_chain = chain.is_none_or(|chain| busy_chains.insert(chain));
+            let claim = if is_first_of_chain {
+                deliverable.push(seq);
+                Claim::active(&queue.name, seq, queue.ack_wait)
+            } else {
+                Claim::blocked(&queue.name, seq)
+            };
+            new_claims.push(claim.in_chain(chain));
         }
     }
     Ok(Advance {
-        free,
-        last,
-        claims: claims(&queue.store, &claimed),
+        deliverable,
+        delivered_seq: scanned_seq,
+        claim_inserts: claims::inserts(&queue.store, &new_claims),
     })
 }
 
-/// The subquery for a `value` of the first claim `f` of the chain `r.a`. Its parameter is the queue's name.
+/// Returns the query of [`scan_page`]. The query reads payloads only if `key` functions need them.
+fn scan_sql(queue: &Queue) -> String {
+    let columns = match queue.keys {
+        Some(_) => message::columns(&queue.store),
+        None => "subject, headers".to_owned(),
+    };
+    format!(
+        "SELECT seq, {columns} FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? ORDER BY seq",
+        queue.store.tables().queue_message
+    )
+}
+
+/// Finds the chains of the messages with the numbers `seqs`.
+async fn scan_page(
+    queue: &Queue,
+    tx: &SystemTransaction<'_>,
+    select: &str,
+    seqs: RangeInclusive<i64>,
+) -> Result<Vec<ScannedMessage>, StoreError> {
+    let name = queue.name.as_ref();
+    let values = vec![name.into(), (*seqs.start()).into(), (*seqs.end()).into()];
+    let page = tx.fetch(queue.store.sql(select, values), |row| {
+        let message = match queue.keys {
+            Some(_) => queue.with_key(message::read(row)?).message,
+            None => WireMessage {
+                subject: row.get("subject")?,
+                headers: message::headers(&row.get::<String>("headers")?),
+                ..WireMessage::default()
+            },
+        };
+        Ok(ScannedMessage {
+            seq: row.get("seq")?,
+            chain: chain(name, &message),
+        })
+    });
+    page.await
+}
+
+/// Returns a subquery that evaluates `value` for the first claim `f` of the chain `r.a`. Its parameter is the queue's name.
 ///
-/// It takes one step into the index per chain. PostgreSQL turns `EXISTS` into a join, which can read the whole index.
+/// The subquery reads one index entry per chain. PostgreSQL would turn `EXISTS` into a join, which can read the whole
+/// index.
 fn of_first_claim(queue: &Queue, value: &str) -> String {
     let claims = &queue.store.tables().queue_claim;
     format!(
@@ -125,93 +166,85 @@ fn of_first_claim(queue: &Queue, value: &str) -> String {
     )
 }
 
-/// Those of these chains that have messages.
-async fn not_empty(
+/// Returns the chains among `chains` that have at least one claim.
+async fn chains_with_claims(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
 ) -> Result<Vec<i64>, StoreError> {
     if chains.is_empty() {
-        return Ok(chains);
+        return Ok(Vec::new());
     }
-    let (these, mut values) = queue
-        .store
-        .dialect()
-        .parameter_rows(&[Items::Numbers(chains)]);
+    let store = &queue.store;
+    let (chain_rows, mut values) = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
     values.push(queue.name.as_ref().into());
-    let first = of_first_claim(queue, "f.seq");
-    let sql = format!("SELECT r.a AS chain FROM {these} WHERE {first} IS NOT NULL");
-    tx.fetch(queue.store.sql(&sql, values), |row| row.get("chain"))
+    let first_seq = of_first_claim(queue, "f.seq");
+    let sql = format!("SELECT r.a AS chain FROM {chain_rows} WHERE {first_seq} IS NOT NULL");
+    tx.fetch(store.sql(&sql, values), |row| row.get("chain"))
         .await
 }
 
-/// The first message of each of these chains if it is blocked. The caller releases them.
-pub(crate) async fn blocked(
+/// Returns the numbers of the blocked messages that are now first in one of `chains`. The caller must release them.
+pub(super) async fn releasable(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
 ) -> Result<Vec<i64>, StoreError> {
     if chains.is_empty() {
-        return Ok(chains);
+        return Ok(Vec::new());
     }
-    let (these, mut values) = queue
-        .store
-        .dialect()
-        .parameter_rows(&[Items::Numbers(chains)]);
+    let store = &queue.store;
+    let (chain_rows, mut values) = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
     values.insert(0, queue.name.as_ref().into());
-    let first = of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
-    let sql = format!("SELECT {first} AS seq FROM {these}");
-    let heads = tx.fetch(queue.store.sql(&sql, values), |row| {
-        row.get::<Option<i64>>("seq")
-    });
-    Ok(heads.await?.into_iter().flatten().collect())
+    let blocked_seq = of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
+    let sql = format!("SELECT {blocked_seq} AS seq FROM {chain_rows}");
+    let seqs = tx.fetch(store.sql(&sql, values), |row| row.get::<Option<i64>>("seq"));
+    Ok(seqs.await?.into_iter().flatten().collect())
 }
 
-/// Releases messages that processes without `.ordered()` have not released. If the consumer is not ordered any more, that
-/// is all of them.
-pub(crate) async fn release_forgotten(queue: &Queue) -> Result<(), StoreError> {
-    let claims = &queue.store.tables().queue_claim;
-    let first = if queue.order.is_some() {
-        format!(
+/// Releases the blocked messages that no longer have a reason to wait.
+///
+/// A process without `.ordered()` settles a message without releasing the next one, which leaves a blocked message
+/// first in its chain. If the consumer is no longer ordered, all blocked messages are released.
+pub(super) async fn release_stranded(queue: &Queue) -> Result<(), StoreError> {
+    let store = &queue.store;
+    let claims = &store.tables().queue_claim;
+    let is_first_of_chain = match queue.order {
+        Some(_) => format!(
             " AND seq = (SELECT f.seq FROM {claims} AS f WHERE f.chain = c.chain ORDER BY f.chain, f.seq LIMIT 1)"
-        )
-    } else {
-        String::new()
+        ),
+        None => String::new(),
     };
-    let blocked = in_state(&queue.store, "blocked");
-    let sql = format!("SELECT seq FROM {blocked}{first}");
-    let statement = queue.store.sql(&sql, vec![queue.name.as_ref().into()]);
-    let seqs: Vec<i64> = queue
-        .store
+    let blocked = in_state(store, "blocked");
+    let sql = format!("SELECT seq FROM {blocked}{is_first_of_chain}");
+    let statement = store.sql(&sql, vec![queue.name.as_ref().into()]);
+    let stranded: Vec<i64> = store
         .fetch(RELEASE, statement, |row| row.get("seq"))
         .await?;
-    for seqs in seqs.chunks(usize::try_from(LOOK).unwrap_or_default()) {
-        let release = queue.release(seqs);
-        queue.store.execute(RELEASE, release).await?;
+    for seqs in stranded.chunks(usize::try_from(MAX_SCAN).unwrap_or_default()) {
+        store.execute(RELEASE, queue.release(seqs)).await?;
         queue.notify();
     }
     Ok(())
 }
 
 impl Queue {
-    /// Blocked messages are delivered next.
+    /// Returns the statement that makes blocked messages due now, so that any process can fetch them.
     pub(crate) fn release(&self, seqs: &[i64]) -> Statement {
-        let (these, values) = self.these(seqs);
+        let SeqFilter { condition, values } = self.seq_filter(seqs);
         let sql = format!(
-            "UPDATE {} SET state = 'active', due_at = {} WHERE {these} AND state = 'blocked'",
+            "UPDATE {} SET state = 'active', due_at = {} WHERE {condition} AND state = 'blocked'",
             self.store.tables().queue_claim,
             self.store.now()
         );
         self.store.sql(&sql, values)
     }
 
-    /// Applies the `key` function to a message of the broker in the database, whose relay does not have the function.
-    /// The transfer has applied it to the messages of other brokers.
-    pub(crate) fn with_key(&self, mut stored: StoredMessage) -> StoredMessage {
-        if let Some(keys) = self
-            .keys
-            .as_ref()
-            .filter(|_| stored.origin.stream == message::STREAM)
+    /// Applies the consumer's `key` function to a message that the relay has stored, because the relay does not know
+    /// that function. A message of another broker is unchanged, because its transfer has applied the function.
+    pub(super) fn with_key(&self, mut stored: StoredMessage) -> StoredMessage {
+        if let Some(keys) = &self.keys
+            && stored.origin.stream == message::STREAM
         {
             foreign::normalize(&mut stored.message, &stored.origin);
             keys.apply(&mut stored.message, &stored.origin);

@@ -1,7 +1,7 @@
-//! The three steps of each message in a queue, and the only place that chooses how they run.
+//! Chooses how the three steps of a message run: the store, the fetch and the deletion. No other file makes this choice.
 //!
-//! The [short path](super::short_path) is one statement of PostgreSQL. It either does the whole step, or changes nothing and
-//! returns `None`. The general path is a transaction, and works everywhere.
+//! The [short path](super::short_path) is one statement of PostgreSQL. It either does the whole step, or changes
+//! nothing and returns `None`. The step then takes the general path, which is a transaction and works everywhere.
 
 use outbox_core::{
     error::StoreError,
@@ -9,7 +9,7 @@ use outbox_core::{
 };
 
 use super::{
-    fetch::{self, Demand, Fetched},
+    fetch::{self, FetchOutcome, FetchRequest},
     short_path,
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// Moves rows from an outbox into the queues: all of them, or none.
+/// Moves rows from an outbox into the queues. Either all rows move, or no row moves.
 pub(crate) async fn move_rows(
     store: &SeaOrm,
     outbox: &Table,
@@ -35,16 +35,20 @@ pub(crate) async fn move_rows(
 }
 
 /// Claims messages, and reads them.
-pub(super) async fn fetch(queue: &Queue, demand: Demand) -> Result<Fetched, StoreError> {
-    match short_path::fetch(queue, demand).await? {
+pub(super) async fn fetch(
+    queue: &Queue,
+    request: FetchRequest,
+) -> Result<FetchOutcome, StoreError> {
+    match short_path::fetch(queue, request).await? {
         Some(fetched) => Ok(fetched),
-        None => fetch::fetch(queue, demand).await,
+        None => fetch::fetch(queue, request).await,
     }
 }
 
 /// Deletes settled messages that belong to no chain.
 ///
-/// If a crash of the database loses the commit, the messages are redelivered, and the inbox finds the duplicates.
+/// The commit need not be durable. If a crash of the database loses it, the messages are redelivered, and the inbox
+/// drops the copies.
 pub(super) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
     if short_path::settle(queue, seqs).await?.is_some() {
         return Ok(());

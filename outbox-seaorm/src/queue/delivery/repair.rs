@@ -1,4 +1,6 @@
-//! Finds messages that nothing would deliver again, and delivers them.
+//! Finds messages that would stay in their queue forever, and makes them deliverable again.
+//!
+//! Such a message has lost its claim to a manual `DELETE`, or is blocked behind a message that no longer exists.
 
 use std::time::Duration;
 
@@ -12,53 +14,57 @@ use crate::{
 };
 
 const REPAIR: &str = "deliver messages whose claims are missing";
-/// How often all blocked messages are read, although the queue moves or has a dead message.
-const THOROUGHLY: Duration = Duration::from_mins(10);
+/// The time between two searches for stranded messages, while a running or dead message can explain the blocked ones.
+/// The search reads all blocked claims, so it is rare.
+const SEARCH_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Checks the queue at the start, and then about once per minute.
-pub(crate) async fn run(queue: Queue) {
-    let (mut thorough, mut due) = (None, Instant::now());
+pub(super) async fn run(queue: Queue) {
+    let mut searched_at = None;
+    let mut read_after = Instant::now();
     loop {
-        if let Err(error) = check(&queue, due, &mut thorough).await {
+        if let Err(error) = check(&queue, read_after, &mut searched_at).await {
             tracing::debug!(queue = %queue.name, %error, "the queue could not be checked");
         }
         let period = Periods::current().queue_repair;
-        // The queues of a process are checked at slightly different times, and can still share a statement.
-        due = Instant::now() + period * 19 / 20;
+        // The next check accepts a slightly older read. So queues whose checks are close together share one query.
+        read_after = Instant::now() + period * 19 / 20;
         sleep(period).await;
     }
 }
 
 async fn check(
     queue: &Queue,
-    due: Instant,
-    thorough: &mut Option<Instant>,
+    read_after: Instant,
+    searched_at: &mut Option<Instant>,
 ) -> Result<(), StoreError> {
-    let progress = progress::track(queue, due).await?;
-    if let Some(first) = progress.unclaimed {
-        return deliver_from(queue, first).await;
+    let progress = progress::track(queue, read_after).await?;
+    if let Some(first_seq) = progress.unclaimed_seq {
+        return deliver_from(queue, first_seq).await;
     }
-    // A process without `.ordered()` settles messages and does not release the next ones.
-    let has_no_cause =
-        queue.order.is_none() || progress.pending.ack_pending + progress.pending.blocked_keys == 0;
-    if progress.blocked > 0 && (has_no_cause || thorough.is_none_or(|at| at.elapsed() > THOROUGHLY))
-    {
-        ordering::release_forgotten(queue).await?;
-        *thorough = Some(Instant::now());
+    // Only a running or dead message of an ordered consumer is a reason for other messages to be blocked.
+    let blockers = progress.backlog.ack_pending + progress.backlog.blocked_keys;
+    let is_unexplained = queue.order.is_none() || blockers == 0;
+    let is_search_due = searched_at.is_none_or(|at| at.elapsed() > SEARCH_INTERVAL);
+    if progress.blocked > 0 && (is_unexplained || is_search_due) {
+        ordering::release_stranded(queue).await?;
+        *searched_at = Some(Instant::now());
     }
     Ok(())
 }
 
-/// Treats the messages from `first` on as not delivered. The inbox drops those that are being handled.
-async fn deliver_from(queue: &Queue, first: i64) -> Result<(), StoreError> {
+/// Deletes all claims, and marks the messages from `first_seq` on as unread. The inbox drops the resulting copies of
+/// messages that are being handled.
+async fn deliver_from(queue: &Queue, first_seq: i64) -> Result<(), StoreError> {
     let store = &queue.store;
-    tracing::warn!(queue = %queue.name, "rows of {} are missing; the messages are delivered again", store.tables().queue_claim);
+    let claims = &store.tables().queue_claim;
+    tracing::warn!(queue = %queue.name, "rows of {claims} are missing; the messages are delivered again");
     let tx = SystemTransaction::begin(store, REPAIR).await?;
-    if let Some(mut head) = queue_row::lock(&tx, &queue.name).await? {
-        head.delivered_seq = head.delivered_seq.min(first - 1);
-        let sql = format!("DELETE FROM {} WHERE queue = ?", store.tables().queue_claim);
+    if let Some(mut row) = queue_row::lock(&tx, &queue.name).await? {
+        row.delivered_seq = row.delivered_seq.min(first_seq - 1);
+        let sql = format!("DELETE FROM {claims} WHERE queue = ?");
         let delete = store.sql(&sql, vec![queue.name.as_ref().into()]);
-        tx.execute_all(vec![delete, head.update(store)]).await?;
+        tx.execute_all(vec![delete, row.update(store)]).await?;
     }
     tx.commit().await?;
     queue.notify();

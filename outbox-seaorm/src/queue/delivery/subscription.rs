@@ -1,11 +1,20 @@
 //! The subscription of a consumer to its queue.
+//!
+//! A pull takes messages from the subscription's [`PrefetchBuffer`]. If the buffer is empty or runs low, the pull starts
+//! a fetch in a separate task. That task fills the buffer, and returns the plan for the next fetch.
+//!
+//! | the last fetch has found | the next fetch begins |
+//! |---|---|
+//! | messages, and more can wait | as soon as the buffer needs messages |
+//! | no message, although some were unread | after a short pause |
+//! | the end of the queue | after a notification, when a claim is due, or when a [poll](super::idle) finds a change |
 
 use std::{future::pending, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    broker::{BrokerError, ConsumerBacklog, Delivered, Subscription, WireMessage},
+    broker::{BrokerError, ConsumerBacklog, Delivered, Subscription},
     error::StoreError,
 };
 use tokio::{
@@ -16,321 +25,359 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    fetch::{Demand, Fetched},
-    idle::{Idle, poll_interval},
-    ordering::chain,
-    path, repair,
-    settle::{QueueDelivery, Settling},
+    deletion::{Deletions, QueueEntry},
+    fetch::{FetchOutcome, FetchRequest},
+    idle::{IdleQueue, poll_interval},
+    ordering, path, repair,
+    settle::QueueDelivery,
 };
 use crate::{
-    notify::ListenerTask,
     queue::{consumer_queue::Queue, error::broker_error, progress},
     state::{
+        notifier::ListenerTask,
         poll_rate::Poller,
         prefetch::{ClaimedFor, DeliveryOrder, PrefetchBuffer},
         stored::ClaimedMessage,
     },
 };
 
-/// How often messages that are not pulled are looked for.
-const RETURN: Duration = Duration::from_secs(1);
-/// The pause after another process was quicker.
-const PAUSE: Duration = Duration::from_millis(20);
-/// After so many fetches that had room only for redeliveries, one fetch takes only new messages.
-const MAX_STARVED: u8 = 2;
+/// The time between two checks for buffered messages that the consumer does not pull.
+const STALE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest pause after a fetch without messages. It prevents a busy loop while other processes win the messages.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+/// After so many fetches in a row that had room only for redeliveries, one fetch claims only new messages. Otherwise
+/// failing messages could starve the new ones.
+const MAX_STARVED_FETCHES: u8 = 2;
+/// The time for which `close` waits for a running fetch.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The messages of one queue.
+/// The subscription of this process to one queue.
 #[derive(Debug)]
 pub(crate) struct QueueSubscription {
     queue: Queue,
-    settling: Settling,
-    ready: Arc<PrefetchBuffer>,
-    /// More messages wait in the queue.
-    more: bool,
-    /// How many fetches in a row had room only for redeliveries.
-    starved: u8,
-    /// Runs in its own task. Inside `pull`, a dropped pull would lose the fetched messages and close the connection.
-    fetching: Option<JoinHandle<Result<Looked, StoreError>>>,
-    /// The running fetch may bring more than was asked for. The rest is kept for later pulls.
-    ahead: bool,
-    /// Changes when the queues may have new messages.
+    deletions: Deletions,
+    buffer: Arc<PrefetchBuffer>,
+    /// The last fetch has left unread messages in the queue.
+    has_more: bool,
+    /// The number of fetches in a row that had room only for redeliveries.
+    starved_fetches: u8,
+    /// The running fetch. It has its own task, because a cancelled pull would otherwise lose the claimed messages and
+    /// close the connection.
+    fetching: Option<JoinHandle<Result<FetchPlan, StoreError>>>,
+    /// The reason for which the latest fetch claims its messages.
+    fetching_for: ClaimedFor,
+    /// The signal that any queue may have new messages.
     changes: watch::Receiver<Option<Instant>>,
-    /// Changes when a notification names this queue.
+    /// The signal that a notification has named this queue.
     wakes: watch::Receiver<()>,
-    /// While this is set, the queue shares its polls with the other queues.
-    idle: Option<Idle>,
-    /// Gives messages back that are not pulled, for example since all handlers are busy.
-    _returning: AbortOnDropHandle<()>,
+    /// While this field is set, a shared poll decides whether the queue needs a fetch.
+    idle: Option<IdleQueue>,
+    _unclaiming: AbortOnDropHandle<()>,
     _repairing: AbortOnDropHandle<()>,
-    /// Receives the notifications of other processes.
+    /// The process listens for the notifications of other processes while this handle lives.
     _listener: Option<Arc<ListenerTask>>,
-    next_look: Instant,
+    next_fetch_at: Instant,
 }
 
-/// The result of a look into the queue.
-#[derive(Debug)]
-struct Looked {
-    more: bool,
-    starved: bool,
-    idle: Option<Idle>,
-    next_look: Instant,
+/// The plan for the next fetch, which a finished fetch returns to its subscription.
+#[derive(Debug, Clone, Copy)]
+struct FetchPlan {
+    has_more: bool,
+    starved_new: bool,
+    idle: Option<IdleQueue>,
+    next_fetch_at: Instant,
 }
 
-impl Looked {
-    const fn nothing(idle: Option<Idle>, next_look: Instant) -> Self {
+impl FetchPlan {
+    const fn wait_until(next_fetch_at: Instant, idle: Option<IdleQueue>) -> Self {
         Self {
-            more: false,
-            starved: false,
+            has_more: false,
+            starved_new: false,
             idle,
-            next_look,
+            next_fetch_at,
         }
+    }
+
+    /// Plans the fetch that follows one that has begun at `began`.
+    fn after(queue: &Queue, request: FetchRequest, fetched: &FetchOutcome, began: Instant) -> Self {
+        let mut plan = Self {
+            has_more: fetched.has_more,
+            starved_new: fetched.starved_new && !request.new_only,
+            idle: None,
+            next_fetch_at: began,
+        };
+        if let Some(pause) = pause_while_busy(queue, fetched) {
+            plan.next_fetch_at += pause;
+        } else {
+            let interval = poll_interval(queue);
+            let pause = fetched
+                .due_in
+                .map_or(interval, |due_in| due_in.min(interval));
+            plan.next_fetch_at += pause.max(MIN_PAUSE);
+            plan.idle = IdleQueue::after(queue, fetched, began);
+        }
+        plan
+    }
+}
+
+/// Returns the pause before the next fetch if the queue may have more messages now, and `None` if the queue is idle.
+fn pause_while_busy(queue: &Queue, fetched: &FetchOutcome) -> Option<Duration> {
+    if fetched.messages.is_empty() {
+        // With `has_more`, another process was faster, or a page of the backfill had no message for this queue.
+        return fetched.has_more.then_some(MIN_PAUSE);
+    }
+    let had_redeliveries = fetched.due_in == Some(Duration::ZERO);
+    (fetched.has_more || had_redeliveries || queue.order.is_some()).then_some(Duration::ZERO)
+}
+
+/// The inputs of the task that runs one fetch.
+struct FetchTask {
+    queue: Queue,
+    buffer: Arc<PrefetchBuffer>,
+    request: FetchRequest,
+    claimed_for: ClaimedFor,
+    /// If this field is set, the task polls first, and fetches only if the poll finds a reason.
+    idle: Option<IdleQueue>,
+    /// The poll must begin after this time, at which the queues may have changed.
+    changed_at: Option<Instant>,
+    wakes: watch::Receiver<()>,
+}
+
+impl FetchTask {
+    /// Fetches messages into the buffer, and plans the next fetch.
+    async fn run(self) -> Result<FetchPlan, StoreError> {
+        let queue = &self.queue;
+        if let Some(idle) = self.idle
+            && let Some(still_idle) = idle.poll(queue, self.changed_at).await?
+        {
+            let next_poll_at = still_idle.polled_at + poll_interval(queue);
+            return Ok(FetchPlan::wait_until(next_poll_at, Some(still_idle)));
+        }
+        let began = Instant::now();
+        let fetched = path::fetch(queue, self.request).await?;
+        if self.poll_found_remote_messages(&fetched) {
+            queue.store.inner.poll_rate.found(Poller::Queues);
+        }
+        let plan = FetchPlan::after(queue, self.request, &fetched, began);
+        let refused = self
+            .buffer
+            .add(fetched.messages, fetched.claimed_at, self.claimed_for);
+        queue.unclaim_in_background(refused);
+        Ok(plan)
+    }
+
+    /// Returns whether a poll has found new messages that another process has stored.
+    ///
+    /// A poll can also find a message of this process, just before the wake for that message. Such a message must not
+    /// raise the poll rate.
+    fn poll_found_remote_messages(&self, fetched: &FetchOutcome) -> bool {
+        let has_new = fetched
+            .messages
+            .iter()
+            .any(ClaimedMessage::is_first_delivery);
+        has_new && self.idle.is_some() && self.wakes.has_changed().is_ok_and(|woken| !woken)
     }
 }
 
 impl QueueSubscription {
     pub(crate) fn new(queue: Queue) -> Self {
         let store = queue.store.clone();
-        let ready = store.inner.subscriptions.add(
-            &queue.name,
-            queue.ack_wait,
-            queue
-                .order
-                .map_or(DeliveryOrder::Unordered, |_| DeliveryOrder::ByKey),
-        );
+        let subscriptions = &store.inner.subscriptions;
+        let order = match queue.order {
+            Some(_) => DeliveryOrder::ByKey,
+            None => DeliveryOrder::Unordered,
+        };
+        let buffer = subscriptions.add(&queue.name, queue.ack_wait, order);
+        let deletions = queue.start_deletions();
+        let unclaiming = tokio::spawn(unclaim_stale_messages(queue.clone(), Arc::clone(&buffer)));
+        let repairing = tokio::spawn(repair::run(queue.clone()));
         Self {
-            settling: queue.settling(),
-            _returning: AbortOnDropHandle::new(tokio::spawn({
-                let (queue, ready) = (queue.clone(), Arc::clone(&ready));
-                async move {
-                    loop {
-                        sleep(RETURN).await;
-                        queue.return_soon(ready.remove_stale());
-                    }
-                }
-            })),
-            _repairing: AbortOnDropHandle::new(tokio::spawn(repair::run(queue.clone()))),
-            wakes: ready.wakes.subscribe(),
+            deletions,
+            _unclaiming: AbortOnDropHandle::new(unclaiming),
+            _repairing: AbortOnDropHandle::new(repairing),
+            wakes: buffer.wakes.subscribe(),
             idle: None,
-            ready,
+            buffer,
             queue,
-            more: false,
-            starved: 0,
+            has_more: false,
+            starved_fetches: 0,
             fetching: None,
-            ahead: false,
-            changes: store.inner.subscriptions.changes(),
+            fetching_for: ClaimedFor::WaitingPull,
+            changes: subscriptions.changes(),
             _listener: store.listener(),
-            next_look: Instant::now(),
+            next_fetch_at: Instant::now(),
         }
     }
 
-    /// Messages that are there, up to `demand`. None if none arrives before `end`.
-    async fn next(
+    /// Waits for messages, and returns up to `demand` of them. The result is empty if none arrives before `deadline`.
+    async fn pull_until(
         &mut self,
         demand: usize,
-        end: Option<Instant>,
+        deadline: Option<Instant>,
     ) -> Result<Vec<Delivered>, BrokerError> {
-        self.ready.begin_pull(demand);
+        let has_expired = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        self.buffer.begin_pull(demand);
         loop {
             if self.fetching.as_ref().is_some_and(JoinHandle::is_finished) {
-                let looked = finished(&mut self.fetching).await;
-                self.looked(looked).map_err(broker_error)?;
+                let plan = join_fetch(&mut self.fetching).await;
+                self.adopt(plan.map_err(broker_error)?);
             }
-            self.queue.return_soon(self.ready.remove_stale());
-            let in_time = end.is_none_or(|end| Instant::now() < end);
-            if self.fetching.is_none() && in_time && self.needs_more() {
-                self.start_fetching(demand);
+            self.queue.unclaim_in_background(self.buffer.remove_stale());
+            if self.fetching.is_none() && !has_expired() && self.needs_fetch() {
+                self.start_fetch(demand);
             }
-            let fetching = self.fetching.is_some();
-            // Otherwise the messages that are being fetched would lie here until the next pull.
-            if !fetching || self.ahead {
-                let messages = self.ready.take(demand);
+            let is_fetching = self.fetching.is_some();
+            // A pull outlasts the fetch that runs for it. Otherwise the buffer would refuse the fetched messages.
+            if !is_fetching || self.fetching_for == ClaimedFor::Prefetch {
+                let messages = self.buffer.take(demand);
                 if !messages.is_empty() {
                     return Ok(self.deliver(messages));
                 }
             }
-            let until = end.map_or(self.next_look, |end| end.min(self.next_look));
+            let wake_at = deadline.map_or(self.next_fetch_at, |deadline| {
+                deadline.min(self.next_fetch_at)
+            });
             tokio::select! {
-                looked = finished(&mut self.fetching) => self.looked(looked).map_err(broker_error)?,
-                () = self.ready.added() => {}
-                _ = self.changes.changed(), if !fetching => self.next_look = Instant::now(),
-                _ = self.wakes.changed(), if !fetching => {
-                    self.next_look = Instant::now();
+                plan = join_fetch(&mut self.fetching) => self.adopt(plan.map_err(broker_error)?),
+                () = self.buffer.added() => {}
+                _ = self.changes.changed(), if !is_fetching => self.next_fetch_at = Instant::now(),
+                _ = self.wakes.changed(), if !is_fetching => {
+                    self.next_fetch_at = Instant::now();
                     self.idle = None;
                 }
-                () = sleep_until(until), if !fetching => {
-                    if end.is_some_and(|end| Instant::now() >= end) {
-                        return Ok(self.deliver(self.ready.close()));
+                () = sleep_until(wake_at), if !is_fetching => {
+                    if has_expired() {
+                        return Ok(self.deliver(self.buffer.close()));
                     }
                 }
             }
         }
     }
 
+    fn needs_fetch(&self) -> bool {
+        if self.buffer.is_empty() {
+            Instant::now() >= self.next_fetch_at
+        } else {
+            self.has_more && self.buffer.is_running_low() && self.buffer.prefetch_size() > 0
+        }
+    }
+
+    fn start_fetch(&mut self, demand: usize) {
+        // The signals are marked as seen before the fetch reads, so a change during the fetch causes another fetch.
+        let changed_at = *self.changes.borrow_and_update();
+        let was_woken = self.wakes.borrow_and_update().has_changed();
+        let request = FetchRequest {
+            demand,
+            prefetch: self.buffer.prefetch_size(),
+            new_only: self.starved_fetches >= MAX_STARVED_FETCHES,
+        };
+        self.fetching_for = match request.prefetch {
+            0 => ClaimedFor::WaitingPull,
+            _ => ClaimedFor::Prefetch,
+        };
+        let task = FetchTask {
+            queue: self.queue.clone(),
+            buffer: Arc::clone(&self.buffer),
+            request,
+            claimed_for: self.fetching_for,
+            idle: if was_woken { None } else { self.idle },
+            changed_at,
+            wakes: self.wakes.clone(),
+        };
+        self.fetching = Some(tokio::spawn(task.run()));
+    }
+
+    fn adopt(&mut self, plan: FetchPlan) {
+        self.has_more = plan.has_more;
+        self.next_fetch_at = plan.next_fetch_at;
+        self.idle = plan.idle;
+        self.starved_fetches = if plan.starved_new {
+            self.starved_fetches.saturating_add(1)
+        } else {
+            0
+        };
+    }
+
+    /// Gives each message the handle that settles it.
     fn deliver(&self, messages: Vec<ClaimedMessage>) -> Vec<Delivered> {
         #[cfg(feature = "testing")]
         let messages = self.reordered(messages);
-        let chain = |message: &WireMessage| {
-            let ordered = self.queue.order.is_some();
-            ordered.then(|| chain(&self.queue.name, message)).flatten()
-        };
-        let deliver = |ClaimedMessage {
-                           seq,
-                           deliveries,
-                           stored,
-                           in_flight,
-                       }| Delivered {
-            handle: Box::new(QueueDelivery::new(
-                self.queue.clone(),
-                self.settling.clone(),
-                seq,
-                chain(&stored.message),
-                stored.replay,
-                in_flight,
-            )),
-            message: stored.message,
-            origin: stored.origin,
-            deliveries,
-            replay: stored.replay,
-        };
-        messages.into_iter().map(deliver).collect()
+        messages
+            .into_iter()
+            .map(|claimed| self.delivery(claimed))
+            .collect()
     }
 
-    /// Returns each message to the queue at its first delivery, so that later ones overtake it. In an ordered queue, it blocks its key meanwhile.
+    fn delivery(&self, claimed: ClaimedMessage) -> Delivered {
+        let stored = claimed.stored;
+        let chain = match self.queue.order {
+            Some(_) => ordering::chain(&self.queue.name, &stored.message),
+            None => None,
+        };
+        Delivered {
+            handle: Box::new(QueueDelivery {
+                queue: self.queue.clone(),
+                deletions: self.deletions.clone(),
+                entry: QueueEntry {
+                    seq: claimed.seq,
+                    chain,
+                },
+                replay: stored.replay,
+                _in_flight: claimed.in_flight,
+            }),
+            message: stored.message,
+            origin: stored.origin,
+            deliveries: claimed.deliveries,
+            replay: stored.replay,
+        }
+    }
+
+    /// If a test asks for reordering, delays each first delivery so that later messages overtake it.
+    ///
+    /// In an ordered queue, the delayed message keeps blocking its key.
     #[cfg(feature = "testing")]
     fn reordered(&self, mut messages: Vec<ClaimedMessage>) -> Vec<ClaimedMessage> {
         let faults = &self.queue.store.inner.faults;
         if faults.reorder.load(std::sync::atomic::Ordering::Relaxed) {
-            for ClaimedMessage { seq, in_flight, .. } in
-                messages.extract_if(.., |message| message.is_first_delivery())
-            {
-                let (queue, delay) = (self.queue.clone(), faults.reorder_delay());
+            let first_deliveries = messages.extract_if(.., |message| message.is_first_delivery());
+            for ClaimedMessage { seq, in_flight, .. } in first_deliveries {
+                let queue = self.queue.clone();
+                let delay = faults.reorder_delay();
                 tokio::spawn(async move {
                     let _in_flight = in_flight;
-                    queue.give_back(&[seq], delay).await
+                    queue.redeliver_after(&[seq], delay).await
                 });
             }
         }
         messages
     }
-
-    fn needs_more(&self) -> bool {
-        if self.ready.is_empty() {
-            Instant::now() >= self.next_look
-        } else {
-            self.more && self.ready.is_running_low() && self.ready.prefetch_size() > 0
-        }
-    }
-
-    fn start_fetching(&mut self, demand: usize) {
-        // First this, then the look: a change in between is not missed.
-        let changed_at = *self.changes.borrow_and_update();
-        let is_named = self.wakes.borrow_and_update().has_changed();
-        let idle = self.idle.filter(|_| !is_named);
-        let demand = Demand {
-            asked: demand,
-            ahead: self.ready.prefetch_size(),
-            new_only: self.starved >= MAX_STARVED,
-        };
-        self.ahead = demand.ahead > 0;
-        let queue = self.queue.clone();
-        let wakes = self.wakes.clone();
-        let ready = Arc::clone(&self.ready);
-        self.fetching = Some(tokio::spawn(async move {
-            if let Some(idle) = idle
-                && let Some(idle) = idle.poll(&queue, changed_at).await?
-            {
-                return Ok(Looked::nothing(
-                    Some(idle),
-                    idle.seen_at + poll_interval(&queue),
-                ));
-            }
-            let began = Instant::now();
-            let fetched = path::fetch(&queue, demand).await?;
-            // A poll can also find a message of this process, just before the wake for it.
-            let has_new = fetched
-                .messages
-                .iter()
-                .any(ClaimedMessage::is_first_delivery);
-            if has_new && idle.is_some() && wakes.has_changed().is_ok_and(|changed| !changed) {
-                queue.store.inner.poll_rate.found(Poller::Queues);
-            }
-            Ok(hand_over(fetched, &ready, &queue, demand, began))
-        }));
-    }
-
-    fn looked(&mut self, looked: Option<Result<Looked, StoreError>>) -> Result<(), StoreError> {
-        let failed = Looked::nothing(None, Instant::now() + PAUSE);
-        let looked = looked.transpose()?.unwrap_or(failed);
-        (self.more, self.next_look) = (looked.more, looked.next_look);
-        self.idle = looked.idle;
-        self.starved = if looked.starved {
-            self.starved.saturating_add(1)
-        } else {
-            0
-        };
-        Ok(())
-    }
 }
 
-/// Passes the messages of a fetch to the subscription, and plans the next look.
-fn hand_over(
-    fetched: Fetched,
-    ready: &PrefetchBuffer,
-    queue: &Queue,
-    demand: Demand,
-    began: Instant,
-) -> Looked {
-    let (pause, idle) = match pause_while_busy(queue, &fetched) {
-        Some(pause) => (pause, None),
-        None => {
-            let interval = poll_interval(queue);
-            let pause = fetched.due_in.map_or(interval, |due| due.min(interval));
-            (pause.max(PAUSE), Idle::after(queue, &fetched, began))
-        }
-    };
-    queue.return_soon(ready.add(
-        fetched.messages,
-        fetched.claimed,
-        if demand.ahead > 0 {
-            ClaimedFor::Prefetch
-        } else {
-            ClaimedFor::WaitingPull
-        },
-    ));
-    Looked {
-        more: fetched.more,
-        starved: fetched.starved && !demand.new_only,
-        idle,
-        next_look: began + pause,
-    }
-}
-
-/// The pause until the next fetch, if the queue may have more messages now.
-fn pause_while_busy(queue: &Queue, fetched: &Fetched) -> Option<Duration> {
-    if fetched.messages.is_empty() {
-        // Another process was quicker, or a page of the backfill had no message for this queue.
-        return fetched.more.then_some(PAUSE);
-    }
-    let had_redeliveries = fetched.due_in == Some(Duration::ZERO);
-    (fetched.more || had_redeliveries || queue.order.is_some()).then_some(Duration::ZERO)
-}
-
-/// The result of a running fetch. Never returns if none runs; `None` if the driver panicked, or the runtime ends.
-async fn finished(
-    fetching: &mut Option<JoinHandle<Result<Looked, StoreError>>>,
-) -> Option<Result<Looked, StoreError>> {
-    let Some(running) = fetching else {
+/// Waits for the running fetch, and returns its plan. Never returns if no fetch runs.
+async fn join_fetch(
+    fetching: &mut Option<JoinHandle<Result<FetchPlan, StoreError>>>,
+) -> Result<FetchPlan, StoreError> {
+    let Some(task) = fetching else {
         return pending().await;
     };
-    let looked = running.await;
+    let joined = task.await;
     *fetching = None;
-    looked.ok()
+    // The task has no result if the driver has panicked, or if the tokio runtime is ending. The pull then tries again.
+    joined.unwrap_or_else(|_| Ok(FetchPlan::wait_until(Instant::now() + MIN_PAUSE, None)))
+}
+
+/// Returns buffered messages to the queue while the consumer does not pull, for example because all handlers are busy.
+async fn unclaim_stale_messages(queue: Queue, buffer: Arc<PrefetchBuffer>) {
+    loop {
+        sleep(STALE_CHECK_INTERVAL).await;
+        queue.unclaim_in_background(buffer.remove_stale());
+    }
 }
 
 #[async_trait]
 impl Subscription for QueueSubscription {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        self.next(demand, None).await
+        self.pull_until(demand, None).await
     }
 
     async fn pull_within(
@@ -338,32 +385,32 @@ impl Subscription for QueueSubscription {
         demand: usize,
         within: Duration,
     ) -> Result<Vec<Delivered>, BrokerError> {
-        self.next(demand, Some(Instant::now() + within)).await
+        self.pull_until(demand, Some(Instant::now() + within)).await
     }
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        if self.fetching.is_none() && self.ready.is_empty() {
-            self.ready.begin_pull(demand);
+        // The fetch begins here, because `pull_until` starts none after its deadline.
+        if self.fetching.is_none() && self.buffer.is_empty() {
+            self.buffer.begin_pull(demand);
             self.idle = None;
-            self.start_fetching(demand);
+            self.start_fetch(demand);
         }
-        self.next(demand, Some(Instant::now())).await
+        self.pull_until(demand, Some(Instant::now())).await
     }
 
     async fn close(&mut self) -> Vec<Delivered> {
         if self.fetching.is_some() {
-            let _ = timeout(Duration::from_secs(1), finished(&mut self.fetching)).await;
+            let _ = timeout(CLOSE_TIMEOUT, join_fetch(&mut self.fetching)).await;
         }
-        self.deliver(self.ready.close())
+        self.deliver(self.buffer.close())
     }
 
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
-        let (queue, now) = (self.queue.clone(), Instant::now());
+        let queue = self.queue.clone();
+        let now = Instant::now();
         Box::pin(async move {
-            Ok(progress::track(&queue, now)
-                .await
-                .map_err(broker_error)?
-                .pending)
+            let progress = progress::track(&queue, now).await.map_err(broker_error)?;
+            Ok(progress.backlog)
         })
     }
 }

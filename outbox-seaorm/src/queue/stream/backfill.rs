@@ -1,14 +1,23 @@
 //! Copies the stream's older messages into the queue of a new consumer, or of a consumer with an added subject.
 //!
-//! The consumer copies a page whenever its queue runs low. The publisher leaves this queue out meanwhile, so other consumers
-//! wait for one page at most. The last page is copied under the lock of the stream, so no message is missed or copied twice.
+//! The consumer copies a page whenever its queue runs low. The publisher leaves this queue out meanwhile, so other
+//! consumers wait for one page at most. The last page is copied under the lock of the stream, so no message is missed
+//! or copied twice.
+//!
+//! | state of the queue | one step | next state |
+//! |---|---|---|
+//! | rewinding | removes a page of unread messages | backfilling, when no more can be removed |
+//! | backfilling | copies a page from the stream | live, at the end of the stream |
+
+use std::ops::RangeInclusive;
 
 use outbox_core::{error::StoreError, subject};
+use sea_orm::Statement;
 
-use super::counter;
+use super::{counter, summary::MessageSummary};
 use crate::{
     SeaOrm,
-    db::{dialect::Items, system_transaction::SystemTransaction},
+    db::{Db, dialect::Items, system_transaction::SystemTransaction},
     queue::{
         message::{CONTENT, LETTERS, STREAM},
         queue_row::{self, QueueRow, QueueState},
@@ -16,121 +25,165 @@ use crate::{
 };
 
 const BACKFILL: &str = "copy older messages into a queue";
-/// Messages of the stream that one transaction looks at.
+/// The largest number of messages that one transaction scans.
 pub(crate) const PAGE: i64 = 500;
-/// Bytes that one transaction copies, or one message.
+/// A page ends with the message at which the copied payloads reach this size.
 const PAGE_BYTES: i64 = 4 << 20;
 
-/// Does one page of the work.
+/// The place in the stream at which a copied page has ended.
+#[derive(PartialEq, Eq)]
+enum PageEnd {
+    MoreMayFollow,
+    EndOfStream,
+}
+
+/// Rewinds or copies one page. Makes the queue live if the copy reaches the end of the stream.
 pub(crate) async fn step(store: &SeaOrm, queue: &str) -> Result<(), StoreError> {
     let tx = SystemTransaction::begin(store, BACKFILL).await?;
-    let is_at_end = match queue_row::lock(&tx, queue).await? {
-        Some(mut head) if head.state == QueueState::Rewinding => {
-            rewind(&tx, &mut head).await.map(|()| false)?
+    let mut page_end = PageEnd::MoreMayFollow;
+    if let Some(mut row) = queue_row::lock(&tx, queue).await? {
+        match row.state {
+            QueueState::Rewinding => rewind_page(&tx, &mut row).await?,
+            QueueState::Backfilling => page_end = copy_page(&tx, &mut row).await?,
+            QueueState::Live => {}
         }
-        Some(mut head) if head.state == QueueState::Backfilling => copy(&tx, &mut head).await?,
-        _ => false,
-    };
+    }
     tx.commit().await?;
-    if !is_at_end {
+    if page_end == PageEnd::MoreMayFollow {
         return Ok(());
     }
-    let (tx, _) = counter::lock(store, BACKFILL).await?;
-    if let Some(mut head) = queue_row::lock(&tx, queue).await?
-        && head.state == QueueState::Backfilling
-        && copy(&tx, &mut head).await?
+
+    // Messages can have arrived since that page. The stream's lock keeps further ones out until the queue is live.
+    let tx = counter::lock(store, BACKFILL).await?.tx;
+    if let Some(mut row) = queue_row::lock(&tx, queue).await?
+        && row.state == QueueState::Backfilling
+        && copy_page(&tx, &mut row).await? == PageEnd::EndOfStream
     {
-        head.state = QueueState::Live;
-        tx.execute(head.update(store)).await?;
+        row.state = QueueState::Live;
+        tx.execute(row.update(store)).await?;
     }
     tx.commit().await
 }
 
-/// Copies the next page. Returns whether it was the last one.
-async fn copy(tx: &SystemTransaction<'_>, head: &mut QueueRow) -> Result<bool, StoreError> {
-    let (store, tables, dialect) = (tx.db, tx.db.tables(), tx.db.dialect());
-    let Some(after) = head.copied_seq() else {
-        return Ok(true);
+/// Copies the messages that the queue lacks from the next page of the stream.
+async fn copy_page(
+    tx: &SystemTransaction<'_>,
+    queue: &mut QueueRow,
+) -> Result<PageEnd, StoreError> {
+    let store = tx.db;
+
+    let Some(after_seq) = queue.copied_seq() else {
+        return Ok(PageEnd::EndOfStream);
     };
-    let sql = format!(
-        "SELECT seq, subject, CAST({} AS {}) AS size FROM {} WHERE seq > ? ORDER BY seq LIMIT {PAGE}",
-        dialect.payload_size(),
-        dialect.bigint_type(),
-        tables.stream_message
+    let scan = format!(
+        "SELECT {} FROM {} WHERE seq > ? ORDER BY seq LIMIT {PAGE}",
+        MessageSummary::columns(store),
+        store.tables().stream_message
     );
-    let page = tx.fetch(store.sql(&sql, vec![after.into()]), |row| {
-        Ok((
-            row.get::<i64>("seq")?,
-            row.get::<String>("subject")?,
-            row.get::<i64>("size")?,
-        ))
-    });
-    let (mut from, mut to) = (Vec::new(), Vec::new());
-    let (mut last, mut looked_at, mut bytes) = (after, 0, 0);
-    for (seq, subject, size) in page.await? {
-        let lacks =
-            |(filter, copied): (&String, &i64)| *copied < seq && subject::matches(filter, &subject);
-        if head.copied.iter().any(lacks) {
-            head.last_seq += 1;
-            from.push(seq);
-            to.push(head.last_seq);
-            bytes += size;
+    let page = tx
+        .fetch(
+            store.sql(&scan, vec![after_seq.into()]),
+            MessageSummary::read,
+        )
+        .await?;
+
+    let mut stream_seqs = Vec::new();
+    let mut queue_seqs = Vec::new();
+    let mut scanned_seq = after_seq;
+    let mut scanned = 0;
+    let mut bytes = 0;
+    for summary in page {
+        if lacks(queue, &summary) {
+            queue.last_seq += 1;
+            stream_seqs.push(summary.seq);
+            queue_seqs.push(queue.last_seq);
+            bytes += summary.size;
         }
-        (last, looked_at) = (seq, looked_at + 1);
+        scanned_seq = summary.seq;
+        scanned += 1;
         if bytes >= PAGE_BYTES {
             break;
         }
     }
-    for copied in head.copied.values_mut() {
-        *copied = last.max(*copied);
+    for copied_seq in queue.copied_seqs.values_mut() {
+        *copied_seq = scanned_seq.max(*copied_seq);
     }
-    let mut statements = vec![head.update(store)];
-    if !from.is_empty() {
-        let (these, mut values) =
-            dialect.parameter_rows(&[Items::Numbers(from), Items::Numbers(to)]);
-        // Without the range, PostgreSQL may read the whole stream if its statistics are those of an empty one.
-        let sql = format!(
-            "INSERT INTO {} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
-             SELECT ?, r.b, '{STREAM}', m.seq, {CONTENT} FROM {these} {} {} AS m ON m.seq = r.a AND m.seq > ? AND m.seq <= ?",
-            tables.queue_message,
-            dialect.rows_first_join(),
-            tables.stream_message
-        );
-        values.insert(0, head.name.as_str().into());
-        values.extend([after.into(), last.into()]);
-        statements.push(store.sql(&sql, values));
+
+    let mut statements = vec![queue.update(store)];
+    if !stream_seqs.is_empty() {
+        let scanned_range = after_seq..=scanned_seq;
+        statements.push(copy_statement(
+            store,
+            &queue.name,
+            stream_seqs,
+            queue_seqs,
+            scanned_range,
+        ));
     }
     tx.execute_all(statements).await?;
-    Ok(looked_at < PAGE && bytes < PAGE_BYTES)
+    if scanned < PAGE && bytes < PAGE_BYTES {
+        return Ok(PageEnd::EndOfStream);
+    }
+    Ok(PageEnd::MoreMayFollow)
 }
 
-/// Removes a page of undelivered messages from the end of the queue, if the stream still has them. So an ordered consumer
-/// gets them after the earlier messages of an added subject. The replays among them become due again.
-async fn rewind(tx: &SystemTransaction<'_>, head: &mut QueueRow) -> Result<(), StoreError> {
-    let (store, tables) = (tx.db, tx.db.tables());
-    let after = head.delivered_seq.max(head.last_seq - PAGE);
+/// Returns the statement that copies the stream's messages `stream_seqs` into `queue`, under the numbers `queue_seqs`.
+///
+/// All `stream_seqs` are above the start of `scanned`, and not above its end.
+fn copy_statement(
+    store: &Db,
+    queue: &str,
+    stream_seqs: Vec<i64>,
+    queue_seqs: Vec<i64>,
+    scanned: RangeInclusive<i64>,
+) -> Statement {
+    let dialect = store.dialect();
+    let (pairs, mut values) =
+        dialect.parameter_rows(&[Items::Numbers(stream_seqs), Items::Numbers(queue_seqs)]);
+    // Without the range, PostgreSQL may read the whole stream if its statistics are those of an empty one.
     let sql = format!(
-        "SELECT m.seq, m.origin_stream, (SELECT s.seq FROM {} AS s WHERE s.seq = m.origin_seq AND s.stored_at = m.stored_at) AS stream_seq \
-         FROM {} AS m WHERE m.queue = ? AND m.seq > ? ORDER BY m.seq DESC",
-        tables.stream_message, tables.queue_message
+        "INSERT INTO {} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
+         SELECT ?, r.b, '{STREAM}', m.seq, {CONTENT} FROM {pairs} {} {} AS m \
+         ON m.seq = r.a AND m.seq > ? AND m.seq <= ?",
+        store.tables().queue_message,
+        dialect.rows_first_join(),
+        store.tables().stream_message
     );
-    let name = head.name.clone();
-    let tail = tx.fetch(
-        store.sql(&sql, vec![name.as_str().into(), after.into()]),
-        |row| {
-            let is_replay = row.get::<String>("origin_stream")? == LETTERS;
-            let stream_seq = row.get::<Option<i64>>("stream_seq")?.filter(|_| !is_replay);
-            let can_return = is_replay || stream_seq.is_some();
-            Ok(can_return.then_some((stream_seq, row.get::<i64>("seq")?)))
-        },
-    );
-    let (in_stream, in_queue): (Vec<_>, Vec<_>) =
-        tail.await?.into_iter().map_while(|seqs| seqs).unzip();
+    let (after_seq, last_seq) = scanned.into_inner();
+    values.insert(0, queue.into());
+    values.extend([after_seq.into(), last_seq.into()]);
+    store.sql(&sql, values)
+}
+
+/// Returns whether a subject of `queue` matches the message, and has not been copied up to that message.
+fn lacks(queue: &QueueRow, message: &MessageSummary) -> bool {
+    queue.copied_seqs.iter().any(|(filter, copied_seq)| {
+        *copied_seq < message.seq && subject::matches(filter, &message.subject)
+    })
+}
+
+/// An unread message that can be removed from its queue, because it will come back.
+struct RemovableMessage {
+    queue_seq: i64,
+    /// The number under which the backfill finds the message again. It is `None` for a replayed dead letter.
+    stream_seq: Option<i64>,
+}
+
+/// Removes a page of unread messages from the end of the queue, so that the backfill copies them again.
+///
+/// An ordered consumer then gets them after the earlier messages of an added subject. The replays among them become due
+/// again.
+async fn rewind_page(tx: &SystemTransaction<'_>, queue: &mut QueueRow) -> Result<(), StoreError> {
+    let store = tx.db;
+    let tables = store.tables();
+    let after_seq = queue.delivered_seq.max(queue.last_seq - PAGE);
+    let removable = find_removable(tx, &queue.name, after_seq).await?;
+
     let mut statements = Vec::new();
-    if let Some(in_queue) = in_queue.last() {
-        head.last_seq = in_queue - 1;
-        let removed = vec![name.into(), head.last_seq.into()];
-        if in_stream.contains(&None) {
+    if let Some(earliest) = removable.last() {
+        queue.last_seq = earliest.queue_seq - 1;
+        let removed = vec![queue.name.as_str().into(), queue.last_seq.into()];
+        if removable.iter().any(|message| message.stream_seq.is_none()) {
             let make_due = format!(
                 "UPDATE {} SET replay_at = {} WHERE paced_by = 0 AND replay_at IS NULL AND number IN (\
                  SELECT origin_seq FROM {} WHERE queue = ? AND seq > ? AND origin_stream = '{LETTERS}')",
@@ -146,14 +199,53 @@ async fn rewind(tx: &SystemTransaction<'_>, head: &mut QueueRow) -> Result<(), S
         );
         statements.push(store.sql(&delete, removed));
     }
-    if let Some(in_stream) = in_stream.iter().flatten().min() {
-        for copied in head.copied.values_mut() {
-            *copied = (in_stream - 1).min(*copied);
+    if let Some(first_removed) = removable
+        .iter()
+        .filter_map(|message| message.stream_seq)
+        .min()
+    {
+        for copied_seq in queue.copied_seqs.values_mut() {
+            *copied_seq = (first_removed - 1).min(*copied_seq);
         }
     }
-    if head.last_seq > after || after == head.delivered_seq {
-        head.state = QueueState::Backfilling;
+    let has_kept_a_message = queue.last_seq > after_seq;
+    let was_last_page = after_seq == queue.delivered_seq;
+    if has_kept_a_message || was_last_page {
+        queue.state = QueueState::Backfilling;
     }
-    statements.push(head.update(store));
+    statements.push(queue.update(store));
     tx.execute_all(statements).await
+}
+
+/// Lists the messages after `after_seq` from the end of the queue backwards, and stops before the first message that
+/// could not come back. Such a message is no replay, and the stream does not have it.
+async fn find_removable(
+    tx: &SystemTransaction<'_>,
+    queue: &str,
+    after_seq: i64,
+) -> Result<Vec<RemovableMessage>, StoreError> {
+    let tables = tx.db.tables();
+    let sql = format!(
+        "SELECT m.seq, m.origin_stream, \
+         (SELECT s.seq FROM {} AS s WHERE s.seq = m.origin_seq AND s.stored_at = m.stored_at) AS stream_seq \
+         FROM {} AS m WHERE m.queue = ? AND m.seq > ? ORDER BY m.seq DESC",
+        tables.stream_message, tables.queue_message
+    );
+    let page = tx.fetch(
+        tx.db.sql(&sql, vec![queue.into(), after_seq.into()]),
+        |row| {
+            let is_replay = row.get::<String>("origin_stream")? == LETTERS;
+            let stream_seq: Option<i64> = row.get("stream_seq")?;
+            let message = RemovableMessage {
+                queue_seq: row.get("seq")?,
+                stream_seq: if is_replay { None } else { stream_seq },
+            };
+            Ok((is_replay || stream_seq.is_some()).then_some(message))
+        },
+    );
+    Ok(page
+        .await?
+        .into_iter()
+        .map_while(|message| message)
+        .collect())
 }

@@ -1,4 +1,4 @@
-//! The row that numbers the messages of the stream.
+//! Locks the single row of `outbox_stream`, which numbers the messages of the stream.
 
 use outbox_core::error::{StoreError, StoreErrorKind};
 
@@ -8,9 +8,9 @@ use crate::{
     queue::queue_row,
 };
 
-/// The numbers of the stream.
+/// The content of the stream's row.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stream {
+pub(crate) struct StreamCounter {
     pub(crate) last_seq: i64,
     /// The messages up to this number are deleted.
     pub(crate) pruned_seq: i64,
@@ -18,14 +18,20 @@ pub(crate) struct Stream {
     pub(crate) read_at: i64,
 }
 
-/// Begins a transaction that has locked the stream. Meanwhile no message is stored or pruned, and no queue changes its
-/// subjects.
+/// A transaction that holds the lock on the stream's row.
+pub(crate) struct LockedStream<'a> {
+    pub(crate) tx: SystemTransaction<'a>,
+    pub(crate) counter: StreamCounter,
+}
+
+/// Begins a transaction, and locks the stream. Until the transaction ends, no other one stores or prunes a message, or
+/// changes the subjects of a queue.
 ///
 /// Creates the stream's row if it is missing.
 pub(crate) async fn lock<'a>(
     store: &'a SeaOrm,
     operation: &'static str,
-) -> Result<(SystemTransaction<'a>, Stream), StoreError> {
+) -> Result<LockedStream<'a>, StoreError> {
     let dialect = store.dialect();
     let table = &store.tables().stream;
     let columns = format!(
@@ -36,14 +42,14 @@ pub(crate) async fn lock<'a>(
     for _ in 0..2 {
         let tx = SystemTransaction::begin(store, operation).await?;
         let found = tx.fetch(store.sql(&sql, vec![]), |row| {
-            Ok(Stream {
+            Ok(StreamCounter {
                 last_seq: row.get("last_seq")?,
                 pruned_seq: row.get("pruned_seq")?,
                 read_at: row.get("read_at")?,
             })
         });
-        if let Some(stream) = found.await?.pop() {
-            return Ok((tx, stream));
+        if let Some(counter) = found.await?.pop() {
+            return Ok(LockedStream { tx, counter });
         }
         tx.rollback().await;
         create(store, operation).await?;
@@ -52,28 +58,33 @@ pub(crate) async fn lock<'a>(
     Err(refused(StoreErrorKind::Busy, operation, message))
 }
 
-/// The numbers continue after all those that other rows still have.
+/// Creates the stream's row. Its counter begins after the highest number that a message or a backfill still has.
 async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreError> {
     let tables = store.tables();
-    // Not one INSERT with a SELECT: on MySQL, it would lock messages before the stream.
+    // The query is separate from the insert. On MySQL, `INSERT .. SELECT` would lock messages before the stream.
     let sql = format!(
         "SELECT COALESCE(MAX(seq), 0) AS last_seq FROM {}",
         tables.stream_message
     );
-    let last = store.fetch_one(operation, store.sql(&sql, vec![]), |row| {
+    let last_message = store.fetch_one(operation, store.sql(&sql, vec![]), |row| {
         row.get::<i64>("last_seq")
     });
-    let (last, heads) = (last.await?.unwrap_or(0), queue_row::all(store).await?);
-    let last = heads
+    let last_message_seq = last_message.await?.unwrap_or(0);
+    let queues = queue_row::all(store).await?;
+    let last_seq = queues
         .into_iter()
-        .flat_map(|head| head.copied.into_values())
-        .fold(last, i64::max);
+        .flat_map(|queue| queue.copied_seqs.into_values())
+        .fold(last_message_seq, i64::max);
     let sql = format!(
         "INSERT INTO {} (singleton, last_seq, pruned_seq) VALUES (1, ?, 0)",
         tables.stream
     );
     store
-        .insert_new(operation, store.sql(&sql, vec![last.into()]), "singleton")
+        .insert_new(
+            operation,
+            store.sql(&sql, vec![last_seq.into()]),
+            "singleton",
+        )
         .await
         .map(drop)
 }

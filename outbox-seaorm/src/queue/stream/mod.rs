@@ -1,6 +1,7 @@
-//! The stream: all messages within the retention, for consumers and handlers that are added later.
+//! The stream keeps all messages for the time of the retention, so that consumers and handlers can be added later.
 
 pub(crate) mod backfill;
 pub(crate) mod counter;
 pub(crate) mod retention;
 pub(crate) mod search;
+pub(crate) mod summary;

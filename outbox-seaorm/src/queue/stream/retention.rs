@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_core::error::StoreError;
 
-use super::counter;
+use super::counter::{self, LockedStream};
 use crate::{
     Clock, SeaOrm,
     queue::queue_row::{COLUMNS, QueueRow},
@@ -13,13 +13,14 @@ use crate::{
 const PRUNE: &str = "delete old messages";
 const PAGE: i64 = 1000;
 
+/// Deletes the messages that are older than the retention, one page per transaction.
 pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
     // A test can move its clock by days, and still wants to see what was published.
     if matches!(store.clock, Clock::Manual(_)) {
         return Ok(());
     }
     let tables = store.tables();
-    // Deleted rows stay in the index while an old snapshot needs them. `pruned_seq` skips them.
+    // Deleted rows stay in the index while an old snapshot needs them. The query skips them by starting at `pruned_seq`.
     let select = format!(
         "SELECT seq, {} AS age FROM {} WHERE seq > COALESCE((SELECT pruned_seq FROM {} WHERE singleton = 1), 0) \
          ORDER BY seq LIMIT ?",
@@ -27,31 +28,39 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
         tables.stream_message,
         tables.stream
     );
-    // The first row shows whether there is anything to delete.
+    // The first page has only one row, which shows cheaply whether any message is old enough.
     let mut limit = 1;
     loop {
-        let page = store.fetch(PRUNE, store.sql(&select, vec![limit.into()]), |row| {
-            Ok((row.get::<i64>("seq")?, row.get::<Duration>("age")?))
-        });
-        let page = page.await?;
-        let old = page
+        let page = store
+            .fetch(PRUNE, store.sql(&select, vec![limit.into()]), |row| {
+                Ok((row.get::<i64>("seq")?, row.get::<Duration>("age")?))
+            })
+            .await?;
+        let expired = page
             .iter()
             .take_while(|(_, age)| *age > store.inner.message_retention);
-        let Some((last, _)) = old.last() else {
+        let Some((last_expired, _)) = expired.last() else {
             return Ok(());
         };
-        // Otherwise a busy service would always have one more row.
-        if Some(delete_until(store, *last).await?) != page.last().map(|(seq, _)| *seq) {
+        let pruned_seq = delete_until(store, *last_expired).await?;
+        // The loop ends with the first page that is not deleted completely. If it went on until no message had expired,
+        // it would never end in a busy service.
+        if page
+            .last()
+            .is_none_or(|(page_end, _)| *page_end != pruned_seq)
+        {
             return Ok(());
         }
         limit = PAGE;
     }
 }
 
-/// Deletes the messages up to `last`, except those that a backfill still needs. Returns the number that it has reached.
+/// Deletes the messages up to the number `last`, except those that a backfill still needs.
+///
+/// Returns the number up to which messages could be deleted.
 async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
     let tables = store.tables();
-    let (tx, stream) = counter::lock(store, PRUNE).await?;
+    let LockedStream { tx, counter } = counter::lock(store, PRUNE).await?;
     let sql = format!(
         "SELECT {COLUMNS} FROM {} WHERE state <> 'live'",
         tables.queue
@@ -60,7 +69,7 @@ async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
         Ok(QueueRow::read(row)?.copied_seq())
     });
     let last = needed.await?.into_iter().flatten().fold(last, i64::min);
-    if last > stream.pruned_seq {
+    if last > counter.pruned_seq {
         let delete = format!(
             "DELETE FROM {} WHERE seq > ? AND seq <= ?",
             tables.stream_message
@@ -70,7 +79,7 @@ async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
             tables.stream
         );
         tx.execute_all(vec![
-            store.sql(&delete, vec![stream.pruned_seq.into(), last.into()]),
+            store.sql(&delete, vec![counter.pruned_seq.into(), last.into()]),
             store.sql(&record, vec![last.into()]),
         ])
         .await?;

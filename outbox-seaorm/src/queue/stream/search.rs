@@ -1,4 +1,4 @@
-//! Looking for messages by their ordering key.
+//! Searches the stream and the queues for the messages with an ordering key.
 
 use outbox_core::{
     broker::{FoundMessage, MessageQuery},
@@ -9,10 +9,10 @@ use outbox_core::{
 use crate::{SeaOrm, queue::message};
 
 const FIND: &str = "look for messages with a key";
-/// Keys have no column and no index.
+/// The number of recent messages that a search reads. Keys have no column and no index, so each row must be parsed.
 const LATEST: usize = 10_000;
 
-/// A message by its id is found with the rest of its [trace](crate::admin).
+/// Finds the messages with a key. A query by id finds nothing here, because the [admin's](crate::admin) trace answers it.
 pub(crate) async fn find(
     store: &SeaOrm,
     wanted: &MessageQuery,
@@ -23,9 +23,10 @@ pub(crate) async fn find(
     let tables = store.tables();
     let no_payload =
         |columns: String| columns.replace("payload", "SUBSTR(payload, 1, 0) AS payload");
-    // Messages that wait can be older than the latest ones of the stream.
+    // The queues are searched too, because a waiting message can be older than the latest messages of the stream.
     let waiting = format!(
-        "SELECT {}, q.consumer FROM {} AS q JOIN {} AS m ON m.queue = q.name WHERE {} ORDER BY stored_at DESC LIMIT {LATEST}",
+        "SELECT {}, q.consumer FROM {} AS q JOIN {} AS m ON m.queue = q.name \
+         WHERE {} ORDER BY stored_at DESC LIMIT {LATEST}",
         no_payload(message::columns(store)),
         tables.queue,
         tables.queue_message,
@@ -54,7 +55,7 @@ pub(crate) async fn find(
         let same =
             |known: &&mut FoundMessage| known.id == envelope.id && known.source == envelope.source;
         match found.iter_mut().find(same) {
-            // The relay can have stored it twice.
+            // A message occurs once per queue and in the stream, and the relay can have stored it twice.
             Some(known) => {
                 let new = consumer.filter(|name| !known.waits_for.contains(name));
                 known.waits_for.extend(new);
@@ -72,15 +73,13 @@ pub(crate) async fn find(
     Ok(found)
 }
 
-/// All messages within the retention, in their order.
+/// Returns all messages of the stream, in their order.
 #[cfg(feature = "testing")]
 pub(crate) async fn all(
     store: &SeaOrm,
 ) -> Result<Vec<outbox_core::broker::WireMessage>, StoreError> {
-    let (columns, table) = (
-        message::stream_columns(store),
-        &store.tables().stream_message,
-    );
+    let columns = message::stream_columns(store);
+    let table = &store.tables().stream_message;
     let statement = store.sql(
         &format!("SELECT {columns} FROM {table} ORDER BY seq"),
         vec![],

@@ -1,7 +1,8 @@
-//! Claims and reads the next messages of a queue without order.
+//! Claims and reads the next messages of an unordered queue with one statement.
 //!
-//! The lock returns the queue's latest numbers, so the statement can claim messages that its snapshot does not show. A second
-//! statement reads those, and the messages beyond [`RESULT_BYTES`].
+//! Locking the queue's row returns the row's latest version. So the statement can claim messages that are newer than
+//! its snapshot, and cannot read those messages. A second statement reads them, and also the messages that did not fit
+//! into [`RESULT_BYTES`].
 
 use std::{collections::HashMap, time::Duration};
 
@@ -9,36 +10,38 @@ use outbox_core::error::StoreError;
 use sea_orm::{DbErr, Statement};
 use tokio::time::Instant;
 
-use super::session::{NO_FLUSH, may_fit, statement};
+use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
     db::{clock::duration_micros, pools::SESSION_FITS, rows::Row},
     queue::{
         claims::first_due,
         consumer_queue::Queue,
-        delivery::fetch::{Demand, FETCH, Fetched, PART, SMALL, read},
+        delivery::fetch::{
+            FETCH, FetchOutcome, FetchRequest, MAX_PREFETCH_PAYLOAD, PREFETCH_DIVISOR, read_claimed,
+        },
         message, replays,
     },
     state::stored::ClaimedMessage,
 };
 
-/// The server sends the result before it commits. So much fits into the buffers of the sockets, and a frozen client cannot make
-/// the server wait with the queue's lock.
+/// The largest result of the statement. The server sends the result before it commits. This size fits into the buffers
+/// of the sockets, so a frozen client cannot make the server wait while the server holds the queue's lock.
 const RESULT_BYTES: usize = 48 << 10;
 /// The bytes of a row in the result, without its subject, headers and payload.
 const ROW_BYTES: usize = 200;
 
-/// The columns that all rows of the result share.
-struct Claimed {
-    /// The claimed messages follow this number, up to `to_seq`.
+/// The range that the statement has claimed, and the state of the queue. Each row of the result repeats these columns.
+struct ClaimedRange {
+    /// The claimed messages are those after this number, up to and including `to_seq`.
     after_seq: i64,
     to_seq: i64,
     last_seq: i64,
-    /// Messages waited before the lock. If this statement has not claimed them, another process has.
+    /// The snapshot showed unread messages. They have claims now, either from this statement or from another process.
     had_unread: bool,
     due_in: Option<Duration>,
 }
 
-impl Claimed {
+impl ClaimedRange {
     fn read(row: Row<'_>) -> Result<Self, DbErr> {
         Ok(Self {
             after_seq: row.get("after_seq")?,
@@ -50,16 +53,22 @@ impl Claimed {
     }
 }
 
-/// `None` if the queue has an order or a backfill, if a redelivery is due, if a subject is missing, or if the session does not fit.
-pub(crate) async fn fetch(queue: &Queue, demand: Demand) -> Result<Option<Fetched>, StoreError> {
+/// Claims and reads the messages for `request`.
+///
+/// Returns `None` and changes nothing if the fetch needs the general path: the consumer is ordered, the queue has a
+/// backfill or lacks a subject, a redelivery is due, or the session lacks the planner settings.
+pub(crate) async fn fetch(
+    queue: &Queue,
+    request: FetchRequest,
+) -> Result<Option<FetchOutcome>, StoreError> {
     let store = &queue.store;
-    if !may_fit(store) || queue.order.is_some() {
+    if !is_available(store) || queue.order.is_some() {
         return Ok(None);
     }
     let in_flight = store.inner.in_flight.clone();
     let began = Instant::now();
     let mut messages = Vec::new();
-    let claimed = store.fetch_one(FETCH, claim(queue, demand), |row| {
+    let range = store.fetch_one(FETCH, fetch_statement(queue, request), |row| {
         if let Some(seq) = row.get::<Option<i64>>("seq")? {
             messages.push(ClaimedMessage {
                 seq,
@@ -68,50 +77,69 @@ pub(crate) async fn fetch(queue: &Queue, demand: Demand) -> Result<Option<Fetche
                 in_flight: in_flight.clone(),
             });
         }
-        Claimed::read(row)
+        ClaimedRange::read(row)
     });
-    let Some(claimed) = claimed.await? else {
+    let Some(range) = range.await? else {
         return Ok(None);
     };
     replays::identify(store, &mut messages).await?;
 
-    let is_unread = |seq: &i64| {
+    let is_missing = |seq: &i64| {
         messages
             .binary_search_by_key(seq, |message| message.seq)
             .is_err()
     };
-    let unread = (claimed.after_seq + 1..=claimed.to_seq).filter(is_unread);
-    let unread: HashMap<_, _> = unread.map(|seq| (seq, 1)).collect();
-    messages.extend(read(queue, &unread).await?);
+    let missing: HashMap<_, _> = (range.after_seq + 1..=range.to_seq)
+        .filter(is_missing)
+        .map(|seq| (seq, 1))
+        .collect();
+    messages.extend(read_claimed(queue, &missing).await?);
 
-    let has_claims = claimed.due_in.is_some() || claimed.had_unread;
-    Ok(Some(Fetched {
+    let has_claims = range.due_in.is_some() || range.had_unread;
+    Ok(Some(FetchOutcome {
         messages,
-        claimed: began,
-        more: claimed.to_seq < claimed.last_seq,
-        starved: false,
-        due_in: claimed.due_in,
-        settled_seq: (!has_claims).then_some(claimed.last_seq),
+        claimed_at: began,
+        has_more: range.to_seq < range.last_seq,
+        starved_new: false,
+        due_in: range.due_in,
+        settled_seq: (!has_claims).then_some(range.last_seq),
     }))
 }
 
-/// Returns one row per message that it reads, or one row without a message. If it returns no row, it has changed nothing.
-fn claim(queue: &Queue, demand: Demand) -> Statement {
+/// Builds the statement of the fetch.
+///
+/// The statement returns one row per message that it reads, or one row without a message. If it returns no row, it has
+/// changed nothing.
+///
+/// | CTE | purpose |
+/// |---|---|
+/// | `queue` | reads the queue's row without a lock, if the queue is live, has all subjects, and the session is right |
+/// | `seen` | drops that row if a redelivery should come first, and adds the demand and the limit for prefetching |
+/// | `demand` | chooses the number of messages: the prefetch limit if all those messages are small, or else the demand |
+/// | `head` | locks the queue's row if it has unread messages, and computes the range to claim from its latest version |
+/// | `advanced` | moves `delivered_seq` to the end of the range |
+/// | `claims` | inserts one claim per number of the range |
+/// | `message` | reads the messages of the range with a running total of their bytes, by which the result is cut |
+fn fetch_statement(queue: &Queue, request: FetchRequest) -> Statement {
     let store = &queue.store;
     let tables = store.tables();
     let sql = format!(
         "WITH queue AS MATERIALIZED (
             SELECT name, delivered_seq, last_seq, {first_due} - {now} AS due_in FROM {queues}
-            WHERE name = ? AND state = 'live' AND string_to_array(subjects, chr(10)) @> string_to_array(?, chr(10)) AND {SESSION_FITS}
+            WHERE name = ? AND state = 'live' AND string_to_array(subjects, chr(10)) @> string_to_array(?, chr(10)) \
+                AND {SESSION_FITS}
         ), seen AS MATERIALIZED (
-            SELECT *, ? AS asked, LEAST(?, (last_seq - delivered_seq) / {PART}) AS ahead FROM queue WHERE due_in IS NULL OR due_in > 0 OR ?
+            SELECT *, ? AS asked, LEAST(?, (last_seq - delivered_seq) / {PREFETCH_DIVISOR}) AS ahead \
+                FROM queue WHERE due_in IS NULL OR due_in > 0 OR ?
         ), demand AS MATERIALIZED (
             SELECT CASE WHEN ahead > asked AND (
                 SELECT count(*) FROM {messages} AS m
-                WHERE m.queue = name AND seq BETWEEN delivered_seq + 1 AND delivered_seq + ahead AND octet_length(payload) > {SMALL}
+                WHERE m.queue = name AND seq BETWEEN delivered_seq + 1 AND delivered_seq + ahead \
+                    AND octet_length(payload) > {MAX_PREFETCH_PAYLOAD}
             ) = 0 THEN ahead ELSE asked END AS size FROM seen
         ), head AS MATERIALIZED (
-            SELECT name, last_seq, delivered_seq AS after_seq, LEAST(last_seq, delivered_seq + (SELECT size FROM demand)) AS to_seq, {NO_FLUSH}
+            SELECT name, last_seq, delivered_seq AS after_seq, \
+                LEAST(last_seq, delivered_seq + (SELECT size FROM demand)) AS to_seq, {NO_FLUSH}
             FROM {queues} WHERE name = (SELECT name FROM seen) AND state = 'live' AND delivered_seq < last_seq FOR UPDATE
         ), advanced AS (
             UPDATE {queues} SET delivered_seq = (SELECT to_seq FROM head) WHERE name = (SELECT name FROM head)
@@ -119,7 +147,9 @@ fn claim(queue: &Queue, demand: Demand) -> Statement {
             INSERT INTO {claims} (queue, seq, state, deliveries, due_at)
             SELECT name, seq, 'active', 1, {due_at} FROM head, generate_series(after_seq + 1, to_seq) AS seq
         ), message AS (
-            SELECT seq, {columns}, sum(octet_length(subject) + octet_length(headers) + octet_length(payload) + {ROW_BYTES}) OVER (ORDER BY seq) AS total
+            SELECT seq, {columns}, \
+                sum(octet_length(subject) + octet_length(headers) + octet_length(payload) + {ROW_BYTES}) \
+                OVER (ORDER BY seq) AS total
             FROM {messages}
             WHERE queue = (SELECT name FROM head) AND seq > (SELECT after_seq FROM head) AND seq <= (SELECT to_seq FROM head)
         )
@@ -141,9 +171,9 @@ fn claim(queue: &Queue, demand: Demand) -> Statement {
         name.into(),
         name.into(),
         queue.subjects.join("\n").into(),
-        number(demand.asked).into(),
-        number(demand.ahead).into(),
-        demand.new_only.into(),
+        number(request.demand).into(),
+        number(request.prefetch).into(),
+        request.new_only.into(),
         duration_micros(queue.ack_wait).into(),
     ];
     statement(store, &sql, values)

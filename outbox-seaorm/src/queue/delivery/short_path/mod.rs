@@ -1,10 +1,11 @@
-//! Store, fetch and settle as one statement each, on PostgreSQL.
+//! Runs the store, the fetch and the deletion as one statement each, on PostgreSQL.
 //!
-//! A statement outside a transaction takes one round trip, and holds no lock while it waits for its client. It has one snapshot,
-//! which is older than its locks. Each file says why that is enough.
+//! A statement outside a transaction takes one round trip, and holds no lock while it waits for its client. The price
+//! is that the whole statement has one snapshot, which is older than the locks that the statement takes. `store` and
+//! `fetch` explain how they cope with that.
 //!
-//! The statements need a session of the system with its [planner settings](crate::db::pools::SESSION_FITS). So they do not run
-//! behind a pooler, or on the application's connections.
+//! The statements need a connection that outbox has opened with its [planner settings](crate::db::pools::SESSION_FITS).
+//! So they do not run behind a pooler, or on the application's connections.
 
 mod fetch;
 mod session;

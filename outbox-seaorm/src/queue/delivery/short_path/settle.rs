@@ -1,17 +1,23 @@
-//! Deletes settled messages and their claims.
+//! Deletes settled messages and their claims with one statement.
 
 use outbox_core::error::StoreError;
 
-use super::session::{NO_FLUSH, may_fit, statement};
+use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
     db::{dialect::Items, pools::SESSION_FITS},
     queue::consumer_queue::{Queue, SETTLE},
 };
 
-/// `None` if the session does not fit.
+/// Deletes the messages `seqs`. Returns `None` and changes nothing if the session lacks the planner settings.
+///
+/// | CTE | purpose |
+/// |---|---|
+/// | `settled` | collects the numbers and their range. It has no row in a wrong session, so nothing is deleted |
+/// | `messages` | deletes the messages. The result counts them, so they are locked before the claims, as everywhere |
+/// | `claims` | deletes the claims |
 pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, StoreError> {
     let store = &queue.store;
-    if !may_fit(store) {
+    if !is_available(store) {
         return Ok(None);
     }
     let (numbers, mut values) = store
@@ -19,11 +25,13 @@ pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, St
         .parameter_rows(&[Items::Numbers(seqs.to_vec())]);
     values.insert(0, queue.name.as_ref().into());
     // Without the range, PostgreSQL may read the whole queue if its statistics are those of an empty one.
-    let is_settled = "queue = (SELECT queue FROM settled) AND seq = ANY(CAST((SELECT seqs FROM settled) AS bigint[])) \
+    let is_settled = "queue = (SELECT queue FROM settled) \
+        AND seq = ANY(CAST((SELECT seqs FROM settled) AS bigint[])) \
         AND seq BETWEEN (SELECT first_seq FROM settled) AND (SELECT last_seq FROM settled)";
     let sql = format!(
         "WITH settled AS MATERIALIZED (
-            SELECT ? AS queue, array_agg(a) AS seqs, min(a) AS first_seq, max(a) AS last_seq FROM {numbers} HAVING {SESSION_FITS}
+            SELECT ? AS queue, array_agg(a) AS seqs, min(a) AS first_seq, max(a) AS last_seq \
+                FROM {numbers} HAVING {SESSION_FITS}
         ), messages AS (
             DELETE FROM {messages} WHERE {is_settled} RETURNING seq
         ), claims AS (

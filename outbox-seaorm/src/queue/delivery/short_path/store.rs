@@ -1,11 +1,13 @@
 //! Moves rows from the outbox into the stream and the queues, and claims messages for the subscriptions of this process.
 //!
-//! The statement reads the queues' subjects from its snapshot. A transaction that changes them locks the stream's row first.
-//! If one has done so since the last store, the snapshot can be too old, and the statement does nothing:
+//! The statement reads the queues' subjects from its snapshot, so it must notice a change that the snapshot lacks. Each
+//! transaction that changes subjects locks the stream's row first. If any transaction has locked that row since the
+//! last store, the statement does nothing, and the general path takes over. Three facts make this check complete:
 //!
 //! - After a store, the row's `xmax` is zero or equal to its `xmin`. Any other lock leaves its transaction's id in `xmax`.
-//! - `xmin` is compared again if the lock finds a newer version. [`counter::lock`](crate::queue::stream::counter::lock) writes one.
-//! - The statement never waits for this lock, so no transaction fits between the check and the lock.
+//! - [`counter::lock`](crate::queue::stream::counter::lock) writes a new version of the row. If the statement's lock
+//!   finds a version that is newer than the snapshot, PostgreSQL checks the condition again, and `xmin` then differs.
+//! - The statement never waits for the stream's lock, so no transaction can run between the check and the lock.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -13,45 +15,49 @@ use outbox_core::{error::StoreError, store::EncodedRow};
 use sea_orm::{DbErr, Statement};
 use tokio::time::Instant;
 
-use super::session::{may_fit, statement};
+use super::session::{is_available, statement};
 use crate::{
     SeaOrm,
     db::{clock::duration_micros, dialect::Items, pools::SESSION_FITS, rows::Row, tables::Table},
     queue::{
-        enqueue::{Enqueued, STORE, taken},
+        enqueue::{Enqueued, HandOver, claimed_message},
+        insert::STORE,
         message::{CONTENT, STREAM, lines},
     },
     state::subscriptions::WaitingPull,
 };
 
-/// The condition of [`subject::matches`](outbox_core::subject::matches). `LIKE` is faster, and rules most filters out.
+/// The SQL form of [`subject::matches`](outbox_core::subject::matches), for the columns `filter` and `subject`.
+///
+/// The cheap `LIKE` rules out most filters before the exact comparison of tokens runs.
 const MATCHES: &str = "subject LIKE translate(filter, '*>', '%%') ESCAPE '' AND (subject = filter OR NOT EXISTS (
     SELECT FROM unnest(string_to_array(filter, '.'), string_to_array(subject, '.')) AS t(part, token)
     WHERE CASE WHEN part IS NULL THEN right(filter, 1) <> '>' ELSE token IS NULL OR part NOT IN ('*', '>', token) END))";
 
-/// Fails, and so rolls the statement back. The error shows the text.
+/// An expression that raises an error, and so rolls the statement back. It reads a setting that does not exist, and
+/// PostgreSQL's error quotes the setting's name.
 const ROW_WAS_DELETED: &str =
     "current_setting('outbox: another relay has deleted a row meanwhile')";
 
-/// A row of the result.
-struct Share {
+/// A row of the statement's result.
+struct StoreResult {
     /// The stream's number before the first message.
     stream_seq: i64,
     stored_at: SystemTime,
-    /// `None` if no queue wants a message.
+    /// The queue that this row reports on. It is `None` if no queue wants any of the messages.
     queue: Option<QueueShare>,
 }
 
-/// The messages that one queue has got.
+/// The new messages of one queue.
 struct QueueShare {
     name: String,
     first_seq: i64,
-    /// The indexes of the rows whose messages are claimed. They are the first ones of the queue.
-    claimed: Vec<usize>,
+    /// The indexes of the outbox rows whose messages are claimed. Those messages have the numbers from `first_seq` on.
+    claimed_indexes: Vec<usize>,
     has_unclaimed: bool,
 }
 
-impl Share {
+impl StoreResult {
     fn read(row: Row<'_>) -> Result<Self, DbErr> {
         let queue = |name| {
             let claimed = row
@@ -60,7 +66,7 @@ impl Share {
             Ok::<_, DbErr>(QueueShare {
                 name,
                 first_seq: row.get("first_seq")?,
-                claimed: claimed.split_whitespace().flat_map(str::parse).collect(),
+                claimed_indexes: claimed.split_whitespace().flat_map(str::parse).collect(),
                 has_unclaimed: row.get::<u64>("unclaimed")? > 0,
             })
         };
@@ -72,99 +78,122 @@ impl Share {
     }
 }
 
-/// `None` if a row is missing, if another transaction has locked the stream, or if the session does not fit.
+/// Moves `rows` into the stream and the queues. The caller must announce the result.
+///
+/// Returns `None` and changes nothing if a row is missing from the outbox, if another transaction has locked the stream
+/// since the last store, or if the session lacks the planner settings.
 pub(crate) async fn move_rows(
     store: &SeaOrm,
     outbox: &Table,
     rows: &[&EncodedRow],
 ) -> Result<Option<Enqueued>, StoreError> {
-    if !may_fit(store) {
+    if !is_available(store) {
         return Ok(None);
     }
     let _in_flight = store.inner.in_flight.clone();
-    let asking = store.inner.subscriptions.unordered_waiting_pulls();
-    let mut enqueued = Enqueued::claimed_at(Instant::now());
-    let shares = store
-        .fetch(
-            STORE,
-            move_statement(store, outbox, rows, &asking),
-            Share::read,
-        )
-        .await?;
-    if shares.is_empty() {
+    let pulls = store.inner.subscriptions.unordered_waiting_pulls();
+    let mut enqueued = Enqueued::new(Instant::now());
+    let statement = move_statement(store, outbox, rows, &pulls);
+    let results = store.fetch(STORE, statement, StoreResult::read).await?;
+    if results.is_empty() {
         return Ok(None);
     }
-    for share in shares {
-        let Some(queue) = share.queue else { continue };
-        if let Some(WaitingPull { buffer: ready, .. }) =
-            asking.iter().find(|it| *it.buffer.queue == queue.name)
-        {
-            let claimed = (queue.first_seq..)
-                .zip(queue.claimed)
-                .filter_map(|(seq, index)| {
-                    let number = share.stream_seq + 1 + i64::try_from(index).ok()?;
-                    Some(taken(
-                        store,
-                        seq,
-                        &rows.get(index)?.message,
-                        number,
-                        share.stored_at,
-                    ))
-                });
-            enqueued.handed.push((Arc::clone(ready), claimed.collect()));
+    for result in results {
+        let Some(queue) = result.queue else { continue };
+        if let Some(pull) = pulls.iter().find(|pull| *pull.buffer.queue == queue.name) {
+            let claimed =
+                (queue.first_seq..)
+                    .zip(queue.claimed_indexes)
+                    .filter_map(|(seq, index)| {
+                        let stream_seq = result.stream_seq + 1 + i64::try_from(index).ok()?;
+                        let message = &rows.get(index)?.message;
+                        Some(claimed_message(
+                            store,
+                            seq,
+                            message,
+                            stream_seq,
+                            result.stored_at,
+                        ))
+                    });
+            enqueued.hand_overs.push(HandOver {
+                buffer: Arc::clone(&pull.buffer),
+                messages: claimed.collect(),
+            });
         }
         if queue.has_unclaimed {
-            enqueued.waiting.push(queue.name);
+            enqueued.queues_to_notify.push(queue.name);
         }
     }
     Ok(Some(enqueued))
 }
 
-/// Returns one row per queue that gets messages, or one row without a queue. If it returns no row, it has changed nothing.
+/// Returns the columns of the CTE `input`.
+fn input_columns(rows: &[&EncodedRow]) -> [Items; 4] {
+    let seqs = rows.iter().map(|row| row.seq);
+    let ids = rows.iter().map(|row| row.message.id.unwrap_or_default());
+    let headers = rows.iter().map(|row| lines(&row.message.headers));
+    let indexes = (0..).take(rows.len());
+    [
+        Items::Numbers(seqs.collect()),
+        Items::Ids(ids.collect()),
+        Items::Texts(headers.collect()),
+        Items::Numbers(indexes.collect()),
+    ]
+}
+
+/// Returns the columns of the CTE `asking`.
+fn pull_columns(pulls: &[WaitingPull]) -> [Items; 3] {
+    let queues = pulls.iter().map(|pull| pull.buffer.queue.to_string());
+    let rooms = pulls
+        .iter()
+        .map(|pull| pull.room.try_into().unwrap_or(i64::MAX));
+    let ack_waits = pulls
+        .iter()
+        .map(|pull| duration_micros(pull.buffer.ack_wait));
+    [
+        Items::Texts(queues.collect()),
+        Items::Numbers(rooms.collect()),
+        Items::Numbers(ack_waits.collect()),
+    ]
+}
+
+/// Builds the statement of the store.
+///
+/// The statement returns one row per queue that gets messages, or one row without a queue. If it returns no row, it has
+/// changed nothing. It fails if another relay has deleted one of the outbox rows after the snapshot.
 fn move_statement(
     store: &SeaOrm,
     outbox: &Table,
     rows: &[&EncodedRow],
-    asking: &[WaitingPull],
+    pulls: &[WaitingPull],
 ) -> Statement {
     let dialect = store.dialect();
+    let (input_rows, mut values) = dialect.parameter_rows(&input_columns(rows));
+    let (pull_rows, pull_values) = dialect.parameter_rows(&pull_columns(pulls));
+    values.extend(pull_values);
+    let stream_ctes = stream_ctes(store, outbox, &input_rows, &pull_rows);
+    statement(store, &with_queue_ctes(store, &stream_ctes), values)
+}
+
+/// Returns the first half of the statement, which moves the events from the outbox into the stream.
+///
+/// | CTE | purpose |
+/// |---|---|
+/// | `input` | lists the outbox rows to move, each with its headers and its index in the batch |
+/// | `asking` | lists the waiting pulls of this process, each with its queue, its room and its ack wait |
+/// | `event` | adds the subject and the payload from the outbox, and drops a row that no longer exists there |
+/// | `stream` | locks the stream's row. It is empty if any check fails, and then all later CTEs do nothing |
+/// | `message` | gives each event its number in the stream |
+/// | `deleted` | deletes the rows from the outbox |
+/// | `retained` | inserts the messages into the stream |
+/// | `counted` | advances the stream's `last_seq` |
+fn stream_ctes(store: &SeaOrm, outbox: &Table, input_rows: &str, pull_rows: &str) -> String {
     let tables = store.tables();
-    let (row_values, mut values) = dialect.parameter_rows(&[
-        Items::Numbers(rows.iter().map(|row| row.seq).collect()),
-        Items::Ids(
-            rows.iter()
-                .map(|row| row.message.id.unwrap_or_default())
-                .collect(),
-        ),
-        Items::Texts(rows.iter().map(|row| lines(&row.message.headers)).collect()),
-        Items::Numbers((0..).take(rows.len()).collect()),
-    ]);
-    let (asking_values, more_values) = dialect.parameter_rows(&[
-        Items::Texts(
-            asking
-                .iter()
-                .map(|it| it.buffer.queue.to_string())
-                .collect(),
-        ),
-        Items::Numbers(
-            asking
-                .iter()
-                .map(|it| it.room.try_into().unwrap_or(i64::MAX))
-                .collect(),
-        ),
-        Items::Numbers(
-            asking
-                .iter()
-                .map(|it| duration_micros(it.buffer.ack_wait))
-                .collect(),
-        ),
-    ]);
-    values.extend(more_values);
-    let sql = format!(
+    format!(
         "WITH input AS MATERIALIZED (
-            SELECT a AS seq, b AS message_id, c AS headers, d AS row_index FROM {row_values}
+            SELECT a AS seq, b AS message_id, c AS headers, d AS row_index FROM {input_rows}
         ), asking AS MATERIALIZED (
-            SELECT a AS name, b AS room, c AS ack_wait FROM {asking_values}
+            SELECT a AS name, b AS room, c AS ack_wait FROM {pull_rows}
         ), event AS MATERIALIZED (
             SELECT input.*, subject, payload FROM input, LATERAL (
                 SELECT subject, payload FROM {outbox} WHERE seq = input.seq AND message_id = input.message_id LIMIT 1
@@ -182,15 +211,41 @@ fn move_statement(
         ), retained AS (
             INSERT INTO {stream_messages} (seq, {CONTENT}) SELECT number, {CONTENT} FROM message
         ), counted AS (
-            UPDATE {stream} SET last_seq = (SELECT max(number) FROM message) WHERE singleton = 1 AND EXISTS (SELECT FROM message)
-        ), route AS MATERIALIZED (
+            UPDATE {stream} SET last_seq = (SELECT max(number) FROM message) \
+                WHERE singleton = 1 AND EXISTS (SELECT FROM message)
+        )",
+        stream = tables.stream,
+        stream_messages = tables.stream_message,
+        now = store.now(),
+    )
+}
+
+/// Appends the second half of the statement to `stream_ctes`. It copies the messages into the queues.
+///
+/// | CTE | purpose |
+/// |---|---|
+/// | `route` | finds the live queues that want a message, each with the subjects that it wants |
+/// | `head` | locks the rows of those queues in the order of their names, and reads their latest numbers |
+/// | `queued` | numbers the messages of each queue. It claims as many as a pull accepts, unless older ones are unread |
+/// | `copies` | inserts the messages into the queues |
+/// | `claims` | inserts the claims |
+/// | `tally` | sums up the new and the claimed messages per queue, for `advanced` and for the result |
+/// | `advanced` | advances `last_seq` and `delivered_seq` of each queue |
+fn with_queue_ctes(store: &SeaOrm, stream_ctes: &str) -> String {
+    let dialect = store.dialect();
+    let tables = store.tables();
+    format!(
+        "{stream_ctes}, route AS MATERIALIZED (
             SELECT name, array_agg(subject) AS wanted
-            FROM {queues}, unnest(string_to_array(subjects, chr(10))) AS filter, (SELECT DISTINCT subject FROM message) AS used
+            FROM {queues}, unnest(string_to_array(subjects, chr(10))) AS filter, \
+                (SELECT DISTINCT subject FROM message) AS used
             WHERE state = 'live' AND {MATCHES} GROUP BY name
         ), head AS MATERIALIZED (
-            SELECT name, last_seq, delivered_seq FROM {queues} WHERE name = ANY(ARRAY(SELECT name FROM route)) ORDER BY name FOR UPDATE
+            SELECT name, last_seq, delivered_seq FROM {queues} WHERE name = ANY(ARRAY(SELECT name FROM route)) \
+                ORDER BY name FOR UPDATE
         ), queued AS MATERIALIZED (
-            SELECT name, own.*, last_seq + place AS queue_seq, ack_wait, delivered_seq = last_seq AND place <= COALESCE(room, 0) AS is_claimed
+            SELECT name, own.*, last_seq + place AS queue_seq, ack_wait, \
+                delivered_seq = last_seq AND place <= COALESCE(room, 0) AS is_claimed
             FROM head JOIN route USING (name) LEFT JOIN asking USING (name), LATERAL (
                 SELECT *, row_number() OVER (ORDER BY row_index) AS place FROM message WHERE subject = ANY(wanted)
             ) AS own
@@ -206,19 +261,16 @@ fn move_statement(
                 string_agg(row_index::text, ' ' ORDER BY row_index) FILTER (WHERE is_claimed) AS claimed_indexes
             FROM queued GROUP BY name
         ), advanced AS (
-            UPDATE {queues} AS q SET last_seq = tally.last_seq, delivered_seq = delivered_seq + claimed FROM tally WHERE q.name = tally.name
+            UPDATE {queues} AS q SET last_seq = tally.last_seq, delivered_seq = delivered_seq + claimed \
+                FROM tally WHERE q.name = tally.name
         )
         SELECT tally.*, stream_seq, {stored_micros} AS stored_micros,
             CASE WHEN (SELECT count(*) FROM deleted) < (SELECT count(*) FROM message) THEN {ROW_WAS_DELETED} END
         FROM stream LEFT JOIN tally ON true",
-        stream = tables.stream,
-        stream_messages = tables.stream_message,
         queues = tables.queue,
         queue_messages = tables.queue_message,
         claims = tables.queue_claim,
-        now = store.now(),
         due_at = dialect.add_micros(&store.now(), "ack_wait"),
         stored_micros = dialect.micros("stored_at"),
-    );
-    statement(store, &sql, values)
+    )
 }

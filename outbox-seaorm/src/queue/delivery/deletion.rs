@@ -1,0 +1,192 @@
+//! Deletes settled messages in batches, and releases the next message of each chain.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use outbox_core::error::StoreError;
+use sea_orm::Statement;
+use tokio::time::Instant;
+
+use super::{fetch::read_claimed, ordering, path};
+use crate::{
+    db::{batches::Batches, clock::duration_micros, system_transaction::SystemTransaction},
+    queue::{
+        consumer_queue::{Queue, SETTLE, SeqFilter},
+        queue_row,
+    },
+    state::prefetch::{ClaimedFor, PrefetchBuffer},
+};
+
+/// The largest number of messages that one commit deletes.
+const MAX_BATCH: usize = 500;
+/// The pause between two commits, in which the next batch grows. Handlers do not wait for the deletion.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The place of a message in its queue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct QueueEntry {
+    pub(super) seq: i64,
+    /// The message's chain. It is `None` if the consumer is not ordered, or if the message has no key.
+    pub(super) chain: Option<i64>,
+}
+
+/// The task that deletes the settled messages of one queue. It answers `false` if a deletion has failed.
+pub(super) type Deletions = Batches<QueueEntry, bool>;
+
+/// The next message of each chain after a deletion, and the way on which those messages reach a handler.
+enum Successors {
+    /// No chain had a blocked message.
+    None,
+    /// The messages are due, and any process can fetch them.
+    Released { seqs: Vec<i64> },
+    /// The messages are claimed for a pull that waits in this process.
+    Claimed {
+        seqs: Vec<i64>,
+        buffer: Arc<PrefetchBuffer>,
+        claimed_at: Instant,
+    },
+}
+
+impl Queue {
+    /// Starts the task that deletes the settled messages of this queue.
+    pub(super) fn start_deletions(&self) -> Deletions {
+        let queue = self.clone();
+        let chains_continued = Arc::<AtomicBool>::default();
+        // An ordered consumer does not pause, because the next message of a key waits for the deletion.
+        let pause = match self.order {
+            Some(_) => Duration::ZERO,
+            None => PAUSE,
+        };
+        Batches::new(MAX_BATCH, pause, move |settled: Vec<QueueEntry>| {
+            let queue = queue.clone();
+            let chains_continued = Arc::clone(&chains_continued);
+            async move {
+                let deleted = queue.delete_settled(&settled, &chains_continued).await;
+                if let Err(error) = &deleted {
+                    tracing::debug!(queue = %queue.name, %error, "settled messages could not be deleted");
+                }
+                vec![deleted.is_ok(); settled.len()]
+            }
+        })
+    }
+
+    /// Deletes one batch, and passes the next message of each chain on.
+    async fn delete_settled(
+        &self,
+        settled: &[QueueEntry],
+        chains_continued: &AtomicBool,
+    ) -> Result<(), StoreError> {
+        let seqs: Vec<_> = settled.iter().map(|entry| entry.seq).collect();
+        let chains: Vec<_> = settled.iter().filter_map(|entry| entry.chain).collect();
+        let _in_flight = self.store.inner.in_flight.clone();
+        if chains.is_empty() {
+            return path::settle(self, &seqs).await;
+        }
+        match self
+            .delete_from_chains(&seqs, &chains, chains_continued)
+            .await?
+        {
+            Successors::None => {}
+            Successors::Released { .. } => self.notify(),
+            Successors::Claimed {
+                seqs,
+                buffer,
+                claimed_at,
+            } => {
+                let deliveries = seqs.iter().map(|seq| (*seq, 1)).collect();
+                let undelivered = match read_claimed(self, &deliveries).await {
+                    Ok(messages) => buffer.add(messages, claimed_at, ClaimedFor::WaitingPull),
+                    Err(_) => seqs,
+                };
+                self.unclaim_in_background(undelivered);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes messages, and unblocks the next message of each chain in the same transaction.
+    ///
+    /// The queue's lock is needed only if a chain ends. `chains_continued` remembers whether all chains of the last
+    /// batch had a next message. If they had, this batch tries without the lock, and is repeated with the lock if one
+    /// of its chains ends.
+    async fn delete_from_chains(
+        &self,
+        seqs: &[i64],
+        chains: &[i64],
+        chains_continued: &AtomicBool,
+    ) -> Result<Successors, StoreError> {
+        loop {
+            // The commit need not be durable. If a crash of the database loses it, the messages are redelivered, and
+            // the inbox drops the copies.
+            let tx = SystemTransaction::begin_volatile(&self.store, SETTLE).await?;
+            let takes_lock = !chains_continued.load(Ordering::Relaxed);
+            if takes_lock {
+                queue_row::lock(&tx, &self.name).await?;
+            }
+            let releasable = self
+                .delete_and_find_next(&tx, seqs, chains.to_vec())
+                .await?;
+            let successors = self.choose_successors(releasable);
+            let unblocked = match &successors {
+                Successors::None => 0,
+                Successors::Released { seqs } => tx.execute(self.release(seqs)).await?,
+                Successors::Claimed { seqs, .. } => tx.execute(self.claim_blocked(seqs)).await?,
+            };
+            let all_continue = unblocked == chains.len() as u64;
+            chains_continued.store(all_continue, Ordering::Relaxed);
+            if takes_lock || all_continue {
+                tx.commit().await?;
+                return Ok(successors);
+            }
+            tx.rollback().await;
+        }
+    }
+
+    /// Decides who gets the `releasable` messages. A waiting pull with room for all of them gets them without a fetch.
+    fn choose_successors(&self, releasable: Vec<i64>) -> Successors {
+        if releasable.is_empty() {
+            return Successors::None;
+        }
+        match self.store.inner.subscriptions.waiting_pull(&self.name) {
+            Some(pull) if pull.room >= releasable.len() => Successors::Claimed {
+                seqs: releasable,
+                buffer: pull.buffer,
+                claimed_at: Instant::now(),
+            },
+            _ => Successors::Released { seqs: releasable },
+        }
+    }
+
+    /// Deletes messages, and returns the next message of each chain. The caller must release those messages.
+    ///
+    /// If a chain ends, the caller may commit only if it has locked the queue's row.
+    pub(crate) async fn delete_and_find_next(
+        &self,
+        tx: &SystemTransaction<'_>,
+        seqs: &[i64],
+        chains: Vec<i64>,
+    ) -> Result<Vec<i64>, StoreError> {
+        self.delete(tx, seqs).await?;
+        ordering::releasable(self, tx, chains).await
+    }
+
+    /// Returns the statement that turns blocked claims into first deliveries.
+    fn claim_blocked(&self, seqs: &[i64]) -> Statement {
+        let SeqFilter {
+            condition,
+            mut values,
+        } = self.seq_filter(seqs);
+        let sql = format!(
+            "UPDATE {} SET state = 'active', deliveries = 1, due_at = {} WHERE {condition}",
+            self.store.tables().queue_claim,
+            self.store.later(),
+        );
+        values.insert(0, duration_micros(self.ack_wait).into());
+        self.store.sql(&sql, values)
+    }
+}
