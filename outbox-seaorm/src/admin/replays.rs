@@ -243,7 +243,7 @@ impl Admin {
                 self.store(),
                 number,
                 *since,
-                delay.map(|delay| (entry, delay)),
+                delay.map(|delay| schedule::ReplayPace { entry, delay }),
             ),
         })
     }

@@ -1,7 +1,7 @@
-//! Lets the broker's DLQ follow the rows.
+//! Keeps the copies in the broker's DLQ in step with the rows of the dead letters.
 //!
-//! A change marks its row in the same transaction. The mark is cleared after the broker has answered, so a crash only repeats a
-//! request. A copy that the broker loses later is not published again.
+//! A change marks its row as outdated in the same transaction. The mark is cleared after the broker has answered, so a
+//! crash only repeats a request. A copy that the broker loses later is not published again.
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind, DeadLetter, SubscribingBroker},
@@ -13,10 +13,11 @@ use crate::{SeaOrm, db::rows::signed, queue::broker_error};
 
 const UPDATE: &str = "update the copies of dead letters";
 const PAGE: usize = 100;
-/// The condition that a row should have a copy. A replay can be stopped while the row waits for its rate.
+/// An expression that is 1 if a row should have a copy. A replay that still waits for its rate keeps the copy, because
+/// an operator can stop that replay.
 const IS_WANTED: &str = "CASE WHEN state = 'dead' OR paced_by > 0 THEN 1 ELSE 0 END";
 
-/// The assignment that marks a row's copy as outdated.
+/// Returns the SQL assignment that marks a row's copy as outdated.
 pub(super) fn outdate(store: &SeaOrm) -> String {
     format!(
         "copy_outdated_at = CASE WHEN has_copy = 1 THEN {} END",
@@ -24,16 +25,17 @@ pub(super) fn outdate(store: &SeaOrm) -> String {
     )
 }
 
-/// Updates the service's outdated copies. Ends after a page with an error.
+/// Updates the service's outdated copies. After an error, it finishes the page, unless the broker is unavailable.
 pub(crate) async fn update_all(
     store: &SeaOrm,
     broker: &dyn SubscribingBroker,
 ) -> Result<(), BrokerError> {
     let table = &store.tables().dead_letter;
-    // A refused copy moves to the end, so that it does not hold up the others.
+    // A copy that the broker refuses gets a new mark, so that it sorts last and does not hold up the other copies.
     let postpone = format!("UPDATE {table} SET {} WHERE number = ?", outdate(store));
     loop {
-        let (page, mut result) = (outdated(store).await.map_err(broker_error)?, Ok(()));
+        let page = outdated(store).await.map_err(broker_error)?;
+        let mut result = Ok(());
         for number in &page {
             if let Err(error) = update(store, broker, *number).await {
                 store
@@ -52,7 +54,7 @@ pub(crate) async fn update_all(
     }
 }
 
-/// The numbers of some letters whose copies are outdated.
+/// Returns the numbers of one page of letters whose copies are outdated, the oldest mark first.
 pub(crate) async fn outdated(store: &SeaOrm) -> Result<Vec<u64>, StoreError> {
     let sql = format!(
         "SELECT number FROM {} WHERE {} AND copy_outdated_at IS NOT NULL ORDER BY copy_outdated_at LIMIT {PAGE}",
@@ -70,64 +72,81 @@ pub(crate) async fn update(
     broker: &dyn SubscribingBroker,
     number: u64,
 ) -> Result<(), BrokerError> {
-    let Some(mut row) = load(store, number, " AND copy_outdated_at IS NOT NULL").await? else {
+    let Some(mut target) = load(store, number, " AND copy_outdated_at IS NOT NULL").await? else {
         return Ok(());
     };
     loop {
-        let (letter, is_wanted) = &row;
-        let delete = || broker.delete_copy(&letter.consumer, &letter.origin);
-        match is_wanted {
-            true => broker.copy_dead_letter(letter).await?,
-            false => delete().await?,
+        let letter = &target.letter;
+        let delete_copy = || broker.delete_copy(&letter.consumer, &letter.origin);
+        if target.is_wanted {
+            broker.copy_dead_letter(letter).await?;
+        } else {
+            delete_copy().await?;
         }
-        if confirm(store, number, letter, *is_wanted)
+        if confirm(store, number, &target)
             .await
             .map_err(broker_error)?
         {
             return Ok(());
         }
-        // The row has changed. This request can have arrived after the request for that change.
+        // The row has changed meanwhile. The request above can have reached the broker after the request for that
+        // change, so the row's present state is sent again, even if its mark is already cleared.
         match load(store, number, "").await? {
-            Some(changed) => row = changed,
-            None => return delete().await,
+            Some(changed) => target = changed,
+            None => return delete_copy().await,
         }
     }
 }
 
-/// A letter, and whether it should have a copy.
+/// The state that the DLQ should have for one letter.
+struct CopyTarget {
+    letter: DeadLetter,
+    /// If this flag is not set, the letter's copy should be deleted.
+    is_wanted: bool,
+}
+
 async fn load(
     store: &SeaOrm,
     number: u64,
     condition: &str,
-) -> Result<Option<(DeadLetter, bool)>, BrokerError> {
+) -> Result<Option<CopyTarget>, BrokerError> {
     let sql = format!(
         "SELECT {}, {IS_WANTED} AS is_wanted FROM {} WHERE number = ?{condition}",
         read::columns(store),
         store.tables().dead_letter
     );
     let found = store.fetch_one(UPDATE, store.sql(&sql, vec![signed(number)]), |row| {
-        Ok((read::letter(store, row)?.1, row.get("is_wanted")?))
+        let (_, letter) = read::letter(store, row)?;
+        Ok(CopyTarget {
+            letter,
+            is_wanted: row.get("is_wanted")?,
+        })
     });
     found.await.map_err(broker_error)
 }
 
-/// Clears the mark. `false` if the row has changed since it was read.
-async fn confirm(
-    store: &SeaOrm,
-    number: u64,
-    letter: &DeadLetter,
-    is_wanted: bool,
-) -> Result<bool, StoreError> {
+/// Records that the DLQ has reached `target`. Returns `false` if the row has changed since `target` was read.
+async fn confirm(store: &SeaOrm, number: u64, target: &CopyTarget) -> Result<bool, StoreError> {
     let table = &store.tables().dead_letter;
-    let clear = format!(
-        "UPDATE {table} SET copy_outdated_at = NULL WHERE number = ? AND state <> 'deleted' AND replays = ? AND {IS_WANTED} = {}",
-        u8::from(is_wanted)
+    let clear_mark = format!(
+        "UPDATE {table} SET copy_outdated_at = NULL \
+         WHERE number = ? AND state <> 'deleted' AND replays = ? AND {IS_WANTED} = {}",
+        u8::from(target.is_wanted)
     );
-    let clear = store.sql(&clear, vec![signed(number), signed(letter.replays.into())]);
-    let delete = store.sql(
-        &format!("DELETE FROM {table} WHERE number = ? AND state = 'deleted'"),
-        vec![signed(number)],
-    );
-    Ok(store.execute(UPDATE, clear).await?.rows_affected() > 0
-        || !is_wanted && store.execute(UPDATE, delete).await?.rows_affected() > 0)
+    let values = vec![signed(number), signed(target.letter.replays.into())];
+    let cleared = store
+        .execute(UPDATE, store.sql(&clear_mark, values))
+        .await?;
+    if cleared.rows_affected() > 0 {
+        return Ok(true);
+    }
+    if target.is_wanted {
+        return Ok(false);
+    }
+    // A row in the state `deleted` has existed only until its copy was removed.
+    let delete_row = format!("DELETE FROM {table} WHERE number = ? AND state = 'deleted'");
+    let deleted = store
+        .execute(UPDATE, store.sql(&delete_row, vec![signed(number)]))
+        .await?;
+    Ok(deleted.rows_affected() > 0)
 }

@@ -16,13 +16,14 @@ use crate::{
 };
 
 const LIST: &str = "list dead letters";
-/// Letters that are read at a time, since they may be large.
+/// The largest number of letters in one page. It is small, because the payloads can be large.
 const PAGE: usize = 32;
 
-/// The columns that [`letter`] reads.
+/// Returns the columns that [`letter`] reads.
 pub(crate) fn columns(store: &SeaOrm) -> String {
     format!(
-        "{}, number, consumer, reason, error, first_error, attempts, deliveries, replays, {} AS first_failed, {} AS died",
+        "{}, number, consumer, reason, error, first_error, attempts, deliveries, replays, \
+         {} AS first_failed, {} AS died",
         message::columns(store),
         store.micros("first_failed_at"),
         store.micros("dead_at")
@@ -31,7 +32,8 @@ pub(crate) fn columns(store: &SeaOrm) -> String {
 
 /// Reads a letter and its number.
 pub(crate) fn letter(store: &SeaOrm, row: Row<'_>) -> Result<(u64, DeadLetter), DbErr> {
-    let (stored, consumer) = (message::read(row)?, row.get::<String>("consumer")?);
+    let stored = message::read(row)?;
+    let consumer: String = row.get("consumer")?;
     let letter = DeadLetter {
         consumer: store
             .service
@@ -53,7 +55,7 @@ pub(crate) fn letter(store: &SeaOrm, row: Row<'_>) -> Result<(u64, DeadLetter), 
     Ok((row.get("number")?, letter))
 }
 
-/// The service's letters in `state` that meet `condition`, which can be followed by an order and a limit.
+/// Reads the service's letters in `state` that meet `condition`. The condition can end with an order and a limit.
 pub(crate) async fn select(
     store: &SeaOrm,
     state: &str,
@@ -71,7 +73,7 @@ pub(crate) async fn select(
         .await
 }
 
-/// Letters above a number, in the order of their numbers.
+/// Lists one page of the dead letters whose numbers are above `after`, in the order of their numbers.
 pub(crate) async fn list(
     store: &SeaOrm,
     consumer: Option<&str>,
@@ -88,27 +90,25 @@ pub(crate) async fn list(
     select(store, "dead", &condition, values).await
 }
 
-/// Letters with this message or key.
+/// Finds the latest dead letters that may match `wanted`. A search by a header can return letters that do not match.
 pub(crate) async fn with(
     store: &SeaOrm,
     wanted: &MessageQuery,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let (condition, value): (_, Value) = match (wanted, wanted.header()) {
-        (MessageQuery::Id(id), _) => ("message_id = ?", (*id).into()),
-        (_, header) => {
-            let (name, value) = header.unwrap_or_default();
-            // A wildcard in the value can only find too many rows, never too few.
-            let line = format!("%{name}: {}\n%", value.replace('\\', "_"));
-            ("headers LIKE ?", line.into())
-        }
-    };
-    select(
-        store,
-        "dead",
-        &format!("{condition} ORDER BY number DESC LIMIT 1000"),
-        vec![value],
-    )
-    .await
+    let condition;
+    let value: Value;
+    if let MessageQuery::Id(id) = wanted {
+        condition = "message_id = ?";
+        value = (*id).into();
+    } else {
+        let (name, text) = wanted.header().unwrap_or_default();
+        condition = "headers LIKE ?";
+        // The text is not escaped. Its wildcards can only find too many rows, never too few. A backslash would be an
+        // escape character, so it becomes a wildcard too.
+        value = format!("%{name}: {}\n%", text.replace('\\', "_")).into();
+    }
+    let latest = format!("{condition} ORDER BY number DESC LIMIT 1000");
+    select(store, "dead", &latest, vec![value]).await
 }
 
 pub(crate) async fn get(store: &SeaOrm, number: u64) -> Result<Option<DeadLetter>, StoreError> {
@@ -116,7 +116,7 @@ pub(crate) async fn get(store: &SeaOrm, number: u64) -> Result<Option<DeadLetter
     Ok(found.pop().map(|(_, letter)| letter))
 }
 
-/// The latest letters first.
+/// Lists up to one page of dead letters, the latest first.
 pub(crate) async fn latest(
     store: &SeaOrm,
     limit: usize,
@@ -125,7 +125,7 @@ pub(crate) async fn latest(
     select(store, "dead", &condition, vec![]).await
 }
 
-/// Each runtime counts every few seconds, so the count stops at a limit.
+/// Counts the dead letters. The count stops at a limit, because each runtime repeats it every few seconds.
 pub(crate) async fn count(store: &SeaOrm) -> Result<u64, StoreError> {
     let table = &store.tables().dead_letter;
     let sql = format!(
@@ -140,6 +140,7 @@ pub(crate) async fn count(store: &SeaOrm) -> Result<u64, StoreError> {
     Ok(count.await?.unwrap_or(0))
 }
 
+/// Returns whether a dead letter blocks its key in the queue of its consumer.
 pub(crate) async fn blocks(store: &SeaOrm, number: u64) -> Result<bool, StoreError> {
     let sql = format!(
         "SELECT 1 FROM {} WHERE number = ? AND state = 'dead' AND blocking_seq IS NOT NULL",
@@ -149,7 +150,9 @@ pub(crate) async fn blocks(store: &SeaOrm, number: u64) -> Result<bool, StoreErr
     Ok(!found.await?.is_empty())
 }
 
-/// The message of a letter. It has the stored id, because the `id` function of its handler can have replaced that of a CloudEvent.
+/// Parses the message of a letter. Returns `None` if its headers are invalid.
+///
+/// The id comes from the letter's row, because the handler's `id` function can have replaced the id in the headers.
 pub(crate) fn envelope(letter: &DeadLetter) -> Option<Envelope<Bytes>> {
     let mut envelope = wire::incoming(&letter.message, letter.origin.stored_at).ok()?;
     envelope.id = letter.message.id.unwrap_or(envelope.id);

@@ -1,6 +1,6 @@
 //! Changes the state of a dead letter, together with its inbox row and the key that it blocks.
 //!
-//! Each function is one transaction, and returns `false` if the letter is gone or in another state.
+//! Each change is one transaction. It returns `false` if the letter no longer exists, or is in another state.
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
@@ -22,20 +22,26 @@ use crate::{
 const CHANGE: &str = "change a dead letter";
 
 /// A transaction that has locked a letter and the queue of its consumer.
-struct Locked<'a> {
+struct LockedLetter<'a> {
     tx: SystemTransaction<'a>,
     queue: Queue,
     number: u64,
-    /// The number of its message in the queue, and the chain that this message blocks.
-    blocks: Option<(i64, i64)>,
-    /// Whether the DLQ can have a copy.
+    blocker: Option<BlockingMessage>,
+    /// The DLQ can have a copy of the letter, so the row must stay until that copy is deleted.
     has_copy: bool,
 }
 
-impl<'a> Locked<'a> {
-    /// `None` unless the letter meets `condition`.
+/// The dead message that stays in the queue of an ordered consumer, and blocks its chain there.
+#[derive(Clone, Copy)]
+struct BlockingMessage {
+    seq: i64,
+    chain: i64,
+}
+
+impl<'a> LockedLetter<'a> {
+    /// Locks the letter `number`. Rolls back and returns `None` unless the letter meets `condition`.
     ///
-    /// The `inbox` statements run first. They can wait for a handler, and the queue must not be locked meanwhile.
+    /// The `inbox` statements run first. They can wait for a running handler, and the queue must not be locked meanwhile.
     async fn begin(
         store: &'a SeaOrm,
         consumer: &str,
@@ -50,19 +56,20 @@ impl<'a> Locked<'a> {
         }
         queue_row::lock(&tx, &queue.name).await?;
         let sql = format!(
-            "SELECT blocking_seq, chain, CASE WHEN state = 'dead' OR copy_outdated_at IS NOT NULL THEN has_copy ELSE 0 END AS copied \
+            "SELECT blocking_seq, chain, \
+             CASE WHEN state = 'dead' OR copy_outdated_at IS NOT NULL THEN has_copy ELSE 0 END AS copied \
              FROM {} WHERE number = ? AND {condition}{}",
             store.tables().dead_letter,
             store.dialect().for_update()
         );
         let found = tx.fetch(store.sql(&sql, vec![signed(number)]), |row| {
-            Ok((
-                row.get::<Option<i64>>("blocking_seq")?
-                    .zip(row.get("chain")?),
-                row.get("copied")?,
-            ))
+            let seq: Option<i64> = row.get("blocking_seq")?;
+            let blocker = seq
+                .zip(row.get("chain")?)
+                .map(|(seq, chain)| BlockingMessage { seq, chain });
+            Ok((blocker, row.get("copied")?))
         });
-        let Some((blocks, has_copy)) = found.await?.pop() else {
+        let Some((blocker, has_copy)) = found.await?.pop() else {
             tx.rollback().await;
             return Ok(None);
         };
@@ -70,15 +77,15 @@ impl<'a> Locked<'a> {
             tx,
             queue,
             number,
-            blocks,
+            blocker,
             has_copy,
         }))
     }
 
-    /// Lets the later messages of the key continue, and commits with `change`, which is a statement up to its condition.
+    /// Unblocks the letter's key, runs `change` on the letter's row, and commits. `change` has no `WHERE` clause.
     async fn commit(self, change: &str, mut values: Vec<Value>) -> Result<bool, StoreError> {
         let Self { tx, queue, .. } = self;
-        if let Some((seq, chain)) = self.blocks {
+        if let Some(BlockingMessage { seq, chain }) = self.blocker {
             let next = queue.delete_and_find_next(&tx, &[seq], vec![chain]).await?;
             if !next.is_empty() {
                 tx.execute(queue.release(&next)).await?;
@@ -88,12 +95,13 @@ impl<'a> Locked<'a> {
         tx.execute(tx.db.sql(&format!("{change} WHERE number = ?"), values))
             .await?;
         tx.commit().await?;
-        if self.blocks.is_some() {
+        if self.blocker.is_some() {
             queue.notify();
         }
         Ok(true)
     }
 
+    /// Applies the SQL assignments `changes`, marks the letter's copy as outdated, and commits.
     async fn set(self, changes: &str, values: Vec<Value>) -> Result<bool, StoreError> {
         let store = &self.queue.store;
         let change = format!(
@@ -104,6 +112,7 @@ impl<'a> Locked<'a> {
         self.commit(&change, values).await
     }
 
+    /// Deletes the row and commits. If the DLQ can have a copy, the row only loses its content until the copy is deleted.
     async fn delete(self) -> Result<bool, StoreError> {
         let db = self.tx.db;
         if !self.has_copy {
@@ -123,7 +132,7 @@ fn key(letter: &DeadLetter) -> Option<MessageKey> {
     read::envelope(letter).as_ref().map(MessageKey::of)
 }
 
-/// The statements after which a copy of the message has no effect.
+/// Returns the statements that record the message in the inbox as discarded, so that a later copy has no effect.
 fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Vec<Statement> {
     key(letter)
         .into_iter()
@@ -142,15 +151,8 @@ pub(crate) async fn discard(
         "state = 'discarded', entry = ?, discarded_at = {}",
         store.now()
     );
-    match Locked::begin(
-        store,
-        &letter.consumer,
-        number,
-        "state = 'dead'",
-        suppress(store, letter),
-    )
-    .await?
-    {
+    let inbox = suppress(store, letter);
+    match LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await? {
         Some(locked) => locked.set(&changes, vec![entry.into()]).await,
         None => Ok(false),
     }
@@ -166,7 +168,7 @@ pub(crate) async fn restore(
         .into_iter()
         .flat_map(|key| discard::undo(store, &letter.consumer, key))
         .collect();
-    match Locked::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
+    match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
         Some(locked) => locked.set("state = 'dead'", vec![]).await,
         None => Ok(false),
     }
@@ -178,14 +180,10 @@ pub(crate) async fn erase(
     number: u64,
     letter: &DeadLetter,
 ) -> Result<bool, StoreError> {
-    let Some(locked) = Locked::begin(
-        store,
-        &letter.consumer,
-        number,
-        "state IN ('dead', 'discarded')",
-        suppress(store, letter),
-    )
-    .await?
+    let condition = "state IN ('dead', 'discarded')";
+    let inbox = suppress(store, letter);
+    let Some(locked) =
+        LockedLetter::begin(store, &letter.consumer, number, condition, inbox).await?
     else {
         return Ok(false);
     };
@@ -203,7 +201,7 @@ pub(crate) async fn erase(
     locked.delete().await
 }
 
-/// Lets later messages of its key pass a letter, which stays.
+/// Unblocks the key of a dead letter, so that the later messages of that key are delivered. The letter stays dead.
 pub(crate) async fn release(
     store: &SeaOrm,
     number: u64,
@@ -213,15 +211,8 @@ pub(crate) async fn release(
         "UPDATE {} SET blocking_seq = NULL",
         store.tables().dead_letter
     );
-    match Locked::begin(
-        store,
-        consumer,
-        number,
-        "state = 'dead' AND blocking_seq IS NOT NULL",
-        vec![],
-    )
-    .await?
-    {
+    let condition = "state = 'dead' AND blocking_seq IS NOT NULL";
+    match LockedLetter::begin(store, consumer, number, condition, vec![]).await? {
         Some(locked) => locked.commit(&change, vec![]).await,
         None => Ok(false),
     }
@@ -234,7 +225,7 @@ pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(
         let consumer = store.service.unqualify(&queue.name).unwrap_or(&queue.name);
         let condition = format!("paced_by = 0 AND replays = {}", replay.count);
         if let Some(locked) =
-            Locked::begin(store, consumer, replay.number, &condition, vec![]).await?
+            LockedLetter::begin(store, consumer, replay.number, &condition, vec![]).await?
         {
             locked.delete().await?;
         }
@@ -242,14 +233,15 @@ pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(
     })
 }
 
-/// The statements that replace a letter's payload, and keep the old one in another row.
+/// Returns the statements that replace a letter's payload, and keep the old payload in a `superseded` row.
 pub(crate) fn edit(store: &SeaOrm, number: u64, payload: &[u8], entry: i64) -> [Statement; 2] {
     let table = &store.tables().dead_letter;
     let kept = format!(
         "service, consumer, {CONTENT}, origin_stream, origin_seq, reason, error, attempts, deliveries, dead_at, replays"
     );
     let keep = format!(
-        "INSERT INTO {table} (fingerprint, entry, state, discarded_at, {kept}) SELECT ?, ?, 'superseded', {}, {kept} FROM {table} WHERE number = ?",
+        "INSERT INTO {table} (fingerprint, entry, state, discarded_at, {kept}) \
+         SELECT ?, ?, 'superseded', {}, {kept} FROM {table} WHERE number = ?",
         store.now()
     );
     let replace = format!("UPDATE {table} SET payload = ? WHERE number = ?");

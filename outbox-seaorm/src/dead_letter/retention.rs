@@ -14,47 +14,55 @@ use crate::{
     outbox::held,
 };
 
-/// How long a discarded message can be restored, and how long the old payload of an edited one is kept. A runtime deletes them
-/// within an hour afterwards.
+/// The time for which a discarded message can be restored, and for which the old payload of an edited message is kept.
+///
+/// A runtime deletes both within an hour after this time.
 pub const RESTORABLE_FOR: Duration = Duration::from_hours(7 * 24);
 
 const PRUNE: &str = "delete discarded messages";
 const PAGE: usize = 512;
 
+/// Deletes the service's discarded rows that are older than [`RESTORABLE_FOR`].
 pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
     let tables = store.tables();
-    let letters = format!(
-        "{} AND state IN ('discarded', 'superseded', 'deleted') AND discarded_at",
-        store.service.owns("service")
+    let expired_letters = format!(
+        "FROM {} WHERE {} AND state IN ('discarded', 'superseded', 'deleted') AND discarded_at < {}",
+        tables.dead_letter,
+        store.service.owns("service"),
+        expired_before(store)
     );
-    let events = format!(
-        "{} AND reason IN ('discarded', 'superseded') AND due_at",
-        held::own(store)
+    delete_in_pages(store, "number", &expired_letters).await?;
+    let expired_events = format!(
+        "FROM {} WHERE {} AND reason IN ('discarded', 'superseded') AND due_at < {}",
+        tables.held,
+        held::own(store),
+        expired_before(store)
     );
-    for (table, id, rows) in [
-        (&tables.dead_letter, "number", letters),
-        (&tables.held, "id", events),
-    ] {
-        let expired = format!("FROM {table} WHERE {rows} < {}", expired_before(store));
-        let select = store.sql(&format!("SELECT {id} {expired} LIMIT {PAGE}"), vec![]);
-        loop {
-            let ids = store
-                .fetch(PRUNE, select.clone(), |row| {
-                    row.get::<i64>(id).map(Value::from)
-                })
-                .await?;
-            if ids.is_empty() {
-                break;
-            }
-            let ids: Vec<_> = padded(&ids).cloned().collect();
-            let delete = format!("DELETE {expired} AND {id} IN ({})", binds(ids.len()));
-            store.execute(PRUNE, store.sql(&delete, ids)).await?;
-        }
-    }
-    Ok(())
+    delete_in_pages(store, "id", &expired_events).await
 }
 
-/// The expression for the time before which a discarded message has expired.
+/// Deletes the rows that the clause `FROM .. WHERE ..` selects. `id` is the primary key of their table.
+async fn delete_in_pages(
+    store: &SeaOrm,
+    id: &'static str,
+    expired: &str,
+) -> Result<(), StoreError> {
+    let select = store.sql(&format!("SELECT {id} {expired} LIMIT {PAGE}"), vec![]);
+    loop {
+        let page: Vec<i64> = store
+            .fetch(PRUNE, select.clone(), |row| row.get(id))
+            .await?;
+        if page.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<_> = padded(&page).copied().map(Value::from).collect();
+        // The deletion repeats the condition, because an operator can have restored a row meanwhile.
+        let delete = format!("DELETE {expired} AND {id} IN ({})", binds(ids.len()));
+        store.execute(PRUNE, store.sql(&delete, ids)).await?;
+    }
+}
+
+/// Returns the SQL expression for the time before which a discarded message has expired.
 pub(crate) fn expired_before(store: &SeaOrm) -> String {
     store.dialect().add_micros(
         &store.statement_time(),

@@ -25,25 +25,118 @@ use crate::{
 
 const STORE: &str = "store a dead letter";
 
-/// Stores a letter, unless its message has one. Returns the letter's number.
+/// The choice whether the broker's DLQ gets a copy of a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DlqCopy {
+    Wanted,
+    None,
+}
+
+/// Stores a letter, unless its message already has one. Returns the letter's number.
+///
+/// If the failed delivery was the replay of the letter `replayed`, that letter's row becomes dead again instead.
 pub(crate) async fn store(
     store: &SeaOrm,
     letter: &DeadLetter,
     key: Option<MessageKey>,
     replayed: Option<u64>,
-    has_copy: bool,
+    dlq: DlqCopy,
 ) -> Result<u64, StoreError> {
-    let table = &store.tables().dead_letter;
     let consumer = store.service.qualify(&letter.consumer);
     check_size(store, &letter.message).await?;
-    let columns = columns(store, &consumer, letter, has_copy);
-    let values = || columns.iter().map(|(.., value)| value.clone());
-    let replace = async |number: u64, condition: &str| {
-        let mut changes: Vec<_> = columns
+    let row = LetterRow {
+        store,
+        consumer: &consumer,
+        columns: failure_columns(store, &consumer, letter, dlq),
+        dlq,
+    };
+    if let Some(number) = replayed {
+        let is_same_replay = format!("paced_by = 0 AND replays = {}", letter.replays);
+        row.overwrite(number, &is_same_replay).await?;
+        return Ok(number);
+    }
+
+    let fingerprint = key.map_or_else(|| by_position(&letter.origin), |key| key.fingerprint());
+    let is_new = row.insert(fingerprint, &letter.origin).await?;
+    if !is_new {
+        // An existing letter stays as it is, with two exceptions. A deleted letter has no content. And a letter of a
+        // missing handler is outdated if the rollback of a deploy has brought the handler back, which has now failed.
+        let removed = DeadReason::HandlerRemoved;
+        let excluded = DeadReason::SubjectExcluded;
+        let is_outdated = format!(
+            "(state = 'deleted' OR state = 'dead' AND reason IN ('{removed}', '{excluded}'))"
+        );
+        let number = row.find_number(fingerprint).await?;
+        row.overwrite(number, &is_outdated).await?;
+    }
+    row.find_number(fingerprint).await
+}
+
+/// The row of a dead letter that is about to be written.
+struct LetterRow<'a> {
+    store: &'a SeaOrm,
+    consumer: &'a str,
+    columns: Vec<FailureColumn>,
+    dlq: DlqCopy,
+}
+
+/// A column that a later failure of the same message overwrites.
+struct FailureColumn {
+    name: &'static str,
+    /// The SQL expression for the column. Its one parameter is `value`.
+    expression: String,
+    value: Value,
+}
+
+impl LetterRow<'_> {
+    fn values(&self) -> Vec<Value> {
+        self.columns
             .iter()
-            .map(|(name, bind, _)| format!("{name} = {bind}"))
+            .map(|column| column.value.clone())
+            .collect()
+    }
+
+    /// Inserts the row. Returns `false` if the consumer already has a letter with this fingerprint.
+    async fn insert(&self, fingerprint: Uuid, origin: &StreamPosition) -> Result<bool, StoreError> {
+        let store = self.store;
+        let table = &store.tables().dead_letter;
+        let names: Vec<_> = self.columns.iter().map(|column| column.name).collect();
+        let expressions: Vec<_> = self
+            .columns
+            .iter()
+            .map(|column| column.expression.as_str())
             .collect();
-        if !has_copy {
+        let sql = format!(
+            "INSERT INTO {table} ({}, consumer, fingerprint, origin_stream, origin_seq, stored_at, service, state, replays) \
+             VALUES ({}, ?, ?, ?, ?, {}, {}, 'dead', 0)",
+            names.join(", "),
+            expressions.join(", "),
+            store.time_parameter(),
+            store.service.literal()
+        );
+        let mut values = self.values();
+        values.extend([
+            self.consumer.into(),
+            fingerprint.into(),
+            without_nul(&origin.stream).into(),
+            signed(origin.sequence),
+            time_micros(origin.stored_at).into(),
+        ]);
+        store
+            .insert_new(STORE, store.sql(&sql, values), "consumer, fingerprint")
+            .await
+    }
+
+    /// Writes this failure into the existing letter `number` and makes that letter dead, if it meets `condition`.
+    async fn overwrite(&self, number: u64, condition: &str) -> Result<(), StoreError> {
+        let store = self.store;
+        let table = &store.tables().dead_letter;
+        let mut changes: Vec<_> = self
+            .columns
+            .iter()
+            .map(|column| format!("{} = {}", column.name, column.expression))
+            .collect();
+        if self.dlq == DlqCopy::None {
             // The DLQ can still have the copy of an earlier failure.
             changes.push(copies::outdate(store));
         }
@@ -51,51 +144,21 @@ pub(crate) async fn store(
             "UPDATE {table} SET {}, state = 'dead', paced_by = NULL WHERE number = ? AND {condition}",
             changes.join(", ")
         );
-        let statement = store.sql(&sql, values().chain([signed(number)]).collect());
-        store.execute(STORE, statement).await.map(|_| number)
-    };
-    if let Some(number) = replayed {
-        return replace(
-            number,
-            &format!("paced_by = 0 AND replays = {}", letter.replays),
-        )
-        .await;
+        let mut values = self.values();
+        values.push(signed(number));
+        store
+            .execute(STORE, store.sql(&sql, values))
+            .await
+            .map(drop)
     }
 
-    let origin = &letter.origin;
-    let fingerprint = key.map_or_else(|| by_position(origin), |key| key.fingerprint());
-    let identity: Vec<Value> = vec![consumer.as_str().into(), fingerprint.into()];
-    let (names, binds): (Vec<_>, Vec<_>) = columns
-        .iter()
-        .map(|(name, bind, _)| (*name, bind.as_str()))
-        .unzip();
-    let insert = format!(
-        "INSERT INTO {table} ({}, consumer, fingerprint, origin_stream, origin_seq, stored_at, service, state, replays) \
-         VALUES ({}, ?, ?, ?, ?, {}, {}, 'dead', 0)",
-        names.join(", "),
-        binds.join(", "),
-        store.time_parameter(),
-        store.service.literal()
-    );
-    let position = [
-        text(&origin.stream).into(),
-        signed(origin.sequence),
-        time_micros(origin.stored_at).into(),
-    ];
-    let insert = store.sql(
-        &insert,
-        values().chain(identity.clone()).chain(position).collect(),
-    );
-    let is_new = store
-        .insert_new(STORE, insert, "consumer, fingerprint")
-        .await?;
-
-    let select = format!("SELECT number FROM {table} WHERE consumer = ? AND fingerprint = ?");
-    let find = async || {
+    async fn find_number(&self, fingerprint: Uuid) -> Result<u64, StoreError> {
+        let store = self.store;
+        let table = &store.tables().dead_letter;
+        let sql = format!("SELECT number FROM {table} WHERE consumer = ? AND fingerprint = ?");
+        let statement = store.sql(&sql, vec![self.consumer.into(), fingerprint.into()]);
         let number = store
-            .fetch_one(STORE, store.sql(&select, identity.clone()), |row| {
-                row.get("number")
-            })
+            .fetch_one(STORE, statement, |row| row.get("number"))
             .await?;
         number.ok_or_else(|| {
             refused(
@@ -104,63 +167,56 @@ pub(crate) async fn store(
                 "the dead letter was removed meanwhile",
             )
         })
-    };
-    if !is_new {
-        // After a rollback, the handler that was missing can fail.
-        let removed = DeadReason::HandlerRemoved;
-        let excluded = DeadReason::SubjectExcluded;
-        replace(
-            find().await?,
-            &format!(
-                "(state = 'deleted' OR state = 'dead' AND reason IN ('{removed}', '{excluded}'))"
-            ),
-        )
-        .await?;
     }
-    find().await
 }
 
-/// The columns that a later failure replaces, each with its expression and its parameter.
-fn columns(
+fn failure_columns(
     store: &SeaOrm,
     consumer: &str,
     letter: &DeadLetter,
-    has_copy: bool,
-) -> Vec<(&'static str, String, Value)> {
+    dlq: DlqCopy,
+) -> Vec<FailureColumn> {
     let message = &letter.message;
-    let plain = |name, value: Value| (name, "?".to_owned(), value);
-    let time =
-        |name, at: Option<SystemTime>| (name, store.time_parameter(), at.map(time_micros).into());
+    let plain = |name, value: Value| FailureColumn {
+        name,
+        expression: "?".to_owned(),
+        value,
+    };
+    let time = |name, at: Option<SystemTime>| FailureColumn {
+        name,
+        expression: store.time_parameter(),
+        value: at.map(time_micros).into(),
+    };
     let mut columns = vec![
         plain("message_id", message.id.into()),
-        plain("subject", text(&message.subject).into()),
+        plain("subject", without_nul(&message.subject).into()),
         plain("headers", lines(&message.headers).into()),
         plain("payload", message.payload.to_vec().into()),
         plain("chain", chain(consumer, message).into()),
         plain("reason", letter.reason.as_str().into()),
-        plain("error", text(&letter.error).into()),
+        plain("error", without_nul(&letter.error).into()),
         plain(
             "first_error",
-            letter.first_error.as_deref().map(text).into(),
+            letter.first_error.as_deref().map(without_nul).into(),
         ),
         plain("attempts", signed(letter.attempts.into())),
         plain("deliveries", signed(letter.deliveries)),
         time("first_failed_at", letter.first_failed_at),
         time("dead_at", Some(letter.dead_at)),
     ];
-    if has_copy {
+    if dlq == DlqCopy::Wanted {
         columns.push(plain("has_copy", 1_i32.into()));
         columns.push(time("copy_outdated_at", Some(letter.dead_at)));
     }
     columns
 }
 
-/// PostgreSQL has no NUL character in texts.
-fn text(text: &str) -> String {
+/// Removes NUL characters, which PostgreSQL refuses in texts.
+fn without_nul(text: &str) -> String {
     text.replace('\0', "")
 }
 
-/// The fingerprint of a message whose headers cannot be read.
+/// Derives a fingerprint from a message's position. It serves for a message whose headers cannot be read.
 fn by_position(origin: &StreamPosition) -> Uuid {
     let position = format!(
         "{} {} {}",
@@ -171,9 +227,9 @@ fn by_position(origin: &StreamPosition) -> Uuid {
     Uuid::new_v5(&Uuid::NAMESPACE_OID, position.as_bytes())
 }
 
-/// MySQL closes the connection after a statement that is too large, which would look like an outage.
+/// Fails if the letter is too large for one statement. MySQL would close the connection, which looks like an outage.
 async fn check_size(store: &SeaOrm, message: &WireMessage) -> Result<(), StoreError> {
-    /// The errors and the other columns.
+    /// An allowance for the texts of the errors and for the other columns, in bytes.
     const REST: usize = 16 << 10;
     let size = message.payload.len() + message.headers.size() + REST;
     if size <= packet::SMALL {

@@ -1,4 +1,4 @@
-//! Joins a broker with the queues in the database.
+//! Chooses the way from a broker to a consumer, and joins the broker with the queues in the database.
 //!
 //! ```text
 //! broker ──► transfer, in one process at a time ──► queue in the database ──► handlers, in all processes
@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `direct`: JetStream | those of an ordered consumer, and the older ones of an added subject |
 //! | `source`: RabbitMQ, Kafka | all |
+//! | the database | all. The relay writes into the queue, so there is no transfer |
 
 mod direct;
 mod in_order;
@@ -40,7 +41,8 @@ use crate::{
     dead_letter::{
         copies,
         replay::{schedule, subscription::ReplaySubscription, unhandled},
-        resolve, write,
+        resolve,
+        write::{self, DlqCopy},
     },
     queue::{
         self, broadcast::BroadcastSubscription, broker_error, consumer_queue::Queue, progress,
@@ -58,10 +60,10 @@ impl QueueStore for SeaOrm {
             return Ok(None);
         };
         let owner = self.owner().await.map_err(broker_error)?;
-        Ok(Some(owner.map_or_else(
-            || Arc::clone(broker),
-            |owner| broker.owned_by(&owner),
-        )))
+        Ok(Some(match owner {
+            Some(owner) => broker.owned_by(&owner),
+            None => Arc::clone(broker),
+        }))
     }
 
     async fn subscribe(
@@ -90,11 +92,10 @@ impl QueueStore for SeaOrm {
                 "consumer `{}` runs on every instance, and its broker does not support that",
                 spec.name
             ))),
-            (None, _) => Ok(Box::new(
-                BroadcastSubscription::open(self, spec, instance)
-                    .await
-                    .map_err(broker_error)?,
-            )),
+            (None, _) => {
+                let broadcast = BroadcastSubscription::open(self, spec, instance).await;
+                Ok(Box::new(broadcast.map_err(broker_error)?))
+            }
         }
     }
 
@@ -122,7 +123,8 @@ impl QueueStore for SeaOrm {
         }
         if let Broker::Source(source) = broker {
             let backlog = source::backlog(self, source, &spec.name, &spec.subjects).await?;
-            // The backlog of a paused consumer can have copies of messages that the inbox would forget.
+            // A source does not report the age of its backlog. While no process reads that backlog, it can hold old
+            // copies of handled messages. The error keeps the inbox from pruning the rows that would drop those copies.
             if backlog.pending > 0 && backlog.readers == Some(0) {
                 return Err(BrokerError::unavailable(format!(
                     "the age of the messages that wait for `{}` is unknown",
@@ -130,12 +132,10 @@ impl QueueStore for SeaOrm {
                 )));
             }
         }
-        Ok(oldest.max(
-            progress::of(&queue, Instant::now())
-                .await
-                .map_err(broker_error)?
-                .oldest,
-        ))
+        let in_queue = progress::of(&queue, Instant::now())
+            .await
+            .map_err(broker_error)?;
+        Ok(oldest.max(in_queue.oldest))
     }
 
     async fn consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError> {
@@ -143,26 +143,22 @@ impl QueueStore for SeaOrm {
             Some(direct) => direct.consumers().await?,
             None => Vec::new(),
         };
-        add(
-            &mut all,
-            progress::of_consumers(self).await.map_err(broker_error)?,
-        );
+        let in_queues = progress::of_consumers(self).await.map_err(broker_error)?;
+        add_progress(&mut all, in_queues);
         if let Broker::Source(source) = broker {
             let requests: Vec<_> = all
                 .iter()
-                .map(|it| source::backlog(self, source, &it.name, &it.subjects))
+                .map(|consumer| source::backlog(self, source, &consumer.name, &consumer.subjects))
                 .collect();
             for (backlog, consumer) in try_join_all(requests).await?.into_iter().zip(&mut all) {
                 consumer.stream = source.describe().kind;
                 consumer.pending += backlog.pending;
-                // Without a reader, the queue may be full.
+                // A missing reader proves nothing, because a transfer closes its source while the queue is full.
                 consumer.read = (backlog.readers > Some(0)).then_some(true);
             }
         }
-        add(
-            &mut all,
-            schedule::backlogs(self).await.map_err(broker_error)?,
-        );
+        let replays = schedule::backlogs(self).await.map_err(broker_error)?;
+        add_progress(&mut all, replays);
         Ok(all)
     }
 
@@ -173,13 +169,20 @@ impl QueueStore for SeaOrm {
         key: Option<MessageKey>,
         replayed: Option<u64>,
     ) -> Result<u64, StoreError> {
-        let has_copy = matches!(broker, Broker::Direct(_)) && !letter.reason.is_missing_handler();
-        let number = write::store(self, letter, key, replayed, has_copy).await?;
-        if has_copy
+        let dlq = match broker {
+            Broker::Direct(_) if !letter.reason.is_missing_handler() => DlqCopy::Wanted,
+            _ => DlqCopy::None,
+        };
+        let number = write::store(self, letter, key, replayed, dlq).await?;
+        if dlq == DlqCopy::Wanted
             && let Ok(Some(direct)) = self.direct_broker(broker).await
             && let Err(error) = copies::update(self, direct.as_ref(), number).await
         {
-            tracing::warn!(consumer = letter.consumer, error = %Chain(&error), "a dead letter is stored in the database, and its copy in the DLQ follows later");
+            tracing::warn!(
+                consumer = letter.consumer,
+                error = %Chain(&error),
+                "a dead letter is stored in the database, and its copy in the DLQ follows later"
+            );
         }
         Ok(number)
     }
@@ -192,10 +195,11 @@ impl QueueStore for SeaOrm {
     }
 }
 
-/// Adds the messages that wait for the consumers in another place.
-fn add(all: &mut Vec<ConsumerProgress>, parts: Vec<ConsumerProgress>) {
+/// Adds the counts of `parts` to the consumers of the same name. A consumer's messages can wait in its broker, in its
+/// queue and as replays.
+fn add_progress(all: &mut Vec<ConsumerProgress>, parts: Vec<ConsumerProgress>) {
     for part in parts {
-        let Some(consumer) = all.iter_mut().find(|it| it.name == part.name) else {
+        let Some(consumer) = all.iter_mut().find(|consumer| consumer.name == part.name) else {
             all.push(part);
             continue;
         };

@@ -1,9 +1,11 @@
-//! Claims the replays that are due. A claim moves the due time by the ack wait.
+//! Claims the due replays of a consumer without order.
+//!
+//! A claim moves the letter's due time by the ack wait. So the letter is delivered again if its process crashes.
 
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{ConsumerSpec, Delivered},
+    broker::{ConsumerSpec, Delivered, Replayed},
     error::StoreError,
 };
 
@@ -12,25 +14,32 @@ use crate::{
     SeaOrm,
     db::{Db, clock::duration_micros, rows::signed, system_transaction::SystemTransaction},
     queue::{message, replays},
+    state::stored::StoredMessage,
 };
 
 const CLAIM: &str = "fetch replayed dead letters";
 
-/// The condition for a letter whose replay is due.
+/// Returns the SQL condition for a letter whose replay is due.
 pub(super) fn is_due(db: &Db) -> String {
     format!("paced_by = 0 AND replay_at <= {}", db.statement_time())
 }
 
-/// Claims up to `demand` letters.
+/// A due letter as a query has read it, without a lock.
+struct ClaimCandidate {
+    replay: Replayed,
+    /// The number of earlier deliveries of this replay.
+    deliveries: u64,
+    stored: StoredMessage,
+}
+
+/// Claims up to `demand` letters. A letter that another process claims first is skipped.
 pub(super) async fn claim(
     store: &SeaOrm,
     spec: &ConsumerSpec,
     demand: usize,
 ) -> Result<Vec<Delivered>, StoreError> {
-    let (table, consumer) = (
-        &store.tables().dead_letter,
-        store.service.qualify(&spec.name),
-    );
+    let table = &store.tables().dead_letter;
+    let consumer = store.service.qualify(&spec.name);
     let in_flight = store.inner.in_flight.clone();
     let tx = SystemTransaction::begin_volatile(store, CLAIM).await?;
     let is_due = is_due(store);
@@ -42,33 +51,39 @@ pub(super) async fn claim(
     let due = tx.fetch(
         store.sql(&select, vec![consumer.into(), signed(demand as u64)]),
         |row| {
-            Ok((
-                replays::replayed(row)?,
-                row.get::<u64>("replay_deliveries")?,
-                message::read(row)?,
-            ))
+            Ok(ClaimCandidate {
+                replay: replays::replayed(row)?,
+                deliveries: row.get("replay_deliveries")?,
+                stored: message::read(row)?,
+            })
         },
     );
     let mut due = due.await?;
-    // All processes lock in the same order.
-    due.sort_by_key(|(replay, ..)| replay.number);
+    // All processes update the rows in the same order, which prevents deadlocks.
+    due.sort_by_key(|candidate| candidate.replay.number);
     let update = format!(
-        "UPDATE {table} SET replay_deliveries = replay_deliveries + 1, replay_at = {} WHERE number = ? AND replays = ? AND replay_deliveries = ? AND {is_due}",
+        "UPDATE {table} SET replay_deliveries = replay_deliveries + 1, replay_at = {} \
+         WHERE number = ? AND replays = ? AND replay_deliveries = ? AND {is_due}",
         store.later()
     );
     let mut claimed = Vec::new();
-    for (replay, before, stored) in due {
+    for ClaimCandidate {
+        replay,
+        deliveries,
+        stored,
+    } in due
+    {
         let values = vec![
             duration_micros(spec.ack_wait).into(),
             signed(replay.number),
             signed(replay.count.into()),
-            signed(before),
+            signed(deliveries),
         ];
         if tx.execute(store.sql(&update, values)).await? > 0 {
             claimed.push(Delivered {
                 message: stored.message,
                 origin: stored.origin,
-                deliveries: before + 1,
+                deliveries: deliveries + 1,
                 replay: Some(replay),
                 handle: Box::new(ReplayDelivery {
                     store: store.clone(),
@@ -83,11 +98,18 @@ pub(super) async fn claim(
     tx.commit().await.map(|()| claimed)
 }
 
-/// Whether a letter of the consumer is due, and the time until the next one that is not.
-pub(super) async fn look(
+/// The due times of a consumer's replays.
+#[derive(Default)]
+pub(super) struct DueReplays {
+    pub(super) any_is_due: bool,
+    /// The time until the next letter becomes due, among the letters that are not due yet.
+    pub(super) next_in: Option<Duration>,
+}
+
+pub(super) async fn read_due_times(
     store: &SeaOrm,
     consumer: &str,
-) -> Result<(bool, Option<Duration>), StoreError> {
+) -> Result<DueReplays, StoreError> {
     let first = format!(
         "SELECT -{} FROM {} WHERE paced_by = 0 AND consumer = ?",
         store.age("MIN(replay_at)"),
@@ -98,10 +120,11 @@ pub(super) async fn look(
         store.statement_time()
     );
     let found = store.fetch_one(CLAIM, store.sql(&sql, vec![consumer.into(); 2]), |row| {
-        Ok((
-            row.get::<Option<Duration>>("first_in")? == Some(Duration::ZERO),
-            row.get("next_in")?,
-        ))
+        let first_in: Option<Duration> = row.get("first_in")?;
+        Ok(DueReplays {
+            any_is_due: first_in == Some(Duration::ZERO),
+            next_in: row.get("next_in")?,
+        })
     });
     Ok(found.await?.unwrap_or_default())
 }

@@ -27,7 +27,7 @@ pub(super) struct ReplayDelivery {
 }
 
 impl ReplayDelivery {
-    /// Delivers the letter again after `delay`.
+    /// Makes the letter due after `delay`.
     async fn postpone(&self, delay: Duration) -> Result<(), BrokerError> {
         postpone(&self.store, self.replay.number, self.replay.count, delay).await
     }
@@ -57,13 +57,13 @@ impl DeliveryHandle for ReplayDelivery {
         self.postpone(self.ack_wait).await
     }
 
-    /// The row is already dead again.
+    /// Does nothing, because storing the new dead letter has already made the row dead again.
     async fn terminate(&self, _: &str) -> Result<(), BrokerError> {
         Ok(())
     }
 }
 
-/// Makes the letter of a receipt due. `false` if it is not the receipt of a replay.
+/// Makes the letter of a receipt due now. Returns `false` if the receipt is not from a replay.
 pub(crate) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, BrokerError> {
     let words: Vec<_> = receipt.split(' ').collect();
     let [RECEIPT, consumer, number, count] = words[..] else {
@@ -77,6 +77,7 @@ pub(crate) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, Bro
     Ok(true)
 }
 
+/// Sets the due time of a replay. The condition on `count` keeps a late call from changing a later replay of the letter.
 async fn postpone(
     store: &SeaOrm,
     number: u64,

@@ -1,6 +1,6 @@
 //! Delivers dead letters again. A replay is a due time on the row of the letter.
 //!
-//! An ordered consumer moves a due letter into its queue (`requeue`). Other consumers handle it directly (`claim`).
+//! An ordered consumer moves a due letter into its queue (`requeue`). Other consumers claim the row (`claim`).
 
 mod claim;
 pub(crate) mod delivery;

@@ -1,7 +1,8 @@
-//! Keeps the rate of a replay.
+//! Limits the rate at which the letters of a replay become due.
 //!
-//! After an outage, all of its letters are overdue. So they are released in small steps, and each step moves `release_at` in the
-//! replay's entry in the audit log. All processes and consumers share that time.
+//! Due times alone cannot keep a rate, because after an outage all letters of a replay are overdue at once. So letters
+//! are released in small steps. Each step advances `release_at` in the replay's entry in the audit log, and no process
+//! takes the next step before that time.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::{
 };
 
 const RELEASE: &str = "release the next letters of a replay";
-/// A step has the letters of this time. A step that is late by this time does not lower the rate.
+/// One step releases as many letters as the rate allows in this time. A step may also be late by this time without
+/// lowering the rate.
 pub(super) const STEP: Duration = Duration::from_millis(100);
 
 /// Releases the next step of each replay for one consumer. Returns the time until a further step, if there is one.
@@ -32,19 +34,22 @@ pub(super) async fn release(
         store.tables().audit_log,
         store.tables().dead_letter
     );
-    let (mut after, mut next) = (0_i64, None);
+    let mut after_entry = 0_i64;
+    let mut next_step_in = None;
     let read = |row: Row<'_>| Ok((row.get("id")?, row.get::<u32>("per_second")?));
     while let Some((entry, rate)) = store
-        .fetch_one(RELEASE, store.sql(&sql, vec![after.into()]), read)
+        .fetch_one(RELEASE, store.sql(&sql, vec![after_entry.into()]), read)
         .await?
     {
-        let due_in = step(store, consumer, entry, rate.max(1)).await?;
-        (after, next) = (entry, next.into_iter().chain(due_in).min());
+        let due_in = release_step(store, consumer, entry, rate.max(1)).await?;
+        next_step_in = next_step_in.into_iter().chain(due_in).min();
+        after_entry = entry;
     }
-    Ok(next)
+    Ok(next_step_in)
 }
 
-async fn step(
+/// Releases one step of the replay `entry`. Returns the time until the next step, or `None` if no letter is left.
+async fn release_step(
     store: &SeaOrm,
     consumer: &str,
     entry: i64,
@@ -85,7 +90,9 @@ async fn step(
     Ok(Some(Duration::ZERO))
 }
 
-/// Takes `time` of a replay. `false` if the time of the previous step has not passed. A test's clock does not apply.
+/// Advances the replay's `release_at` by `time`. Returns `false` if the time of the previous step has not passed yet.
+///
+/// The rate always follows the database's clock, also if a test has set a manual clock.
 async fn reserve(store: &SeaOrm, entry: i64, time: Duration) -> Result<bool, StoreError> {
     let dialect = store.dialect();
     let now = dialect.now(&Clock::Database);

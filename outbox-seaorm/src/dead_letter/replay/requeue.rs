@@ -27,10 +27,10 @@ use crate::{
 
 const REQUEUE: &str = "move replayed dead letters into their queue";
 
-/// Letters that are read at a time, since they may be large.
+/// The largest number of letters that one transaction moves. It is small, because the payloads can be large.
 const PAGE: usize = 32;
 
-struct Due {
+struct DueLetter {
     replay: Replayed,
     stored: StoredMessage,
     read_at: SystemTime,
@@ -39,31 +39,33 @@ struct Due {
 /// Moves one page. Returns whether it has moved a letter.
 pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool, StoreError> {
     let queue = Queue::named(store, store.service.qualify(&spec.name));
-    // Before the lock, because the payloads may be large.
+    // The letters are read before the queue is locked, because their payloads can be large.
     let due = read_due(&queue).await?;
-    let Some(now) = due.first().map(|it| it.read_at) else {
+    let Some(now) = due.first().map(|letter| letter.read_at) else {
         return Ok(false);
     };
     let tx = SystemTransaction::begin_volatile(store, REQUEUE).await?;
-    // A rewinding would remove the replays again.
-    let head = queue_row::lock(&tx, &queue.name).await?;
-    let Some(head) = head.filter(|it| it.state != QueueState::Rewinding) else {
+    let locked = queue_row::lock(&tx, &queue.name).await?;
+    // A queue that is rewinding gets no replays, because it would remove them again.
+    let Some(row) = locked.filter(|row| row.state != QueueState::Rewinding) else {
         tx.rollback().await;
         return Ok(false);
     };
-    let replays = take(&tx, due, spec).await?;
-    if replays.is_empty() {
+    let letters = mark_queued(&tx, due, spec).await?;
+    if letters.is_empty() {
         tx.rollback().await;
         return Ok(false);
     }
 
-    replays::add(&queue, &tx, &head, &replays, now).await?;
+    replays::add(&queue, &tx, &row, &letters, now).await?;
     tx.commit().await?;
     queue.notify();
     Ok(true)
 }
 
-/// Gives a due time to the letters that their queue no longer has. The late acknowledgement of a frozen process can delete one there.
+/// Makes the letters due again that are marked as queued, although their queue has no message for them.
+///
+/// That happens if the late acknowledgement of a frozen process deletes the message of a later replay.
 pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
     let tables = store.tables();
     let is_queued = "paced_by = 0 AND replay_at IS NULL";
@@ -92,8 +94,8 @@ pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreEr
     Ok(())
 }
 
-/// The next letters, in the order in which their messages were stored.
-async fn read_due(queue: &Queue) -> Result<Vec<Due>, StoreError> {
+/// Reads one page of due letters, and sorts them into the order in which their messages were first stored.
+async fn read_due(queue: &Queue) -> Result<Vec<DueLetter>, StoreError> {
     let store = &queue.store;
     let sql = format!(
         "SELECT {}, {}, {} AS read_at FROM {} WHERE consumer = ? AND {} ORDER BY replay_at, number LIMIT {PAGE}",
@@ -105,32 +107,31 @@ async fn read_due(queue: &Queue) -> Result<Vec<Due>, StoreError> {
     );
     let statement = store.sql(&sql, vec![queue.name.as_ref().into()]);
     let due = store.fetch(REQUEUE, statement, |row| {
-        Ok(Due {
+        Ok(DueLetter {
             replay: replays::replayed(row)?,
             stored: message::read(row)?,
             read_at: row.get("read_at")?,
         })
     });
     let mut due = due.await?;
-    due.sort_by_key(|it| {
-        (
-            it.stored.origin.stored_at,
-            it.stored.origin.sequence,
-            it.replay.number,
-        )
+    due.sort_by_key(|letter| {
+        let origin = &letter.stored.origin;
+        (origin.stored_at, origin.sequence, letter.replay.number)
     });
     Ok(due)
 }
 
-/// Marks the letters as queued, unless another process was first.
-async fn take(
+/// Marks letters as queued, and returns them. A letter that has changed since it was read is left out.
+async fn mark_queued(
     tx: &SystemTransaction<'_>,
-    due: Vec<Due>,
+    due: Vec<DueLetter>,
     spec: &ConsumerSpec,
 ) -> Result<Vec<RequeuedLetter>, StoreError> {
     let db = tx.db;
     let table = &db.tables().dead_letter;
-    let numbers: Vec<Value> = padded(&due).map(|it| signed(it.replay.number)).collect();
+    let numbers: Vec<Value> = padded(&due)
+        .map(|letter| signed(letter.replay.number))
+        .collect();
     let select = format!(
         "SELECT number, replays, blocking_seq FROM {table} WHERE number IN ({}) AND {} ORDER BY number{}",
         binds(numbers.len()),
@@ -142,29 +143,31 @@ async fn take(
         Ok((replay, row.get("blocking_seq")?))
     });
     let locked: HashMap<_, _> = locked.await?.into_iter().collect();
-    let mut taken = Vec::new();
-    for Due {
+    let mut queued = Vec::new();
+    for DueLetter {
         replay, mut stored, ..
     } in due
     {
         let Some(&blocking_seq) = locked.get(&(replay.number, replay.count)) else {
             continue;
         };
-        // The build that has stored the letter may not have had the `key` function.
+        // The `key` function is applied again, because the build that stored the letter may not have had it.
         spec.keys.apply(&mut stored.message, &stored.origin);
-        taken.push(RequeuedLetter {
+        queued.push(RequeuedLetter {
             number: replay.number,
             message: stored.message,
             blocking_seq,
         });
     }
-    if !taken.is_empty() {
-        let numbers: Vec<Value> = padded(&taken).map(|it| signed(it.number)).collect();
+    if !queued.is_empty() {
+        let numbers: Vec<Value> = padded(&queued)
+            .map(|letter| signed(letter.number))
+            .collect();
         let update = format!(
             "UPDATE {table} SET replay_at = NULL, blocking_seq = NULL WHERE number IN ({})",
             binds(numbers.len())
         );
         tx.execute(db.sql(&update, numbers)).await?;
     }
-    Ok(taken)
+    Ok(queued)
 }

@@ -18,30 +18,41 @@ use crate::{
     dead_letter::copies,
 };
 
-/// The assignments that make a replaying row a dead letter again.
+/// The SQL assignments that make a replaying row a dead letter again.
 pub(crate) const WITHDRAW: &str = "state = 'dead', paced_by = NULL, replays = replays - 1";
 
-/// The statement that replays a letter, if it has been dead since `dead_at`.
+/// The place of one letter in a replay that has a rate.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ReplayPace {
+    /// The replay's entry in the audit log, which has the rate.
+    pub(crate) entry: i64,
+    /// The letter is released after this delay at the earliest.
+    pub(crate) delay: Duration,
+}
+
+/// Returns the statement that replays a letter. The statement changes nothing if the letter has died again since
+/// `dead_at`.
 ///
-/// With a `pace`, the letter waits for the rate of the replay with that entry, and at least for that time.
+/// Without a `pace`, the letter is due at once.
 pub(crate) fn statement(
     store: &SeaOrm,
     number: u64,
     dead_at: SystemTime,
-    pace: Option<(i64, Duration)>,
+    pace: Option<ReplayPace>,
 ) -> Statement {
-    let copy = match pace {
+    // A paced letter keeps its copy in the DLQ until it is released.
+    let outdate_copy = match pace {
         Some(_) => String::new(),
         None => format!(", {}", copies::outdate(store)),
     };
     let sql = format!(
-        "UPDATE {} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, paced_by = ?, replay_at = {}{copy} \
-         WHERE number = ? AND state = 'dead' AND {} = ?",
+        "UPDATE {} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
+         paced_by = ?, replay_at = {}{outdate_copy} WHERE number = ? AND state = 'dead' AND {} = ?",
         store.tables().dead_letter,
         store.later(),
         store.micros("dead_at")
     );
-    let (entry, delay) = pace.unwrap_or_default();
+    let ReplayPace { entry, delay } = pace.unwrap_or_default();
     store.sql(
         &sql,
         vec![
@@ -53,12 +64,12 @@ pub(crate) fn statement(
     )
 }
 
-/// The name under which a consumer is notified of replays. No queue can have this name.
+/// Returns the name under which a consumer is notified of replays. No queue can have this name.
 pub(super) fn channel(store: &SeaOrm, consumer: &str) -> String {
     format!("{}/replays", store.service.qualify(consumer))
 }
 
-/// Tells the processes of a consumer that it has replays.
+/// Notifies the processes of a consumer that the consumer has replays.
 pub(crate) fn notify(store: &SeaOrm, consumer: &str) {
     store.notify_queues(&[&channel(store, consumer)]);
 }
@@ -77,7 +88,8 @@ pub(crate) async fn withdraw_all(store: &SeaOrm, consumer: &str) -> Result<(), S
         .map(drop)
 }
 
-/// The consumers that have due replays and run none, each with the time for which the first one has been due.
+/// Lists the consumers whose replays all wait, with none in flight or in a queue. Each comes with the time for which its
+/// first replay has been due.
 pub(crate) async fn unattended(store: &SeaOrm) -> Result<Vec<(String, Duration)>, StoreError> {
     let sql = format!(
         "SELECT consumer, {} AS overdue FROM {} WHERE paced_by = 0 AND {} GROUP BY consumer \
@@ -95,7 +107,7 @@ pub(crate) async fn unattended(store: &SeaOrm) -> Result<Vec<(String, Duration)>
     found.await
 }
 
-/// Counts the replays that wait for each consumer, up to a limit. A queue counts those that it has.
+/// Counts the replays of each consumer, up to a limit. Replays in a queue are left out, because the queue counts them.
 pub(crate) async fn backlogs(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
     let sql = format!(
         "SELECT consumer, COUNT(CASE WHEN replay_deliveries = 0 THEN 1 END) AS pending, \

@@ -1,4 +1,7 @@
 //! The subscription of a consumer to its replays.
+//!
+//! The subscription polls for due letters. It returns them to a consumer without order. For an ordered consumer, it
+//! moves them into the queue and returns nothing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,31 +26,45 @@ use crate::{
     state::prefetch::{DeliveryOrder, PrefetchBuffer},
 };
 
-/// The claimed letters, and the time of the next look.
-type Fetched = Result<(Vec<Delivered>, Instant), StoreError>;
+/// The result of one poll for due letters.
+#[derive(Debug)]
+struct PolledReplays {
+    letters: Vec<Delivered>,
+    next_poll_at: Instant,
+}
+
+impl PolledReplays {
+    const fn none_until(next_poll_at: Instant) -> Self {
+        Self {
+            letters: Vec::new(),
+            next_poll_at,
+        }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct ReplaySubscription {
     store: SeaOrm,
     spec: ConsumerSpec,
-    /// Runs in a task, so that a dropped pull loses no claim.
-    fetching: Option<JoinHandle<Fetched>>,
-    next_look: Instant,
-    /// When the letters in the queue are next compared with it.
-    next_repair: Instant,
-    /// The query that the consumers share must begin after this time.
+    /// The running poll. It has its own task, so that a cancelled pull loses no claimed letter.
+    polling: Option<JoinHandle<Result<PolledReplays, StoreError>>>,
+    next_poll_at: Instant,
+    /// The time of the next check that each letter that is marked as queued has its message in the queue.
+    next_repair_at: Instant,
+    /// The time at which the replays may last have changed. A shared query that began earlier is too old.
     changed_at: Instant,
-    /// Changes when a notification names this consumer.
+    /// The signal that a notification has named this consumer's replays.
     wakes: watch::Receiver<()>,
-    /// Changes when a test has moved its clock.
+    /// This signal also fires when a test has moved its clock, which can make a letter due.
     changes: watch::Receiver<Option<Instant>>,
+    /// This buffer never gets messages. It only keeps the subscription registered for `wakes`.
     _registration: Arc<PrefetchBuffer>,
 }
 
 impl ReplaySubscription {
     pub(crate) fn new(store: &SeaOrm, spec: &ConsumerSpec) -> Self {
         let subscriptions = &store.inner.subscriptions;
-        let ready = subscriptions.add(
+        let registration = subscriptions.add(
             &schedule::channel(store, &spec.name).into(),
             spec.ack_wait,
             DeliveryOrder::Unordered,
@@ -55,27 +72,44 @@ impl ReplaySubscription {
         Self {
             store: store.clone(),
             spec: spec.clone(),
-            fetching: None,
-            next_look: Instant::now(),
-            next_repair: Instant::now(),
+            polling: None,
+            next_poll_at: Instant::now(),
+            next_repair_at: Instant::now(),
             changed_at: Instant::now(),
-            wakes: ready.wakes.subscribe(),
+            wakes: registration.wakes.subscribe(),
             changes: subscriptions.changes(),
-            _registration: ready,
+            _registration: registration,
         }
     }
 
-    async fn fetched(&mut self) -> Result<Vec<Delivered>, BrokerError> {
-        let Some(task) = &mut self.fetching else {
+    /// Waits for the running poll, and returns its letters. The result is empty if no poll runs.
+    async fn join_poll(&mut self) -> Result<Vec<Delivered>, BrokerError> {
+        let Some(task) = &mut self.polling else {
             return Ok(Vec::new());
         };
         let joined = task.await;
-        self.fetching = None;
-        let fetched =
-            joined.map_err(|_| BrokerError::unavailable("fetching replays ended unexpectedly"))?;
-        let (letters, next_look) = fetched.map_err(broker_error)?;
-        (self.next_look, self.changed_at) = (next_look, Instant::now());
-        Ok(letters)
+        self.polling = None;
+        let polled = joined
+            .map_err(|_| BrokerError::unavailable("fetching replays ended unexpectedly"))?
+            .map_err(broker_error)?;
+        self.next_poll_at = polled.next_poll_at;
+        self.changed_at = Instant::now();
+        Ok(polled.letters)
+    }
+
+    fn start_poll(&mut self, demand: usize) {
+        let repairs = Instant::now() >= self.next_repair_at;
+        if repairs {
+            self.next_repair_at = Instant::now() + Periods::current().queue_repair;
+        }
+        let poll = ReplayPoll {
+            store: self.store.clone(),
+            spec: self.spec.clone(),
+            demand,
+            changed_at: self.changed_at,
+            repairs,
+        };
+        self.polling = Some(tokio::spawn(poll.run()));
     }
 }
 
@@ -84,91 +118,91 @@ impl Subscription for ReplaySubscription {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         let has_test_clock = matches!(self.store.clock, Clock::Manual(_));
         loop {
-            let letters = self.fetched().await?;
+            let letters = self.join_poll().await?;
             if !letters.is_empty() {
                 return Ok(letters);
             }
             tokio::select! {
                 _ = self.wakes.changed() => self.changed_at = Instant::now(),
                 _ = self.changes.changed(), if has_test_clock => self.changed_at = Instant::now(),
-                () = sleep_until(self.next_look) => {}
+                () = sleep_until(self.next_poll_at) => {}
             }
-            let repairs = Instant::now() >= self.next_repair;
-            if repairs {
-                self.next_repair = Instant::now() + Periods::current().queue_repair;
-            }
-            let look = Look {
-                demand,
-                after: self.changed_at,
-                repairs,
-            };
-            self.fetching = Some(tokio::spawn(fetch(
-                self.store.clone(),
-                self.spec.clone(),
-                look,
-            )));
+            self.start_poll(demand);
         }
     }
 
     async fn close(&mut self) -> Vec<Delivered> {
-        self.fetched().await.unwrap_or_default()
+        self.join_poll().await.unwrap_or_default()
     }
 
-    /// [`schedule::backlogs`] counts the replays of all consumers.
+    /// Returns an empty backlog, because [`schedule::backlogs`] counts the replays of all consumers with one query.
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
         Box::pin(async { Ok(ConsumerBacklog::default()) })
     }
 }
 
-/// One look for due letters.
-struct Look {
+/// The inputs of the task that polls once for due letters.
+struct ReplayPoll {
+    store: SeaOrm,
+    spec: ConsumerSpec,
     demand: usize,
-    /// The query that the consumers share must begin after this time.
-    after: Instant,
+    /// The query that all consumers share must begin after this time.
+    changed_at: Instant,
+    /// If this flag is set, the poll also runs [`requeue::repair`].
     repairs: bool,
 }
 
-async fn fetch(store: SeaOrm, spec: ConsumerSpec, look: Look) -> Fetched {
-    let Look {
-        demand,
-        after,
-        repairs,
-    } = look;
-    // Only PostgreSQL has notifications that name a consumer, and a command can end before it has sent one.
-    let poll = Periods::current().replay_poll;
-    let sql = format!(
-        "SELECT state AS name FROM {} WHERE {} AND state = 'replaying' ORDER BY service, state, number LIMIT 1",
-        store.tables().dead_letter,
-        store.service.owns("service")
-    );
-    let replaying = store
-        .fetch_shared("look for replays", &sql, "replaying", after, |_| Ok(()))
-        .await?;
-    let at = replaying.read_at;
-    if replaying.row.is_none() {
-        return Ok((Vec::new(), at + poll));
-    }
-    let consumer = store.service.qualify(&spec.name);
-    if repairs {
-        requeue::repair(&store, &consumer).await?;
-    }
-    let (is_due, next) = claim::look(&store, &consumer).await?;
-    if is_due && spec.order.is_some() {
-        if requeue::requeue(&store, &spec).await? {
-            return Ok((Vec::new(), Instant::now()));
+impl ReplayPoll {
+    async fn run(self) -> Result<PolledReplays, StoreError> {
+        let store = &self.store;
+        // Notifications cannot replace the polls. Only PostgreSQL has notifications that name a consumer, and an
+        // operator's command can exit before it has sent one.
+        let interval = Periods::current().replay_poll;
+        let sql = format!(
+            "SELECT state AS name FROM {} WHERE {} AND state = 'replaying' ORDER BY service, state, number LIMIT 1",
+            store.tables().dead_letter,
+            store.service.owns("service")
+        );
+        let any_replay = store
+            .fetch_shared(
+                "look for replays",
+                &sql,
+                "replaying",
+                self.changed_at,
+                |_| Ok(()),
+            )
+            .await?;
+        if any_replay.row.is_none() {
+            return Ok(PolledReplays::none_until(any_replay.read_at + interval));
         }
-    } else if is_due {
-        let letters = claim::claim(&store, &spec, demand).await?;
-        if !letters.is_empty() {
-            return Ok((letters, Instant::now()));
+
+        let consumer = store.service.qualify(&self.spec.name);
+        if self.repairs {
+            requeue::repair(store, &consumer).await?;
         }
+        let due = claim::read_due_times(store, &consumer).await?;
+        if due.any_is_due && self.spec.order.is_some() {
+            if requeue::requeue(store, &self.spec).await? {
+                return Ok(PolledReplays::none_until(Instant::now()));
+            }
+        } else if due.any_is_due {
+            let letters = claim::claim(store, &self.spec, self.demand).await?;
+            if !letters.is_empty() {
+                return Ok(PolledReplays {
+                    letters,
+                    next_poll_at: Instant::now(),
+                });
+            }
+        }
+
+        let next_step_in = pace::release(store, &consumer).await?;
+        // If a letter was due, this process could not take it, usually because another process was faster. More letters
+        // can follow, so the next poll comes soon.
+        let retry_in = due.any_is_due.then_some(pace::STEP);
+        let pause = [due.next_in, next_step_in, retry_in]
+            .into_iter()
+            .flatten()
+            .fold(interval, Duration::min);
+        Ok(PolledReplays::none_until(Instant::now() + pause))
     }
-    let step = pace::release(&store, &consumer).await?;
-    // Another process was first.
-    let soon = is_due.then_some(pace::STEP);
-    let pause = [next, step, soon]
-        .into_iter()
-        .flatten()
-        .fold(poll, Duration::min);
-    Ok((Vec::new(), Instant::now() + pause))
 }

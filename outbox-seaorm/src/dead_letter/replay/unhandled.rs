@@ -25,7 +25,9 @@ const REPLAY: &str = "replay the dead letters of a missing handler";
 
 const PAGE: usize = 512;
 
-/// Returns the number of replayed letters.
+/// Replays the letters that died for lack of a handler, if one of `consumers` now has that handler.
+///
+/// Letters that are older than `max_age` stay dead. Returns the number of replayed letters.
 pub(crate) async fn replay(
     store: &SeaOrm,
     consumers: &[ConsumerDescription],
@@ -62,16 +64,20 @@ fn is_unhandled() -> String {
     format!("state = 'dead' AND reason IN ('{removed}', '{unknown}')")
 }
 
-/// Replays in the order of the numbers. The messages of one key have died in their order.
+/// Replays the letters of one consumer in the order of their numbers. That keeps the order of each key, because the
+/// messages of a key have died in their order.
 async fn replay_of(
     store: &SeaOrm,
     consumer: &ConsumerDescription,
     max_age: Duration,
 ) -> Result<u64, StoreError> {
-    let (candidates, patterns) = candidates(consumer);
+    let CandidateFilter {
+        condition,
+        patterns,
+    } = candidates(consumer);
     let select = format!(
-        "SELECT number, subject, headers FROM {} WHERE consumer = ? AND {} AND number > ? AND stored_at > {} AND ({candidates}) \
-         ORDER BY number LIMIT {PAGE}",
+        "SELECT number, subject, headers FROM {} WHERE consumer = ? AND {} AND number > ? \
+         AND stored_at > {} AND ({condition}) ORDER BY number LIMIT {PAGE}",
         store.tables().dead_letter,
         is_unhandled(),
         store.later()
@@ -91,7 +97,7 @@ async fn replay_of(
                 headers: message::headers(&row.get::<String>("headers")?),
                 ..WireMessage::default()
             };
-            Ok((row.get::<i64>("number")?, is_taken(consumer, &message)))
+            Ok((row.get::<i64>("number")?, has_handler(consumer, &message)))
         });
         let page = page.await?;
         let Some(&(last, _)) = page.last() else {
@@ -100,7 +106,7 @@ async fn replay_of(
         after = last;
         let numbers: Vec<_> = page
             .iter()
-            .filter(|(_, is_taken)| *is_taken)
+            .filter(|(_, has_handler)| *has_handler)
             .map(|(number, _)| *number)
             .collect();
         if !numbers.is_empty() {
@@ -110,27 +116,38 @@ async fn replay_of(
     }
 }
 
-/// A condition that all letters of the consumer's handlers meet, and its patterns. So a build without the handler reads few rows.
-fn candidates(consumer: &ConsumerDescription) -> (String, Vec<String>) {
-    // A wildcard can only find too many rows, never too few.
-    let pattern = |text: &str| text.replace(['*', '>', '\\'], "%");
-    let subjects = consumer
-        .subjects
-        .iter()
-        .map(|it| ("subject LIKE ?", pattern(it)));
-    // A stream can store a message under another subject.
-    let types = consumer
-        .handlers
-        .iter()
-        .filter_map(|it| it.event_type.as_deref());
-    let types = types.map(|it| ("headers LIKE ?", format!("%: {}\n%", pattern(it))));
-    let (conditions, patterns): (Vec<_>, Vec<_>) = subjects.chain(types).unzip();
-    (conditions.join(" OR "), patterns)
+/// An SQL condition, with the `LIKE` patterns that are its parameters.
+struct CandidateFilter {
+    condition: String,
+    patterns: Vec<String>,
 }
 
-fn is_taken(consumer: &ConsumerDescription, message: &WireMessage) -> bool {
-    let envelope = wire::incoming(message, std::time::UNIX_EPOCH);
-    envelope.is_ok_and(|it| consumer.takes(&it.event_type, &it.subject))
+/// Returns a filter that matches at least the letters for which the consumer has a handler.
+///
+/// With the filter, a build that still lacks the handler reads few rows. [`has_handler`] makes the exact decision.
+fn candidates(consumer: &ConsumerDescription) -> CandidateFilter {
+    // A wildcard can only find too many rows, never too few.
+    let pattern = |text: &str| text.replace(['*', '>', '\\'], "%");
+    let by_subject = consumer
+        .subjects
+        .iter()
+        .map(|subject| ("subject LIKE ?", pattern(subject)));
+    // The event's type is searched too, because a stream can store a message under another subject.
+    let by_type = consumer
+        .handlers
+        .iter()
+        .filter_map(|handler| handler.event_type.as_deref())
+        .map(|event_type| ("headers LIKE ?", format!("%: {}\n%", pattern(event_type))));
+    let (conditions, patterns): (Vec<_>, Vec<_>) = by_subject.chain(by_type).unzip();
+    CandidateFilter {
+        condition: conditions.join(" OR "),
+        patterns,
+    }
+}
+
+fn has_handler(consumer: &ConsumerDescription, message: &WireMessage) -> bool {
+    wire::incoming(message, std::time::UNIX_EPOCH)
+        .is_ok_and(|envelope| consumer.takes(&envelope.event_type, &envelope.subject))
 }
 
 async fn make_due(store: &SeaOrm, numbers: &[i64]) -> Result<u64, StoreError> {
