@@ -1,53 +1,61 @@
-//! The consumers of a broker that delivers to the handlers.
+//! Opens the consumers of a broker that can deliver directly to the handlers, such as JetStream.
 
-use outbox_core::broker::{BrokerError, ConsumerSpec, SubscribingBroker, Subscription};
+use outbox_core::broker::{BrokerError, BrokerInfo, ConsumerSpec, SubscribingBroker, Subscription};
 
 use super::{
     in_order::InOrder,
-    input::Backfill,
+    input::BackfillInput,
     merged::Merged,
-    problems::Problems,
+    problems::IngestProblems,
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
 use crate::{SeaOrm, dead_letter::resolve, queue};
 
-/// Opens a consumer. It has a queue only if it needs one, or has needed one: other processes can still add messages to it.
+/// The use that a consumer has for a queue in the database.
+enum QueueUse {
+    /// The handlers get all messages from the broker.
+    None,
+    /// All messages go through the queue, which keeps the order of their keys.
+    Ordering,
+    /// The older messages of an added subject go through the queue.
+    Backfill,
+    /// The consumer has needed a queue before. It keeps reading that queue, because other processes can still fill it.
+    Leftover,
+}
+
+/// Opens a consumer, together with a queue and a transfer if the consumer needs them.
 pub(super) async fn subscribe(
     store: &SeaOrm,
     broker: &dyn SubscribingBroker,
     spec: &ConsumerSpec,
 ) -> Result<Box<dyn Subscription>, BrokerError> {
-    let (direct, info, problems) = (
-        broker.subscribe(spec).await?,
-        broker.describe(),
-        Problems::default(),
-    );
-    let transfer = if spec.order.is_some() {
-        let streams = broker.subscribe(spec).await?.take_streams()?;
-        let sources: Vec<_> = streams
-            .into_iter()
-            .map(|it| InOrder::new(it, spec, problems.clone()))
-            .collect();
-        Some(match <[_; 1]>::try_from(sources) {
-            Ok([source]) => Transfer::new(store, spec, &info, &problems, source),
-            Err(sources) => Transfer::new(store, spec, &info, &problems, Merged::new(sources)),
-        })
+    let direct = broker.subscribe(spec).await?;
+    let info = broker.describe();
+    let problems = IngestProblems::default();
+    let queue_use = if spec.order.is_some() {
+        QueueUse::Ordering
     } else if direct.pending().await?.needs_backfill {
-        Some(Transfer::new(
-            store,
-            spec,
-            &info,
-            &problems,
-            Backfill(broker.subscribe(spec).await?),
-        ))
+        QueueUse::Backfill
     } else if queue::exists(store, &spec.name).await? {
-        None
+        QueueUse::Leftover
     } else {
-        return Ok(direct);
+        QueueUse::None
+    };
+    let transfer = match queue_use {
+        QueueUse::None => return Ok(direct),
+        QueueUse::Leftover => None,
+        QueueUse::Ordering => {
+            let streams = broker.subscribe(spec).await?.take_streams()?;
+            Some(ordered_transfer(store, spec, &info, &problems, streams))
+        }
+        QueueUse::Backfill => {
+            let input = BackfillInput(broker.subscribe(spec).await?);
+            Some(Transfer::new(store, spec, &info, &problems, input))
+        }
     };
     Ok(Box::new(QueuedSubscription {
-        // With its subjects, so that it misses nothing when the database becomes the broker.
+        // The queue gets the consumer's subjects, so that it misses no event when the database becomes the broker.
         queue: queue::subscribe(store, spec, resolve::handled).await?,
         transfer,
         upstream: match spec.order {
@@ -56,4 +64,22 @@ pub(super) async fn subscribe(
         },
         problems,
     }))
+}
+
+/// Creates the transfer of an ordered consumer from its subscriptions, one per stream. Several streams are merged.
+fn ordered_transfer(
+    store: &SeaOrm,
+    spec: &ConsumerSpec,
+    broker: &BrokerInfo,
+    problems: &IngestProblems,
+    streams: Vec<Box<dyn Subscription>>,
+) -> Transfer {
+    let inputs: Vec<_> = streams
+        .into_iter()
+        .map(|stream| InOrder::new(stream, spec, problems.clone()))
+        .collect();
+    match <[_; 1]>::try_from(inputs) {
+        Ok([input]) => Transfer::new(store, spec, broker, problems, input),
+        Err(inputs) => Transfer::new(store, spec, broker, problems, Merged::new(inputs)),
+    }
 }

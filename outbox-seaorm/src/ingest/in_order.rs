@@ -1,8 +1,14 @@
-//! The source of an ordered consumer: a subscription whose messages are returned in the order of their stream.
+//! The input of an ordered consumer on JetStream. It returns the messages of a subscription in the order of their stream.
 //!
-//! A broker delivers messages in order, but those that another process has received and not acknowledged come again later. So
-//! messages are returned only when this process holds all that are delivered and not acknowledged. After a crash, it waits for
-//! the others until the ack wait has passed.
+//! The broker delivers messages in order, but it redelivers later those that another process has received and not
+//! acknowledged. So this input returns messages only when it holds all messages that are delivered and unacknowledged.
+//! After another process has crashed, that takes until the ack wait has passed.
+//!
+//! | state | `receive` |
+//! |---|---|
+//! | the consumer needs a backfill | returns the older messages of an added subject |
+//! | `held` is incomplete | collects messages, and sends heartbeats for those that it holds |
+//! | `held` is complete | returns the next page of `held` |
 
 use std::time::Duration;
 
@@ -16,42 +22,54 @@ use outbox_core::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
-    input::{Input, Received},
-    problems::Problems,
+    input::{Input, Received, ReceivedPage},
+    problems::IngestProblems,
     tick::next_tick,
 };
 
-/// How often an idle source asks the broker. A pull waits for a lost connection without an error.
-const ASK_EVERY: Duration = Duration::from_millis(3400);
-/// Without an answer for so long, another process gets the chance.
-const UNREACHABLE: Duration = Duration::from_secs(10);
-/// The pause before the next look for messages that another process has received and not acknowledged.
-const MISSING: Duration = Duration::from_millis(100);
+/// The time between two requests for the backlog while no message arrives. A pull alone would not notice a lost
+/// connection, because it keeps waiting without an error.
+const PROBE_INTERVAL: Duration = Duration::from_millis(3400);
+/// If the broker has not answered for this time, the transfer gives its lease up for another process.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
+/// The pause before the next pull for messages that another process has received and not acknowledged.
+const GAP_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct InOrder {
     subscription: Box<dyn Subscription>,
     consumer: String,
-    problems: Problems,
+    problems: IngestProblems,
     ack_wait: Duration,
-    /// Messages that were received and are not acknowledged.
+    /// The messages that this input has received and not acknowledged.
     held: Vec<Delivered>,
-    /// `held` has all unacknowledged messages, in their order.
+    /// If this flag is set, `held` has all unacknowledged messages of the consumer, in their order.
     is_complete: bool,
-    /// It has reported that it waits for other messages.
-    has_gap: bool,
-    /// How many of them the last `receive` has returned.
+    /// If this flag is set, the log and the health report say that this input waits for missing messages.
+    has_reported_gap: bool,
+    /// The number of messages from the front of `held` that the last `receive` has returned.
     returned: usize,
-    /// The broker's last answer, and its time. `None` until the transfer begins.
-    answer: Option<(ConsumerBacklog, Instant)>,
-    /// When `held` was last empty.
+    /// The broker's last answer. It is `None` until the first `receive`, and after `close`.
+    last_probe: Option<BacklogProbe>,
+    /// The time at which `held` was last empty.
     empty_at: Instant,
+}
+
+#[derive(Clone, Copy)]
+struct BacklogProbe {
+    backlog: ConsumerBacklog,
+    answered_at: Instant,
+}
+
+/// Returns whether the broker has no message for the consumer: none that is new, unacknowledged, or due for a backfill.
+pub(super) const fn is_drained(backlog: &ConsumerBacklog) -> bool {
+    backlog.pending + backlog.ack_pending == 0 && !backlog.needs_backfill
 }
 
 impl InOrder {
     pub(super) fn new(
         subscription: Box<dyn Subscription>,
         spec: &ConsumerSpec,
-        problems: Problems,
+        problems: IngestProblems,
     ) -> Self {
         Self {
             problems,
@@ -60,14 +78,14 @@ impl InOrder {
             ack_wait: spec.ack_wait,
             held: Vec::new(),
             is_complete: false,
-            has_gap: false,
+            has_reported_gap: false,
             returned: 0,
-            answer: None,
+            last_probe: None,
             empty_at: Instant::now(),
         }
     }
 
-    /// Receives what waits, and checks whether `held` is complete.
+    /// Pulls messages until `held` has up to `max`, and checks whether `held` is complete.
     async fn collect(&mut self, max: usize) -> Result<(), BrokerError> {
         if self.held.is_empty() {
             self.held = self.subscription.pull(1).await?;
@@ -78,29 +96,36 @@ impl InOrder {
             let more = self.subscription.pull_waiting(room).await?;
             self.hold(more);
         }
-        if self
-            .ask_broker()
-            .await
-            .is_some_and(|pending| pending.ack_pending <= self.held.len() as u64)
-        {
-            self.held.sort_by_key(|delivered| delivered.origin.sequence);
-            self.is_complete = true;
-            if std::mem::take(&mut self.has_gap) {
-                self.problems.set_gap(None);
-            }
+        let backlog = self.probe_backlog().await;
+        if backlog.is_some_and(|backlog| backlog.ack_pending <= self.held.len() as u64) {
+            self.mark_complete();
             return Ok(());
         }
-        sleep(MISSING).await;
-        // Redeliveries come first. New messages would only fill the memory while others are missing.
+        sleep(GAP_PAUSE).await;
+        self.collect_redeliveries(max).await
+    }
+
+    fn mark_complete(&mut self) {
+        self.held.sort_by_key(|delivered| delivered.origin.sequence);
+        self.is_complete = true;
+        if self.has_reported_gap {
+            self.has_reported_gap = false;
+            self.problems.set_gap(None);
+        }
+    }
+
+    /// Pulls the missing messages that the broker redelivers by now.
+    ///
+    /// The broker sends redeliveries before new messages. So the pulls begin small and stop at the first new message,
+    /// because new messages would only fill the memory while earlier ones are missing.
+    async fn collect_redeliveries(&mut self, max: usize) -> Result<(), BrokerError> {
         let mut demand = 1;
         loop {
-            let (before, more) = (
-                self.held.len(),
-                self.subscription.pull_waiting(demand).await?,
-            );
+            let held_before = self.held.len();
+            let more = self.subscription.pull_waiting(demand).await?;
             let has_new = more.iter().any(|delivered| delivered.deliveries == 1);
             self.hold(more);
-            if has_new || self.held.len() == before {
+            if has_new || self.held.len() == held_before {
                 return Ok(());
             }
             demand = max.min(demand * 2);
@@ -109,7 +134,7 @@ impl InOrder {
 
     fn hold(&mut self, deliveries: Vec<Delivered>) {
         for delivered in deliveries {
-            // It comes again if it has been held for long.
+            // The broker redelivers a held message if its ack wait has passed. The new delivery replaces the old one.
             match self
                 .held
                 .iter_mut()
@@ -121,112 +146,139 @@ impl InOrder {
         }
     }
 
-    pub(super) async fn ask_broker(&mut self) -> Option<ConsumerBacklog> {
-        let pending = timeout(ASK_EVERY, self.subscription.pending())
-            .await
-            .ok()?
-            .ok()?;
-        self.answer = Some((pending, Instant::now()));
-        Some(pending)
+    /// Asks the broker for the consumer's backlog. Returns `None` after an error or a time-out.
+    pub(super) async fn probe_backlog(&mut self) -> Option<ConsumerBacklog> {
+        let Ok(Ok(backlog)) = timeout(PROBE_INTERVAL, self.subscription.pending()).await else {
+            return None;
+        };
+        self.last_probe = Some(BacklogProbe {
+            backlog,
+            answered_at: Instant::now(),
+        });
+        Some(backlog)
     }
 
-    /// Whether the broker has not answered for so long that another process should try.
+    /// Returns whether the broker has not answered for so long that another process should try.
     fn is_unreachable(&self) -> bool {
-        self.answer
-            .is_some_and(|(_, at)| at.elapsed() > UNREACHABLE)
+        self.last_probe
+            .is_some_and(|probe| probe.answered_at.elapsed() > UNREACHABLE_AFTER)
     }
 
-    fn next_page(&mut self, max: usize) -> Received {
+    fn needs_backfill(&self) -> bool {
+        self.last_probe
+            .is_some_and(|probe| probe.backlog.needs_backfill)
+    }
+
+    /// Returns the next older messages of an added subject. An empty page ends the backfill.
+    async fn next_backfill_page(&mut self, max: usize) -> Result<ReceivedPage, BrokerError> {
+        let messages = self.subscription.backfill(max, true).await?;
+        if let Some(probe) = &mut self.last_probe {
+            probe.backlog.needs_backfill = !messages.is_empty();
+        }
+        self.returned = 0;
+        self.is_complete = false;
+        self.empty_at = Instant::now();
+        Ok(ReceivedPage {
+            messages,
+            caught_up: false,
+        })
+    }
+
+    fn next_held_page(&mut self, max: usize) -> ReceivedPage {
         self.returned = self.held.len().min(max);
         let page = self.held.iter().take(max);
-        let has_no_more = self.answer.is_some_and(|(pending, _)| pending.pending == 0);
-        Received::Messages {
+        let broker_has_no_more = self
+            .last_probe
+            .is_some_and(|probe| probe.backlog.pending == 0);
+        ReceivedPage {
             messages: page
                 .map(|held| (held.message.clone(), held.origin.clone()))
                 .collect(),
-            caught_up: has_no_more && self.returned == self.held.len(),
+            caught_up: broker_has_no_more && self.returned == self.held.len(),
         }
     }
 
-    /// The result if no page became complete for some seconds.
-    async fn idle(&mut self) -> Received {
-        let pending = self.ask_broker().await;
-        let consumer = &self.consumer;
+    /// Finds out why no page has become complete for some seconds, and returns the result of `receive` for that case.
+    async fn diagnose_silence(&mut self) -> Received {
+        let backlog = self.probe_backlog().await;
         if self.is_unreachable() {
             tracing::warn!(
-                consumer,
+                consumer = &self.consumer,
                 "the broker does not answer; another process can take over the ordered consumer"
             );
             return Received::Stalled;
         }
-        let missing = pending.map_or(0, |it| {
-            it.ack_pending.saturating_sub(self.held.len() as u64)
+        let missing = backlog.map_or(0, |backlog| {
+            backlog.ack_pending.saturating_sub(self.held.len() as u64)
         });
         if !self.held.is_empty() && missing > 0 && self.empty_at.elapsed() > Periods::current().gap
         {
-            let text = format!(
-                "all keys wait for {} that the broker has delivered before, without an acknowledgement. If a retry from before \
-                 `.ordered()` waits, run `outbox retry --consumer {consumer}`. If a process runs the consumer without `.ordered()`, stop it",
-                counted(missing, "message")
-            );
-            if !std::mem::replace(&mut self.has_gap, true) {
-                tracing::warn!(consumer, "{text}");
-            }
-            self.problems.set_gap(Some(text));
+            self.report_gap(missing);
         }
-        Received::Messages {
+        Received::Page(ReceivedPage {
             messages: Vec::new(),
-            caught_up: pending
-                .is_some_and(|it| it.pending + it.ack_pending == 0 && !it.needs_backfill),
+            caught_up: backlog.as_ref().is_some_and(is_drained),
+        })
+    }
+
+    fn report_gap(&mut self, missing: u64) {
+        let consumer = &self.consumer;
+        let text = format!(
+            "all keys wait for {} that the broker has delivered before, without an acknowledgement. If a retry from before \
+             `.ordered()` waits, run `outbox retry --consumer {consumer}`. \
+             If a process runs the consumer without `.ordered()`, stop it",
+            counted(missing, "message")
+        );
+        if !self.has_reported_gap {
+            self.has_reported_gap = true;
+            tracing::warn!(consumer, "{text}");
         }
+        self.problems.set_gap(Some(text));
     }
 }
 
 #[async_trait]
 impl Input for InOrder {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
-        if self.answer.is_none() {
-            self.answer = Some((ConsumerBacklog::default(), Instant::now()));
-            self.ask_broker().await;
+        if self.last_probe.is_none() {
+            // The placeholder starts the time after which a broker that never answers counts as unreachable.
+            self.last_probe = Some(BacklogProbe {
+                backlog: ConsumerBacklog::default(),
+                answered_at: Instant::now(),
+            });
+            self.probe_backlog().await;
         }
-        let (mut heartbeat, end) = (Instant::now(), next_tick(ASK_EVERY));
+        let mut heartbeat_at = Instant::now();
+        let deadline = next_tick(PROBE_INTERVAL);
         loop {
-            // Older messages of an added subject come before those that are held.
-            if let Some((pending, _)) = self
-                .answer
-                .as_mut()
-                .filter(|(pending, _)| pending.needs_backfill)
-            {
-                let messages = self.subscription.backfill(max, true).await?;
-                pending.needs_backfill = !messages.is_empty();
-                (self.returned, self.is_complete, self.empty_at) = (0, false, Instant::now());
-                return Ok(Received::Messages {
-                    messages,
-                    caught_up: false,
-                });
+            // The older messages of an added subject come before the held messages.
+            if self.needs_backfill() {
+                return self.next_backfill_page(max).await.map(Received::Page);
             }
             if self.is_complete {
-                return Ok(self.next_page(max));
+                return Ok(Received::Page(self.next_held_page(max)));
             }
-            let due = (heartbeat + self.ack_wait / 3).min(end);
-            if Instant::now() < due {
-                timeout_at(due, self.collect(max)).await.unwrap_or(Ok(()))?;
+            let collect_until = (heartbeat_at + self.ack_wait / 3).min(deadline);
+            if Instant::now() < collect_until {
+                timeout_at(collect_until, self.collect(max))
+                    .await
+                    .unwrap_or(Ok(()))?;
                 continue;
             }
-            heartbeat = Instant::now();
+            heartbeat_at = Instant::now();
             join_all(self.held.iter().map(|held| held.handle.in_progress())).await;
-            if Instant::now() >= end {
-                return Ok(self.idle().await);
+            if Instant::now() >= deadline {
+                return Ok(self.diagnose_silence().await);
             }
         }
     }
 
     async fn ack(&mut self) {
-        let stored: Vec<_> = self
-            .held
-            .drain(..std::mem::take(&mut self.returned))
-            .collect();
-        self.is_complete &= !self.held.is_empty();
+        let returned = std::mem::take(&mut self.returned);
+        let stored: Vec<_> = self.held.drain(..returned).collect();
+        if self.held.is_empty() {
+            self.is_complete = false;
+        }
         let confirmed = join_all(stored.iter().map(|stored| stored.handle.ack())).await;
         for error in confirmed.into_iter().filter_map(Result::err) {
             tracing::debug!(consumer = self.consumer, %error, "a message is moved twice; the inbox drops the copy");
@@ -234,9 +286,16 @@ impl Input for InOrder {
     }
 
     async fn close(&mut self) {
-        (self.is_complete, self.returned, self.answer) = (false, 0, None);
-        let mut rest = self.subscription.close().await;
-        rest.append(&mut self.held);
-        join_all(rest.iter().map(|held| held.handle.nak(Duration::ZERO))).await;
+        self.is_complete = false;
+        self.returned = 0;
+        self.last_probe = None;
+        let mut unacknowledged = self.subscription.close().await;
+        unacknowledged.append(&mut self.held);
+        join_all(
+            unacknowledged
+                .iter()
+                .map(|held| held.handle.nak(Duration::ZERO)),
+        )
+        .await;
     }
 }

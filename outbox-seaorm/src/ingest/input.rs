@@ -1,4 +1,4 @@
-//! Where a transfer gets its messages from.
+//! The interface through which a transfer gets messages from a broker.
 
 use async_trait::async_trait;
 use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage};
@@ -6,7 +6,7 @@ use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage
 /// The messages of one consumer in another broker. They are committed to the consumer's queue before they are acknowledged.
 #[async_trait]
 pub(super) trait Input: Send + 'static {
-    /// How many messages are moved with one transaction.
+    /// Returns the largest number of messages that one transaction moves.
     fn page_size(&self) -> usize {
         100
     }
@@ -14,42 +14,46 @@ pub(super) trait Input: Send + 'static {
     /// Returns up to `max` messages in the order of their stream. Returns within some seconds if there are none.
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError>;
 
-    /// Acknowledges the messages of the last `receive`. If the broker does not confirm this, it delivers them again.
+    /// Acknowledges the messages of the last `receive`. If the acknowledgement is lost, the broker redelivers them.
     async fn ack(&mut self);
 
     /// Returns the unacknowledged messages to the broker, so that another process can continue.
     async fn close(&mut self);
 }
 
+/// The result of [`Input::receive`].
 pub(super) enum Received {
-    Messages {
-        messages: Vec<(WireMessage, StreamPosition)>,
-        /// The broker had no other messages at some time since the previous result with this flag.
-        caught_up: bool,
-    },
-    /// This process cannot continue. Another one may be able to.
+    Page(ReceivedPage),
+    /// This process cannot reach the broker. Another process may be able to continue.
     Stalled,
     /// No further message will come.
     Ended,
 }
 
+/// The messages that one transaction moves into the queue. A page can be empty.
+pub(super) struct ReceivedPage {
+    pub(super) messages: Vec<(WireMessage, StreamPosition)>,
+    /// The broker had no other messages at some time since the previous page with this flag.
+    pub(super) caught_up: bool,
+}
+
 /// The older messages of a subject that was added to a consumer without `.ordered()`.
-pub(super) struct Backfill(pub(super) Box<dyn Subscription>);
+pub(super) struct BackfillInput(pub(super) Box<dyn Subscription>);
 
 #[async_trait]
-impl Input for Backfill {
+impl Input for BackfillInput {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         let messages = self.0.backfill(max, false).await?;
-        Ok(match messages.is_empty() {
-            true => Received::Ended,
-            false => Received::Messages {
-                messages,
-                caught_up: false,
-            },
-        })
+        if messages.is_empty() {
+            return Ok(Received::Ended);
+        }
+        Ok(Received::Page(ReceivedPage {
+            messages,
+            caught_up: false,
+        }))
     }
 
-    /// The request for the next page confirms this one.
+    /// Does nothing, because the request for the next page acknowledges this page.
     async fn ack(&mut self) {}
 
     async fn close(&mut self) {

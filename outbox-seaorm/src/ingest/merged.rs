@@ -1,8 +1,8 @@
-//! The source of an ordered consumer that reads several streams. It merges their messages by the time of storing.
+//! The input of an ordered consumer that reads several streams. It merges their messages by the time of storing.
 //!
-//! The relay publishes an event of a key after the one before is stored, so this time gives the order of a key. A message is returned
-//! only when each other stream has a later message, or was found empty after the message had been received. So all streams
-//! wait for one that does not answer.
+//! The relay publishes an event of a key only after the previous one is stored, so that time gives the order of a key.
+//! A message is returned only when each other stream has a later message, or was found empty after the message had
+//! been received. So one stream that does not answer holds up all streams.
 
 use std::collections::VecDeque;
 
@@ -11,64 +11,64 @@ use futures_util::future::{join_all, select_all};
 use outbox_core::broker::{BrokerError, StreamPosition, WireMessage};
 
 use super::{
-    in_order::InOrder,
-    input::{Input, Received},
+    in_order::{InOrder, is_drained},
+    input::{Input, Received, ReceivedPage},
 };
 
 pub(super) struct Merged {
-    streams: Vec<Stream>,
+    streams: Vec<MergedStream>,
 }
 
-struct Stream {
-    source: InOrder,
-    /// The rest of the source's last result.
+struct MergedStream {
+    input: InOrder,
+    /// The messages of the input's last page that are not merged yet.
     page: VecDeque<(WireMessage, StreamPosition)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum StreamStatus {
     HasPage,
     Empty,
-    /// It has messages that cannot be returned yet, or does not answer.
+    /// The stream has messages that cannot be returned yet, or does not answer.
     Waiting,
     Stalled,
 }
 
-impl Stream {
-    fn take(&mut self, received: Received) -> State {
+impl MergedStream {
+    fn accept(&mut self, received: Received) -> StreamStatus {
         match received {
-            Received::Messages { messages, .. } if !messages.is_empty() => {
+            Received::Page(ReceivedPage { messages, .. }) if !messages.is_empty() => {
                 self.page = messages.into();
-                State::HasPage
+                StreamStatus::HasPage
             }
-            Received::Stalled => State::Stalled,
-            Received::Messages { .. } | Received::Ended => State::Waiting,
+            Received::Stalled => StreamStatus::Stalled,
+            Received::Page(_) | Received::Ended => StreamStatus::Waiting,
         }
     }
 
     /// Receives a page, unless the stream has one or is empty.
-    async fn fill(&mut self, max: usize) -> Result<State, BrokerError> {
+    async fn fill(&mut self, max: usize) -> Result<StreamStatus, BrokerError> {
         if !self.page.is_empty() {
-            return Ok(State::HasPage);
+            return Ok(StreamStatus::HasPage);
         }
-        // Without an answer, `receive` finds out whether the stream is gone or unavailable.
-        let backlog = self.source.ask_broker().await;
-        if backlog.is_some_and(|it| it.pending + it.ack_pending == 0 && !it.needs_backfill) {
-            return Ok(State::Empty);
+        // If the probe gets no answer, `receive` finds out whether the stream is deleted or unavailable.
+        let backlog = self.input.probe_backlog().await;
+        if backlog.as_ref().is_some_and(is_drained) {
+            return Ok(StreamStatus::Empty);
         }
-        let received = self.source.receive(max).await?;
-        Ok(self.take(received))
+        let received = self.input.receive(max).await?;
+        Ok(self.accept(received))
     }
 }
 
 impl Merged {
-    pub(super) fn new(sources: Vec<InOrder>) -> Self {
-        let stream = |source| Stream {
-            source,
+    pub(super) fn new(inputs: Vec<InOrder>) -> Self {
+        let stream = |input| MergedStream {
+            input,
             page: VecDeque::new(),
         };
         Self {
-            streams: sources.into_iter().map(stream).collect(),
+            streams: inputs.into_iter().map(stream).collect(),
         }
     }
 
@@ -81,26 +81,31 @@ impl Merged {
         let receiving: Vec<_> = self
             .streams
             .iter_mut()
-            .map(|it| it.source.receive(max))
+            .map(|stream| stream.input.receive(max))
             .collect();
         if receiving.is_empty() {
             return Ok(());
         }
-        let (received, place, others) = select_all(receiving).await;
+        let (received, index, others) = select_all(receiving).await;
         drop(others);
-        if let Some(stream) = self.streams.get_mut(place) {
-            stream.take(received?);
+        if let Some(stream) = self.streams.get_mut(index) {
+            stream.accept(received?);
         }
         Ok(())
     }
 
-    /// The earliest messages, up to the end of a page. The next message of that stream can be earlier than all others.
+    /// Removes up to `max` messages from the pages, the earliest first.
+    ///
+    /// Merging stops when a page runs out, because the next message of that stream can be earlier than all others.
     fn merge(&mut self, max: usize) -> Vec<(WireMessage, StreamPosition)> {
         let mut merged = Vec::new();
         while merged.len() < max {
             let pages = self.streams.iter_mut().map(|stream| &mut stream.page);
-            let heads = pages.filter_map(|page| Some((page.front()?.1.stored_at, page)));
-            let Some((_, page)) = heads.min_by_key(|(stored_at, _)| *stored_at) else {
+            let fronts = pages.filter_map(|page| {
+                let (_, origin) = page.front()?;
+                Some((origin.stored_at, page))
+            });
+            let Some((_, page)) = fronts.min_by_key(|(stored_at, _)| *stored_at) else {
                 break;
             };
             merged.extend(page.pop_front());
@@ -119,27 +124,37 @@ impl Input for Merged {
             self.first_page(max).await?;
         }
         let had_page = self.has_page();
-        let filling: Vec<_> = self.streams.iter_mut().map(|it| it.fill(max)).collect();
-        let states = join_all(filling).await.into_iter();
-        let states = states.collect::<Result<Vec<_>, _>>()?;
-        if states.contains(&State::Stalled) {
+        let filling: Vec<_> = self
+            .streams
+            .iter_mut()
+            .map(|stream| stream.fill(max))
+            .collect();
+        let statuses: Vec<_> = join_all(filling)
+            .await
+            .into_iter()
+            .collect::<Result<_, _>>()?;
+        if statuses.contains(&StreamStatus::Stalled) {
             return Ok(Received::Stalled);
         }
-        let is_known = had_page && !states.contains(&State::Waiting);
-        Ok(Received::Messages {
-            messages: if is_known {
+        // An empty stream proves the order only of messages that were received before the stream was probed.
+        let is_order_known = had_page && !statuses.contains(&StreamStatus::Waiting);
+        Ok(Received::Page(ReceivedPage {
+            messages: if is_order_known {
                 self.merge(max)
             } else {
                 Vec::new()
             },
-            caught_up: states.iter().all(|state| *state == State::Empty),
-        })
+            caught_up: statuses.iter().all(|status| *status == StreamStatus::Empty),
+        }))
     }
 
-    /// A source acknowledges its page as a whole.
+    /// Acknowledges only the pages that are merged completely, because an input acknowledges its page as a whole.
     async fn ack(&mut self) {
-        let done = self.streams.iter_mut().filter(|it| it.page.is_empty());
-        let acknowledging: Vec<_> = done.map(|it| it.source.ack()).collect();
+        let done = self
+            .streams
+            .iter_mut()
+            .filter(|stream| stream.page.is_empty());
+        let acknowledging: Vec<_> = done.map(|stream| stream.input.ack()).collect();
         join_all(acknowledging).await;
     }
 
@@ -147,7 +162,7 @@ impl Input for Merged {
         let mut closing = Vec::new();
         for stream in &mut self.streams {
             stream.page.clear();
-            closing.push(stream.source.close());
+            closing.push(stream.input.close());
         }
         join_all(closing).await;
     }

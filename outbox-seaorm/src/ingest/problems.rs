@@ -1,52 +1,63 @@
-//! Why a consumer misses messages although its subscription has not failed.
+//! Records why a consumer gets no messages although its subscription has not failed. The health report shows the text.
 
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long health reports a gap that this process no longer observes. Another process can have taken the transfer.
+/// A gap expires after this time unless it is reported again, because another process can have taken the transfer over.
 const REPORT_GAP_FOR: Duration = Duration::from_secs(20);
 
 /// The problems of one consumer in this process. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Problems(Arc<Mutex<Known>>);
+pub(crate) struct IngestProblems(Arc<Mutex<CurrentProblems>>);
 
 #[derive(Debug, Default)]
-struct Known {
-    of_transfer: Option<String>,
-    of_broker: Option<String>,
-    of_reader: Option<String>,
-
-    /// The last report that an ordered consumer waits for an earlier message.
-    gap: Option<(Instant, String)>,
+struct CurrentProblems {
+    /// The error with which the transfer fails to store messages in the queue.
+    transfer: Option<String>,
+    /// The problem that the broker's adapter has reported with the backlog.
+    broker: Option<String>,
+    /// The observation that the source delivers nothing, or that another program reads it too.
+    reader: Option<String>,
+    gap: Option<GapReport>,
 }
 
-impl Problems {
-    pub(crate) fn set_of_transfer(&self, problem: Option<String>) {
-        self.0.lock().of_transfer = problem;
+/// The last report that an ordered consumer waits for an earlier message.
+#[derive(Debug)]
+struct GapReport {
+    text: String,
+    reported_at: Instant,
+}
+
+impl IngestProblems {
+    pub(crate) fn set_transfer_problem(&self, problem: Option<String>) {
+        self.0.lock().transfer = problem;
     }
 
-    pub(crate) fn set_of_broker(&self, problem: Option<String>) {
-        self.0.lock().of_broker = problem;
+    pub(crate) fn set_broker_problem(&self, problem: Option<String>) {
+        self.0.lock().broker = problem;
     }
 
-    pub(crate) fn set_of_reader(&self, problem: Option<String>) {
-        self.0.lock().of_reader = problem;
+    pub(crate) fn set_reader_problem(&self, problem: Option<String>) {
+        self.0.lock().reader = problem;
     }
 
     pub(crate) fn set_gap(&self, problem: Option<String>) {
-        self.0.lock().gap = problem.map(|text| (Instant::now(), text));
+        self.0.lock().gap = problem.map(|text| GapReport {
+            text,
+            reported_at: Instant::now(),
+        });
     }
 
     pub(crate) fn first(&self) -> Option<String> {
-        let known = self.0.lock();
-        let gap = known
+        let current = self.0.lock();
+        let gap = current
             .gap
             .as_ref()
-            .filter(|(at, _)| at.elapsed() < REPORT_GAP_FOR)
-            .map(|(_, text)| text);
-        [&known.of_transfer, &known.of_broker, &known.of_reader]
+            .filter(|gap| gap.reported_at.elapsed() < REPORT_GAP_FOR)
+            .map(|gap| &gap.text);
+        [&current.transfer, &current.broker, &current.reader]
             .into_iter()
             .flatten()
             .chain(gap)

@@ -1,4 +1,4 @@
-//! The subscription of a consumer that has both a broker and a queue.
+//! The subscription of a consumer that has both a broker and a queue. Its pulls also keep the transfer running.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -11,39 +11,40 @@ use outbox_core::broker::{
     BrokerError, ConsumerBacklog, Delivered, SourceBroker, SourceSpec, Subscription,
 };
 
-use super::{problems::Problems, time_limit::answer, transfer::Transfer};
+use super::{problems::IngestProblems, time_limit::with_time_limit, transfer::Transfer};
 use crate::queue::delivery::subscription::QueueSubscription;
 
 #[derive(Debug)]
 pub(super) struct QueuedSubscription {
     pub(super) queue: QueueSubscription,
-    /// Moves messages from the broker into the queue.
+    /// The transfer from the broker into the queue. It is `None` if this process has nothing to move.
     pub(super) transfer: Option<Transfer>,
     pub(super) upstream: Upstream,
-    pub(super) problems: Problems,
+    pub(super) problems: IngestProblems,
 }
 
-/// The messages that are still in the broker.
+/// The broker's side of a consumer, and the way on which messages leave the broker.
 pub(super) enum Upstream {
-    /// The handlers get them from there.
+    /// The handlers pull from this subscription, as well as from the queue.
     Direct(Box<dyn Subscription>),
-    /// The transfer moves them. This subscription only counts them.
+    /// The transfer moves all messages into the queue. This subscription only reports the backlog and problems.
     Ordered(Box<dyn Subscription>),
-    /// The transfer moves them.
+    /// The transfer moves all messages into the queue. The source broker is only asked for the backlog.
     Source(Arc<dyn SourceBroker>, SourceSpec),
 }
 
-/// Runs the transfer in the background, and returns its error.
-async fn failed(transfer: Option<&mut Transfer>) -> BrokerError {
+/// Keeps the transfer running, and returns its next error. Never returns if there is no transfer.
+async fn transfer_failure(transfer: Option<&mut Transfer>) -> BrokerError {
     match transfer {
-        Some(transfer) => transfer.failed().await,
+        Some(transfer) => transfer.run_until_error().await,
         None => std::future::pending().await,
     }
 }
 
 impl QueuedSubscription {
+    /// Starts the transfer if it is not running, and returns its error if it has failed. Does not wait.
     fn check_transfer(&mut self) -> Result<(), BrokerError> {
-        failed(self.transfer.as_mut())
+        transfer_failure(self.transfer.as_mut())
             .now_or_never()
             .map_or(Ok(()), Err)
     }
@@ -60,7 +61,7 @@ impl Subscription for QueuedSubscription {
         tokio::select! {
             pulled = self.queue.pull(demand) => pulled,
             Some(pulled) = OptionFuture::from(direct) => pulled,
-            error = failed(self.transfer.as_mut()) => Err(error),
+            error = transfer_failure(self.transfer.as_mut()) => Err(error),
         }
     }
 
@@ -73,10 +74,11 @@ impl Subscription for QueuedSubscription {
         let Upstream::Direct(direct) = &mut self.upstream else {
             return self.queue.pull_within(demand, within).await;
         };
-        match self.queue.pull_waiting(demand).await? {
-            waiting if waiting.is_empty() => direct.pull_within(demand, within).await,
-            waiting => Ok(waiting),
+        let queued = self.queue.pull_waiting(demand).await?;
+        if !queued.is_empty() {
+            return Ok(queued);
         }
+        direct.pull_within(demand, within).await
     }
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
@@ -93,23 +95,24 @@ impl Subscription for QueuedSubscription {
             Upstream::Direct(direct) | Upstream::Ordered(direct) => Some(direct.close()),
             Upstream::Source(..) => None,
         };
-        // Together, so that a slow broker does not keep the transfer from releasing its lease.
+        // Both run concurrently, so that a slow broker does not keep the transfer from releasing its lease.
         let stopping = OptionFuture::from(self.transfer.as_mut().map(Transfer::stop));
-        let (rest, _) = tokio::join!(OptionFuture::from(closing), stopping);
-        let mut rest = rest.unwrap_or_default();
-        rest.extend(self.queue.close().await);
-        rest
+        let (from_broker, _) = tokio::join!(OptionFuture::from(closing), stopping);
+        let mut unhandled = from_broker.unwrap_or_default();
+        unhandled.extend(self.queue.close().await);
+        unhandled
     }
 
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
         let upstream = match &self.upstream {
             Upstream::Direct(direct) | Upstream::Ordered(direct) => direct.pending(),
             Upstream::Source(broker, spec) => {
-                let (broker, spec, problems) =
-                    (Arc::clone(broker), spec.clone(), self.problems.clone());
+                let broker = Arc::clone(broker);
+                let spec = spec.clone();
+                let problems = self.problems.clone();
                 Box::pin(async move {
-                    let backlog = answer(&broker, broker.backlog(&spec)).await?;
-                    problems.set_of_broker(backlog.problem);
+                    let backlog = with_time_limit(&broker, broker.backlog(&spec)).await?;
+                    problems.set_broker_problem(backlog.problem);
                     let mut total = ConsumerBacklog::default();
                     total.pending = backlog.pending;
                     Ok(total)
@@ -118,13 +121,14 @@ impl Subscription for QueuedSubscription {
         };
         let queue = self.queue.pending();
         Box::pin(async move {
-            let (broker, queue) = (upstream.await?, queue.await?);
+            let in_broker = upstream.await?;
+            let in_queue = queue.await?;
             let mut backlog = ConsumerBacklog::default();
-            backlog.pending = broker.pending + queue.pending;
-            backlog.ack_pending = broker.ack_pending + queue.ack_pending;
-            backlog.blocked_keys = queue.blocked_keys;
-            backlog.paused_for = broker.paused_for;
-            backlog.needs_backfill = broker.needs_backfill || queue.needs_backfill;
+            backlog.pending = in_broker.pending + in_queue.pending;
+            backlog.ack_pending = in_broker.ack_pending + in_queue.ack_pending;
+            backlog.blocked_keys = in_queue.blocked_keys;
+            backlog.paused_for = in_broker.paused_for;
+            backlog.needs_backfill = in_broker.needs_backfill || in_queue.needs_backfill;
             Ok(backlog)
         })
     }

@@ -4,7 +4,7 @@ use std::{sync::LazyLock, time::Duration};
 
 use tokio::time::Instant;
 
-/// The first multiple of `period` that is at least half a period away.
+/// Returns the next tick that is at least half a `period` away. All callers with the same period get the same ticks.
 pub(super) fn next_tick(period: Duration) -> Instant {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let periods = (ORIGIN.elapsed() + period / 2).div_duration_f64(period);

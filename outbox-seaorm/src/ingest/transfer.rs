@@ -1,12 +1,17 @@
 //! Moves the messages of an [`Input`] into the queue of their consumer. A lease chooses the process that does so.
 //!
 //! A crash between the commit and the acknowledgement moves messages twice. The inbox drops the copies.
+//!
+//! | state of the worker | the worker | leaves the state |
+//! |---|---|---|
+//! | standby | polls the lease | when it has acquired the lease |
+//! | leader | receives a page, commits the page, acknowledges the page | for a [`TransferEnd`] or an error |
 
 use std::{fmt, future::pending, time::Duration};
 
 use outbox_core::{
     Backoff,
-    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec, StreamPosition, WireMessage},
+    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec, WireMessage},
     error::{StoreError, StoreErrorKind},
     foreign::{self, KeyFunctions},
     internal::Chain,
@@ -20,8 +25,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
 use super::{
-    input::{Input, Received},
-    problems::Problems,
+    input::{Input, Received, ReceivedPage},
+    problems::IngestProblems,
 };
 use crate::{
     SeaOrm,
@@ -31,20 +36,26 @@ use crate::{
     store::Renewal,
 };
 
-const LEASE: Duration = Duration::from_secs(10);
-/// How often the other processes check whether the lease is free.
-const STANDBY: Duration = Duration::from_secs(1);
-/// How long a stop waits for the broker and the database.
-const STOP: Duration = Duration::from_secs(1);
+const LEASE_LENGTH: Duration = Duration::from_secs(10);
+/// The time between two checks of a standby whether the lease is free.
+const STANDBY_POLL: Duration = Duration::from_secs(1);
+/// The time for which a stop waits for the broker and the database.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The transfer of one consumer in this process.
 pub(super) struct Transfer {
-    /// `None` while the task has it, and after the input has ended.
-    idle: Option<Worker>,
-    task: Option<AbortOnDropHandle<(Worker, Result<End, BrokerError>)>>,
+    /// The worker while it is not running. It is `None` while the task owns the worker, and after the input has ended.
+    idle: Option<TransferWorker>,
+    task: Option<AbortOnDropHandle<WorkerExit>>,
     stop: CancellationToken,
+}
+
+/// The result of a worker's task. The task returns the worker, so that the transfer can start it again.
+struct WorkerExit {
+    worker: TransferWorker,
+    result: Result<TransferEnd, BrokerError>,
 }
 
 impl fmt::Debug for Transfer {
@@ -58,15 +69,15 @@ impl Transfer {
         store: &SeaOrm,
         spec: &ConsumerSpec,
         broker: &BrokerInfo,
-        problems: &Problems,
+        problems: &IngestProblems,
         input: impl Input,
     ) -> Self {
         let queue = store.service.qualify(&spec.name);
-        let worker = Worker {
+        let worker = TransferWorker {
             store: store.clone(),
             consumer: spec.name.clone(),
             keys: spec.keys.clone(),
-            lease: queue::transfer_lease(&queue, broker),
+            lease_name: queue::transfer_lease(&queue, broker),
             queue,
             problems: problems.clone(),
             input: Box::new(input),
@@ -78,8 +89,10 @@ impl Transfer {
         }
     }
 
-    /// Moves messages, and returns when that fails. The transfer goes on when this future is dropped.
-    pub(super) async fn failed(&mut self) -> BrokerError {
+    /// Starts the worker if it is not running, and returns its next error.
+    ///
+    /// The worker has its own task, so it keeps moving messages when this future is dropped.
+    pub(super) async fn run_until_error(&mut self) -> BrokerError {
         loop {
             if let Some(worker) = self.idle.take() {
                 self.stop = CancellationToken::new();
@@ -89,124 +102,133 @@ impl Transfer {
             let Some(task) = &mut self.task else {
                 return pending().await;
             };
-            let ended = task.await;
+            let joined = task.await;
             self.task = None;
-            match ended {
-                Ok((_, Ok(End::Finished))) => {}
-                Ok((worker, ended)) => {
+            let Ok(WorkerExit { worker, result }) = joined else {
+                let message = "moving messages into a queue in the database ended unexpectedly";
+                return BrokerError::new(BrokerErrorKind::Unavailable, message);
+            };
+            match result {
+                Ok(TransferEnd::Finished) => {}
+                Ok(TransferEnd::Interrupted | TransferEnd::Stalled) => self.idle = Some(worker),
+                Err(error) => {
                     self.idle = Some(worker);
-                    if let Err(error) = ended {
-                        return error;
-                    }
-                }
-                Err(_) => {
-                    let message = "moving messages into a queue in the database ended unexpectedly";
-                    return BrokerError::new(BrokerErrorKind::Unavailable, message);
+                    return error;
                 }
             }
         }
     }
 
-    /// Returns the messages that were not moved, and releases the lease.
+    /// Stops the worker, which returns its unmoved messages to the broker and releases the lease.
     pub(super) async fn stop(&mut self) {
         self.stop.cancel();
         if let Some(task) = &mut self.task
-            && let Ok(ended) = timeout(STOP, task).await
+            && let Ok(ended) = timeout(STOP_TIMEOUT, task).await
         {
             self.task = None;
-            self.idle = ended.ok().map(|(worker, _)| worker);
+            self.idle = ended.ok().map(|exit| exit.worker);
         }
     }
 }
 
 impl Drop for Transfer {
-    /// If the stop has not waited for a slow database, the worker still releases its lease.
+    /// Lets a worker that has outlasted [`Transfer::stop`] finish in the background, so that it still releases its lease.
     fn drop(&mut self) {
         if self.stop.is_cancelled()
             && let Some(task) = self.task.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(async { timeout(LEASE, task).await.is_ok() });
+            runtime.spawn(async { timeout(LEASE_LENGTH, task).await.is_ok() });
         }
     }
 }
 
-/// Why a worker is no longer the leader.
-#[derive(PartialEq, Eq)]
-enum End {
-    /// It has lost the lease, or was told to stop.
+/// The reason why a worker is no longer the leader.
+enum TransferEnd {
+    /// The worker has lost the lease, or was stopped.
     Interrupted,
+    /// The input cannot reach its broker.
     Stalled,
+    /// The input has no further messages, and will get none.
     Finished,
 }
 
-struct Worker {
+struct TransferWorker {
     store: SeaOrm,
     consumer: String,
     keys: KeyFunctions,
     queue: String,
-    /// The name of its lease.
-    lease: String,
-    problems: Problems,
+    lease_name: String,
+    problems: IngestProblems,
     input: Box<dyn Input>,
 }
 
-impl Worker {
-    async fn run(mut self, stop: CancellationToken) -> (Self, Result<End, BrokerError>) {
+impl TransferWorker {
+    /// Alternates between standby and leader, until a stop, an error, or the end of the input.
+    async fn run(mut self, stop: CancellationToken) -> WorkerExit {
         loop {
             match self.lead(&stop).await {
-                Ok(End::Interrupted) if !stop.is_cancelled() => {}
-                // The other processes get the first chance.
-                Ok(End::Stalled) => drop(stop.run_until_cancelled(sleep(STANDBY * 3)).await),
-                ended => return (self, ended),
+                Ok(TransferEnd::Interrupted) if !stop.is_cancelled() => {}
+                Ok(TransferEnd::Stalled) => {
+                    // The pause lets a standby that can reach the broker acquire the lease first.
+                    stop.run_until_cancelled(sleep(STANDBY_POLL * 3)).await;
+                }
+                result => {
+                    return WorkerExit {
+                        worker: self,
+                        result,
+                    };
+                }
             }
         }
     }
 
-    /// Waits for the lease, and moves messages while it has the lease.
-    async fn lead(&mut self, stop: &CancellationToken) -> Result<End, BrokerError> {
-        let lease = take_lease(&self.store, &self.queue, &self.lease, stop).await;
-        let Some(lease) = lease.map_err(|error| self.failed(error))? else {
-            return Ok(End::Interrupted);
+    /// Waits for the lease, and moves messages while this process holds the lease.
+    async fn lead(&mut self, stop: &CancellationToken) -> Result<TransferEnd, BrokerError> {
+        let acquired = acquire_lease(&self.store, &self.queue, &self.lease_name, stop).await;
+        let Some(lease) = acquired.map_err(|error| self.transfer_error(error))? else {
+            return Ok(TransferEnd::Interrupted);
         };
         let ended = self.transfer(&lease, stop).await;
         self.input.close().await;
         if let Err(error) = self.store.release(&lease).await {
-            tracing::debug!(consumer = self.consumer, %error, "the lease of a transfer could not be released; another process takes over when it expires");
+            tracing::debug!(
+                consumer = self.consumer,
+                %error,
+                "the lease of a transfer could not be released; another process takes over when it expires"
+            );
         }
         ended
     }
 
+    /// Moves one page after the other. A page is acknowledged only after its commit, so a crash loses no message.
     async fn transfer(
         &mut self,
         lease: &Lease,
         stop: &CancellationToken,
-    ) -> Result<End, BrokerError> {
+    ) -> Result<TransferEnd, BrokerError> {
         let max = self.input.page_size();
         let error = loop {
             let received = tokio::select! {
                 biased;
-                () = stop.cancelled() => return Ok(End::Interrupted),
+                () = stop.cancelled() => return Ok(TransferEnd::Interrupted),
                 received = self.input.receive(max) => received?,
                 error = keep_renewing(&self.store, lease) => break error,
             };
-            let (mut messages, caught_up) = match received {
-                Received::Messages {
-                    messages,
-                    caught_up,
-                } => (messages, caught_up),
-                Received::Stalled => return Ok(End::Stalled),
-                Received::Ended => return Ok(End::Finished),
+            let mut page = match received {
+                Received::Page(page) => page,
+                Received::Stalled => return Ok(TransferEnd::Stalled),
+                Received::Ended => return Ok(TransferEnd::Finished),
             };
-            // The queue needs their ids and ordering keys.
-            for (message, origin) in &mut messages {
+            // A message of another system gets its id and its ordering key here, because the queue needs both.
+            for (message, origin) in &mut page.messages {
                 foreign::normalize(message, origin);
                 self.keys.apply(message, origin);
             }
-            let stored = match messages.as_slice() {
-                [] if caught_up => lease::renew_caught_up(&self.store, lease).await,
+            let stored = match page.messages.as_slice() {
+                [] if page.caught_up => lease::renew_caught_up(&self.store, lease).await,
                 [] => self.store.renew(lease).await,
-                _ => self.add(&mut messages, lease, caught_up, stop).await,
+                _ => self.store_page(&mut page, lease, stop).await,
             };
             if let Err(error) = stored {
                 break error;
@@ -214,38 +236,38 @@ impl Worker {
             self.input.ack().await;
         };
         match error.kind() {
-            StoreErrorKind::Fenced => Ok(End::Interrupted),
-            _ => Err(self.failed(error)),
+            StoreErrorKind::Fenced => Ok(TransferEnd::Interrupted),
+            _ => Err(self.transfer_error(error)),
         }
     }
 
-    /// Repeats a failed insert while this process has the lease. A redelivery would count towards the broker's delivery limit.
+    /// Commits a page to the queue, and retries after an error for as long as this process holds the lease.
+    ///
+    /// Returning the page to the broker instead would count towards the broker's limit of deliveries.
     #[allow(clippy::needless_pass_by_ref_mut, reason = "an input is not `Sync`")]
-    async fn add(
+    async fn store_page(
         &mut self,
-        messages: &mut [(WireMessage, StreamPosition)],
+        page: &mut ReceivedPage,
         lease: &Lease,
-        caught_up: bool,
         stop: &CancellationToken,
     ) -> Result<(), StoreError> {
-        let renewal = if caught_up {
+        let renewal = if page.caught_up {
             Renewal::CaughtUp
         } else {
             Renewal::Plain
         };
         let mut failures = 0;
         let result = loop {
-            let error =
-                match queue::append_transferred(&self.store, &self.queue, messages, lease, renewal)
-                    .await
-                {
-                    Err(error) if error.kind() != StoreErrorKind::Fenced => error,
-                    result => break result,
-                };
+            let appended =
+                queue::append_transferred(&self.store, &self.queue, &page.messages, lease, renewal);
+            let error = match appended.await {
+                Err(error) if error.kind() != StoreErrorKind::Fenced => error,
+                result => break result,
+            };
             if is_untranslatable(&error) {
-                messages
-                    .iter_mut()
-                    .for_each(|(message, _)| to_ascii(message));
+                for (message, _) in &mut page.messages {
+                    to_ascii(message);
+                }
             }
             let text = Chain(&error).to_string();
             if failures == 0 {
@@ -255,26 +277,24 @@ impl Worker {
                     "messages cannot be stored in the consumer's queue; trying again"
                 );
             }
-            self.problems.set_of_transfer(Some(text));
+            self.problems.set_transfer_problem(Some(text));
             failures += 1;
-            // The next insert finds out whether the lease is lost.
+            // An error of this renewal can be ignored, because the next insert finds out whether the lease is lost.
             let _ = self.store.renew(lease).await;
-            // Only a new subscription creates a deleted queue again.
-            let is_deleted = matches!(queue::exists(&self.store, &self.consumer).await, Ok(false));
-            if is_deleted
-                || stop
-                    .run_until_cancelled(sleep(RETRY.delay(failures)))
-                    .await
-                    .is_none()
-            {
+            // Retrying cannot help if the queue was deleted, because only a new subscription creates the queue again.
+            if matches!(queue::exists(&self.store, &self.consumer).await, Ok(false)) {
+                break Err(error);
+            }
+            let paused = stop.run_until_cancelled(sleep(RETRY.delay(failures))).await;
+            if paused.is_none() {
                 break Err(error);
             }
         };
-        self.problems.set_of_transfer(None);
+        self.problems.set_transfer_problem(None);
         result
     }
 
-    fn failed(&self, error: StoreError) -> BrokerError {
+    fn transfer_error(&self, error: StoreError) -> BrokerError {
         let message = format!(
             "the messages of consumer `{}` cannot be moved into its queue in the database",
             self.consumer
@@ -283,7 +303,8 @@ impl Worker {
     }
 }
 
-/// Lets a database of any encoding store a message. Otherwise one foreign header would stop the consumer.
+/// Reduces a message's subject and headers to ASCII, which a database of any encoding can store. Otherwise one header
+/// with a character that the encoding lacks would stop the consumer.
 fn to_ascii(message: &mut WireMessage) {
     let headers = message.headers.iter();
     message.headers = headers
@@ -292,43 +313,45 @@ fn to_ascii(message: &mut WireMessage) {
     message.subject = ascii(&message.subject);
 }
 
-/// Keeps the lease while an input is slow.
+/// Renews the lease periodically while the input waits for messages. Returns only if a renewal fails.
 async fn keep_renewing(store: &SeaOrm, lease: &Lease) -> StoreError {
     loop {
-        sleep(LEASE / 2).await;
+        sleep(LEASE_LENGTH / 2).await;
         if let Err(error) = store.renew(lease).await {
             return error;
         }
     }
 }
 
-/// Waits until the queue has its older messages from the database, and until no other process has the lease. `None` after a stop.
+/// Waits until the queue has finished its backfill from the database's stream, and then until this process acquires
+/// the lease. Returns `None` after a stop.
 ///
-/// A stop interrupts only the pauses. A cancelled statement can still take the lease, and no process would release it.
-async fn take_lease(
+/// A stop interrupts only the pauses. A cancelled statement could still acquire the lease, and no process would release it.
+async fn acquire_lease(
     store: &SeaOrm,
     queue: &str,
     name: &str,
     stop: &CancellationToken,
 ) -> Result<Option<Lease>, StoreError> {
     while !stop.is_cancelled() && queue::is_backfilling(store, queue).await? {
-        stop.run_until_cancelled(sleep(STANDBY / 5)).await;
+        stop.run_until_cancelled(sleep(STANDBY_POLL / 5)).await;
     }
-    let (target, owner) = (name.to_owned(), Uuid::new_v4());
+    let target = name.to_owned();
+    let owner = Uuid::new_v4();
     let mut read_at = Instant::now();
     while !stop.is_cancelled() {
-        let is_taken;
-        (is_taken, read_at) = lease::is_taken(store, name, read_at).await?;
-        if !is_taken && lease::acquire(store, &target, owner, LEASE).await? {
+        let (is_taken, checked_at) = lease::is_taken(store, name, read_at).await?;
+        read_at = checked_at;
+        if !is_taken && lease::acquire(store, &target, owner, LEASE_LENGTH).await? {
             return Ok(Some(Lease {
                 target,
                 owner,
-                length: LEASE,
+                length: LEASE_LENGTH,
                 per_minute: 0,
                 first_seq: 0,
             }));
         }
-        stop.run_until_cancelled(sleep_until(read_at + STANDBY))
+        stop.run_until_cancelled(sleep_until(read_at + STANDBY_POLL))
             .await;
     }
     Ok(None)

@@ -1,36 +1,46 @@
 //! Estimates when a message has reached the broker, from counts of the backlog.
 //!
-//! The age of a queue's first message tells operators how far a consumer is behind. A message stays in a bounded queue only for
-//! a short time, so its age has to include its time in the broker.
+//! The age of a queue's first message tells operators how far a consumer is behind. A message stays in a bounded queue
+//! only for a short time, so its age has to include its time in the broker.
 
 use std::{collections::VecDeque, time::SystemTime};
 
-/// One count per 10 s for a day. After that, later messages seem younger than they are.
+/// The limit suffices for one count per 10 s for a day. Beyond the limit, messages seem younger than they are.
 const MAX_COUNTS: usize = 8640;
 
-/// Per count: the number that the broker's last message will get, and the time. Both ascend.
+/// The counts of one source's backlog. Both their numbers and their times ascend.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals(VecDeque<(u64, SystemTime)>);
+pub(super) struct Arrivals(VecDeque<ArrivalCount>);
+
+/// The observation that the broker had all messages up to the number `last_seq` at `time`.
+#[derive(Debug)]
+struct ArrivalCount {
+    last_seq: u64,
+    time: SystemTime,
+}
 
 impl Arrivals {
-    /// Records that the messages up to the number `last` are in the broker at `time`.
-    pub(super) fn counted(&mut self, last: u64, mut time: SystemTime) {
-        // Earlier counts were too high if messages were deleted, or were for other consumers. The remaining messages are not younger.
-        while let Some((_, earlier)) = self.0.pop_back_if(|(number, _)| *number > last) {
-            time = earlier;
+    /// Records that the messages up to the number `last_seq` are in the broker at `time`.
+    pub(super) fn counted(&mut self, last_seq: u64, mut time: SystemTime) {
+        // An earlier count was too high if it included messages that were deleted or were for other consumers. The new
+        // count replaces that count and keeps its time, because the remaining messages were already there.
+        while let Some(too_high) = self.0.pop_back_if(|count| count.last_seq > last_seq) {
+            time = too_high.time;
         }
-        let has_new = self.0.back().is_none_or(|(earlier, _)| *earlier < last);
+        let has_new = self.0.back().is_none_or(|count| count.last_seq < last_seq);
         if has_new && self.0.len() < MAX_COUNTS {
-            self.0.push_back((last, time));
+            self.0.push_back(ArrivalCount { last_seq, time });
         }
     }
 
-    /// The time of the first count that included the message. Call it with ascending numbers.
+    /// Returns the time of the first count that included the message `number`.
+    ///
+    /// The numbers of successive calls must ascend, because each call discards the earlier counts.
     pub(super) fn of(&mut self, number: u64) -> Option<SystemTime> {
-        while self.0.front().is_some_and(|(last, _)| *last < number) {
+        while self.0.front().is_some_and(|count| count.last_seq < number) {
             self.0.pop_front();
         }
-        self.0.front().map(|(_, time)| *time)
+        self.0.front().map(|count| count.time)
     }
 }
 

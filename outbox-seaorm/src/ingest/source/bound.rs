@@ -1,11 +1,11 @@
 //! Keeps a backlog in its broker: a transfer adds nothing to a full queue.
 //!
-//! An ordered consumer reads past busy keys, so its blocked messages have the same bound. That second bound is lifted while the
-//! queue's first message does not move. Otherwise one dead message would stop all keys.
+//! An ordered consumer claims the messages of busy keys as blocked, so its blocked messages need the same bound. That
+//! second bound is lifted while the queue's first message does not move. Otherwise one dead message would stop all keys.
 
 use std::time::Duration;
 
-use outbox_core::error::StoreError;
+use outbox_core::{broker::SourceSpec, error::StoreError};
 use tokio::time::Instant;
 
 use crate::{
@@ -13,51 +13,70 @@ use crate::{
     queue::{Level, consumer_queue::Queue, progress},
 };
 
-/// The most unread messages of a queue. It also limits the messages that wait for an earlier one of their key.
+/// The largest number of unread messages in a queue. The same limit applies to the blocked messages.
 pub(super) const LIMIT: u64 = 5_000;
-/// Counting blocked messages reads each of them.
+/// The blocked messages are counted at most once in this time, because a count reads each of their claims.
 const COUNT_EVERY: Duration = Duration::from_millis(500);
-/// If the first message stays for so long, it waits for a retry or an operator. Its key must not stop the other keys.
-const STUCK: Duration = Duration::from_secs(10);
+/// A message that stays first for this time waits for a retry or an operator. Its key must not stop the other keys.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
 
+/// The observations from which a transfer decides whether its queue is full.
 #[derive(Debug, Default)]
 pub(super) struct Bound {
-    /// The last count of blocked messages, and its time.
-    blocked: Option<(u64, Instant)>,
-    /// The number of the queue's first message, and since when it is the first.
-    first: Option<(i64, Instant)>,
+    blocked: Option<BlockedCount>,
+    first: Option<FirstMessage>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct BlockedCount {
+    count: u64,
+    counted_at: Instant,
+}
+
+/// The queue's first message, and the time at which a count first found it in that place.
+#[derive(Debug, Clone, Copy)]
+struct FirstMessage {
+    seq: i64,
+    since: Instant,
 }
 
 impl Bound {
-    /// Whether `count` more messages fit into the queue.
+    /// Returns whether `count` more messages fit into the queue of the consumer `spec`.
     pub(super) async fn has_room(
         &mut self,
         store: &SeaOrm,
-        queue: &str,
+        spec: &SourceSpec,
         level: &Level,
         count: usize,
-        is_ordered: bool,
     ) -> Result<bool, StoreError> {
         if level.unread + count as u64 > LIMIT {
             return Ok(false);
         }
-        if !is_ordered || level.is_drained {
+        if !spec.ordered || level.is_drained {
             return Ok(true);
         }
-        // An ordered consumer reads past the messages of busy keys, so few of its messages are unread.
         if self
             .blocked
-            .is_none_or(|(_, at)| at.elapsed() > COUNT_EVERY)
+            .is_none_or(|blocked| blocked.counted_at.elapsed() > COUNT_EVERY)
         {
-            let progress = progress::count(&Queue::named(store, queue)).await?;
-            let blocked = progress.blocked;
-            let first = progress.first_seq;
-            self.blocked = Some((blocked, Instant::now()));
-            if self.first.is_none_or(|(known, _)| known != first) {
-                self.first = Some((first, Instant::now()));
+            let progress = progress::count(&Queue::named(store, spec.name.as_str())).await?;
+            self.blocked = Some(BlockedCount {
+                count: progress.blocked,
+                counted_at: Instant::now(),
+            });
+            if self
+                .first
+                .is_none_or(|first| first.seq != progress.first_seq)
+            {
+                self.first = Some(FirstMessage {
+                    seq: progress.first_seq,
+                    since: Instant::now(),
+                });
             }
         }
-        let is_stuck = self.first.is_some_and(|(_, since)| since.elapsed() > STUCK);
-        Ok(is_stuck || self.blocked.is_none_or(|(blocked, _)| blocked < LIMIT))
+        let is_stuck = self
+            .first
+            .is_some_and(|first| first.since.elapsed() > STUCK_AFTER);
+        Ok(is_stuck || self.blocked.is_none_or(|blocked| blocked.count < LIMIT))
     }
 }

@@ -1,4 +1,6 @@
-//! The checks before a source is read. The broker can change at any time, so they run whenever reading begins.
+//! Checks a consumer in its broker before a source is read.
+//!
+//! The broker can change at any time, so the checks run whenever reading begins.
 
 use std::sync::Arc;
 
@@ -7,21 +9,30 @@ use outbox_core::{
     store::{Loss, RuntimeStore},
 };
 
-use crate::{ingest::time_limit::answer, queue::broker_error, store::SeaOrm};
+use crate::{ingest::time_limit::with_time_limit, queue::broker_error, store::SeaOrm};
 
-/// Checks the owner, records a loss, and declares the consumer. `was_declared` says that a missing consumer was deleted.
+/// The history of a consumer in its broker. It decides whether a missing consumer means lost messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Declared {
+    /// No transfer has read the consumer from this broker, so a missing consumer is just new.
+    Never,
+    /// The consumer has existed in this broker. If it is missing, it was deleted together with its messages.
+    Before,
+}
+
+/// Checks that no other installation owns the consumer, records a loss if there is one, and declares the consumer.
 pub(super) async fn prepare(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,
     spec: &mut SourceSpec,
-    was_declared: bool,
+    declared: Declared,
 ) -> Result<(), BrokerError> {
     if let Some(owner) = store.owner().await.map_err(broker_error)? {
-        answer(broker, broker.claim(spec, owner.installation)).await?;
+        with_time_limit(broker, broker.claim(spec, owner.installation)).await?;
     }
     spec.checkpoint = checkpoint(store, spec).await?;
-    observe(store, broker, spec, was_declared).await?;
-    answer(broker, broker.declare(spec)).await?;
+    observe(store, broker, spec, declared).await?;
+    with_time_limit(broker, broker.declare(spec)).await?;
     spec.idle_for = None;
     Ok(())
 }
@@ -31,47 +42,47 @@ pub(super) async fn observe(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,
     spec: &mut SourceSpec,
-    was_declared: bool,
+    declared: Declared,
 ) -> Result<SourceBacklog, BrokerError> {
     loop {
-        let backlog = answer(broker, broker.backlog(spec)).await?;
+        let backlog = with_time_limit(broker, broker.backlog(spec)).await?;
         spec.exists = !backlog.is_missing;
-        let deleted = (backlog.is_missing && was_declared).then(|| {
+        let deleted = (backlog.is_missing && declared == Declared::Before).then(|| {
             format!(
                 "the queue of `{}` was missing in {}, although the consumer had read one before",
                 spec.name,
                 broker.describe()
             )
         });
-        let (reason, next) = (
-            deleted.or(backlog.loss.clone()),
-            backlog.checkpoint.clone().or(spec.checkpoint.clone()),
-        );
-        if reason.is_none() && next == spec.checkpoint {
+        let reason = deleted.or(backlog.loss.clone());
+        let next_checkpoint = backlog.checkpoint.clone().or(spec.checkpoint.clone());
+        if reason.is_none() && next_checkpoint == spec.checkpoint {
             return Ok(backlog);
         }
         let new = Loss {
             consumer: consumer(store, spec).to_owned(),
-            checkpoint: next.unwrap_or_default(),
+            checkpoint: next_checkpoint.unwrap_or_default(),
             reason,
             ..Loss::default()
         };
-        if store
+        let saved = store
             .save_checkpoint(spec.checkpoint.as_deref(), &new)
-            .await
-            .map_err(broker_error)?
-        {
+            .await;
+        if saved.map_err(broker_error)? {
             spec.checkpoint = Some(new.checkpoint);
             return Ok(backlog);
         }
-        // Another process has recorded a checkpoint at its start.
+        // Another process has saved a checkpoint meanwhile, so the broker is asked again with that checkpoint.
         let stored = checkpoint(store, spec).await?;
-        if stored == std::mem::replace(&mut spec.checkpoint, stored.clone()) {
+        let is_unchanged = stored == spec.checkpoint;
+        spec.checkpoint = stored;
+        if is_unchanged {
             return Ok(backlog);
         }
     }
 }
 
+/// Returns the consumer's name without the prefix of its service.
 pub(super) fn consumer<'a>(store: &SeaOrm, spec: &'a SourceSpec) -> &'a str {
     store.service.unqualify(&spec.name).unwrap_or(&spec.name)
 }
@@ -80,6 +91,6 @@ async fn checkpoint(store: &SeaOrm, spec: &SourceSpec) -> Result<Option<String>,
     let losses = store.losses().await.map_err(broker_error)?;
     Ok(losses
         .into_iter()
-        .find(|it| it.consumer == consumer(store, spec))
-        .map(|it| it.checkpoint))
+        .find(|loss| loss.consumer == consumer(store, spec))
+        .map(|loss| loss.checkpoint))
 }

@@ -1,19 +1,21 @@
-//! The consumers of a [`SourceBroker`], such as RabbitMQ or Kafka.
+//! Opens the consumers of a [`SourceBroker`], such as RabbitMQ or Kafka.
 //!
 //! ```text
 //! broker ──► source, in one process at a time ──► bounded queue in the database ──► handlers, in all processes
 //! ```
 //!
-//! - The queue's row has the subjects of all builds. The source reads them from there, because an old build can have the lease.
-//! - Positions are numbers of the queue, so they cannot identify a message. A plain message needs an id from its broker or its handler.
+//! - The source reads its subjects from the queue's row, which has those of all builds. Otherwise an old build that
+//!   holds the lease would skip the subjects of a new one.
+//! - A message gets its position from the queue, so a redelivery gets another position. A message without outbox's
+//!   headers therefore needs an id from its broker or its handler, or the inbox cannot recognise a copy.
 
 mod arrivals;
 mod bound;
 mod checks;
 mod reader;
-mod watch;
+mod watchdog;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use outbox_core::{
     broker::{
@@ -23,11 +25,11 @@ use outbox_core::{
     store::InboxStore,
 };
 
-use self::reader::Reader;
+use self::{checks::Declared, reader::SourceReader};
 use super::{
-    problems::Problems,
+    problems::IngestProblems,
     subscription::{QueuedSubscription, Upstream},
-    time_limit::answer,
+    time_limit::with_time_limit,
     transfer::Transfer,
 };
 use crate::{
@@ -53,33 +55,26 @@ pub(super) async fn subscribe(
     broker.validate(&source)?;
     let info = Broker::Source(Arc::clone(broker)).describe();
     let lease = queue::transfer_lease(&source.name, &info);
-    let (problems, mut was_declared) = (Problems::default(), false);
-    // The row of the lease shows that a transfer has filled the queue from this broker before.
-    if !queue::exists(store, &spec.name).await? {
-        source.start = spec.start;
-    } else if queue::times_caught_up(store, &lease)
-        .await
-        .map_err(broker_error)?
-        .is_some()
-    {
-        let handled = store.handled(&spec.name).await.map_err(broker_error)?;
-        let level = queue::level(store, &source.name, tokio::time::Instant::now())
+    let problems = IngestProblems::default();
+    let mut declared = Declared::Never;
+    if queue::exists(store, &spec.name).await? {
+        // The lease has a row only if a transfer has filled the queue from this broker before.
+        let times_caught_up = queue::times_caught_up(store, &lease)
             .await
             .map_err(broker_error)?;
-        // No message of a new subject was handled.
-        let is_known = level.is_some_and(|it| {
-            it.subjects
-                .iter()
-                .any(|known| source.subjects.contains(known))
-        });
-        source.idle_for = handled.map(|ages| ages.latest).filter(|_| is_known);
-        was_declared = true;
+        if times_caught_up.is_some() {
+            source.idle_for = idle_for(store, &spec.name, &source).await?;
+            declared = Declared::Before;
+        }
+    } else {
+        source.start = spec.start;
     }
-    // First, so that a refused consumer adds no subject to the queue of a running one.
-    checks::prepare(store, broker, &mut source, was_declared).await?;
-    (source.start, source.checkpoint) = (StartAt::Beginning, None);
+    // The checks run before the queue is opened, so that a refused consumer adds no subject to the queue of a running one.
+    checks::prepare(store, broker, &mut source, declared).await?;
+    source.start = StartAt::Beginning;
+    source.checkpoint = None;
 
-    let reader = Reader::new(
+    let reader = SourceReader::new(
         store.clone(),
         Arc::clone(broker),
         source.clone(),
@@ -93,7 +88,31 @@ pub(super) async fn subscribe(
     })
 }
 
-/// Lets the broker stop keeping a subject for a consumer.
+/// Returns the value for [`SourceSpec::idle_for`]: the time since the consumer last handled a message.
+///
+/// The result is `None` if all subjects of `source` are new to the queue, because the consumer has then handled no
+/// message of those subjects.
+async fn idle_for(
+    store: &SeaOrm,
+    consumer: &str,
+    source: &SourceSpec,
+) -> Result<Option<Duration>, BrokerError> {
+    let handled = store.handled(consumer).await.map_err(broker_error)?;
+    let level = queue::level(store, &source.name, tokio::time::Instant::now())
+        .await
+        .map_err(broker_error)?;
+    let has_known_subject = level.is_some_and(|level| {
+        level
+            .subjects
+            .iter()
+            .any(|known| source.subjects.contains(known))
+    });
+    Ok(handled
+        .map(|ages| ages.latest)
+        .filter(|_| has_known_subject))
+}
+
+/// Makes the broker stop collecting the messages of `subject` for a consumer.
 pub(crate) async fn unbind(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,
@@ -101,7 +120,7 @@ pub(crate) async fn unbind(
     subject: &str,
 ) -> Result<(), BrokerError> {
     let removed = source_spec(store, consumer, vec![subject.to_owned()]);
-    answer(broker, broker.unbind(&removed)).await
+    with_time_limit(broker, broker.unbind(&removed)).await
 }
 
 /// Counts the messages that wait for a consumer in the broker.
@@ -111,13 +130,14 @@ pub(super) async fn backlog(
     consumer: &str,
     subjects: &[String],
 ) -> Result<SourceBacklog, BrokerError> {
-    answer(
+    with_time_limit(
         broker,
         broker.backlog(&source_spec(store, consumer, subjects.to_vec())),
     )
     .await
 }
 
+/// Removes a consumer from the broker, if this database has its queue.
 pub(crate) async fn remove(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,
@@ -127,5 +147,5 @@ pub(crate) async fn remove(
     if !queue::exists(store, consumer).await? {
         return Ok(());
     }
-    answer(broker, broker.remove(&store.service.qualify(consumer))).await
+    with_time_limit(broker, broker.remove(&store.service.qualify(consumer))).await
 }

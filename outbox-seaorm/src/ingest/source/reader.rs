@@ -17,61 +17,70 @@ use outbox_core::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{arrivals::Arrivals, bound::Bound, checks, watch::Watch};
+use super::{
+    arrivals::Arrivals,
+    bound::Bound,
+    checks::{self, Declared},
+    watchdog::SourceWatchdog,
+};
 use crate::{
     SeaOrm,
     ingest::{
-        input::{Input, Received},
-        problems::Problems,
+        input::{Input, Received, ReceivedPage},
+        problems::IngestProblems,
         tick::next_tick,
-        time_limit::{answer, no_answer},
+        time_limit::{no_answer, with_time_limit},
     },
     queue::{self, Level, broker_error},
 };
 
-/// Messages that are moved with one transaction.
+/// The largest number of messages that one transaction moves.
 const PAGE: usize = 250;
-/// How long a call waits for messages, or for room.
-const IDLE: Duration = Duration::from_secs(3);
-/// The first and the longest pause before the next look at a full queue.
-const FULL_POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// The source of a queue that is full for so long is closed. Brokers drop a reader that acknowledges nothing for some minutes.
+/// The time for which one `receive` waits for messages, or for room in the queue.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+/// The first pause between two polls of a full queue. The pause grows with the time for which the queue has been full.
+const MIN_FULL_POLL: Duration = Duration::from_millis(20);
+const MAX_FULL_POLL: Duration = Duration::from_secs(1);
+/// The source is closed if the queue has been full for this time, because brokers drop a reader that acknowledges
+/// nothing for some minutes.
 const CLOSE_AFTER: Duration = Duration::from_mins(2);
-/// Shorter than the transfer's lease, which is not renewed meanwhile.
+/// This time-out is shorter than the transfer's lease, because the lease is not renewed during an acknowledgement.
 const ACK_TIMEOUT: Duration = Duration::from_secs(4);
-/// Shorter than the stop of a transfer, which also releases the lease.
+/// This time-out is shorter than the one for stopping a transfer, which leaves time to release the lease.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(super) struct Reader {
+/// The input of a transfer from a source broker. It opens its source on demand, and closes it when subjects change.
+pub(super) struct SourceReader {
     store: SeaOrm,
     broker: Arc<dyn SourceBroker>,
     spec: SourceSpec,
     source: Option<Box<dyn Source>>,
     bound: Bound,
     arrivals: Arrivals,
-    watch: Watch,
+    watchdog: SourceWatchdog,
     created_at: Instant,
     checked_at: Instant,
-    /// The number that the last message got.
+    /// The sequence number in the position of the last message.
     sequence: u64,
-    /// The time that it got.
+    /// The time in the position of the last message.
     stored_at: SystemTime,
-    /// The next `receive` returns it.
+    /// The error of the last `ack`, which cannot return an error. The next `receive` returns it.
     ack_error: Option<BrokerError>,
     full_since: Option<Instant>,
-    /// When the source last had no message. Nothing was added since, so a level of that time is recent enough.
+    /// The time at which the source last timed out without a message. The queue has not grown since, so a shared read
+    /// of its level from that time is recent enough.
     idle_at: Option<Instant>,
 }
 
-impl Reader {
+impl SourceReader {
     pub(super) fn new(
         store: SeaOrm,
         broker: Arc<dyn SourceBroker>,
         spec: SourceSpec,
-        problems: Problems,
+        problems: IngestProblems,
     ) -> Self {
         Self {
-            watch: Watch::new(broker.describe().kind, spec.name.clone(), problems),
+            watchdog: SourceWatchdog::new(broker.describe().kind, spec.name.clone(), problems),
             created_at: Instant::now(),
             store,
             broker,
@@ -101,11 +110,14 @@ impl Reader {
         })?;
         if level.subjects != self.spec.subjects && !level.subjects.is_empty() {
             self.close_source().await;
-            // An operator has removed these. The tool may have had no connection to the broker.
+            // An operator has removed the subjects that the row lacks. They are unbound here too, because the operator's
+            // tool may have had no connection to the broker.
             let mut removed = self.spec.clone();
-            removed.subjects.retain(|it| !level.subjects.contains(it));
+            removed
+                .subjects
+                .retain(|subject| !level.subjects.contains(subject));
             if !removed.subjects.is_empty() {
-                answer(&self.broker, self.broker.unbind(&removed)).await?;
+                with_time_limit(&self.broker, self.broker.unbind(&removed)).await?;
             }
             self.spec.subjects.clone_from(&level.subjects);
         }
@@ -113,15 +125,12 @@ impl Reader {
         Ok(level)
     }
 
-    /// Waits until the queue has room for `count` messages. `None` if it is still full after some seconds.
-    async fn room(&mut self, count: usize) -> Result<Option<Level>, BrokerError> {
-        let (began, (shortest, longest)) = (Instant::now(), FULL_POLL);
-        while began.elapsed() < IDLE {
+    /// Waits until the queue has room for `count` messages. Returns `None` if it is still full after some seconds.
+    async fn wait_for_room(&mut self, count: usize) -> Result<Option<Level>, BrokerError> {
+        let began = Instant::now();
+        while began.elapsed() < MAX_WAIT {
             let level = self.level().await?;
-            let (store, spec) = (&self.store, &self.spec);
-            let has_room = self
-                .bound
-                .has_room(store, &spec.name, &level, count, spec.ordered);
+            let has_room = self.bound.has_room(&self.store, &self.spec, &level, count);
             if has_room.await.map_err(broker_error)? {
                 self.full_since = None;
                 return Ok(Some(level));
@@ -131,20 +140,22 @@ impl Reader {
             if full_for > CLOSE_AFTER {
                 self.close_source().await;
             }
-            sleep(full_for.clamp(shortest, longest)).await;
+            sleep(full_for.clamp(MIN_FULL_POLL, MAX_FULL_POLL)).await;
         }
         Ok(None)
     }
 
-    /// Asks the broker for its backlog. Declares the consumer again, because an operator can have deleted a part of it.
+    /// Asks the broker for the backlog. From time to time it also declares the consumer again, because an operator can
+    /// have deleted a part of the consumer, such as a binding.
     async fn check(&mut self) -> Result<SourceBacklog, BrokerError> {
-        let backlog = checks::observe(&self.store, &self.broker, &mut self.spec, true).await?;
+        let backlog =
+            checks::observe(&self.store, &self.broker, &mut self.spec, Declared::Before).await?;
         if backlog.is_missing || self.checked_at.elapsed() > Periods::current().source_check {
-            answer(&self.broker, self.broker.declare(&self.spec)).await?;
+            with_time_limit(&self.broker, self.broker.declare(&self.spec)).await?;
             self.checked_at = Instant::now();
         }
-        self.watch.observe(&backlog);
-        if self.watch.needs_new_source() {
+        self.watchdog.observe(&backlog);
+        if self.watchdog.needs_new_source() {
             self.close_source().await;
         }
         let now = self.level().await?.read_at;
@@ -152,8 +163,8 @@ impl Reader {
         Ok(backlog)
     }
 
-    /// The next messages. None if the source has had none for some seconds.
-    async fn next(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
+    /// Receives the next messages, and opens the source first if necessary. The result is empty after [`MAX_WAIT`].
+    async fn next_messages(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
         let source = match &mut self.source {
             Some(source) => source,
             empty @ None => {
@@ -161,25 +172,29 @@ impl Reader {
                     .await
                     .map_err(broker_error)?;
                 let age = self.created_at.elapsed();
-                // The subscription has checked that the broker remembers the consumer.
+                // The subscription checked at its start that the broker remembers the consumer's position. That check
+                // is repeated only if the position can have expired since.
                 if age > Periods::current().position_expiry {
                     let consumer = checks::consumer(&self.store, &self.spec);
                     let handled = self.store.handled(consumer).await.map_err(broker_error)?;
-                    // Not the latest row: after a pause, the handlers take messages from the queue before the source is open.
+                    // The latest inbox row says nothing about the broker: after a pause, the handlers take messages from
+                    // the queue before the source is open. So the oldest row counts.
                     self.spec.idle_for = handled.map(|ages| ages.oldest.min(age));
                 }
-                checks::prepare(&self.store, &self.broker, &mut self.spec, true).await?;
-                empty.insert(answer(&self.broker, self.broker.open(&self.spec)).await?)
+                checks::prepare(&self.store, &self.broker, &mut self.spec, Declared::Before)
+                    .await?;
+                empty.insert(with_time_limit(&self.broker, self.broker.open(&self.spec)).await?)
             }
         };
-        let received = timeout_at(next_tick(IDLE), source.receive(max)).await;
+        let received = timeout_at(next_tick(MAX_WAIT), source.receive(max)).await;
         self.idle_at = received.is_err().then(Instant::now);
         match received {
-            Ok(_) => self.watch.active(),
-            Err(_) => self.watch.idle(),
+            Ok(_) => self.watchdog.set_active(),
+            Err(_) => self.watchdog.set_idle(),
         }
         let mut messages = received.unwrap_or_else(|_| Ok(Vec::new()))?;
-        // A source can skip the messages of a subject that was added meanwhile. The next source reads all of them again, in order.
+        // If a subject was added meanwhile, this source can have skipped its messages. `level` then closes the source,
+        // and this page is dropped, so that the next source reads all messages again in their order.
         self.level().await?;
         if self.source.is_none() {
             messages.clear();
@@ -189,14 +204,14 @@ impl Reader {
 
     async fn close_source(&mut self) {
         if let Some(source) = self.source.take() {
-            // The broker also returns the messages when the connection ends.
+            // A time-out is harmless, because the broker also takes the messages back when the connection ends.
             let _ = timeout(CLOSE_TIMEOUT, source.close()).await;
         }
     }
 }
 
 #[async_trait]
-impl Input for Reader {
+impl Input for SourceReader {
     fn page_size(&self) -> usize {
         PAGE
     }
@@ -206,36 +221,37 @@ impl Input for Reader {
             return Err(error);
         }
         let mut caught_up = false;
-        if self.watch.is_idle() || self.checked_at.elapsed() > Periods::current().source_check {
+        if self.watchdog.is_idle() || self.checked_at.elapsed() > Periods::current().source_check {
             caught_up = self.check().await?.pending == 0;
         }
-        let Some(level) = self.room(max).await? else {
-            self.watch.active();
-            return Ok(Received::Messages {
+        let Some(level) = self.wait_for_room(max).await? else {
+            self.watchdog.set_active();
+            return Ok(Received::Page(ReceivedPage {
                 messages: Vec::new(),
                 caught_up: false,
-            });
+            }));
         };
         let began = Instant::now();
-        let messages = self.next(max).await?;
-        // Dead letters are identified by their position, and these brokers have none that is unique within a consumer.
+        let messages = self.next_messages(max).await?;
+        // Each message needs a position, by which a dead letter can be identified. These brokers have no position that
+        // is unique within a consumer, so the reader numbers the messages.
         let stream = self.broker.describe().kind;
         let now = level.read_at + began.elapsed();
         let with_position = |mut message| {
             foreign::identify(&mut message);
             self.sequence += 1;
-            // The times are estimates. Replays are sorted by them, so they must not fall.
+            // The time is an estimate, but it must never decrease, because replays are sorted by this time.
             self.stored_at = self
                 .stored_at
                 .max(self.arrivals.of(self.sequence).unwrap_or(now));
             let position = StreamPosition::new(stream.clone(), self.sequence, self.stored_at);
             (message, position)
         };
-        Ok(Received::Messages {
-            // The backlog need not count messages that the source has fetched.
+        Ok(Received::Page(ReceivedPage {
+            // An empty backlog is not enough, because a broker may not count the messages that the source has prefetched.
             caught_up: caught_up && messages.is_empty(),
             messages: messages.into_iter().map(with_position).collect(),
-        })
+        }))
     }
 
     async fn ack(&mut self) {
@@ -250,8 +266,10 @@ impl Input for Reader {
 
     async fn close(&mut self) {
         self.close_source().await;
-        self.watch.reset();
+        self.watchdog.reset();
         self.arrivals = Arrivals::default();
-        (self.ack_error, self.full_since, self.idle_at) = (None, None, None);
+        self.ack_error = None;
+        self.full_since = None;
+        self.idle_at = None;
     }
 }
