@@ -15,9 +15,10 @@ use crate::{
         clock::Clock,
         dialect::{self, Dialect},
         error::refused,
-        pools::{PoolLimits, Pools, is_scattered},
+        pools::{PoolLimits, Pools},
         service::ServiceScope,
         tables::{TableNaming, Tables},
+        upstream::sqlx_pool::has_separate_databases,
     },
     state::{notifier::Notifier, subscriptions::Subscriptions},
     store::{Inner, SeaOrm},
@@ -253,7 +254,7 @@ impl SeaOrmBuilder {
                 "there is no connection, or the feature of its database (`postgres`, `mysql`, `sqlite`) is not enabled. \
                  SeaORM's `MockDatabase` and proxy connections do not work: in tests, connect to `sqlite::memory:`",
             )
-        } else if is_scattered(&self.db) {
+        } else if has_separate_databases(&self.db) {
             Some(
                 "each connection of the pool would open a separate, empty database: use `sqlite::memory:`, which all \
                  connections share, or a pool of one connection",
@@ -265,13 +266,14 @@ impl SeaOrmBuilder {
 
     fn build_with(self, tables: Tables) -> SeaOrm {
         let problem = self.connection_problem();
+        let dialect = self.dialect();
         SeaOrm {
             db: Arc::new(Db {
-                dialect: self.dialect(),
+                dialect,
                 tables: Arc::new(tables),
                 clock: self.clock,
                 service: ServiceScope::default(),
-                connections: Arc::new(Pools::new(self.db, self.limits)),
+                connections: Arc::new(Pools::new(self.db, dialect, self.limits)),
                 single_flight: Arc::default(),
                 problem,
             }),

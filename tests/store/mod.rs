@@ -17,5 +17,6 @@ mod pools;
 pub(crate) mod queues;
 mod read;
 pub(crate) mod support;
+mod upstream;
 mod v1;
 mod versions;

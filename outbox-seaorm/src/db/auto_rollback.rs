@@ -1,13 +1,16 @@
 //! Ends a transaction that SQLite may have rolled back automatically, as it does when its disk is full.
 //!
-//! The driver counts such a transaction as open until a `COMMIT` or `ROLLBACK` succeeds. Later transactions on its connection
-//! would be savepoints, and would keep the write lock after a rollback. So the driver gets an empty transaction to end.
+//! The driver can count such a transaction as open until a `COMMIT` or `ROLLBACK` succeeds. Later transactions on its
+//! connection would then be savepoints, and would keep the write lock after a rollback. So this module gives the driver an
+//! empty transaction to end.
 //!
 //! See <https://sqlite.org/lang_transaction.html#response_to_errors_within_a_transaction>.
 
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 
-/// On other databases, this is SeaORM's `commit`.
+use super::dialect;
+
+/// Commits `tx`, and fails if the database has already rolled it back.
 pub(super) async fn commit(tx: DatabaseTransaction) -> Result<(), DbErr> {
     if is_possible(&tx)
         && let Err(error) = tx.execute_unprepared("COMMIT; BEGIN").await
@@ -18,15 +21,16 @@ pub(super) async fn commit(tx: DatabaseTransaction) -> Result<(), DbErr> {
     tx.commit().await
 }
 
-/// On other databases, this is SeaORM's `rollback`.
+/// Rolls `tx` back, and succeeds even if the database has already done so.
 pub(super) async fn rollback(tx: DatabaseTransaction) -> Result<(), DbErr> {
     if is_possible(&tx) {
-        // This fails if the transaction is still open.
+        // BEGIN fails if the transaction is still open. In both cases, the driver then has a transaction to roll back.
         let _ = tx.execute_unprepared("BEGIN").await;
     }
     tx.rollback().await
 }
 
+/// Returns whether the database of `tx` can roll back automatically.
 pub(super) fn is_possible(tx: &DatabaseTransaction) -> bool {
-    tx.get_database_backend() == DbBackend::Sqlite
+    dialect::of_usable(tx).can_roll_back_unnoticed()
 }

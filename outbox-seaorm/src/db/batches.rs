@@ -1,4 +1,4 @@
-//! Requests that are answered together, since each answer needs a commit.
+//! Collects concurrent requests into batches, so that the requests of a batch share one statement and one commit.
 
 use std::{future::Future, panic::AssertUnwindSafe, time::Duration};
 
@@ -8,20 +8,23 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// A request, and where its answer goes.
-type Request<T, R> = (T, oneshot::Sender<R>);
+struct BatchRequest<T, R> {
+    item: T,
+    reply: oneshot::Sender<R>,
+}
 
-/// The pause after an answer.
+/// The pause after a batch, during which the next batch collects requests.
 #[derive(Clone, Copy)]
-enum Pause {
+enum BatchPause {
     Fixed(Duration),
-    /// The rest of the interval that this function gives for the answer's number of requests.
+    /// The function returns the interval between the starts of two batches, given the size of the first one. The pause is
+    /// what remains of that interval.
     Paced(fn(usize) -> Duration),
 }
 
-/// Collects the requests that arrive while others are being answered.
+/// A handle to a task that answers requests in batches. Requests that arrive during one batch form the next batch.
 #[derive(Debug)]
-pub(crate) struct Batches<T, R>(mpsc::UnboundedSender<Request<T, R>>);
+pub(crate) struct Batches<T, R>(mpsc::UnboundedSender<BatchRequest<T, R>>);
 
 impl<T, R> Clone for Batches<T, R> {
     fn clone(&self) -> Self {
@@ -30,8 +33,8 @@ impl<T, R> Clone for Batches<T, R> {
 }
 
 impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
-    /// Answers up to `limit` requests at a time with `answer`, with a pause in between in which more of them arrive. Ends
-    /// when the last clone is dropped.
+    /// Starts a task that passes up to `limit` requests at a time to `answer`, and sleeps for `pause` after each batch.
+    /// `answer` returns one result per request, in their order. The task ends when the last handle is dropped.
     pub(crate) fn new<F>(
         limit: usize,
         pause: Duration,
@@ -40,10 +43,11 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
     where
         F: Future<Output = Vec<R>> + Send,
     {
-        Self::start(limit, Pause::Fixed(pause), answer)
+        Self::start(limit, BatchPause::Fixed(pause), answer)
     }
 
-    /// The same, with `interval` between the start of an answer and the start of the next one. It gets the answer's number of requests.
+    /// Starts a task as [`new`](Self::new) does, with a pause that depends on the load. `interval` gets the size of a batch,
+    /// and returns the least time from the start of that batch to the start of the next one.
     pub(crate) fn paced<F>(
         limit: usize,
         interval: fn(usize) -> Duration,
@@ -52,34 +56,37 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
     where
         F: Future<Output = Vec<R>> + Send,
     {
-        Self::start(limit, Pause::Paced(interval), answer)
+        Self::start(limit, BatchPause::Paced(interval), answer)
     }
 
     fn start<F>(
         limit: usize,
-        pause: Pause,
+        pause: BatchPause,
         mut answer: impl FnMut(Vec<T>) -> F + Send + 'static,
     ) -> Self
     where
         F: Future<Output = Vec<R>> + Send,
     {
-        let (sender, mut requests) = mpsc::unbounded_channel::<Request<T, R>>();
+        let (sender, mut requests) = mpsc::unbounded_channel::<BatchRequest<T, R>>();
         tokio::spawn(async move {
             let mut batch = Vec::new();
             while requests.recv_many(&mut batch, limit).await > 0 {
-                let (items, answers): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
+                let (items, replies): (Vec<_>, Vec<_>) = batch
+                    .drain(..)
+                    .map(|request| (request.item, request.reply))
+                    .unzip();
                 let began = Instant::now();
                 let count = items.len();
-                // After a panic of the driver nobody gets an answer, and the next requests are answered again.
+                // If the driver panics, this batch gets no answers. The task survives, so that later batches do.
                 let Ok(results) = AssertUnwindSafe(answer(items)).catch_unwind().await else {
                     continue;
                 };
-                for (to, result) in answers.into_iter().zip(results) {
-                    let _ = to.send(result);
+                for (reply, result) in replies.into_iter().zip(results) {
+                    let _ = reply.send(result);
                 }
                 let pause = match pause {
-                    Pause::Fixed(pause) => pause,
-                    Pause::Paced(interval) => interval(count).saturating_sub(began.elapsed()),
+                    BatchPause::Fixed(pause) => pause,
+                    BatchPause::Paced(interval) => interval(count).saturating_sub(began.elapsed()),
                 };
                 if !pause.is_zero() {
                     sleep(pause).await;
@@ -89,10 +96,10 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
         Self(sender)
     }
 
-    /// The answer; `None` if there is none: the runtime has ended, or the driver panicked.
+    /// Submits a request, and waits for its answer. Returns `None` if the tokio runtime has ended, or the driver has panicked.
     pub(crate) async fn ask(&self, item: T) -> Option<R> {
-        let (to, answer) = oneshot::channel();
-        self.0.send((item, to)).ok()?;
+        let (reply, answer) = oneshot::channel();
+        self.0.send(BatchRequest { item, reply }).ok()?;
         answer.await.ok()
     }
 }

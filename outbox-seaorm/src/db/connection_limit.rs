@@ -1,71 +1,98 @@
-//! Compares the connections that a process can need with the database's limits.
+//! Compares the connections that a process can need with the database's limits, for the health report.
 
 use std::sync::Once;
 
 use outbox_core::error::StoreError;
-use sea_orm::DbBackend;
 
-use super::{
-    Db,
-    clock::Clock,
-    pools::server_limits::{MYSQL, POSTGRES},
-};
+use super::{Db, clock::Clock, pools::ConnectionUsage};
 
 const READ: &str = "read the database's connection limit";
 const REMEDY: &str =
     "raise the limit, or lower `max_connections` in `SeaOrm::builder` or in the application's pool";
-/// A process without a heartbeat for so many microseconds has ended.
-const SILENT: i64 = 60_000_000;
+/// A process counts as ended when its last heartbeat is this old.
+const HEARTBEAT_EXPIRY_MICROS: i64 = 60_000_000;
+
+/// One of the database's limits on connections, such as that of the server or of the role.
+struct ConnectionLimit {
+    name: String,
+    /// The value of the limit. It is zero or negative if the limit is not set.
+    allowed: i64,
+    /// The open connections that count towards the limit, including those of this process.
+    used: i64,
+}
+
+impl ConnectionLimit {
+    /// Returns the problem if this process's maximum does not fit beside the open connections of others.
+    fn problem(&self, own: &ConnectionUsage) -> Option<String> {
+        let Self {
+            name,
+            allowed,
+            used,
+        } = self;
+        let others = (used - i64::from(own.open)).max(0);
+        let need = i64::from(own.max);
+        if others + need <= *allowed {
+            return None;
+        }
+        Some(format!(
+            "{name} allows {allowed} connections, others have {others}, and this process can need {need}: {REMEDY}"
+        ))
+    }
+}
 
 /// Returns the problem if this process's maximum does not fit beside the connections that are open now.
 ///
-/// The first call also warns if the maxima of all processes do not fit. That is no problem of health, because processes
-/// rarely reach their maxima together.
+/// The first call also logs a warning if the maxima of all processes together do not fit. The health report does not show
+/// that case, because processes rarely reach their maxima at the same time.
 pub(crate) async fn check(db: &Db, warning: &Once) -> Result<Option<String>, StoreError> {
-    let sql = match db.dialect().backend() {
-        DbBackend::Postgres => POSTGRES,
-        DbBackend::MySql => MYSQL,
-        _ => return Ok(None),
-    };
-    let limits = db
-        .fetch(READ, db.sql(sql, vec![]), |row| {
-            Ok((
-                row.get::<String>("name")?,
-                row.get::<i64>("allowed")?,
-                row.get::<i64>("used")?,
-            ))
-        })
-        .await?;
-    let lowest = limits
-        .iter()
-        .filter(|limit| limit.1 > 0)
-        .min_by_key(|limit| limit.1);
-    if let Some((name, limit, _)) = lowest.filter(|_| !warning.is_completed()) {
+    let limits = read_limits(db).await?;
+    if !warning.is_completed()
+        && let Some(lowest) = limits.iter().min_by_key(|limit| limit.allowed)
+    {
         let maxima = maxima(db).await?;
-        let (processes, sum) = (maxima.len(), maxima.iter().sum::<i64>());
-        warning.call_once(|| {
-            if processes > 1 && sum > *limit {
-                tracing::warn!("{name} allows {limit} connections, and the {processes} processes of this database can need {sum}: {REMEDY}");
-            }
-        });
+        warning.call_once(|| warn_if_exceeded(lowest, &maxima));
     }
-    let (own, need) = db.connections.usage();
-    // The most specific limit comes last.
-    Ok(limits.into_iter().rev().find_map(|(name, limit, open)| {
-        let others = (open - i64::from(own)).max(0);
-        (limit > 0 && others + i64::from(need) > limit).then(|| {
-            format!(
-                "{name} allows {limit} connections, others have {others}, and this process can need {need}: {REMEDY}"
-            )
-        })
-    }))
+    let own = db.connections.usage();
+    // The most specific limit comes last in the list, and is the one to report.
+    Ok(limits.iter().rev().find_map(|limit| limit.problem(&own)))
 }
 
-/// The most connections of each running process that uses no pooler.
+/// Reads the limits that are set.
+async fn read_limits(db: &Db) -> Result<Vec<ConnectionLimit>, StoreError> {
+    let Some(sessions) = db.dialect().sessions() else {
+        return Ok(Vec::new());
+    };
+    let query = db.sql(sessions.connection_limits(), vec![]);
+    let mut limits = db
+        .fetch(READ, query, |row| {
+            Ok(ConnectionLimit {
+                name: row.get("name")?,
+                allowed: row.get("allowed")?,
+                used: row.get("used")?,
+            })
+        })
+        .await?;
+    limits.retain(|limit| limit.allowed > 0);
+    Ok(limits)
+}
+
+fn warn_if_exceeded(limit: &ConnectionLimit, maxima: &[i64]) {
+    let ConnectionLimit { name, allowed, .. } = limit;
+    let processes = maxima.len();
+    let sum: i64 = maxima.iter().sum();
+    if processes > 1 && sum > *allowed {
+        tracing::warn!(
+            "{name} allows {allowed} connections, and the {processes} processes of this database can need {sum}: {REMEDY}"
+        );
+    }
+}
+
+/// Reads the maximum of connections of each running process that uses no pooler.
 async fn maxima(db: &Db) -> Result<Vec<i64>, StoreError> {
     let dialect = db.dialect();
     let sql = format!(
-        "SELECT DISTINCT pool_id, max_connections FROM {} WHERE max_connections > 0 AND stopped_at IS NULL AND {} - {} < {SILENT}",
+        "SELECT DISTINCT pool_id, max_connections FROM {} \
+         WHERE max_connections > 0 AND stopped_at IS NULL AND {} - {} < {HEARTBEAT_EXPIRY_MICROS}",
         db.tables().process,
         dialect.micros(&dialect.now(&Clock::Database)),
         dialect.micros("heartbeat_at")

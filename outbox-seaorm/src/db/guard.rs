@@ -1,22 +1,22 @@
-//! Our own transactions. They are guarded by a savepoint.
+//! Begins and commits transactions, and guards them with a savepoint so that a commit cannot report a false success.
 //!
-//! SeaORM's `commit()` says `Ok` and commits nothing if a nested transaction is still alive, and on
-//! PostgreSQL if an earlier statement's error was swallowed; MySQL ends a transaction at a deadlock
-//! and then commits what follows statement by statement. So a savepoint is set right after BEGIN
-//! and released right before COMMIT:
+//! SeaORM's `commit()` returns `Ok` and commits nothing if a nested transaction is still alive. On PostgreSQL, it does so
+//! too if the error of an earlier statement was ignored. MySQL ends a transaction at a deadlock, and then commits each
+//! later statement separately. So outbox sets a savepoint, the *guard*, right after BEGIN, and releases it right before
+//! COMMIT:
 //!
 //! | what happened | what fails |
 //! |---|---|
-//! | a statement failed on PostgreSQL, its error was swallowed | RELEASE, with 25P02 |
+//! | a statement failed on PostgreSQL, and its error was ignored | RELEASE, with 25P02 |
 //! | a deadlock ended the transaction on MySQL | RELEASE, with 1305 |
 //! | the handler committed, rolled back, or ran DDL on MySQL | RELEASE |
-//! | a nested transaction is still alive | RELEASE takes its savepoint along, so SeaORM's `commit()`, which would release that one, fails |
+//! | a nested transaction is still alive | SeaORM's `commit()`, because RELEASE has also removed the nested savepoint |
 //!
-//! Most transactions of `bus.begin()` need no savepoint: see [`unguarded`](super::unguarded).
+//! Most transactions of `bus.begin()` need no guard: see [`unguarded`](super::unguarded).
 //!
-//! Begin and commit run to their end even if their caller is cancelled: a cancelled BEGIN leaves a
-//! pooled connection of MySQL inside a transaction (sqlx 0.9.1), and a caller's time-out must not cut a COMMIT. Only the
-//! store's statement time-out ends the wait for them, and outbox's pools then close the connection.
+//! BEGIN and COMMIT run to completion even if their caller is cancelled. A cancelled BEGIN would leave a pooled connection
+//! to MySQL inside a transaction, and a caller's time-out must not interrupt a COMMIT. Only the store's statement time-out
+//! ends the wait for them, and outbox's pools then close the connection.
 
 use std::sync::Arc;
 
@@ -26,31 +26,41 @@ use outbox_core::{
     failpoint::Failpoint,
 };
 use sea_orm::{
-    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, IsolationLevel,
-    RuntimeErr, SqliteTransactionMode, TransactionOptions, TransactionTrait,
+    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, IsolationLevel, RuntimeErr,
+    TransactionOptions, TransactionTrait,
 };
 
 use crate::db::{
-    auto_rollback,
+    auto_rollback, dialect,
     error::{Code, DatabaseError, code, failed, kind, was_answered},
-    pools::{PoolRole, Pools, Sessions},
-    rollback::end,
-    uncancelled::{Panicked, persistent},
+    pools::{PoolRole, Pools, SessionFilter},
+    rollback,
+    uncancelled::{DriverPanic, run_to_completion},
+    upstream::NestedSavepoint,
 };
 
+/// The operation that errors of a BEGIN name.
 pub(crate) const BEGIN: &str = "begin a transaction";
+/// The operation that errors of a COMMIT name.
 pub(crate) const COMMIT: &str = "commit a transaction";
+/// The statement that sets the guard.
 pub(crate) const SAVEPOINT: &str = "SAVEPOINT outbox_guard";
+/// The statement that removes the guard. It fails if the guarded transaction has ended.
 pub(crate) const RELEASE: &str = "RELEASE SAVEPOINT outbox_guard";
 
-/// A transaction, and its session if that serves no other client.
-pub(crate) type Begun = (DatabaseTransaction, Option<Sessions>);
+/// A transaction that has just begun on one of the store's connections.
+pub(crate) struct BegunTransaction {
+    pub(crate) tx: DatabaseTransaction,
+    /// The transaction's session on the server. It is `None` if the session also serves other clients, and on SQLite.
+    pub(crate) session: Option<SessionFilter>,
+}
 
+/// Begins a transaction on the user's pool `db`, and runs the statement `guard` in it.
 pub(crate) async fn begin(
     db: DatabaseConnection,
     guard: Option<&'static str>,
 ) -> Result<DatabaseTransaction, StoreError> {
-    let begun = persistent(async move {
+    let begun = run_to_completion(async move {
         let tx = db.begin_with_options(options(&db, None)).await?;
         if let Some(guard) = guard {
             tx.execute_unprepared(guard).await?;
@@ -58,33 +68,46 @@ pub(crate) async fn begin(
         Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
         Ok(tx)
     });
-    ended(begun.await).map_err(|error| failed(BEGIN, &error))
+    panic_as_error(begun.await).map_err(|error| failed(BEGIN, &error))
 }
 
-/// Begins a transaction whose first statement will set the guard.
+/// Begins a transaction on the handlers' pool. The caller sets the guard, and can send more statements along with it.
 pub(crate) async fn begin_unguarded(
     pools: Arc<Pools>,
     isolation: Option<IsolationLevel>,
-) -> Result<Begun, StoreError> {
-    let begun = begin_alive(pools, PoolRole::Handlers, isolation).await;
-    let tx = begun.map_err(|error| failed(BEGIN, &error))?;
+) -> Result<BegunTransaction, StoreError> {
+    let begun = begin_on_live_connection(pools, PoolRole::Handlers, isolation)
+        .await
+        .map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
-    Ok(tx)
+    Ok(begun)
 }
 
-/// Begins a transaction. A connection that turns out to be dead is passed over for the next one.
-async fn begin_alive(
+/// Begins a transaction on the pool of `role`. If a connection proves dead, tries the next one. After a restart of the
+/// server, all connections of the pool are dead.
+async fn begin_on_live_connection(
     pools: Arc<Pools>,
     role: PoolRole,
     isolation: Option<IsolationLevel>,
-) -> Result<Begun, DbErr> {
-    let (mut dead, most) = (0, pools.size(role));
+) -> Result<BegunTransaction, DbErr> {
+    let mut dead_connections = 0;
     loop {
-        let (db, session) = pools.acquire_with_session(role).await?;
+        let acquired = pools.acquire_with_session(role).await?;
+        let db = acquired.db;
         let begin = async move { db.begin_with_options(options(&db, isolation)).await };
-        match uncancelled(pools.limited(None, begin)).await {
-            Err(error) if dead < most && lost_its_connection(&error) => dead += 1,
-            begun => return Ok((begun?, session)),
+        match uncancelled(pools.bounded_detached(None, begin)).await {
+            Ok(tx) => {
+                // `db` has been dropped, so only the transaction keeps the connection from returning to the pool.
+                if let Some(attachment) = &acquired.attachment {
+                    attachment.check()?;
+                }
+                let session = acquired.session;
+                return Ok(BegunTransaction { tx, session });
+            }
+            Err(error) if dead_connections < pools.size(role) && lost_its_connection(&error) => {
+                dead_connections += 1;
+            }
+            Err(error) => return Err(error),
         }
     }
 }
@@ -100,117 +123,123 @@ pub(crate) async fn set(
     }
 }
 
-/// Whether it was an open connection that failed, and not the attempt to get one.
+/// Returns whether `error` shows that an open connection has broken. A failure to get a connection does not count.
 pub(crate) fn lost_its_connection(error: &DbErr) -> bool {
     kind(error) == Some(StoreErrorKind::Unavailable)
         && !matches!(error, DbErr::ConnectionAcquire(_) | DbErr::Conn(_))
 }
 
-/// A transaction of the framework's own, without a guard as nobody else uses it.
+/// Begins a transaction on the system's pool at READ COMMITTED, and runs `settings` in it. The transaction needs no guard,
+/// because no code of the user runs in it.
 pub(crate) async fn begin_plain(
     pools: Arc<Pools>,
     settings: Option<String>,
 ) -> Result<DatabaseTransaction, DbErr> {
-    // READ COMMITTED is PostgreSQL's default, so a statement that sets it is rarely needed there.
-    let isolation = match pools.user().get_database_backend() {
-        DbBackend::MySql => Some(IsolationLevel::ReadCommitted),
-        _ => None,
+    let dialect = pools.dialect();
+    let begin = begin_on_live_connection(
+        Arc::clone(&pools),
+        PoolRole::System,
+        dialect.system_isolation(),
+    );
+    let tx = begin.await?.tx;
+    let Some(settings) = settings else {
+        return Ok(tx);
     };
-    let (tx, _) = begin_alive(Arc::clone(&pools), PoolRole::System, isolation).await?;
-    if let Some(settings) = settings {
-        let settings = pools.lock_timeout().unwrap_or_default() + &settings;
-        let rows = tx.execute_unprepared(&settings).await?.rows_affected();
-        if rows == 0 && tx.get_database_backend() == DbBackend::Postgres {
-            let again = format!("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED; {settings}");
-            tx.execute_unprepared(&again).await?;
-        }
+    let sql = pools.lock_timeout().unwrap_or_default() + &settings;
+    let rows = tx.execute_unprepared(&sql).await?.rows_affected();
+    // On PostgreSQL, the settings return no row if the server has another default isolation level.
+    if rows == 0
+        && let Some(restart) = dialect.restart_at_read_committed()
+    {
+        tx.execute_unprepared(&format!("{restart}; {sql}")).await?;
     }
     Ok(tx)
 }
 
-/// Runs `work` to its end, even if the caller is cancelled.
+/// Runs `work` to completion, even if the caller is cancelled. A panic of the driver becomes an error.
 pub(crate) async fn uncancelled<T: Send + 'static>(
     work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
 ) -> Result<T, DbErr> {
-    ended(persistent(work).await)
+    panic_as_error(run_to_completion(work).await)
 }
 
-fn ended<T>(work: Result<Result<T, DbErr>, Panicked>) -> Result<T, DbErr> {
-    work.unwrap_or_else(|error| Err(DbErr::Exec(RuntimeErr::Internal(error.to_string()))))
+fn panic_as_error<T>(done: Result<Result<T, DbErr>, DriverPanic>) -> Result<T, DbErr> {
+    done.unwrap_or_else(|panic| Err(DbErr::Exec(RuntimeErr::Internal(panic.to_string()))))
 }
 
-/// SQLite: a transaction that reads first and then writes fails at once if another one has written
-/// meanwhile, so it takes the write lock at its beginning.
 fn options(db: &DatabaseConnection, isolation_level: Option<IsolationLevel>) -> TransactionOptions {
-    let sqlite = db.get_database_backend() == DbBackend::Sqlite;
     TransactionOptions {
         isolation_level,
         access_mode: None,
-        sqlite_transaction_mode: sqlite.then_some(SqliteTransactionMode::Immediate),
+        sqlite_transaction_mode: dialect::of_usable(db).begin_mode(),
     }
 }
 
-/// Runs `last`, which begins with [`RELEASE`], and commits. `reset` undoes the settings that would outlast the transaction.
+/// Runs `last_statements`, which must begin with [`RELEASE`], and commits. `reset` undoes the settings that would outlast
+/// the transaction.
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: DatabaseTransaction,
-    last: String,
+    last_statements: String,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
     let released = async move {
-        let tx = release(tx, &last, reset).await?;
+        let tx = release(tx, &last_statements, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
         Ok(tx)
     };
     commit_after(pools, released, reset).await
 }
 
-/// Commits the transaction that `check` returns.
+/// Runs `check`, and commits the transaction that it returns. Both steps continue if the caller is cancelled.
 pub(super) async fn commit_after(
     pools: &Arc<Pools>,
     check: impl Future<Output = Result<DatabaseTransaction, StoreError>> + Send + 'static,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
     let work = async move {
-        finish(check.await?, reset).await?;
+        let tx = check.await?;
+        send_commit(tx, reset)
+            .await
+            .map_err(|error| commit_failed(&error))?;
         Failpoint::after(|| format!("{COMMIT}: COMMIT")).passed();
         Ok(())
     };
-    // After a time-out or a panic of the driver, the outcome is unknown.
-    let done = uncancelled(pools.limited(None, work.map(Ok))).await;
-    done.map_err(|error| {
-        StoreError::new(
-            StoreErrorKind::CommitUnknown,
-            COMMIT,
-            DatabaseError::from(&error),
-        )
-    })?
+    match uncancelled(pools.bounded_detached(None, work.map(Ok))).await {
+        Ok(committed) => committed,
+        // The work has timed out, or the driver has panicked. The COMMIT may have reached the server.
+        Err(error) => Err(commit_unknown(&error)),
+    }
 }
 
-/// Releases the guard: fails if the transaction is not the open one that was begun.
+/// Runs `sql`, which releases the guard. Rolls back and fails if the guarded transaction has ended, or cannot be committed.
 async fn release(
     tx: DatabaseTransaction,
     sql: &str,
     reset: Option<&str>,
 ) -> Result<DatabaseTransaction, StoreError> {
     if let Err(error) = tx.execute_unprepared(sql).await {
-        let _ = end(tx, reset).await;
+        let _ = rollback::end(tx, reset).await;
         return Err(not_released(&error));
     }
-    // With a `reset`, the COMMIT is not SeaORM's, and would also commit a nested transaction.
-    if tx.get_database_backend() != DbBackend::Sqlite && reset.is_none() {
+    // Usually SeaORM's `commit()` detects an open nested transaction. Two cases need an earlier check. With a `reset`,
+    // outbox sends the COMMIT itself, which would also commit the nested transaction. With a single writer, a nested
+    // transaction that is never dropped would hold the only write lock forever.
+    let must_check_nested = reset.is_some() || dialect::of_usable(&tx).has_single_writer();
+    if !must_check_nested {
         return Ok(tx);
     }
     let error = match has_nested(&tx).await {
         Ok(false) => return Ok(tx),
-        Ok(true) => lost(),
+        Ok(true) => nested_still_alive(),
         Err(error) => failed(COMMIT, &error),
     };
-    let _ = end(tx, reset).await;
+    let _ = rollback::end(tx, reset).await;
     Err(error)
 }
 
-/// The error of a check before the COMMIT.
+/// Converts the error of a check before the COMMIT. Unless the connection has failed, the check has found that the
+/// transaction is lost.
 pub(super) fn not_released(error: &DbErr) -> StoreError {
     match kind(error) {
         Some(StoreErrorKind::Unavailable) => failed(COMMIT, error),
@@ -222,48 +251,51 @@ pub(super) fn not_released(error: &DbErr) -> StoreError {
     }
 }
 
-/// Whether a nested transaction is alive: then the next one is not the first. On SQLite this is
-/// asked before the COMMIT, since one that is never dropped would hold the only write lock for
-/// ever; there are no round trips that it could cost.
+/// Returns whether a nested transaction is alive. The guard must have been released, which has removed the savepoints of
+/// all nested transactions.
+///
+/// sqlx names a savepoint by its depth. So the probe's savepoint has the outermost name only if sqlx counts no other
+/// nested transaction.
 async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     let probe = tx.begin().await?;
-    let first = tx
-        .execute_unprepared("ROLLBACK TO SAVEPOINT _sqlx_savepoint_1")
+    let probe_is_outermost = tx
+        .execute_unprepared(NestedSavepoint::ROLL_BACK_TO_OUTERMOST)
         .await
         .is_ok();
     probe.commit().await?;
-    Ok(!first)
+    Ok(!probe_is_outermost)
 }
 
-async fn finish(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), StoreError> {
-    let commit = async {
-        // In one message, so that the idle limit holds for as long as the locks.
-        if let Some(reset) = reset {
-            tx.execute_unprepared(&format!("{reset}; COMMIT")).await?;
-        }
-        auto_rollback::commit(tx).await
-    };
-    commit
-        .await
-        .map_err(|error| match (code(&error), kind(&error)) {
-            // No such savepoint: SeaORM tried to release that of a nested transaction.
-            (Some(Code::Postgres(code)), _) if code == "3B001" => lost(),
-            (Some(Code::MySql(1305)), _) => lost(),
-            (_, Some(StoreErrorKind::Unavailable)) => StoreError::new(
-                StoreErrorKind::CommitUnknown,
-                COMMIT,
-                DatabaseError::from(&error),
-            ),
-            _ if was_answered(&error) => failed(COMMIT, &error),
-            _ => StoreError::new(
-                StoreErrorKind::CommitUnknown,
-                COMMIT,
-                DatabaseError::from(&error),
-            ),
-        })
+async fn send_commit(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), DbErr> {
+    // The reset removes the idle limit, so it goes in one message with the COMMIT. Otherwise a process that froze between
+    // the two would keep its locks without a limit.
+    if let Some(reset) = reset {
+        tx.execute_unprepared(&format!("{reset}; COMMIT")).await?;
+    }
+    auto_rollback::commit(tx).await
 }
 
-fn lost() -> StoreError {
-    let why = DatabaseError::text("a nested transaction was still alive");
-    StoreError::new(StoreErrorKind::TransactionLost, COMMIT, why)
+/// Converts the error of a COMMIT. The outcome is known only if the server has refused the COMMIT.
+fn commit_failed(error: &DbErr) -> StoreError {
+    match (code(error), kind(error)) {
+        // These codes mean that a savepoint does not exist. SeaORM has tried to release that of a nested transaction.
+        (Some(Code::Postgres(code)), _) if code == "3B001" => nested_still_alive(),
+        (Some(Code::MySql(1305)), _) => nested_still_alive(),
+        (_, Some(StoreErrorKind::Unavailable)) => commit_unknown(error),
+        _ if was_answered(error) => failed(COMMIT, error),
+        _ => commit_unknown(error),
+    }
+}
+
+fn commit_unknown(error: &DbErr) -> StoreError {
+    StoreError::new(
+        StoreErrorKind::CommitUnknown,
+        COMMIT,
+        DatabaseError::from(error),
+    )
+}
+
+fn nested_still_alive() -> StoreError {
+    let cause = DatabaseError::text("a nested transaction was still alive");
+    StoreError::new(StoreErrorKind::TransactionLost, COMMIT, cause)
 }

@@ -1,4 +1,4 @@
-//! The database of a store, and how statements run outside a transaction.
+//! The handle through which the store reaches its database. It builds statements, and runs them outside a transaction.
 
 use std::{
     fmt,
@@ -11,7 +11,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
 };
-use sea_orm::{ConnectionTrait, DbBackend, DbErr, ExecResult, QueryResult, Statement, Value};
+use sea_orm::{ConnectionTrait, DbErr, ExecResult, QueryResult, Statement, Value};
 use tokio::time::Instant;
 
 use super::{
@@ -37,12 +37,12 @@ pub struct Db {
     pub(crate) service: ServiceScope,
     pub(crate) connections: Arc<Pools>,
     pub(crate) single_flight: Arc<SingleFlight>,
-    /// Why the connection cannot be used.
+    /// The reason why the user's connection cannot be used, if there is one.
     pub(crate) problem: Option<&'static str>,
 }
 
 impl Db {
-    /// Refuses a connection that cannot be used.
+    /// Fails with a configuration error if the user's connection cannot be used.
     pub(crate) fn check_connection(&self, operation: &'static str) -> Result<(), StoreError> {
         match self.problem {
             Some(problem) => Err(refused(StoreErrorKind::Configuration, operation, problem)),
@@ -58,27 +58,28 @@ impl Db {
         &self.tables
     }
 
+    /// Returns the SQL expression for the present time.
     pub(crate) fn now(&self) -> String {
         self.dialect.now(&self.clock)
     }
 
-    /// The present, for a condition on an indexed column.
+    /// Returns the expression for the start of the statement. Unlike [`now`](Self::now), it can limit an index scan.
     pub(crate) fn statement_time(&self) -> String {
         self.dialect.statement_time(&self.clock)
     }
 
-    /// The expression for the moment that lies as far ahead as a parameter says, in microseconds.
+    /// Returns the expression for the present time plus a parameter, which gives microseconds.
     pub(crate) fn later(&self) -> String {
         self.dialect().add_micros(&self.now(), "?")
     }
 
-    /// The expression for the time that a parameter gives in microseconds since 1970.
+    /// Returns the expression that turns a parameter into a time. The parameter gives microseconds since 1970.
     pub(crate) fn time_parameter(&self) -> String {
         let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
         self.dialect().add_micros(&self.dialect().now(&epoch), "?")
     }
 
-    /// The expression for `time` in microseconds since 1970. NULL if `time` is.
+    /// Returns the expression for `time` in microseconds since 1970. Its value is NULL if `time` is NULL.
     pub(crate) fn micros(&self, time: &str) -> String {
         format!(
             "CASE WHEN {time} IS NOT NULL THEN {} END",
@@ -86,7 +87,7 @@ impl Db {
         )
     }
 
-    /// The expression for the microseconds since `time`. NULL if `time` is.
+    /// Returns the expression for the microseconds since `time`. Its value is NULL if `time` is NULL.
     pub(crate) fn age(&self, time: &str) -> String {
         format!(
             "({} - {})",
@@ -95,6 +96,7 @@ impl Db {
         )
     }
 
+    /// Returns the outbox table of `target`.
     pub(crate) fn outbox(
         &self,
         target: &str,
@@ -102,20 +104,22 @@ impl Db {
     ) -> Result<&Table, StoreError> {
         self.tables().outbox(target).ok_or_else(|| {
             let target: String = target.chars().take(80).collect();
-            let message = format!("the store does not know the target {target:?}: add `.target({target:?})` to its builder");
+            let message = format!(
+                "the store does not know the target {target:?}: add `.target({target:?})` to its builder"
+            );
             refused(StoreErrorKind::Configuration, operation, message)
         })
     }
 
-    /// A statement that all databases understand, with `?` for parameters.
+    /// Builds a statement from SQL that all databases understand, with `?` for parameters.
     pub(crate) fn sql(&self, sql: &str, values: Vec<Value>) -> Statement {
         dialect::portable(self.dialect().backend(), sql, values)
     }
 
     /// Runs a statement outside any transaction, on the system pool.
     ///
-    /// If the database's encoding lacks a character, the texts are stored as ASCII. Such a statement records an error or a
-    /// dead letter, and would fail with each retry.
+    /// If the database's encoding lacks a character of a text parameter, the statement runs again with all texts as ASCII.
+    /// Such a text is part of an error or a dead letter, which could otherwise never be recorded.
     pub(crate) async fn execute(
         &self,
         operation: &'static str,
@@ -177,7 +181,7 @@ impl Db {
         read_all(&rows, read).map_err(|error| failed(operation, &error))
     }
 
-    /// The same for a query with at most one row.
+    /// Runs a query that returns at most one row, and converts the row with `read`.
     pub(crate) async fn fetch_one<T>(
         &self,
         operation: &'static str,
@@ -200,54 +204,63 @@ impl Db {
         read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
     ) -> Result<SharedRow<T>, StoreError> {
         let query = || {
-            let (db, statement) = (self.clone(), self.sql(sql, vec![]));
+            let db = self.clone();
+            let statement = self.sql(sql, vec![]);
             async move {
                 let rows = db.query(operation, statement).await?;
-                let names = read_all(&rows, |row| row.get::<String>("name"));
-                let names = names.map_err(|error| failed(operation, &error))?;
+                let names = read_all(&rows, |row| row.get::<String>("name"))
+                    .map_err(|error| failed(operation, &error))?;
                 Ok(names.into_iter().zip(rows).collect())
             }
             .boxed()
         };
-        let key = (operation, self.service.name().unwrap_or_default());
-        let (rows, began) = self.single_flight.get(key, after, query).await?;
-        let found = read_all(
-            rows.get(name).map(std::slice::from_ref).unwrap_or_default(),
-            read,
-        );
+        let service = self.service.name().unwrap_or_default();
+        let shared = self
+            .single_flight
+            .get(operation, service, after, query)
+            .await?;
+        let own_row = shared
+            .rows
+            .get(name)
+            .map(std::slice::from_ref)
+            .unwrap_or_default();
+        let mut found = read_all(own_row, read).map_err(|error| failed(operation, &error))?;
         Ok(SharedRow {
-            row: found.map_err(|error| failed(operation, &error))?.pop(),
-            read_at: began,
+            row: found.pop(),
+            read_at: shared.began,
         })
     }
 
-    /// Runs an INSERT as [`execute`](Self::execute) does. `false` if it inserts nothing, or a row has the same `key`.
+    /// Runs an INSERT as [`execute`](Self::execute) does, and returns whether it has inserted a row. An existing row with the
+    /// same `key` is no error.
     ///
-    /// `key` lists the columns of a unique index. A conflict in another index is an error, for example after a sequence was reset.
+    /// `key` lists the columns of a unique index. On PostgreSQL, a conflict in another index is an error. That happens, for
+    /// example, after a sequence was reset.
     pub(crate) async fn insert_new(
         &self,
         operation: &'static str,
         mut insert: Statement,
         key: &str,
     ) -> Result<bool, StoreError> {
-        // PostgreSQL writes each error to its log. The other databases never generate a number that a row has.
-        let is_postgres = insert.db_backend == DbBackend::Postgres;
-        if is_postgres {
-            insert
-                .sql
-                .push_str(&format!(" ON CONFLICT ({key}) DO NOTHING"));
+        let skip_clause = self.dialect().skip_duplicate_key(key);
+        if let Some(clause) = &skip_clause {
+            insert.sql.push(' ');
+            insert.sql.push_str(clause);
         }
         match self.execute(operation, insert).await {
+            Ok(done) => Ok(done.rows_affected() > 0),
+            // A database without the clause never generates a number that a row has, so its duplicate is one of `key`.
             Err(error)
-                if !is_postgres && cause(&error).is_some_and(DatabaseError::is_duplicate) =>
+                if skip_clause.is_none()
+                    && cause(&error).is_some_and(DatabaseError::is_duplicate) =>
             {
                 Ok(false)
             }
-            done => done.map(|done| done.rows_affected() > 0),
+            Err(error) => Err(error),
         }
     }
 
-    /// Changes a row, or inserts it if there is none. `false` if there is one that must not be changed.
+    /// Updates a row, or inserts it if it is missing. Returns `false` if the row exists and the UPDATE's condition excludes it.
     pub(crate) async fn upsert(
         &self,
         operation: &'static str,
@@ -257,25 +270,30 @@ impl Db {
             let done = self.execute(operation, upsert.update.clone()).await?;
             Ok::<_, StoreError>(done.rows_affected() > 0)
         };
-        // Another process may insert the row in between; then the second UPDATE finds it.
-        Ok(update().await?
-            || self
-                .insert_new(operation, upsert.insert.clone(), upsert.key)
-                .await?
-            || update().await?)
+        if update().await? {
+            return Ok(true);
+        }
+        if self
+            .insert_new(operation, upsert.insert.clone(), upsert.key)
+            .await?
+        {
+            return Ok(true);
+        }
+        // Another process may have inserted the row since the first UPDATE.
+        update().await
     }
 
-    /// Runs `work` even if the caller is cancelled.
+    /// Runs `work` to completion or to the statement time-out, even if the caller is cancelled.
     pub(crate) async fn uncancelled<T: Send + 'static>(
         &self,
         operation: &'static str,
         work: impl Future<Output = Result<T, DbErr>> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let work = self.connections.limited(None, work);
+        let work = self.connections.bounded_detached(None, work);
         self.bounded(operation, guard::uncancelled(work)).await
     }
 
-    /// Waits for an answer, but not for ever.
+    /// Waits for `work` for at most the statement time-out, and converts its error.
     pub(crate) async fn bounded<T>(
         &self,
         operation: &'static str,
@@ -299,7 +317,7 @@ pub(crate) struct SharedRow<T> {
     pub(crate) read_at: Instant,
 }
 
-/// The UPDATE of a row, and the INSERT if there is none.
+/// The statements of [`Db::upsert`]: an UPDATE of one row, and an INSERT for the case that the row is missing.
 pub(crate) struct Upsert {
     pub(crate) update: Statement,
     pub(crate) insert: Statement,
@@ -307,7 +325,7 @@ pub(crate) struct Upsert {
     pub(crate) key: &'static str,
 }
 
-/// The name of a statement for a test that kills the process after it.
+/// Returns the name of the failpoint after a statement. Crash tests kill the process at each failpoint.
 pub(crate) fn step(operation: &str, statement: &Statement) -> String {
     let verb = statement.sql.split_whitespace().next().unwrap_or_default();
     format!("{operation}: {verb}")

@@ -6,16 +6,19 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
 };
-use sea_orm::{DatabaseTransaction, DbBackend, DbErr, IsolationLevel};
+use sea_orm::{DatabaseTransaction, DbErr, IsolationLevel};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     Db,
     error::{overdue, refused},
-    guard, rollback,
+    guard,
+    pools::Pools,
+    rollback,
 };
 
-/// A transaction that no handler has got yet. If it is dropped, its idle limit does not stay on the connection.
+/// A transaction that has not reached its handler yet. If it is dropped, it also removes its idle limit, which would
+/// otherwise stay on a connection of the user's pool.
 pub(crate) struct ResetOnDrop<'a> {
     db: &'a Db,
     tx: Option<DatabaseTransaction>,
@@ -55,15 +58,15 @@ impl Drop for ResetOnDrop<'_> {
 }
 
 impl Db {
-    /// Begins a transaction on the handlers' connections, whose guard is still to be set.
+    /// Begins a transaction on the handlers' pool. The caller must set the guard.
     pub(crate) async fn begin_handling(
         &self,
         isolation: Option<IsolationLevel>,
-    ) -> Result<guard::Begun, StoreError> {
+    ) -> Result<guard::BegunTransaction, StoreError> {
         let connections = &self.connections;
         let pools = Arc::clone(connections);
         let begin = move || guard::begin_unguarded(Arc::clone(&pools), isolation);
-        let begun = async {
+        let beginning = async {
             if connections.handlers_must_queue() {
                 self.in_turn(begin).await
             } else {
@@ -71,64 +74,41 @@ impl Db {
             }
         };
         let begun = connections
-            .bounded(connections.acquire_timeout(), begun)
+            .bounded(connections.acquire_timeout(), beginning)
             .await;
         begun.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
     }
 
-    /// Runs `begin`. On SQLite, the writers of this process begin in the order of their arrival, and wait for the write
-    /// lock for as long as for a connection.
+    /// Runs `begin`. On SQLite, the writers of this process first queue in the order of their arrival. They wait for the
+    /// write lock for as long as they would wait for a connection.
     pub(crate) async fn in_turn<T: Send + 'static, F>(
         &self,
         begin: impl Fn() -> F + Send + 'static,
     ) -> Result<T, StoreError>
     where
-        F: Future<Output = Result<T, StoreError>> + Send,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        /// A turn ends after this time. A writer that waits for a connection must not block the connection's owner.
-        const TURN: Duration = Duration::from_secs(1);
-        const PAUSE: Duration = Duration::from_millis(5);
-        if self.dialect().backend() != DbBackend::Sqlite {
+        if !self.dialect().has_single_writer() {
             return begin().await;
         }
-        let connections = Arc::clone(&self.connections);
-        // In a separate task. Otherwise a caller that stops polling would block the relay's writes.
-        let waiting = tokio::spawn(async move {
-            let deadline =
-                Instant::now() + connections.acquire_timeout().min(Duration::from_hours(24));
-            loop {
-                let turn = timeout_at(deadline, connections.writer()).await;
-                let mut beginning = pin!(begin());
-                let in_time = timeout(TURN, &mut beginning).await;
-                drop(turn);
-                let begun = match in_time {
-                    Ok(begun) => begun,
-                    Err(_) => beginning.await,
-                };
-                match begun {
-                    Err(error)
-                        if error.kind() == StoreErrorKind::Busy && Instant::now() < deadline =>
-                    {
-                        sleep(PAUSE).await
-                    }
-                    begun => return begun,
-                }
-            }
-        });
+        // The wait runs in a separate task. Otherwise a caller that stops polling would keep its turn, and block the
+        // relay's writes.
+        let waiting = tokio::spawn(queue_and_begin(Arc::clone(&self.connections), begin));
         waiting.await.unwrap_or_else(|_| {
             let message = "the tokio runtime has ended, or the database driver panicked";
             Err(refused(StoreErrorKind::Unavailable, guard::BEGIN, message))
         })
     }
 
-    /// The statement that guards a transaction on the handlers' connections.
+    /// Returns the statement that sets the guard of a transaction on the handlers' pool.
     pub(crate) fn handling_guard(&self) -> &'static str {
         self.dialect().guard(!self.connections.shared())
     }
 
-    /// The statement that removes a handler's idle limit from a connection of the application.
+    /// Returns the statement that removes a handler's idle limit from a connection of the user's pool.
     ///
-    /// On our own connections, the next transaction replaces the limit. If it ends an idle connection, the pool opens another one.
+    /// Outbox's own connections need no reset. The next transaction replaces the limit, and if the limit ends an idle
+    /// connection first, the pool opens another one.
     pub(crate) fn handling_reset(&self) -> Option<&'static str> {
         self.dialect()
             .reset_settings()
@@ -139,12 +119,12 @@ impl Db {
     pub(crate) async fn roll_back(
         &self,
         tx: DatabaseTransaction,
-    ) -> Result<rollback::State, StoreError> {
+    ) -> Result<rollback::StateAtRollback, StoreError> {
         self.roll_back_with(rollback::end(tx, self.handling_reset()))
             .await
     }
 
-    /// Runs `rollback` to its end, even if the caller is cancelled.
+    /// Runs `rollback` to completion, even if the caller is cancelled.
     pub(crate) async fn roll_back_with<T: Send + 'static>(
         &self,
         rollback: impl Future<Output = Result<T, DbErr>> + Send + 'static,
@@ -153,5 +133,36 @@ impl Db {
         let state = self.uncancelled(ROLLBACK, rollback).await?;
         Failpoint::after(|| format!("{ROLLBACK}: ROLLBACK")).passed();
         Ok(state)
+    }
+}
+
+/// Waits for this process's turn to write to SQLite, and runs `begin`. Tries again while the database is busy.
+async fn queue_and_begin<T, F>(pools: Arc<Pools>, begin: impl Fn() -> F) -> Result<T, StoreError>
+where
+    F: Future<Output = Result<T, StoreError>>,
+{
+    /// A writer gives up its turn after this time, and continues to begin. It may be waiting for a connection whose holder
+    /// waits for the next turn.
+    const TURN: Duration = Duration::from_secs(1);
+    const RETRY_PAUSE: Duration = Duration::from_millis(5);
+    /// This cap keeps the deadline from overflowing.
+    const LONGEST_WAIT: Duration = Duration::from_hours(24);
+
+    let deadline = Instant::now() + pools.acquire_timeout().min(LONGEST_WAIT);
+    loop {
+        let turn = timeout_at(deadline, pools.writer()).await;
+        let mut beginning = pin!(begin());
+        let within_turn = timeout(TURN, &mut beginning).await;
+        drop(turn);
+        let begun = match within_turn {
+            Ok(begun) => begun,
+            Err(_) => beginning.await,
+        };
+        match begun {
+            Err(error) if error.kind() == StoreErrorKind::Busy && Instant::now() < deadline => {
+                sleep(RETRY_PAUSE).await
+            }
+            begun => return begun,
+        }
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod guard;
 mod handle;
 pub(crate) mod handler_transaction;
 pub(crate) mod packet;
+mod pool_role;
 pub(crate) mod pools;
 pub(crate) mod public_access;
 pub(crate) mod retry;
@@ -26,5 +27,6 @@ pub(crate) mod tables;
 pub(crate) mod text;
 mod uncancelled;
 pub(crate) mod unguarded;
+pub(crate) mod upstream;
 
 pub(crate) use handle::{Db, SharedRow, Upsert, step};

@@ -11,12 +11,14 @@ use crate::db::{
     pools::{PoolRole, Pools},
 };
 
-/// How often one is tried in all.
+/// A statement that finds the database busy gives up at this try.
 const TRIES: u32 = 4;
 
-/// Runs a statement on the system's connections, and again after a deadlock, if the database was busy, if the
-/// statement has to be prepared again, or if the connection was dead. Then it may have run already, so it must be one
-/// that does no harm twice. An operator may be told that a dead letter was gone.
+/// Runs a statement on the system's pool. Runs it again after a deadlock, if the database was busy, if the statement has to
+/// be prepared again, or if the connection was dead.
+///
+/// A connection can die after the server has run the statement, so the statement must be safe to run twice. The result is
+/// then that of the second run. For example, a repeated DELETE reports that it has found no row.
 pub(crate) async fn retried<T, F>(
     connections: &Pools,
     mut run: impl FnMut(DatabaseConnection) -> F,
@@ -24,23 +26,24 @@ pub(crate) async fn retried<T, F>(
 where
     F: Future<Output = Result<T, DbErr>>,
 {
-    let (mut tries, mut dead) = (0, 0);
+    let mut tries = 0;
+    let mut dead_connections = 0;
     loop {
         tries += 1;
-        let result = run(connections.acquire(PoolRole::System).await?).await;
-        if let Err(error) = &result {
-            connections.replace_if_stale(error);
-        }
-        match result {
-            Err(error) if tries < TRIES && kind(&error) == Some(StoreErrorKind::Busy) => {
-                tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=5) << tries)).await;
-            }
-            Err(error)
-                if dead < connections.size(PoolRole::System) && lost_its_connection(&error) =>
-            {
-                dead += 1
-            }
-            result => return result,
+        let error = match run(connections.acquire(PoolRole::System).await?).await {
+            Ok(result) => return Ok(result),
+            Err(error) => error,
+        };
+        connections.replace_if_stale(&error);
+        if tries < TRIES && kind(&error) == Some(StoreErrorKind::Busy) {
+            // The pause is random, so that two statements that have deadlocked do not meet again.
+            tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=5) << tries)).await;
+        } else if dead_connections < connections.size(PoolRole::System)
+            && lost_its_connection(&error)
+        {
+            dead_connections += 1;
+        } else {
+            return Err(error);
         }
     }
 }

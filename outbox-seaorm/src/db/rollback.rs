@@ -1,126 +1,151 @@
-//! Rolls back a guarded transaction, and leaves its connection outside any transaction.
+//! Rolls a transaction back, and leaves its connection outside any transaction.
 //!
 //! SeaORM's `rollback()` is not enough. While a nested transaction is alive, it only goes back to a savepoint, and keeps
 //! the locks. After the `begin` of a nested transaction was cancelled, it sends nothing.
+//!
+//! So this module sends `ROLLBACK` itself. The driver still counts the transaction and its nested ones as open, and will
+//! send statements to end them. To give those statements something to end, this module begins an empty transaction with
+//! the driver's savepoints: the *placeholder*.
 
 use outbox_core::error::StoreErrorKind;
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, TransactionTrait};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, TransactionTrait};
 
-use crate::db::error::{kind, was_answered};
+use crate::db::{
+    dialect,
+    error::{kind, was_answered},
+    upstream::NestedSavepoint,
+};
 
-/// The errors of a cancelled statement and of a dropped savepoint arrive as the results of the next statements.
+/// The most errors that can arrive late, as the results of later statements. One comes from a cancelled statement, and one
+/// from the rollback of a dropped nested transaction.
 const LATE_ERRORS: usize = 2;
+/// The placeholder has the savepoints of nested transactions up to this depth.
+const DEEPEST_SAVEPOINT: NestedSavepoint = NestedSavepoint { depth: 8 };
 
-/// The state of a transaction before its rollback.
+/// The state in which a rollback has found its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum StateAtRollback {
+    /// The transaction was still open, with its guard.
     Open,
-    /// The driver or a deadlock had ended it, after a statement was cancelled.
+    /// A statement was cancelled, and then the driver or a deadlock ended the transaction.
     Interrupted,
-    /// A statement had ended it.
+    /// A statement had ended the transaction.
     Ended,
 }
 
-/// Rolls back. `reset` undoes the settings that would outlast the transaction.
-pub(crate) async fn end(tx: DatabaseTransaction, reset: Option<&str>) -> Result<State, DbErr> {
-    let state = replace_with_placeholder(&tx).await?;
+/// What [`force_placeholder`] has left on the connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Placeholder {
+    /// The placeholder is open, and the driver will end it.
+    Open,
+    /// The driver no longer counts the transaction as open, so the placeholder has been ended.
+    Ended,
+}
+
+/// Rolls a guarded transaction back. `reset` undoes the settings that would outlast the transaction.
+pub(crate) async fn end(
+    tx: DatabaseTransaction,
+    reset: Option<&str>,
+) -> Result<StateAtRollback, DbErr> {
+    let state = replace_guarded(&tx).await?;
     if let Some(reset) = reset {
         tx.execute_unprepared(reset).await?;
     }
-    tx.rollback().await.map(|()| state)
-}
-
-/// Ends the transaction on the server, and begins an empty one.
-async fn replace_with_placeholder(tx: &DatabaseTransaction) -> Result<State, DbErr> {
-    let placeholder = placeholder(tx.get_database_backend());
-    let if_open = format!("ROLLBACK TO SAVEPOINT outbox_guard; ROLLBACK; {placeholder}");
-    let mut state = State::Ended;
-    if skip_unread_answers(tx).await? == Some(StoreErrorKind::Busy) {
-        state = State::Interrupted;
-    }
-    for _ in 0..=LATE_ERRORS {
-        match refusal(tx, &if_open).await? {
-            None => return Ok(State::Open),
-            Some(error) if kind(&error) == Some(StoreErrorKind::Busy) => state = State::Interrupted,
-            Some(_) => {}
-        }
-    }
-    if !force_placeholder(tx).await? {
-        state = State::Interrupted;
-    }
+    tx.rollback().await?;
     Ok(state)
 }
 
-/// The same for a transaction without a guard.
+/// Ends a guarded transaction on the server, and begins the placeholder.
+async fn replace_guarded(tx: &DatabaseTransaction) -> Result<StateAtRollback, DbErr> {
+    // The first statement fails if the guard is gone, and the server then skips the others.
+    let replace_if_open = format!(
+        "ROLLBACK TO SAVEPOINT outbox_guard; ROLLBACK; {}",
+        placeholder(tx)
+    );
+    // A late error of the kind `Busy` shows that a cancelled statement has met a conflict, such as a deadlock.
+    let mut was_interrupted = skip_unread_answers(tx).await? == Some(StoreErrorKind::Busy);
+    for _ in 0..=LATE_ERRORS {
+        let Some(error) = try_execute(tx, &replace_if_open).await? else {
+            return Ok(StateAtRollback::Open);
+        };
+        was_interrupted |= kind(&error) == Some(StoreErrorKind::Busy);
+    }
+    let placeholder = force_placeholder(tx).await?;
+    if was_interrupted || placeholder == Placeholder::Ended {
+        Ok(StateAtRollback::Interrupted)
+    } else {
+        Ok(StateAtRollback::Ended)
+    }
+}
+
+/// Ends a transaction without a guard on the server, and begins the placeholder.
 pub(super) async fn replace_unguarded(tx: &DatabaseTransaction) -> Result<(), DbErr> {
     skip_unread_answers(tx).await?;
+    // This loop consumes the late errors, which would otherwise hit the statements of `force_placeholder`.
     for _ in 0..LATE_ERRORS {
-        if refusal(tx, "ROLLBACK; BEGIN").await?.is_none() {
+        if try_execute(tx, "ROLLBACK; BEGIN").await?.is_none() {
             break;
         }
     }
     force_placeholder(tx).await.map(drop)
 }
 
-/// Begins the placeholder, whether a transaction is open or not. If the driver no longer counts `tx` as open, it would not end
-/// the placeholder. This then ends it, and returns `false`.
-async fn force_placeholder(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
-    // SQLite refuses a ROLLBACK without a transaction.
-    refusal(tx, "ROLLBACK").await?;
-    refusal(tx, &placeholder(tx.get_database_backend())).await?;
-    let is_counted = is_counted(tx).await?;
-    if !is_counted {
-        refusal(tx, "ROLLBACK").await?;
+/// Begins the placeholder, whether a transaction is open or not. Ends the placeholder again if the driver would not end it.
+async fn force_placeholder(tx: &DatabaseTransaction) -> Result<Placeholder, DbErr> {
+    // The ROLLBACK goes separately, because SQLite refuses it outside a transaction.
+    try_execute(tx, "ROLLBACK").await?;
+    try_execute(tx, &placeholder(tx)).await?;
+    if driver_counts_as_open(tx).await? {
+        return Ok(Placeholder::Open);
     }
-    Ok(is_counted)
+    try_execute(tx, "ROLLBACK").await?;
+    Ok(Placeholder::Ended)
 }
 
-/// Reads the error of a cancelled statement, which SeaORM's rollback would return. For a transaction without nested ones.
+/// Consumes the error of a cancelled statement, which SeaORM's rollback would otherwise return as its own. `tx` must have
+/// no nested transactions.
 pub(super) async fn read_late_error(tx: &DatabaseTransaction) -> Result<(), DbErr> {
     skip_unread_answers(tx).await?;
-    refusal(tx, "ROLLBACK; BEGIN").await.map(drop)
+    try_execute(tx, "ROLLBACK; BEGIN").await.map(drop)
 }
 
-/// Brings a connection to MySQL back in step with its server. Returns the kind of the error that was read.
-///
-/// If a statement is cancelled while it is prepared, sqlx 0.9 takes the description of its parameters for the next result.
-/// It then waits for the end of that result for ever. An error ends each result, so this sends a statement that fails.
+/// Brings the driver back in step with its server after a cancelled statement, on databases that need this. Returns the
+/// kind of the error that the driver has read, which can be a late error of the cancelled statement.
 async fn skip_unread_answers(tx: &DatabaseTransaction) -> Result<Option<StoreErrorKind>, DbErr> {
-    if tx.get_database_backend() != DbBackend::MySql {
+    let Some(failing) = dialect::of_usable(tx).resynchronizing_statement() else {
         return Ok(None);
-    }
-    let error = refusal(tx, "RELEASE SAVEPOINT outbox_none").await?;
+    };
+    let error = try_execute(tx, failing).await?;
     Ok(error.as_ref().and_then(kind))
 }
 
-/// Runs `sql`. Returns the database's error as a value, and fails only if the connection does.
-async fn refusal(tx: &DatabaseTransaction, sql: &str) -> Result<Option<DbErr>, DbErr> {
+/// Runs `sql`. Returns the database's error as a value, and fails only if the connection fails.
+async fn try_execute(tx: &DatabaseTransaction, sql: &str) -> Result<Option<DbErr>, DbErr> {
     match tx.execute_unprepared(sql).await {
         Err(error) if !was_answered(&error) => Err(error),
         result => Ok(result.err()),
     }
 }
 
-/// Whether the driver still counts `tx` as open. If not, a nested transaction is refused, or ends the placeholder.
-async fn is_counted(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
+/// Returns whether the driver still counts `tx` as open. The placeholder must be open.
+///
+/// If the driver counts no transaction, it begins and rolls back the nested one with `BEGIN` and `ROLLBACK`. The database
+/// either refuses that `BEGIN`, or ends the placeholder with all its savepoints.
+async fn driver_counts_as_open(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     let Ok(nested) = tx.begin().await else {
         return Ok(false);
     };
     nested.rollback().await?;
-    Ok(refusal(tx, "ROLLBACK TO SAVEPOINT _sqlx_savepoint_8")
-        .await?
-        .is_none())
+    let error = try_execute(tx, &format!("ROLLBACK TO SAVEPOINT {DEEPEST_SAVEPOINT}")).await?;
+    Ok(error.is_none())
 }
 
-/// Begins an empty transaction in place of the one that was ended, so that SeaORM's count of
-/// transactions still fits, with the savepoints that nested ones may still ask for. Read-only, as
-/// a nested one that lives on must not commit its writes; SQLite has no such transactions.
-fn placeholder(backend: DbBackend) -> String {
-    let begin = match backend {
-        DbBackend::Postgres => "BEGIN READ ONLY",
-        DbBackend::MySql => "START TRANSACTION READ ONLY",
-        _ => "BEGIN",
-    };
-    let savepoints = (1..=8).map(|depth| format!("; SAVEPOINT _sqlx_savepoint_{depth}"));
-    savepoints.fold(begin.to_owned(), |sql, savepoint| sql + &savepoint)
+/// Returns the statements that begin the placeholder. It is read-only where the database allows that, so that a nested
+/// transaction which is still alive cannot commit any writes.
+fn placeholder(tx: &DatabaseTransaction) -> String {
+    let mut sql = dialect::of_usable(tx).begin_read_only().to_owned();
+    for depth in 1..=DEEPEST_SAVEPOINT.depth {
+        sql += &format!("; SAVEPOINT {}", NestedSavepoint { depth });
+    }
+    sql
 }

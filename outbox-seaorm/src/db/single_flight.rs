@@ -1,4 +1,4 @@
-//! Lets the consumers of a process share one query, of which each needs one row.
+//! Lets the consumers of a process share one query, from whose result each consumer needs one row.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -16,66 +16,116 @@ use super::error::{DatabaseError, cause};
 /// The rows of a query, by their column `name`.
 pub(crate) type NamedRows = HashMap<String, QueryResult>;
 
-type Answer = Result<Arc<NamedRows>, (StoreErrorKind, DatabaseError)>;
+type PendingQuery = BoxFuture<'static, Result<NamedRows, StoreError>>;
 
-/// The latest run of each query, by operation and service.
+/// The latest run of each shared query. At most one run of a query is in flight.
 #[derive(Default)]
-pub(crate) struct SingleFlight(Mutex<HashMap<(&'static str, String), Run>>);
+pub(crate) struct SingleFlight(Mutex<HashMap<SharedQueryKey, QueryRun>>);
+
+#[derive(PartialEq, Eq, Hash)]
+struct SharedQueryKey {
+    operation: &'static str,
+    service: String,
+}
+
+/// The result of one run of a shared query.
+pub(crate) struct SharedRows {
+    pub(crate) rows: Arc<NamedRows>,
+    /// The time at which the run began.
+    pub(crate) began: Instant,
+}
+
+/// The parts of a [`StoreError`] that can be cloned for each caller.
+#[derive(Clone)]
+struct SharedFailure {
+    kind: StoreErrorKind,
+    cause: DatabaseError,
+}
 
 #[derive(Clone)]
-struct Run {
+struct QueryRun {
     began: Instant,
-    answer: Shared<BoxFuture<'static, Answer>>,
+    result: Shared<BoxFuture<'static, Result<Arc<NamedRows>, SharedFailure>>>,
+}
+
+/// The run for which a caller waits.
+enum JoinedRun {
+    /// The run has begun late enough, so the caller uses its result.
+    Recent(QueryRun),
+    /// The run has begun too early, and is still in flight. The caller waits for its end before it starts another run.
+    Outdated(QueryRun),
 }
 
 impl SingleFlight {
-    /// Returns the rows of a run that began after `after`, and the time when it began. One run is in flight at a time.
+    /// Returns the rows of a run that began later than `after`. Starts `query` if there is no such run.
     pub(crate) async fn get(
         &self,
-        (operation, service): (&'static str, &str),
+        operation: &'static str,
+        service: &str,
         after: Instant,
-        query: impl Fn() -> BoxFuture<'static, Result<NamedRows, StoreError>>,
-    ) -> Result<(Arc<NamedRows>, Instant), StoreError> {
+        query: impl Fn() -> PendingQuery,
+    ) -> Result<SharedRows, StoreError> {
         loop {
-            let (run, is_recent) = {
-                let (mut runs, key) = (self.0.lock(), (operation, service.to_owned()));
-                let is_useful = |run: &&Run| {
-                    run.answer
-                        .peek()
-                        .is_none_or(|answer| answer.is_ok() && run.began > after)
-                };
-                if let Some(run) = runs.get(&key).filter(is_useful) {
-                    (run.clone(), run.began > after)
-                } else {
-                    let run = Run::start(query());
-                    runs.insert(key, run.clone());
-                    (run, true)
-                }
+            let key = SharedQueryKey {
+                operation,
+                service: service.to_owned(),
             };
-            let answer = run.answer.await;
-            if is_recent {
-                let rows =
-                    answer.map_err(|(kind, cause)| StoreError::new(kind, operation, cause))?;
-                return Ok((rows, run.began));
+            match self.join_or_start(key, after, &query) {
+                JoinedRun::Outdated(run) => drop(run.result.await),
+                JoinedRun::Recent(QueryRun { began, result }) => {
+                    return match result.await {
+                        Ok(rows) => Ok(SharedRows { rows, began }),
+                        Err(failure) => {
+                            Err(StoreError::new(failure.kind, operation, failure.cause))
+                        }
+                    };
+                }
             }
         }
     }
+
+    fn join_or_start(
+        &self,
+        key: SharedQueryKey,
+        after: Instant,
+        query: impl Fn() -> PendingQuery,
+    ) -> JoinedRun {
+        let mut runs = self.0.lock();
+        if let Some(run) = runs.get(&key) {
+            let is_recent = run.began > after;
+            match run.result.peek() {
+                None | Some(Ok(_)) if is_recent => return JoinedRun::Recent(run.clone()),
+                None => return JoinedRun::Outdated(run.clone()),
+                // A finished run that is outdated or has failed is replaced.
+                Some(_) => {}
+            }
+        }
+        let run = QueryRun::start(query());
+        runs.insert(key, run.clone());
+        JoinedRun::Recent(run)
+    }
 }
 
-impl Run {
-    /// The query runs in a task, so that it ends and frees its connection if all callers are cancelled.
-    fn start(query: BoxFuture<'static, Result<NamedRows, StoreError>>) -> Self {
-        let ended =
+impl QueryRun {
+    /// Starts the query in a task, so that the query ends and frees its connection even if all callers are cancelled.
+    fn start(query: PendingQuery) -> Self {
+        let task_failed =
             || DatabaseError::text("the tokio runtime has ended, or the database driver panicked");
         let began = Instant::now();
-        let answer = tokio::spawn(query).map(move |joined| match joined {
+        let result = tokio::spawn(query).map(move |joined| match joined {
             Ok(Ok(rows)) => Ok(Arc::new(rows)),
-            Ok(Err(error)) => Err((error.kind(), cause(&error).cloned().unwrap_or_else(ended))),
-            Err(_) => Err((StoreErrorKind::Unavailable, ended())),
+            Ok(Err(error)) => Err(SharedFailure {
+                kind: error.kind(),
+                cause: cause(&error).cloned().unwrap_or_else(task_failed),
+            }),
+            Err(_) => Err(SharedFailure {
+                kind: StoreErrorKind::Unavailable,
+                cause: task_failed(),
+            }),
         });
         Self {
             began,
-            answer: answer.boxed().shared(),
+            result: result.boxed().shared(),
         }
     }
 }

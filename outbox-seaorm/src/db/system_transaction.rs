@@ -1,4 +1,4 @@
-//! Transactions of the framework's own, on the system's connections.
+//! Runs outbox's own transactions on the system's pool. Each has an idle limit, so that a frozen process loses its locks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,34 +19,38 @@ use crate::db::{
     step,
 };
 
-/// A process that sends nothing for so long loses its transaction.
-const IDLE: Duration = Duration::from_secs(5);
-/// How long a dropped transaction waits for a connection of a shared pool. A cancelled statement can wait 50 s for a lock.
+/// The server ends a transaction whose process sends nothing for this time.
+const IDLE_LIMIT: Duration = Duration::from_secs(5);
+/// The longest time for the rollback of a dropped transaction. The rollback runs behind the transaction's cancelled
+/// statement, which can wait 50 seconds for a lock on MySQL.
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A transaction in which only outbox's statements run. Dropping it rolls it back.
 pub(crate) struct SystemTransaction<'a> {
     pub(crate) db: &'a Db,
-    session: Session,
+    inner: ResettingTransaction,
+    /// The operation that this transaction's errors name.
     pub(crate) operation: &'static str,
+    /// On SQLite, the transaction holds this process's turn to write.
     _writer: Option<MutexGuard<'a, ()>>,
 }
 
 impl<'a> SystemTransaction<'a> {
     pub(crate) async fn begin(db: &'a Db, operation: &'static str) -> Result<Self, StoreError> {
-        Self::begin_with(db, operation, IDLE, true).await
+        Self::begin_with(db, operation, IDLE_LIMIT, true).await
     }
 
     /// Begins a transaction whose commit may return before it is on the disk, on databases that can do so for a single
-    /// transaction. For changes that may be lost when the database crashes.
+    /// transaction. Use it only for changes that may be lost in a crash of the database.
     pub(crate) async fn begin_volatile(
         db: &'a Db,
         operation: &'static str,
     ) -> Result<Self, StoreError> {
-        Self::begin_with(db, operation, IDLE, false).await
+        Self::begin_with(db, operation, IDLE_LIMIT, false).await
     }
 
-    /// The server ends the transaction if this process sends nothing for as long as `idle`. Otherwise a frozen process
-    /// would keep all others waiting for its locks.
+    /// Begins a transaction that the server ends if this process sends nothing for as long as `idle`. Without that limit, a
+    /// frozen process would keep all others waiting for its locks.
     pub(crate) async fn begin_with(
         db: &'a Db,
         operation: &'static str,
@@ -63,7 +67,7 @@ impl<'a> SystemTransaction<'a> {
                 dialect.transaction_settings(idle, durable),
             )
             .await?;
-            Ok(Session {
+            Ok(ResettingTransaction {
                 tx: Some(tx),
                 pools,
                 reset: dialect.reset_settings(),
@@ -71,28 +75,26 @@ impl<'a> SystemTransaction<'a> {
         };
         Ok(Self {
             db,
-            session: db.uncancelled(operation, begin).await?,
+            inner: db.uncancelled(operation, begin).await?,
             operation,
             _writer: writer,
         })
     }
 
+    /// Runs a statement, and returns the number of rows that it has affected.
     pub(crate) async fn execute(&self, statement: Statement) -> Result<u64, StoreError> {
         let point = Failpoint::after(|| step(self.operation, &statement));
-        let done = self
-            .db
-            .bounded(self.operation, async {
-                self.session
-                    .tx()?
-                    .execute_raw(self.db.connections.tagged(statement))
-                    .await
-            })
-            .await?;
+        let run = async {
+            let tagged = self.db.connections.tagged(statement);
+            self.inner.tx()?.execute_raw(tagged).await
+        };
+        let done = self.db.bounded(self.operation, run).await?;
         point.passed();
         Ok(done.rows_affected())
     }
 
-    /// Runs statements of which none sees what another one changes. On PostgreSQL they are one, which saves round trips.
+    /// Runs statements that must not depend on each other's changes. On PostgreSQL, they become one statement, which saves
+    /// round trips.
     pub(crate) async fn execute_all(&self, statements: Vec<Statement>) -> Result<(), StoreError> {
         for statement in together(statements) {
             self.execute(statement).await?;
@@ -106,65 +108,63 @@ impl<'a> SystemTransaction<'a> {
         statement: Statement,
         read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
-        self.db
-            .bounded(self.operation, async {
-                read_all(
-                    &self
-                        .session
-                        .tx()?
-                        .query_all_raw(self.db.connections.tagged(statement))
-                        .await?,
-                    read,
-                )
-            })
-            .await
+        let run = async {
+            let tagged = self.db.connections.tagged(statement);
+            let rows = self.inner.tx()?.query_all_raw(tagged).await?;
+            read_all(&rows, read)
+        };
+        self.db.bounded(self.operation, run).await
     }
 
-    /// For code that also runs in the transactions of the application. The caller limits the wait for its statements.
+    /// Returns SeaORM's transaction, for code that also runs in the application's transactions. Statements on the result
+    /// have no time-out, so the caller must limit its wait.
     pub(crate) fn connection(&self) -> Result<&DatabaseTransaction, StoreError> {
-        let tx = self.session.tx();
+        let tx = self.inner.tx();
         tx.map_err(|error| failed(self.operation, &error))
     }
 
     pub(crate) async fn commit(self) -> Result<(), StoreError> {
         self.db
-            .uncancelled(self.operation, self.session.commit())
+            .uncancelled(self.operation, self.inner.commit())
             .await?;
         Failpoint::after(|| format!("{}: COMMIT", self.operation)).passed();
         Ok(())
     }
 
-    /// If this fails, the database rolls back when the connection closes.
+    /// Rolls back. An error is ignored, because the database then rolls back when the connection closes.
     pub(crate) async fn rollback(self) {
         let _ = self
             .db
-            .uncancelled(self.operation, self.session.rollback())
+            .uncancelled(self.operation, self.inner.rollback())
             .await;
     }
 }
 
 impl Query for SystemTransaction<'_> {
     fn row(&self, statement: Statement) -> Task<'_, Option<QueryResult>> {
-        Box::pin(async { self.session.tx()?.query_one_raw(statement).await })
+        Box::pin(async { self.inner.tx()?.query_one_raw(statement).await })
     }
 }
 
-/// A transaction whose connection returns to its pool without our settings. The pool can be the application's.
-struct Session {
-    /// `None` once the transaction ends.
+/// A transaction that removes its settings from the connection when it ends or is dropped. The connection may belong to
+/// the user's pool, where an idle limit would end the application's session.
+struct ResettingTransaction {
+    /// This is `None` once the commit or rollback has taken the transaction.
     tx: Option<DatabaseTransaction>,
     pools: Arc<Pools>,
+    /// The statement that removes the settings, if they would outlast the transaction.
     reset: Option<&'static str>,
 }
 
-impl Session {
+impl ResettingTransaction {
     fn tx(&self) -> Result<&DatabaseTransaction, DbErr> {
         self.tx.as_ref().ok_or_else(ended)
     }
 
     async fn commit(mut self) -> Result<(), DbErr> {
-        // In one message, so that the idle limit holds for as long as the locks. After an error, `drop` resets it.
-        // `COMMIT` is last, because a server can answer a failed `COMMIT` with the success of a later statement.
+        // The reset removes the idle limit, so it goes in one message with the COMMIT. Otherwise a process that froze between
+        // the two would keep its locks without a limit. COMMIT comes last, because a server can answer a failed COMMIT with
+        // the success of a later statement. After an error, `drop` rolls back and resets.
         if let Some(reset) = self.reset {
             self.tx()?
                 .execute_unprepared(&format!("{reset}; COMMIT"))
@@ -178,12 +178,16 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for ResettingTransaction {
     fn drop(&mut self) {
-        if let (Some(tx), Ok(runtime)) = (self.tx.take(), Handle::try_current())
+        // If neither a reset nor an automatic rollback needs care, SeaORM's own rollback on drop is enough.
+        if let Some(tx) = self.tx.take()
+            && let Ok(runtime) = Handle::try_current()
             && (self.reset.is_some() || auto_rollback::is_possible(&tx))
         {
-            let rollback = self.pools.limited(Some(IDLE), rollback(tx, self.reset));
+            let rollback = self
+                .pools
+                .bounded_detached(Some(IDLE_LIMIT), rollback(tx, self.reset));
             runtime.spawn(timeout(RESET_TIMEOUT, rollback));
         }
     }
@@ -192,7 +196,7 @@ impl Drop for Session {
 async fn rollback(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), DbErr> {
     if let Some(reset) = reset {
         let sql = format!("ROLLBACK; {reset}");
-        // The first error can be that of a cancelled statement, whose answer was not read.
+        // The statement gets a second try, because the first error can be the unread answer of a cancelled statement.
         if tx.execute_unprepared(&sql).await.is_err() {
             tx.execute_unprepared(&sql).await?;
         }

@@ -11,29 +11,28 @@ use std::{
 use futures_util::{FutureExt, future::CatchUnwind};
 use tokio::runtime::Handle;
 
-/// Runs `work` in the caller's task, which is quicker than a separate task; if the caller is dropped
-/// meanwhile, it goes on in a separate task.
-///
-/// It ends with its runtime.
-pub(crate) fn persistent<F>(work: F) -> Persistent<F>
+/// Runs `work` in the caller's task, which is faster than a separate task. If the caller is dropped after the work has
+/// begun, the work continues in a separate task, until it ends or the tokio runtime does.
+pub(crate) fn run_to_completion<F>(work: F) -> RunToCompletion<F>
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    Persistent {
+    RunToCompletion {
         work: Some(Box::pin(AssertUnwindSafe(work).catch_unwind())),
         runtime: None,
     }
 }
 
-pub(crate) struct Persistent<F: Future<Output: Send> + Send + 'static> {
-    /// `None` when it has ended.
+pub(crate) struct RunToCompletion<F: Future<Output: Send> + Send + 'static> {
+    /// This is `None` after the work has ended.
     work: Option<Pin<Box<CatchUnwind<AssertUnwindSafe<F>>>>>,
-    /// Where it goes on; `None` before it has begun.
+    /// The runtime in which the work continues after a drop. It is `None` until the first poll, so work that has not begun
+    /// is simply dropped.
     runtime: Option<Handle>,
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Future for Persistent<F> {
-    type Output = Result<F::Output, Panicked>;
+impl<F: Future<Output: Send> + Send + 'static> Future for RunToCompletion<F> {
+    type Output = Result<F::Output, DriverPanic>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if self.runtime.is_none() {
@@ -46,11 +45,11 @@ impl<F: Future<Output: Send> + Send + 'static> Future for Persistent<F> {
         if done.is_ready() {
             self.work = None;
         }
-        done.map_err(Panicked::from)
+        done.map_err(DriverPanic::from)
     }
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Drop for Persistent<F> {
+impl<F: Future<Output: Send> + Send + 'static> Drop for RunToCompletion<F> {
     fn drop(&mut self) {
         if let (Some(work), Some(runtime)) = (self.work.take(), &self.runtime) {
             runtime.spawn(work);
@@ -58,25 +57,30 @@ impl<F: Future<Output: Send> + Send + 'static> Drop for Persistent<F> {
     }
 }
 
-/// The work panicked.
+/// A panic during the work, with the panic's message.
 #[derive(Debug)]
-pub(crate) struct Panicked(String);
+pub(crate) struct DriverPanic(String);
 
-impl From<Box<dyn Any + Send>> for Panicked {
+impl From<Box<dyn Any + Send>> for DriverPanic {
     fn from(panic: Box<dyn Any + Send>) -> Self {
-        let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-        let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-        Self(text.unwrap_or_else(|| "of unknown cause".to_owned()))
+        let literal = panic.downcast_ref::<&str>().copied();
+        let formatted = panic.downcast_ref::<String>().map(String::as_str);
+        Self(
+            literal
+                .or(formatted)
+                .unwrap_or("of unknown cause")
+                .to_owned(),
+        )
     }
 }
 
-impl fmt::Display for Panicked {
+impl fmt::Display for DriverPanic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the database driver panicked: {}", self.0)
     }
 }
 
-impl std::error::Error for Panicked {}
+impl std::error::Error for DriverPanic {}
 
 #[cfg(test)]
 mod tests {
@@ -90,7 +94,7 @@ mod tests {
     async fn it_goes_on_when_its_caller_is_dropped() {
         let (go_on, may_go_on) = oneshot::channel::<()>();
         let (done, is_done) = oneshot::channel::<()>();
-        let mut work = Box::pin(persistent(async move {
+        let mut work = Box::pin(run_to_completion(async move {
             let _ = may_go_on.await;
             let _ = done.send(());
         }));
@@ -106,7 +110,7 @@ mod tests {
     #[tokio::test]
     async fn what_nobody_began_does_not_begin() {
         let (done, is_done) = oneshot::channel::<()>();
-        drop(persistent(async move {
+        drop(run_to_completion(async move {
             let _ = done.send(());
         }));
         assert!(is_done.await.is_err());
@@ -114,7 +118,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_an_error() {
-        let error = persistent(async { panic!("too bad") }).await.unwrap_err();
+        let error = run_to_completion(async { panic!("too bad") })
+            .await
+            .unwrap_err();
         assert_eq!(error.to_string(), "the database driver panicked: too bad");
     }
 }

@@ -1,6 +1,7 @@
 //! Ends a transaction of the application that has no [guard](super::guard).
 //!
-//! The guard costs two round trips, and most transactions do not need it. Their [`TransactionHistory`] says what must be checked instead.
+//! The guard costs two round trips, and most transactions do not need it. Their [`TransactionHistory`] says what the commit
+//! must check instead.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use super::{
     guard::{self, RELEASE, SAVEPOINT},
     pools::Pools,
     rollback,
+    upstream::NestedSavepoint,
 };
 
 /// What has happened in a transaction without a guard.
@@ -18,18 +20,19 @@ use super::{
 pub(crate) enum TransactionHistory {
     /// Each statement [was plain](is_plain), and has succeeded.
     Intact,
-    /// A plain statement has failed or was cancelled. The server can have ended the transaction.
+    /// A plain statement has failed or was cancelled. The server may have ended the transaction.
     Interrupted,
-    /// Other code has had SeaORM's handle. It can also have ended the transaction, or left a nested one open.
+    /// The application has used SeaORM's `DatabaseTransaction` directly, where outbox cannot see its statements. It may have
+    /// ignored an error, ended the transaction, or left a nested transaction open.
     Lent,
 }
 
-/// Whether `sql` is a single statement that cannot end a transaction without an error, and sets no savepoint.
+/// Returns whether `sql` is a single statement that cannot end a transaction without an error, and sets no savepoint.
 pub(crate) fn is_plain(sql: &str) -> bool {
     const VERBS: [&str; 5] = ["SELECT", "INSERT", "UPDATE", "DELETE", "WITH"];
-    let sql = sql.trim().trim_end_matches(';');
-    let verb = sql.split_whitespace().next().unwrap_or_default();
-    VERBS.iter().any(|plain| plain.eq_ignore_ascii_case(verb)) && !sql.contains(';')
+    let statement = sql.trim().trim_end_matches(';');
+    let verb = statement.split_whitespace().next().unwrap_or_default();
+    VERBS.iter().any(|plain| plain.eq_ignore_ascii_case(verb)) && !statement.contains(';')
 }
 
 /// Commits, unless the transaction has ended or has an open nested one.
@@ -50,24 +53,35 @@ pub(crate) async fn commit(
     guard::commit_after(pools, checked, None).await
 }
 
+/// Fails if the transaction cannot be committed.
+///
+/// Setting and releasing a savepoint shows that the transaction is alive. PostgreSQL refuses a savepoint in a transaction
+/// that has failed. MySQL forgets a savepoint at once if no transaction is open.
 async fn probe(tx: &DatabaseTransaction, history: TransactionHistory) -> Result<(), DbErr> {
-    // PostgreSQL refuses a savepoint in a transaction that has failed. On MySQL, a savepoint outside a transaction is gone at once.
-    let last = match history {
-        TransactionHistory::Intact => return Ok(()),
-        TransactionHistory::Interrupted => format!("{SAVEPOINT}; {RELEASE}"),
-        TransactionHistory::Lent => {
-            // sqlx names a savepoint by its depth. If no nested transaction is open, `nested` is `_sqlx_savepoint_1`, too, and the
-            // rollback only goes back to `nested`. Otherwise it goes back to our savepoint of that name, and removes `nested`.
-            tx.execute_unprepared(&format!("SAVEPOINT _sqlx_savepoint_1; {SAVEPOINT}"))
-                .await?;
-            let nested = tx.begin().await?;
-            tx.execute_unprepared("ROLLBACK TO SAVEPOINT _sqlx_savepoint_1")
-                .await?;
-            nested.commit().await?;
-            RELEASE.to_owned()
-        }
-    };
-    tx.execute_unprepared(&last).await.map(drop)
+    match history {
+        TransactionHistory::Intact => Ok(()),
+        TransactionHistory::Interrupted => tx
+            .execute_unprepared(&format!("{SAVEPOINT}; {RELEASE}"))
+            .await
+            .map(drop),
+        TransactionHistory::Lent => probe_with_nested(tx).await,
+    }
+}
+
+/// Fails if the transaction has ended, or if a nested transaction is open.
+///
+/// sqlx names a savepoint by its depth. This function sets a decoy with the outermost name, and begins `nested`. If no other
+/// nested transaction is open, `nested` gets that name too, and the rollback goes back only to `nested`. Otherwise the
+/// rollback goes back to the decoy and removes `nested`, whose commit then fails.
+async fn probe_with_nested(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+    let decoy = NestedSavepoint::OUTERMOST;
+    tx.execute_unprepared(&format!("SAVEPOINT {decoy}; {SAVEPOINT}"))
+        .await?;
+    let nested = tx.begin().await?;
+    tx.execute_unprepared(NestedSavepoint::ROLL_BACK_TO_OUTERMOST)
+        .await?;
+    nested.commit().await?;
+    tx.execute_unprepared(RELEASE).await.map(drop)
 }
 
 /// Rolls back, and leaves the connection outside any transaction.

@@ -26,7 +26,7 @@ use crate::{
         error::{failed, is_duplicate},
         guard,
         handler_transaction::ResetOnDrop,
-        pools::Sessions,
+        pools::SessionFilter,
         rows::read_all,
     },
 };
@@ -103,7 +103,7 @@ const ROW_WAIT: Duration = Duration::from_secs(1);
 /// Runs statements that insert inbox rows, and cancels them after [`ROW_WAIT`]. The message is then delivered again.
 async fn briefly<T>(store: &SeaOrm, writer: &InboxWriter, insert: impl Future<Output = T>) -> T {
     let watchdog = &store.connections.watchdog;
-    match writer.session().map(Sessions) {
+    match writer.session().map(SessionFilter) {
         Some(session) => watchdog.cancel_after(ROW_WAIT, &session, insert).await,
         None => insert.await,
     }
@@ -116,7 +116,7 @@ pub(crate) async fn begin(
     writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-    let (tx, session) = store.begin_handling(isolation).await?;
+    let guard::BegunTransaction { tx, session } = store.begin_handling(isolation).await?;
     let tx = ResetOnDrop::new(store, tx);
     let guard = handler_commit::after_begin(store, writer);
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
@@ -146,7 +146,10 @@ async fn record_in_shared_session(
     let pools = &store.connections;
     let mut guard = pools.lock_timeout().unwrap_or_default() + &guard;
     let session = store
-        .bounded(guard::BEGIN, Sessions::of_transaction(tx, &mut guard))
+        .bounded(
+            guard::BEGIN,
+            SessionFilter::of_transaction(&pools.monitor, tx, &mut guard),
+        )
         .await?;
     writer.set_session(session.map(|session| session.0));
     let mut abandoned = pools.watch_on_drop();

@@ -28,8 +28,8 @@ use crate::{
         connection_limit,
         error::{DatabaseError, cause, failed, find_code},
         guard,
-        pools::Sessions,
-        rollback::State,
+        pools::SessionFilter,
+        rollback::StateAtRollback,
         row_security,
     },
 };
@@ -87,7 +87,7 @@ impl InboxStore for SeaOrm {
     ) -> Result<Aborted, StoreError> {
         // The rollback waits behind the handler's last statement.
         const PATIENCE: Duration = Duration::from_millis(500);
-        let session = writer.session().map(Sessions);
+        let session = writer.session().map(SessionFilter);
         let waited_for_lock = match &session {
             Some(session) if failure != CallFailure::Other => {
                 let waits = Box::pin(session.waits_for_lock(&self.connections.monitor));
@@ -108,7 +108,9 @@ impl InboxStore for SeaOrm {
             None => rollback.await?,
         };
         let had_ended = match (state, failure) {
-            (State::Open, _) | (State::Interrupted, CallFailure::Cancelled) => false,
+            (StateAtRollback::Open, _) | (StateAtRollback::Interrupted, CallFailure::Cancelled) => {
+                false
+            }
             // The other databases end a transaction at some errors.
             (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
             _ => self.has_autocommit(),

@@ -96,7 +96,7 @@ async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
         // A dead connection reports no error.
         send(store, Notification::Messages).await?;
         let Ok(Some(_)) = timeout(ANSWER, listener.receive()).await else {
-            monitor.forget();
+            monitor.disconnect();
             return Ok(End::Disconnected);
         };
         store

@@ -100,7 +100,7 @@ impl Store for SeaOrm {
                 .in_turn(move || guard::begin(db.clone(), Some(guard)))
                 .await;
         }
-        let (tx, _) = self.begin_handling(None).await?;
+        let tx = self.begin_handling(None).await?.tx;
         let guarded = guard::set(tx, self.handling_guard());
         let guarded = self.connections.bounded(Duration::ZERO, guarded).await;
         guarded.unwrap_or_else(|| Err(overdue(guard::BEGIN)))

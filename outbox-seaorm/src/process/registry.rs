@@ -43,7 +43,7 @@ pub(super) async fn heartbeat(
     values.extend([store.service.name().into(), json(description)?]);
     let pools = &store.connections;
     // Behind a pooler, the process's connections do not count against the server's limit.
-    let at_server = (!pools.is_pooled()).then(|| i64::from(pools.usage().1));
+    let at_server = (!pools.is_pooled()).then(|| i64::from(pools.usage().max));
     values.extend([pools.id.into(), at_server.into()]);
     let insert = store.sql(&insert_sql, values);
     let upsert = Upsert {

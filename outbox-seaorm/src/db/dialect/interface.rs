@@ -6,12 +6,15 @@ use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
 use super::{
+    connections::ConnectionSql,
     diagnostics::DiagnosticSql,
+    inbox::InboxSql,
     outbox::OutboxSql,
     parameters::{Column, Items},
     query::{Query, Task},
     queues::QueueSql,
     schema::SchemaSql,
+    transactions::TransactionSql,
 };
 use crate::db::{
     clock::Clock,
@@ -19,7 +22,9 @@ use crate::db::{
 };
 
 /// The SQL and the capabilities of one database. Each supertrait has the methods of one topic.
-pub(crate) trait Dialect: DiagnosticSql + OutboxSql + QueueSql + SchemaSql + Sync {
+pub(crate) trait Dialect:
+    ConnectionSql + DiagnosticSql + InboxSql + OutboxSql + QueueSql + SchemaSql + TransactionSql + Sync
+{
     fn backend(&self) -> DbBackend;
 
     /// Returns whether the database runs in a server. Without a server, outbox can neither cancel statements nor

@@ -7,30 +7,40 @@
 //! The files of this folder declare the methods, one trait per topic. The files of the same names in `postgres`, `mysql`
 //! and `sqlite` implement them.
 
+mod connections;
 mod diagnostics;
+mod inbox;
 mod interface;
 pub(crate) mod literal;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod outbox;
 mod parameters;
+mod planner;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod query;
 mod queues;
 mod schema;
+mod sessions;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 mod statement;
+mod transactions;
 mod types;
 
-use sea_orm::{DatabaseConnection, DatabaseConnectionType, DbBackend, DbErr, RuntimeErr};
+use sea_orm::{
+    ConnectionTrait, DatabaseConnection, DatabaseConnectionType, DbBackend, DbErr, RuntimeErr,
+};
 
+pub(crate) use connections::NotificationMethod;
 pub(crate) use interface::Dialect;
 pub(crate) use outbox::{MESSAGE, OpenCheck};
 pub(crate) use parameters::{Column, Items, binds, padded};
+pub(crate) use planner::SESSION_FITS;
 pub(crate) use query::{Query, Task};
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
+pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify};
 pub(crate) use statement::{Fragment, portable, together};
 pub(crate) use types::Types;
 
@@ -68,6 +78,12 @@ pub(crate) fn of_connection(db: &DatabaseConnection) -> Option<&'static dyn Dial
         DatabaseConnectionType::SqlxSqlitePoolConnection(_) => Some(&sqlite::Sqlite),
         _ => None,
     }
+}
+
+/// Returns the dialect of a connection or transaction of a store. The store has already refused a connection whose
+/// database is not enabled.
+pub(crate) fn of_usable(connection: &impl ConnectionTrait) -> &'static dyn Dialect {
+    of(connection.get_database_backend()).unwrap_or_else(any)
 }
 
 /// Returns any enabled dialect. A store without a usable connection needs one, although all its methods return errors.

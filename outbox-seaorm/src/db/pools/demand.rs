@@ -1,36 +1,50 @@
-//! Tells lasting demand for connections from a few statements that begin at the same time.
+//! Distinguishes lasting demand for connections from a few statements that happen to begin together.
+//!
+//! A pool grows only for lasting demand. Otherwise each burst of periodic statements would open connections.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Demand lasts if callers have waited during so much of one window.
-const LASTING: Duration = Duration::from_millis(100);
-/// Each wait counts at least so long, because many short waits raise the latency of a steady flow.
-const SHORTEST: Duration = Duration::from_millis(10);
 const WINDOW: Duration = Duration::from_secs(1);
+/// Demand is lasting when callers have waited for this much of one window.
+const LASTING: Duration = Duration::from_millis(100);
+/// Each wait counts for at least this time, because many short waits raise the latency of a steady flow.
+const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 
+/// Measures for how long at least one caller has waited for a connection.
 #[derive(Default)]
-pub(super) struct Demand {
-    /// The start of the window, and the end of the last wait in it.
-    window: Option<(Instant, Instant)>,
+pub(super) struct ConnectionDemand {
+    window: Option<DemandWindow>,
+}
+
+struct DemandWindow {
+    start: Instant,
+    /// The end of the last recorded wait. Earlier time is not counted again, so waits that overlap count once.
+    counted_until: Instant,
     waited: Duration,
 }
 
-impl Demand {
-    /// Records that a caller has waited from `since` until now. Returns whether the demand lasts.
-    pub(super) fn record(&mut self, since: Instant) -> bool {
+impl ConnectionDemand {
+    /// Records that a caller has waited from `since` until now.
+    pub(super) fn record_wait(&mut self, since: Instant) {
         let now = Instant::now();
-        if self
-            .window
-            .take_if(|(start, _)| now - *start > WINDOW)
-            .is_some()
-        {
-            self.waited = Duration::ZERO;
-        }
-        let (_, counted_to) = self.window.get_or_insert((since, since));
-        let end = now.max(since + SHORTEST).max(*counted_to);
-        self.waited += end - since.max(std::mem::replace(counted_to, end));
-        self.waited >= LASTING
+        self.window.take_if(|window| now - window.start > WINDOW);
+        let window = self.window.get_or_insert(DemandWindow {
+            start: since,
+            counted_until: since,
+            waited: Duration::ZERO,
+        });
+        let start = since.max(window.counted_until);
+        let end = now.max(since + SHORTEST_WAIT).max(window.counted_until);
+        window.waited += end - start;
+        window.counted_until = end;
+    }
+
+    /// Returns whether the demand was lasting at the last recorded wait.
+    pub(super) fn is_lasting(&self) -> bool {
+        self.window
+            .as_ref()
+            .is_some_and(|window| window.waited >= LASTING)
     }
 }

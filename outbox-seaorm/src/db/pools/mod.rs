@@ -1,12 +1,20 @@
-//! The store's own connections, derived from the user's.
+//! The connections of a store. They are derived from the user's pool, so that handlers, outbox's own statements and the
+//! application cannot starve each other.
+//!
+//! | connections | serve |
+//! |---|---|
+//! | the user's pool | the transactions of `bus.begin()` |
+//! | the handlers' pool | the transactions of handlers |
+//! | the system's pool | outbox's own statements |
+//! | the [monitor] | the detection of outages, the cancellation of statements, and notifications |
+//!
+//! In the mode *shared*, the user's pool does all of this work.
 
 mod demand;
-mod driver;
 mod idle_limit;
 mod monitor;
-mod planner;
 mod pool;
-pub(super) mod server_limits;
+mod server_limits;
 mod session;
 mod settings;
 #[cfg(feature = "testing")]
@@ -26,7 +34,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use sea_orm::{DatabaseConnection, DbBackend, DbErr, RuntimeErr, Statement};
+use sea_orm::{DatabaseConnection, DbErr, RuntimeErr, Statement};
 use tokio::{
     sync::MutexGuard,
     time::{Instant, timeout},
@@ -34,23 +42,17 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-pub(crate) use self::{
-    driver::is_scattered,
-    planner::SESSION_FITS,
-    session::Sessions,
-    settings::{PoolLimits, PoolRole},
-};
 use self::{
-    driver::{is_private_memory, is_sqlite, state},
     monitor::Monitor,
-    pool::Pool,
+    pool::{AcquiredConnection, ConnectionPool},
     server_limits::is_server_full,
     watchdog::{WatchOnDrop, Watchdog},
 };
-use super::{code::Staleness, error::find_code};
+pub(crate) use self::{session::SessionFilter, settings::PoolLimits};
+use super::{code::Staleness, dialect::Dialect, error::find_code, upstream::sqlx_pool};
+pub(crate) use super::{dialect::SESSION_FITS, pool_role::PoolRole};
 
-/// The user's connections, the monitor, and one pool per [`PoolRole`]. A pool is created when it is first needed, since it
-/// needs a tokio runtime.
+/// The user's connections, the monitor, and one pool per [`PoolRole`].
 pub(crate) struct Pools {
     /// Several runtimes can share the pools. This id keeps their connections from being counted twice.
     pub(crate) id: Uuid,
@@ -58,127 +60,174 @@ pub(crate) struct Pools {
     limits: PoolLimits,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) watchdog: Arc<Watchdog>,
-    /// The monitor's epoch at the last [`ping`](Self::ping).
+    /// The monitor's epoch at the last [`ping`](Self::ping), or zero before the first one.
     epoch: AtomicU64,
-    pools: OnceLock<[Arc<Pool>; 2]>,
-    /// SQLite has no server and no network, so sqlx's pools are enough. Each has a task that closes it with the user's pool.
-    sqlite: [OnceLock<(DatabaseConnection, AbortOnDropHandle<()>)>; 2],
+    /// The pools for a database server, by role. They start at their first use, because they need a tokio runtime.
+    pools: OnceLock<[Arc<ConnectionPool>; 2]>,
+    /// The pools for SQLite, by role.
+    sqlite_pools: [OnceLock<SqlitePool>; 2],
+    /// The queue of this process for SQLite's write lock. It is `None` for a database server.
     writer: Option<tokio::sync::Mutex<()>>,
-    /// When a handler last waited for `writer`.
-    handlers_turn: Mutex<Option<Instant>>,
-    /// The idle connections of a shared pool are to be closed.
-    outdated: AtomicBool,
-    /// When the connections were last replaced because they could not write.
+    /// The time at which a handler last queued for `writer`.
+    handlers_queued_at: Mutex<Option<Instant>>,
+    /// In the mode *shared*, this flag makes the next `acquire` close the idle connections of the user's pool.
+    user_pool_is_stale: AtomicBool,
+    /// The time at which the connections were last replaced because they could not write.
     failed_over_at: Mutex<Option<Instant>>,
 }
 
+/// The connections of this process, including those of the user's pool.
+pub(crate) struct ConnectionUsage {
+    pub(crate) open: u32,
+    /// The most connections that the process can need.
+    pub(crate) max: u32,
+}
+
+/// A plain sqlx pool. It is enough for SQLite, which has no limit on connections and no network that could lose an answer.
+struct SqlitePool {
+    db: DatabaseConnection,
+    /// The task that closes this pool when the user closes theirs.
+    _closer: AbortOnDropHandle<()>,
+}
+
+impl SqlitePool {
+    fn start(user: &DatabaseConnection, role: PoolRole, limits: &PoolLimits) -> Self {
+        let db = sqlx_pool::derive(user, limits.size(role), role.name(), limits.acquire_timeout);
+        let to_close = db.clone();
+        let user_closed = sqlx_pool::closed(user);
+        let closer = tokio::spawn(async move {
+            user_closed.await;
+            sqlx_pool::close(&to_close).await;
+        });
+        Self {
+            db,
+            _closer: AbortOnDropHandle::new(closer),
+        }
+    }
+}
+
 impl Pools {
-    pub(crate) fn new(user: DatabaseConnection, mut limits: PoolLimits) -> Self {
-        limits.shared |= is_private_memory(&user);
-        let writer = is_sqlite(&user).then(tokio::sync::Mutex::default);
-        let monitor = Arc::new(Monitor::new(user.clone(), limits.shared));
+    pub(crate) fn new(
+        user: DatabaseConnection,
+        dialect: &'static dyn Dialect,
+        mut limits: PoolLimits,
+    ) -> Self {
+        // A connection of ours would not see the user's private database.
+        limits.shared |= sqlx_pool::is_private_memory(&user);
+        let writer = sqlx_pool::is_sqlite(&user).then(tokio::sync::Mutex::default);
+        let monitor = Arc::new(Monitor::new(user.clone(), dialect, &limits));
+        let watchdog = Watchdog::new(Arc::clone(&monitor), limits.statement_timeout);
         Self {
             id: Uuid::new_v4(),
             user,
             limits,
-            watchdog: Arc::new(Watchdog::new(
-                Arc::clone(&monitor),
-                limits.statement_timeout,
-            )),
+            watchdog: Arc::new(watchdog),
             monitor,
             epoch: AtomicU64::new(0),
             pools: OnceLock::new(),
-            sqlite: Default::default(),
+            sqlite_pools: Default::default(),
             writer,
-            handlers_turn: Mutex::default(),
-            outdated: AtomicBool::new(false),
+            handlers_queued_at: Mutex::default(),
+            user_pool_is_stale: AtomicBool::new(false),
             failed_over_at: Mutex::default(),
         }
     }
 
-    /// The connections that the user gave.
+    /// Returns the pool that the user gave to the store.
     pub(crate) const fn user(&self) -> &DatabaseConnection {
         &self.user
     }
 
-    /// Whether the user's connections serve for all.
+    pub(super) fn dialect(&self) -> &'static dyn Dialect {
+        self.monitor.dialect
+    }
+
+    /// Returns whether all statements run on the user's pool.
     pub(crate) const fn shared(&self) -> bool {
         self.limits.shared
     }
 
-    /// A connection for one statement or one transaction. Others wait for it until it is dropped.
-    pub(crate) async fn acquire(&self, role: PoolRole) -> Result<DatabaseConnection, DbErr> {
-        Ok(self.acquire_with_session(role).await?.0)
+    /// Returns whether the database runs inside this process, as SQLite does.
+    const fn is_embedded(&self) -> bool {
+        self.writer.is_some()
     }
 
-    /// The same with the connection's session, if that serves no other client.
-    pub(crate) async fn acquire_with_session(
+    /// Returns a connection for one statement or one transaction. The connection stays taken until the result and its
+    /// transactions are dropped.
+    pub(crate) async fn acquire(&self, role: PoolRole) -> Result<DatabaseConnection, DbErr> {
+        Ok(self.acquire_with_session(role).await?.db)
+    }
+
+    /// Returns a connection as [`acquire`](Self::acquire) does, together with its session on the server.
+    pub(super) async fn acquire_with_session(
         &self,
         role: PoolRole,
-    ) -> Result<(DatabaseConnection, Option<Sessions>), DbErr> {
-        let (user, limits) = (&self.user, self.limits);
-        // A connection without a pool returns errors.
-        if limits.shared || state(user).max == 0 {
-            // SQLite prepares statements again automatically, and a database in memory ends with its last connection.
-            if self.outdated.swap(false, Ordering::AcqRel) && !is_sqlite(user) {
-                driver::close_idle(user);
-            }
-            return Ok((user.clone(), None));
+    ) -> Result<AcquiredConnection, DbErr> {
+        // No pool can be derived from a connection that has none, such as a mock. Its statements return their own errors.
+        if self.limits.shared || sqlx_pool::state(&self.user).max == 0 {
+            self.close_stale_user_connections();
+            return Ok(AcquiredConnection::of_sqlx_pool(&self.user));
         }
-        if is_sqlite(user) {
-            let derive = || {
-                let db =
-                    driver::derive(user, limits.size(role), role.name(), limits.acquire_timeout);
-                let (own, closed) = (db.clone(), driver::closed(user));
-                let closing = tokio::spawn(async move {
-                    closed.await;
-                    driver::close(&own).await;
-                });
-                (db, AbortOnDropHandle::new(closing))
-            };
-            return Ok((
-                self.sqlite[role as usize].get_or_init(derive).0.clone(),
-                None,
-            ));
+        if self.is_embedded() {
+            let start = || SqlitePool::start(&self.user, role, &self.limits);
+            let pool = self.sqlite_pools[role as usize].get_or_init(start);
+            return Ok(AcquiredConnection::of_sqlx_pool(&pool.db));
         }
-        let acquiring: BoxFuture<'_, _> = Box::pin(self.started()[role as usize].acquire());
+        let acquiring: BoxFuture<'_, _> = Box::pin(self.started_pools()[role as usize].acquire());
         acquiring.await
     }
 
-    fn started(&self) -> &[Arc<Pool>; 2] {
-        self.pools
-            .get_or_init(|| Pool::start_both(&self.watchdog, self.limits))
+    fn close_stale_user_connections(&self) {
+        // SQLite's connections stay open. SQLite prepares a stale statement again automatically, and a database in memory
+        // would end with its last connection.
+        if self.user_pool_is_stale.swap(false, Ordering::AcqRel) && !self.is_embedded() {
+            sqlx_pool::close_idle(&self.user);
+        }
     }
 
-    /// Whether outbox's connections lead to a pooler. Known after the first [`acquire`](Self::acquire).
+    fn started_pools(&self) -> &[Arc<ConnectionPool>; 2] {
+        self.pools
+            .get_or_init(|| ConnectionPool::start_both(&self.watchdog, self.limits))
+    }
+
+    /// Returns the pool of `role`. Returns `None` on SQLite, in the mode *shared*, and before the pools have started.
+    fn pool(&self, role: PoolRole) -> Option<&ConnectionPool> {
+        Some(&self.pools.get()?[role as usize])
+    }
+
+    /// Returns whether outbox's connections lead to a pooler. The answer is valid after the first [`acquire`](Self::acquire).
     pub(crate) fn is_pooled(&self) -> bool {
         self.monitor.is_pooled()
     }
 
-    /// Whether outbox's sessions on the server also serve other clients.
+    /// Returns whether outbox's sessions on the server also serve other clients.
     pub(crate) fn shares_sessions(&self) -> bool {
-        self.writer.is_none() && (self.limits.shared || self.is_pooled())
+        !self.is_embedded() && (self.limits.shared || self.is_pooled())
     }
 
-    /// The [limit for idle transactions](idle_limit) of the handlers' sessions. `None` if it is unknown.
+    /// Returns the [limit for idle transactions](idle_limit) of the handlers' sessions, or `None` if it is unknown.
     pub(crate) fn session_idle_limit(&self) -> Option<Duration> {
         if self.shares_sessions() {
             return None;
         }
-        self.pools.get()?[PoolRole::Handlers as usize].session_idle_limit()
+        self.pool(PoolRole::Handlers)?.session_idle_limit()
     }
 
-    /// The first statement of a transaction on a shared session of PostgreSQL. It returns no row, and keeps a time-out of the role.
+    /// Returns the statement with which a transaction on a shared session limits its own waits for locks.
     ///
-    /// If transactions that wait for locks had all sessions, the monitor would get none to cancel them.
+    /// The monitor cannot be relied on there. If waiting transactions held all sessions, the monitor would get no session
+    /// from which to cancel them.
     pub(crate) fn lock_timeout(&self) -> Option<String> {
-        (self.shares_sessions() && self.user.get_database_backend() == DbBackend::Postgres).then(|| format!(
-            "SELECT 1 WHERE CASE current_setting('lock_timeout') WHEN '0' THEN set_config('lock_timeout', '{}', true) END = ''; ",
-            self.limits.statement_timeout.as_millis().min(i32::MAX as u128)
-        ))
+        if !self.shares_sessions() {
+            return None;
+        }
+        self.dialect()
+            .sessions()?
+            .default_lock_timeout(self.limits.statement_timeout)
     }
 
-    /// The [tag](watchdog) of a statement on outbox's connections. Empty if the pools can cancel it without a tag.
+    /// Returns the [tag](watchdog) for a statement on outbox's connections. The tag is empty if outbox has its own
+    /// sessions, because the pools then know which session to cancel.
     pub(crate) fn tag(&self) -> &str {
         if self.shares_sessions() {
             &self.watchdog.tag
@@ -193,91 +242,97 @@ impl Pools {
         statement
     }
 
-    /// The same for a statement that can run in a transaction of the user's pool.
+    /// Adds the [tag](watchdog) to a statement that may run in a transaction of the user's pool. Such a statement needs
+    /// the tag even if outbox has its own sessions.
     pub(crate) fn always_tagged(&self, mut statement: Statement) -> Statement {
-        if self.writer.is_none() {
+        if !self.is_embedded() {
             statement.sql.insert_str(0, &self.watchdog.tag);
         }
         statement
     }
 
-    /// The open and the idle connections of a pool. Zeros with SQLite and with shared connections.
-    fn counts(&self, role: PoolRole) -> (usize, usize) {
-        self.pools
-            .get()
-            .map_or((0, 0), |pools| pools[role as usize].counts())
-    }
-
-    /// A connection of the handlers, if the system's pool is exhausted and handlers use less than half of theirs.
+    /// Returns a connection of the handlers for a statement of the system, if the system's pool is exhausted and handlers
+    /// use less than half of their pool.
     ///
-    /// On MySQL, it can have autocommit off.
+    /// On MySQL, the connection may have autocommit off.
     pub(crate) async fn overflow(&self) -> Option<DatabaseConnection> {
-        let in_use = |role| {
-            let (open, idle) = self.counts(role);
-            open.saturating_sub(idle)
-        };
-        if in_use(PoolRole::System) < self.pools.get()?[PoolRole::System as usize].size()
-            || in_use(PoolRole::Handlers) >= self.limits.consumers as usize / 2
+        let system = self.pool(PoolRole::System)?;
+        let handlers = self.pool(PoolRole::Handlers)?;
+        if system.in_use() < system.size()
+            || handlers.in_use() >= self.limits.consumers as usize / 2
         {
             return None;
         }
         self.acquire(PoolRole::Handlers).await.ok()
     }
 
-    /// Checks that the database responds to the monitor, and returns the monitor's epoch.
-    /// If the server has no room for the monitor, the answer to the system's pool counts.
+    /// Checks that the database responds to the monitor, and returns the monitor's epoch. If the server has no room for the
+    /// monitor's connection, a response to the system's pool is enough.
     pub(crate) async fn ping(&self, limit: Duration) -> Result<u64, DbErr> {
         if let Err(error) = self.monitor.query(limit, "SELECT 1 LIMIT 0").await {
-            // A full PostgreSQL server causes a time-out.
+            // A full PostgreSQL server shows only as a time-out, because sqlx keeps trying to connect.
             let may_be_full =
                 is_server_full(&error) || matches!(error, DbErr::ConnectionAcquire(_));
-            let ask_system = async { self.acquire(PoolRole::System).await?.ping().await };
-            if !may_be_full || !matches!(timeout(limit / 2, Box::pin(ask_system)).await, Ok(Ok(())))
-            {
-                return Err(error);
+            if may_be_full && self.system_pool_responds(limit / 2).await {
+                return Ok(self.monitor.assume_outage());
             }
-            return Ok(self.monitor.assume_outage());
+            return Err(error);
         }
         let epoch = self.monitor.epoch();
-        // What has broken the monitor's connection has probably broken the others.
-        if (1..epoch).contains(&self.epoch.fetch_max(epoch, Ordering::AcqRel)) {
-            self.renew_own();
+        let previous_epoch = self.epoch.fetch_max(epoch, Ordering::AcqRel);
+        let has_reconnected = previous_epoch != 0 && previous_epoch < epoch;
+        if has_reconnected {
+            // The failure that broke the monitor's connection has probably broken the pools' connections too.
+            self.renew_own_pools();
         }
         Ok(epoch)
     }
 
-    /// How many connections handlers can have at the same time.
+    async fn system_pool_responds(&self, limit: Duration) -> bool {
+        let ping = async { self.acquire(PoolRole::System).await?.ping().await };
+        matches!(timeout(limit, Box::pin(ping)).await, Ok(Ok(())))
+    }
+
+    /// Returns how many connections handlers can have at the same time. In the mode *shared*, they get half of the user's pool.
     pub(crate) fn handler_budget(&self) -> u32 {
         if self.limits.shared {
-            (state(&self.user).max / 2).max(1)
+            (sqlx_pool::state(&self.user).max / 2).max(1)
         } else {
             self.limits.consumers
         }
     }
 
-    /// How many connections this process has, and how many it can need. Both include the user's pool.
-    pub(crate) fn usage(&self) -> (u32, u32) {
+    /// Counts the connections that this process has, and those that it can need.
+    pub(crate) fn usage(&self) -> ConnectionUsage {
         const MONITOR: u32 = 1;
-        let user = state(&self.user);
+        let user = sqlx_pool::state(&self.user);
         if self.limits.shared {
-            return (user.open, user.max);
+            return ConnectionUsage {
+                open: user.open,
+                max: user.max,
+            };
         }
-        let open = |role| u32::try_from(self.counts(role).0).unwrap_or_default();
-        (
-            user.open + open(PoolRole::Handlers) + open(PoolRole::System) + MONITOR,
-            user.max
+        let open = |role| {
+            let open = self.pool(role).map_or(0, ConnectionPool::open);
+            u32::try_from(open).unwrap_or_default()
+        };
+        ConnectionUsage {
+            open: user.open + open(PoolRole::Handlers) + open(PoolRole::System) + MONITOR,
+            max: user
+                .max
                 .saturating_add(self.limits.consumers + self.limits.system + MONITOR),
-        )
+        }
     }
 
-    /// The most connections of a pool.
+    /// Returns the configured size of the pool of `role`.
     pub(crate) const fn size(&self, role: PoolRole) -> u32 {
         self.limits.size(role)
     }
 
-    /// The right to write on the system's connections, or to begin a transaction on the user's. Only SQLite has just one
-    /// writer: there, statements that wait for it must not take all connections, as the writer itself may be waiting for
-    /// one to read. And those that wait here are served in order, which SQLite does not do.
+    /// Waits for this process's turn to write to SQLite. Returns `None` at once for a database server.
+    ///
+    /// SQLite has one write lock. Statements that waited for it inside SQLite could take all connections, while the lock's
+    /// holder needs one to read. This queue is also fair, which SQLite's lock is not.
     pub(crate) async fn writer(&self) -> Option<MutexGuard<'_, ()>> {
         match &self.writer {
             Some(writer) => Some(writer.lock().await),
@@ -285,41 +340,39 @@ impl Pools {
         }
     }
 
-    /// Whether the next handler has to wait behind the other writers of SQLite. Changing the writer takes a millisecond or
-    /// more, so quick handlers keep their turn for a while.
+    /// Returns whether the next handler must queue behind SQLite's other writers, and starts a new time slice if so.
+    ///
+    /// A change of the writer takes a millisecond or more, so handlers skip the queue for the rest of a time slice.
     pub(crate) fn handlers_must_queue(&self) -> bool {
         const TIME_SLICE: Duration = Duration::from_millis(100);
-        let mut turn = self.handlers_turn.lock();
-        let is_over = turn.is_none_or(|since| since.elapsed() > TIME_SLICE);
-        if is_over {
-            *turn = Some(Instant::now());
+        let mut queued_at = self.handlers_queued_at.lock();
+        let slice_is_over = queued_at.is_none_or(|at| at.elapsed() > TIME_SLICE);
+        if slice_is_over {
+            *queued_at = Some(Instant::now());
         }
-        is_over
+        slice_is_over
     }
 
-    /// Waits for `work` as long as a statement may take, and `longer`. On SQLite for ever: it has no
-    /// network to lose an answer in.
+    /// Waits for `work` for the statement time-out plus `extra_time`, and returns `None` after that time.
     ///
-    /// `None` if the answer is overdue. The connections may be dead then without the operating
-    /// system knowing, on Linux for a quarter of an hour, so the idle ones are checked.
+    /// On SQLite, the wait has no limit, because there is no network that could lose an answer.
     pub(crate) async fn bounded<T>(
         &self,
-        longer: Duration,
+        extra_time: Duration,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        if self.writer.is_some() {
+        if self.is_embedded() {
             return Some(work.await);
         }
-        self.within(
-            self.limits.statement_timeout.saturating_add(longer),
-            pin!(work),
-        )
-        .await
+        let limit = self.limits.statement_timeout.saturating_add(extra_time);
+        self.within(limit, pin!(work)).await
     }
 
-    /// PoolLimits work that continues after its caller was cancelled, to `limit` or the statement time-out. Dropping the
-    /// work lets the pool end its statement. SQLite and a shared pool cannot do that, so there the work has no limit.
-    pub(crate) fn limited<T, F>(
+    /// Limits work that will outlive a cancelled caller to `limit`, or by default to the statement time-out.
+    ///
+    /// After that time the work is dropped, which lets the pool end its statement. The pools for SQLite and the user's pool
+    /// cannot end a statement, so there the work has no limit.
+    pub(super) fn bounded_detached<T, F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
         work: F,
@@ -327,94 +380,103 @@ impl Pools {
     where
         F: Future<Output = Result<T, DbErr>> + Send + 'static,
     {
-        let (pools, work) = (Arc::clone(self), Box::pin(work));
-        if self.limits.shared || self.writer.is_some() {
+        let work = Box::pin(work);
+        if self.limits.shared || self.is_embedded() {
             return work;
         }
+        let pools = Arc::clone(self);
+        let limit = limit.unwrap_or(self.limits.statement_timeout);
         Box::pin(async move {
-            let done = pools
-                .within(limit.unwrap_or(pools.limits.statement_timeout), work)
-                .await;
-            done.unwrap_or_else(|| {
-                let error = io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "no answer within the statement time-out",
-                );
-                Err(DbErr::Conn(RuntimeErr::SqlxError(
-                    sqlx::Error::Io(error).into(),
-                )))
-            })
+            let done = pools.within(limit, work).await;
+            done.unwrap_or_else(|| Err(statement_timed_out()))
         })
     }
 
-    /// A guard for tagged statements. Our own pools notice a statement whose caller is dropped, but the user's pool does not.
+    /// Returns a guard that alerts the watchdog if the caller is cancelled during a tagged statement. Only the mode
+    /// *shared* needs the guard, because outbox's own pools notice an abandoned statement when its connection returns.
     pub(crate) fn watch_on_drop(&self) -> WatchOnDrop<'_> {
-        WatchOnDrop((self.limits.shared && self.writer.is_none()).then_some(&self.watchdog))
+        let is_needed = self.limits.shared && !self.is_embedded();
+        WatchOnDrop(is_needed.then_some(&self.watchdog))
     }
 
+    /// Waits for `work` for at most `limit`. After a time-out, tells the watchdog and the pools.
     async fn within<T>(
         &self,
         limit: Duration,
         mut work: impl Future<Output = T> + Unpin,
     ) -> Option<T> {
         let began = Instant::now();
-        let mut abandoned = self.watch_on_drop();
+        let mut on_cancel = self.watch_on_drop();
         let answer = timeout(limit, &mut work).await.ok();
-        abandoned.disarm();
-        // `work` is dropped afterwards, so the pool knows of the time-out when the connection returns.
+        on_cancel.disarm();
+        // `work` is still alive here. So the pools know of the time-out before the work's connection returns to them.
         if answer.is_none() {
             self.watchdog.watch();
-            for pool in self.started() {
-                pool.timed_out(began);
+            for pool in self.started_pools() {
+                pool.record_timeout(began);
             }
         }
         answer
     }
 
-    /// How long the store waits for a free connection.
+    /// Returns how long the store waits for a free connection.
     pub(crate) fn acquire_timeout(&self) -> Duration {
         self.limits
             .acquire_timeout
             .unwrap_or(Duration::from_secs(30))
     }
 
-    /// Gives later callers new connections, if `error` shows that the present ones would fail again.
+    /// Gives later callers new connections, if the `error` of one of outbox's statements shows that the present connections
+    /// would fail again.
     pub(crate) fn replace_if_stale(&self, error: &(dyn Error + 'static)) {
         match find_code(error).and_then(|code| code.staleness()) {
-            Some(Staleness::Statement) => self.renew(),
+            Some(Staleness::Statement) => self.renew_all_pools(),
             Some(Staleness::ReadOnly) => self.fail_over(),
             None => {}
         }
     }
 
-    /// The same for a handler's error. It can come from any connection, so it does not show that the present ones are read-only.
+    /// Gives later callers new connections, if a handler's `error` shows that their prepared statements are outdated.
+    ///
+    /// A handler's error about a read-only server is ignored. The handler may have used another connection, such as one to
+    /// a replica.
     pub(crate) fn replace_if_outdated(&self, error: &(dyn Error + 'static)) {
         if find_code(error).and_then(|code| code.staleness()) == Some(Staleness::Statement) {
-            self.renew();
+            self.renew_all_pools();
         }
     }
 
-    /// Replaces all connections. The monitor's is among them, because it cancels statements and receives notifications.
+    /// Replaces all connections, because their server has become read-only. The monitor must reach the new server too,
+    /// because it cancels statements and receives notifications.
     fn fail_over(&self) {
-        /// PoolLimits the reconnects while no server can write.
+        /// This pause limits the reconnects while no server can write.
         const PAUSE: Duration = Duration::from_secs(2);
 
-        let mut last = self.failed_over_at.lock();
-        if last.is_none_or(|at| at.elapsed() > PAUSE) {
-            *last = Some(Instant::now());
-            self.renew();
-            self.monitor.forget();
+        let mut failed_over_at = self.failed_over_at.lock();
+        if failed_over_at.is_none_or(|at| at.elapsed() > PAUSE) {
+            *failed_over_at = Some(Instant::now());
+            self.renew_all_pools();
+            self.monitor.disconnect();
         }
     }
 
-    fn renew(&self) {
-        self.outdated.store(true, Ordering::Release);
-        self.renew_own();
+    fn renew_all_pools(&self) {
+        self.user_pool_is_stale.store(true, Ordering::Release);
+        self.renew_own_pools();
     }
 
-    fn renew_own(&self) {
+    fn renew_own_pools(&self) {
         for pool in self.pools.get().into_iter().flatten() {
             pool.renew();
         }
     }
+}
+
+/// Returns the error for a statement without an answer. It is an I/O error, so that callers treat it as a broken connection.
+fn statement_timed_out() -> DbErr {
+    let error = io::Error::new(
+        io::ErrorKind::TimedOut,
+        "no answer within the statement time-out",
+    );
+    DbErr::Conn(RuntimeErr::SqlxError(sqlx::Error::Io(error).into()))
 }

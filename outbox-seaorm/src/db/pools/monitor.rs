@@ -1,9 +1,9 @@
-//! An idle connection that detects database outages. On PostgreSQL, it also receives notifications.
+//! The monitor: a mostly idle connection that detects outages of the database. It also carries the queries that cancel
+//! statements, and on PostgreSQL it receives notifications.
 //!
-//! When a handler fails because its connection broke, a fresh connection may work again already: a
-//! server that restarted, a failover, a cut network. A connection that was open before and was not
-//! touched by the handler tells the difference. If it broke as well, the database was unavailable; if it
-//! lives, the handler broke its own.
+//! When a handler's connection breaks, the consumer must know whether the database was unavailable, or whether the handler
+//! broke its own connection. A new connection cannot tell, because a restart or a failover may be over already. The
+//! monitor's connection was open before, and the handler never touched it. If it broke too, the database was unavailable.
 
 use std::{
     pin::pin,
@@ -21,41 +21,50 @@ use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseConnectionType, DbErr
 use sqlx::{ConnectOptions as _, pool::PoolOptions};
 use tokio::time::Instant;
 
-use super::driver;
-use crate::db::{error::is_refusal, rows::read_all};
+use super::settings::PoolLimits;
+use crate::db::{
+    dialect::{Dialect, SessionSql},
+    error::is_refusal,
+    rows::read_all,
+    upstream::sqlx_pool,
+};
 
-/// PgBouncer counts a client that waits for a server connection, even if the client has closed its socket. By default,
-/// it ends that wait after two minutes.
+/// The longest time for which a client can wait in a pooler. PgBouncer counts a client that waits for a server connection,
+/// even after the client has closed its socket. By default, PgBouncer ends that wait after two minutes.
 pub(super) const POOLER_WAIT: Duration = Duration::from_secs(130);
 
 pub(crate) struct Monitor {
     pub(super) user: DatabaseConnection,
-    /// Whether the user's pool serves as the monitor's connection.
+    pub(super) dialect: &'static dyn Dialect,
+    /// With `true`, the monitor opens no connection, and queries the user's pool.
     shared: bool,
-    /// Whether a pooler was detected.
+    /// This is `true` if the newest connection of the pools leads to a pooler.
     pub(super) pooled: AtomicBool,
-    /// Since when no query has got an answer. The lock lets one query run at a time.
+    /// The time of the failure after which no query has got an answer. The lock also lets only one query run at a time.
     silent_since: tokio::sync::Mutex<Option<Instant>>,
+    /// A pool with the monitor's one connection. It is created when a query needs it.
     pool: Mutex<Option<DatabaseConnection>>,
+    /// The counter behind [`epoch`](Self::epoch).
     connects: Arc<AtomicU64>,
     role: OnceLock<String>,
-    /// A listener takes the pool's only connection. The lock keeps it from doing so during a check.
+    /// The listener that has taken the pool's only connection. A query holds this lock, so that no new listener takes the
+    /// connection in the meantime.
     #[cfg(feature = "postgres")]
-    listener: tokio::sync::Mutex<std::sync::Weak<Listener>>,
+    listener: tokio::sync::Mutex<std::sync::Weak<MonitorListener>>,
 }
 
-/// The monitor's connection while it listens.
+/// The monitor's connection while it listens for notifications. The monitor's queries then go through this listener.
 #[cfg(feature = "postgres")]
-pub(crate) struct Listener {
-    /// `None` after it has failed.
+pub(crate) struct MonitorListener {
+    /// This is `None` after the connection has failed.
     pub(crate) connection: tokio::sync::Mutex<Option<sqlx::postgres::PgListener>>,
-    /// Makes `receive` release the connection for a moment.
+    /// A query uses this signal to make `receive` unlock the connection.
     wanted: tokio::sync::Notify,
 }
 
 #[cfg(feature = "postgres")]
-impl Listener {
-    /// Waits for a notification. `None` if the connection has failed.
+impl MonitorListener {
+    /// Waits for a notification. Returns `None` if the connection has failed.
     pub(crate) async fn receive(&self) -> Option<sqlx::postgres::PgNotification> {
         loop {
             let mut connection = self.connection.lock().await;
@@ -63,19 +72,21 @@ impl Listener {
                 received = connection.as_mut()?.try_recv() => received.ok().flatten(),
                 () = self.wanted.notified() => continue,
             };
-            // `PgListener` would connect again, and listen without the check for a pooler.
-            connection.take_if(|_| received.is_none());
+            if received.is_none() {
+                // If it were kept, `PgListener` would reconnect, and listen without our check for a pooler.
+                *connection = None;
+            }
             return received;
         }
     }
 
-    /// See [`Monitor::query`]. `None` if the connection has failed.
+    /// Runs the query of [`Monitor::query`] on the listening connection. Returns `None` if that connection has failed.
     async fn query(&self, sql: &str) -> Option<Result<Vec<i64>, DbErr>> {
-        // In this order, so that this task is the next one to get the lock.
+        // This task queues for the lock before it signals `receive`. Otherwise `receive` could take the lock again first.
         let wanted = async { self.wanted.notify_one() };
         let locking = tokio::task::unconstrained(self.connection.lock());
         let (mut slot, ()) = futures_util::future::join(locking, wanted).await;
-        // Taken, so that a time-out drops the connection.
+        // The connection leaves its slot during the query. If the query times out, the connection is dropped with it.
         let mut connection = slot.take()?;
         let rows = sqlx::Executor::fetch_all(&mut connection, sqlx::AssertSqlSafe(sql)).await;
         let ids = rows
@@ -94,10 +105,15 @@ impl Listener {
 }
 
 impl Monitor {
-    pub(super) fn new(user: DatabaseConnection, shared: bool) -> Self {
+    pub(super) fn new(
+        user: DatabaseConnection,
+        dialect: &'static dyn Dialect,
+        limits: &PoolLimits,
+    ) -> Self {
         Self {
             user,
-            shared,
+            dialect,
+            shared: limits.shared,
             pooled: AtomicBool::new(false),
             silent_since: tokio::sync::Mutex::default(),
             pool: Mutex::default(),
@@ -108,76 +124,90 @@ impl Monitor {
         }
     }
 
-    /// How often it had to connect: a number that has changed tells that the database was unavailable.
+    /// Returns how often the monitor has connected. If the number changes between two calls, the database may have been
+    /// unavailable in between.
     pub(crate) fn epoch(&self) -> u64 {
         self.connects.load(Ordering::Acquire)
     }
 
-    /// Runs `sql`, over a new connection if the old one is dead. Returns its column `id`, a 64-bit integer.
+    /// Runs `sql`, over a new connection if the old one is dead. Returns the column `id` of its rows, a 64-bit integer.
     pub(crate) async fn query(&self, timeout: Duration, sql: &str) -> Result<Vec<i64>, DbErr> {
         const TIMED_OUT: DbErr = DbErr::ConnectionAcquire(sea_orm::ConnAcquireErr::Timeout);
         let mut silent_since = tokio::time::timeout(timeout, self.silent_since.lock())
             .await
             .or(Err(TIMED_OUT))?;
-        let asking = async {
-            #[cfg(feature = "postgres")]
-            let slot = self.listener.lock().await;
-            #[cfg(feature = "postgres")]
-            if let Some(listener) = slot.upgrade()
-                && let Some(found) = listener.query(sql).await
-            {
-                return found;
-            }
-            let pool = self.pool(timeout);
-            let statement = Statement::from_string(pool.get_database_backend(), sql);
-            read_all(&pool.query_all_raw(statement).await?, |row| row.get("id"))
-        };
-        let mut asking = pin!(asking);
-        let answer = tokio::time::timeout(timeout, &mut asking)
+        // The future outlives its time-out, so that `disconnect` closes the pool before the connection returns to it.
+        let mut querying = pin!(self.run_query(timeout, sql));
+        let answer = tokio::time::timeout(timeout, &mut querying)
             .await
             .unwrap_or(Err(TIMED_OUT));
         match &answer {
-            // A new connection has got no answer either, so the pooler has no free server connection.
+            // The previous connection got no answer either, so the pooler probably has no free server connection. The
+            // monitor keeps this connection, because the pooler would count each closed one until its wait ends.
             Err(DbErr::ConnectionAcquire(_))
                 if self.is_pooled()
                     && silent_since.is_some_and(|since| since.elapsed() < POOLER_WAIT) => {}
             Err(error) if !is_refusal(error) => {
                 *silent_since = Some(Instant::now());
-                self.forget();
+                self.disconnect();
             }
             _ => *silent_since = None,
         }
-        if driver::state(&self.user).is_closed {
-            self.forget();
+        if sqlx_pool::state(&self.user).is_closed {
+            self.disconnect();
         }
         answer
     }
 
+    async fn run_query(&self, timeout: Duration, sql: &str) -> Result<Vec<i64>, DbErr> {
+        #[cfg(feature = "postgres")]
+        let slot = self.listener.lock().await;
+        #[cfg(feature = "postgres")]
+        if let Some(listener) = slot.upgrade()
+            && let Some(found) = listener.query(sql).await
+        {
+            return found;
+        }
+        let pool = self.pool(timeout);
+        let statement = Statement::from_string(pool.get_database_backend(), sql);
+        read_all(&pool.query_all_raw(statement).await?, |row| row.get("id"))
+    }
+
+    /// Returns the SQL for the server's sessions. Only the pools for database servers call this method.
+    pub(super) fn session_sql(&self) -> Result<&'static dyn SessionSql, DbErr> {
+        let no_sessions = || DbErr::Custom("the database has no sessions".to_owned());
+        self.dialect.sessions().ok_or_else(no_sessions)
+    }
+
+    /// Returns whether outbox's connections lead to a pooler, such as PgBouncer.
     pub(crate) fn is_pooled(&self) -> bool {
         self.pooled.load(Ordering::Relaxed)
     }
 
-    /// Changes the epoch, because an outage can have passed unseen. Returns the new epoch.
+    /// Advances the epoch, and returns the new one. While the monitor has no connection, an outage can pass unseen.
     pub(super) fn assume_outage(&self) -> u64 {
         self.connects.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    /// The unique part of the connection's `application_name`.
+    /// Returns the part of the connection's `application_name` that is unique to this monitor.
     pub(crate) fn role(&self) -> &str {
         self.role
             .get_or_init(|| format!("monitor {:08x}", uuid::Uuid::new_v4().as_fields().0))
     }
 
-    /// Lends the connection to a listener. The monitor can still ask through it.
+    /// Lends the monitor's connection to a listener. The monitor's queries still run on that connection.
     #[cfg(feature = "postgres")]
-    pub(crate) async fn listener(&self, timeout: Duration) -> Result<Arc<Listener>, sqlx::Error> {
+    pub(crate) async fn listener(
+        &self,
+        timeout: Duration,
+    ) -> Result<Arc<MonitorListener>, sqlx::Error> {
         let mut slot = self.listener.lock().await;
         let pool = self.pool(timeout);
         let connecting =
             sqlx::postgres::PgListener::connect_with(pool.get_postgres_connection_pool());
-        let mut connection = connecting.await.inspect_err(|_| self.forget())?;
+        let mut connection = connecting.await.inspect_err(|_| self.disconnect())?;
         connection.eager_reconnect(false);
-        let listener = Arc::new(Listener {
+        let listener = Arc::new(MonitorListener {
             connection: Some(connection).into(),
             wanted: tokio::sync::Notify::new(),
         });
@@ -191,26 +221,61 @@ impl Monitor {
         }
         self.pool
             .lock()
-            .get_or_insert_with(|| single(&self.user, timeout, self))
+            .get_or_insert_with(|| self.new_pool(timeout))
             .clone()
     }
 
-    /// The next question gets a new pool, with the user's options of then.
-    pub(crate) fn forget(&self) {
-        // An open pool would keep its socket until the answer arrives. On SQLite, the pool is the user's.
-        if let Some(pool) = self
-            .pool
-            .lock()
-            .take()
-            .filter(|pool| !driver::is_sqlite(pool))
+    /// Gives up the monitor's connection. The next query opens a new one, with the options that the user's pool has by then.
+    pub(crate) fn disconnect(&self) {
+        let mut slot = self.pool.lock();
+        // The pool is closed, because an open pool would keep its socket until the answer arrives. On SQLite, the pool is
+        // the user's, and must stay open.
+        if let Some(pool) = slot.take()
+            && !sqlx_pool::is_sqlite(&pool)
         {
-            driver::close(&pool).now_or_never();
+            sqlx_pool::close(&pool).now_or_never();
+        }
+    }
+
+    /// Returns a pool for the monitor's one connection.
+    #[cfg_attr(
+        not(any(feature = "postgres", feature = "mysql")),
+        allow(unused_variables, reason = "SQLite has no network to lose")
+    )]
+    fn new_pool(&self, timeout: Duration) -> DatabaseConnection {
+        match &self.user.inner {
+            #[cfg(feature = "postgres")]
+            DatabaseConnectionType::SqlxPostgresPoolConnection(_) => {
+                let connect = sqlx_pool::postgres_options(
+                    self.user.get_postgres_connection_pool(),
+                    self.role(),
+                );
+                let pool = pool_options::<sqlx::Postgres>(timeout, &self.connects)
+                    .connect_lazy_with(connect);
+                sea_orm::SqlxPostgresConnector::from_sqlx_postgres_pool(pool)
+            }
+            #[cfg(feature = "mysql")]
+            DatabaseConnectionType::SqlxMySqlPoolConnection(_) => {
+                let connect = (*self.user.get_mysql_connection_pool().connect_options())
+                    .clone()
+                    .disable_statement_logging();
+                let pool =
+                    pool_options::<sqlx::MySql>(timeout, &self.connects).connect_lazy_with(connect);
+                sea_orm::SqlxMySqlConnector::from_sqlx_mysql_pool(pool)
+            }
+            // A connection to SQLite cannot break, so the user's pool serves as well as a separate one.
+            _ => self.user.clone(),
         }
     }
 }
 
+/// Returns the options of a pool that counts its connects. Its connection has no time limit, so that the count rises only
+/// after a failure.
 #[cfg(any(feature = "postgres", feature = "mysql"))]
-fn lonely<DB: sqlx::Database>(timeout: Duration, connects: &Arc<AtomicU64>) -> PoolOptions<DB> {
+fn pool_options<DB: sqlx::Database>(
+    timeout: Duration,
+    connects: &Arc<AtomicU64>,
+) -> PoolOptions<DB> {
     let connects = Arc::clone(connects);
     PoolOptions::new()
         .max_connections(1)
@@ -222,31 +287,4 @@ fn lonely<DB: sqlx::Database>(timeout: Duration, connects: &Arc<AtomicU64>) -> P
             connects.fetch_add(1, Ordering::AcqRel);
             Box::pin(std::future::ready(Ok(())))
         })
-}
-
-#[cfg_attr(
-    not(any(feature = "postgres", feature = "mysql")),
-    allow(unused_variables, reason = "SQLite has no network to lose")
-)]
-fn single(user: &DatabaseConnection, timeout: Duration, monitor: &Monitor) -> DatabaseConnection {
-    match &user.inner {
-        #[cfg(feature = "postgres")]
-        DatabaseConnectionType::SqlxPostgresPoolConnection(_) => {
-            let connect =
-                driver::postgres_options(user.get_postgres_connection_pool(), monitor.role());
-            let pool =
-                lonely::<sqlx::Postgres>(timeout, &monitor.connects).connect_lazy_with(connect);
-            sea_orm::SqlxPostgresConnector::from_sqlx_postgres_pool(pool)
-        }
-        #[cfg(feature = "mysql")]
-        DatabaseConnectionType::SqlxMySqlPoolConnection(_) => {
-            let connect = (*user.get_mysql_connection_pool().connect_options())
-                .clone()
-                .disable_statement_logging();
-            let pool = lonely::<sqlx::MySql>(timeout, &monitor.connects).connect_lazy_with(connect);
-            sea_orm::SqlxMySqlConnector::from_sqlx_mysql_pool(pool)
-        }
-        // A file has no network to lose.
-        _ => user.clone(),
-    }
 }

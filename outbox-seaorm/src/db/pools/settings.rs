@@ -2,13 +2,19 @@
 
 use std::time::Duration;
 
-/// How many separate connections a store may open, and how long it waits.
+use crate::db::pool_role::PoolRole;
+
+/// How many connections a store may open beside the user's pool, and how long it waits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PoolLimits {
+    /// The size of the handlers' pool.
     pub(crate) consumers: u32,
+    /// The size of the system's pool.
     pub(crate) system: u32,
+    /// The longest wait for a free connection. With `None`, the time-out of the user's pool applies.
     pub(crate) acquire_timeout: Option<Duration>,
     pub(crate) statement_timeout: Duration,
+    /// With `true`, the store opens no connections, and runs all statements on the user's pool.
     pub(crate) shared: bool,
 }
 
@@ -29,24 +35,6 @@ impl PoolLimits {
         match role {
             PoolRole::Handlers => self.consumers,
             PoolRole::System => self.system,
-        }
-    }
-}
-
-/// What a pool is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PoolRole {
-    Handlers,
-    /// The relay, the attempt log, probes and pruning.
-    System,
-}
-
-impl PoolRole {
-    /// The word in PostgreSQL's `application_name`.
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Handlers => "handlers",
-            Self::System => "system",
         }
     }
 }

@@ -1,26 +1,26 @@
-//! The tables of one test.
+//! Removes the tables of a test when the test ends.
 
+use crate::db::upstream::sqlx_pool;
 use std::{sync::mpsc, thread, time::Duration};
 
 use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr};
 use tokio::runtime;
 
-use super::driver;
-
-/// The removal can wait for a transaction that only the dropping thread can roll back. It then continues in the background.
+/// How long `drop` waits for the removal, which then continues in the background. The removal can be blocked by a
+/// transaction that only the dropping thread can roll back.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// Drops tables when it is dropped, also after a failed assertion.
+/// Removes tables from the database when this value is dropped, also after a failed assertion.
 pub(crate) struct TemporaryTables {
     pub(crate) db: DatabaseConnection,
-    /// Quoted.
+    /// The names of the tables, quoted for SQL.
     pub(crate) names: Vec<String>,
 }
 
-/// Uses a new connection, because the test's pool can be closed.
+/// Removes the tables over a new connection, because the test may have closed its pool.
 async fn remove(user: &DatabaseConnection, names: &[String]) -> Result<(), DbErr> {
-    let db = driver::derive(user, 1, "test", None);
-    let separator = if driver::is_sqlite(&db) {
+    let db = sqlx_pool::derive(user, 1, "test", None);
+    let separator = if sqlx_pool::is_sqlite(&db) {
         "; DROP TABLE IF EXISTS "
     } else {
         ", "
@@ -32,9 +32,11 @@ async fn remove(user: &DatabaseConnection, names: &[String]) -> Result<(), DbErr
 
 impl Drop for TemporaryTables {
     fn drop(&mut self) {
-        let (db, names) = (self.db.clone(), std::mem::take(&mut self.names));
+        let db = self.db.clone();
+        let names = std::mem::take(&mut self.names);
         let (done, removed) = mpsc::channel();
-        // The test's tokio runtime can be shutting down. After an error, the tables stay, and disturb no other test.
+        // The removal gets a thread and a runtime, because the test's runtime may be shutting down. Errors are ignored,
+        // because tables that stay disturb no other test.
         let _ = thread::Builder::new().spawn(move || {
             if let Ok(runtime) = runtime::Builder::new_current_thread().enable_all().build() {
                 let _ = done.send(runtime.block_on(remove(&db, &names)));

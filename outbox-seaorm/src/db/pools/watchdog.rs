@@ -1,7 +1,8 @@
-//! Cancels abandoned statements on sessions that also serve others: behind a pooler, and in the user's pool.
+//! Cancels abandoned statements on sessions that also serve other clients: behind a pooler, and in the user's pool.
 //!
-//! A remembered session can belong to another client by now. So outbox's statements begin with a comment, the tag,
-//! that states their time-out. A running statement with this tag is ours, and has no caller after that time.
+//! There, a session that outbox remembers may belong to another client by now. So each statement of outbox begins with a
+//! *tag*: a comment that states the statement time-out. A statement with this tag is outbox's, and its caller has stopped
+//! waiting once the statement is older than the time-out.
 
 use std::{
     pin::pin,
@@ -16,45 +17,51 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{monitor::Monitor, session::Sessions};
-use crate::db::error::DatabaseError;
+use super::{monitor::Monitor, session::SessionFilter};
+use crate::db::{error::DatabaseError, pool_role::PoolRole};
 
-/// The shortest and the longest pause between two checks of an abandoned statement.
-pub(super) const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
+/// The shortest pause between two checks of an abandoned statement.
+pub(super) const MIN_CHECK_PAUSE: Duration = Duration::from_secs(2);
+/// The longest pause between two checks of an abandoned statement.
+pub(super) const MAX_CHECK_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Watchdog {
     pub(super) monitor: Arc<Monitor>,
     pub(super) tag: String,
-    timeout: Duration,
-    /// When a statement was last abandoned. `None` while no task watches.
+    statement_timeout: Duration,
+    /// The time at which a statement was last abandoned. It is `None` while no task looks for overdue statements.
     abandoned_at: Mutex<Option<Instant>>,
 }
 
 impl Watchdog {
-    pub(super) fn new(monitor: Arc<Monitor>, timeout: Duration) -> Self {
+    pub(super) fn new(monitor: Arc<Monitor>, statement_timeout: Duration) -> Self {
         Self {
             monitor,
-            tag: format!("/* outbox timeout={}ms */ ", timeout.as_millis()),
-            timeout,
+            tag: format!("/* outbox timeout={}ms */ ", statement_timeout.as_millis()),
+            statement_timeout,
             abandoned_at: Mutex::default(),
         }
     }
 
-    /// A tagged statement may run without a caller. Cancels overdue statements for twice the time-out.
+    /// Reports that a tagged statement may be running without a caller. A task then cancels overdue statements, until
+    /// twice the statement time-out has passed since the last report.
     pub(super) fn watch(self: &Arc<Self>) {
-        if let Ok(runtime) = Handle::try_current()
-            && self.abandoned_at.lock().replace(Instant::now()).is_none()
-        {
-            let pause = (self.timeout / 6).clamp(PAUSE.0, PAUSE.1);
-            runtime.spawn(cancel_overdue(Arc::downgrade(self), pause));
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let previous_report = self.abandoned_at.lock().replace(Instant::now());
+        if previous_report.is_none() {
+            let pause = (self.statement_timeout / 6).clamp(MIN_CHECK_PAUSE, MAX_CHECK_PAUSE);
+            runtime.spawn(patrol(Arc::downgrade(self), pause));
         }
     }
 
-    /// Waits for `work` in a handler's transaction. After `patience`, cancels the statement that delays it.
+    /// Waits for `work`, which runs in a handler's transaction. After `patience`, cancels the statement that delays the
+    /// work, and repeats that until the work ends.
     pub(crate) async fn cancel_after<T>(
         &self,
         mut patience: Duration,
-        session: &Sessions,
+        session: &SessionFilter,
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = pin!(work);
@@ -62,14 +69,22 @@ impl Watchdog {
             if let Ok(done) = timeout(patience, &mut work).await {
                 return done;
             }
-            // `work` is not polled meanwhile, so it cannot pass the session on to another client.
-            log(&session.cancel(&self.monitor, true).await);
-            patience = PAUSE.0;
+            // `work` is not polled during the cancellation. So it cannot end the transaction, after which a pooler would
+            // give the session to another client.
+            log_failure(&session.cancel(&self.monitor, PoolRole::Handlers).await);
+            patience = MIN_CHECK_PAUSE;
         }
+    }
+
+    async fn cancel_overdue(&self) -> Result<(), DbErr> {
+        let overdue = SessionFilter::older_than(&self.monitor, &self.tag, self.statement_timeout)?;
+        // A tagged statement is outbox's own, so it can be a write outside a transaction, as on the system's connections.
+        overdue.cancel(&self.monitor, PoolRole::System).await
     }
 }
 
-/// Calls [`Watchdog::watch`] when it is dropped, unless it is empty.
+/// Calls [`Watchdog::watch`] when it is dropped, unless it was disarmed. It notices a caller that is cancelled while a
+/// tagged statement runs.
 pub(crate) struct WatchOnDrop<'a>(pub(super) Option<&'a Arc<Watchdog>>);
 
 impl WatchOnDrop<'_> {
@@ -86,26 +101,24 @@ impl Drop for WatchOnDrop<'_> {
     }
 }
 
-async fn cancel_overdue(watchdog: Weak<Watchdog>, pause: Duration) {
+/// Cancels overdue statements after each `pause`, until no statement has been abandoned for twice the statement time-out.
+async fn patrol(watchdog: Weak<Watchdog>, pause: Duration) {
     loop {
         sleep(pause).await;
-        let Some(it) = watchdog.upgrade() else { return };
-        let overdue =
-            Sessions::older_than(it.monitor.user.get_database_backend(), &it.tag, it.timeout);
-        log(&overdue.cancel(&it.monitor, false).await);
-        if it
-            .abandoned_at
-            .lock()
-            .take_if(|at| at.elapsed() / 2 > it.timeout)
-            .is_some()
-        {
+        let Some(watchdog) = watchdog.upgrade() else {
+            return;
+        };
+        log_failure(&watchdog.cancel_overdue().await);
+        let is_old = |report: &mut Instant| report.elapsed() / 2 > watchdog.statement_timeout;
+        if watchdog.abandoned_at.lock().take_if(is_old).is_some() {
             return;
         }
     }
 }
 
-pub(super) fn log(ended: &Result<(), DbErr>) {
-    if let Err(error) = ended {
+/// Logs a failed attempt to end a statement. The callers try again later.
+pub(super) fn log_failure(attempt: &Result<(), DbErr>) {
+    if let Err(error) = attempt {
         tracing::debug!(error = %DatabaseError::from(error), "an abandoned statement could not be ended");
     }
 }

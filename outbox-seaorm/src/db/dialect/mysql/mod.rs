@@ -1,11 +1,15 @@
 //! Implements the dialect of MySQL 8.0 or newer, and of MariaDB 10.6 or newer.
 
+mod connections;
 mod diagnostics;
+mod inbox;
 mod outbox;
 mod queues;
 mod read;
 mod schema;
 mod server;
+mod sessions;
+mod transactions;
 
 use std::time::Duration;
 

@@ -3,12 +3,16 @@
 //! Rows of parameters are arrays, which keep a statement's text the same for any number of rows.
 
 mod array;
+mod connections;
 mod diagnostics;
+mod inbox;
 mod outbox;
 mod queues;
 mod read;
 mod schema;
 mod server;
+mod sessions;
+mod transactions;
 
 use std::time::Duration;
 

@@ -1,10 +1,13 @@
 //! Implements the dialect of SQLite 3.42 or newer.
 
+mod connections;
 mod diagnostics;
+mod inbox;
 mod outbox;
 mod queues;
 mod read;
 mod schema;
+mod transactions;
 
 use std::time::Duration;
 

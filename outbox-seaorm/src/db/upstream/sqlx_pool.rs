@@ -1,4 +1,4 @@
-//! The sqlx pool inside a connection of SeaORM.
+//! Reads, closes and derives the sqlx pool inside a `DatabaseConnection` of SeaORM.
 
 use std::{
     any::Any,
@@ -23,7 +23,7 @@ use sqlx::{ConnectOptions as _, pool::PoolOptions};
 #[cfg(feature = "sqlite")]
 const SQLITE_BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Evaluates `$body` with the pool of `$db`, or `$otherwise` if it has none.
+/// Evaluates `$body` with the sqlx pool of `$db`. Evaluates `$otherwise` if `$db` has no pool of an enabled database.
 macro_rules! with_pool {
     ($db:expr, $pool:ident => $body:expr, $otherwise:expr) => {
         match &$db.inner {
@@ -47,56 +47,65 @@ macro_rules! with_pool {
     };
 }
 
+/// The size and the options of a sqlx pool. All numbers are zero for a connection without a pool.
 #[derive(Default)]
-pub(super) struct PoolState {
-    pub(super) open: u32,
-    pub(super) max: u32,
-    pub(super) is_closed: bool,
-    pub(super) acquire_timeout: Duration,
-    pub(super) idle_timeout: Option<Duration>,
-    pub(super) max_lifetime: Option<Duration>,
+pub(crate) struct SqlxPoolState {
+    pub(crate) open: u32,
+    pub(crate) max: u32,
+    pub(crate) is_closed: bool,
+    pub(crate) acquire_timeout: Duration,
+    pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) max_lifetime: Option<Duration>,
 }
 
-pub(super) fn state(db: &DatabaseConnection) -> PoolState {
-    with_pool!(db, pool => PoolState {
+pub(crate) fn state(db: &DatabaseConnection) -> SqlxPoolState {
+    with_pool!(db, pool => SqlxPoolState {
         open: pool.size(),
         is_closed: pool.is_closed(),
         max: pool.options().get_max_connections(),
         acquire_timeout: pool.options().get_acquire_timeout(),
         idle_timeout: pool.options().get_idle_timeout(),
         max_lifetime: pool.options().get_max_lifetime(),
-    }, PoolState::default())
+    }, SqlxPoolState::default())
 }
 
-/// Waits until the only connection of a pool is idle or closed. sqlx first reads all outstanding answers.
-pub(super) fn returned(db: &DatabaseConnection) -> BoxFuture<'_, ()> {
-    async fn of<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) {
-        while pool.size() > 0 && pool.num_idle() == 0 && !pool.is_closed() {
-            // sqlx wakes this request when the connection returns. The request is then dropped, because completing it costs a round trip.
-            let (mut request, mut is_queued) = (pin!(pool.acquire()), false);
-            poll_fn(|cx| match std::mem::replace(&mut is_queued, true) {
-                true => Poll::Ready(()),
-                false => request.poll_unpin(cx).map(drop),
-            })
-            .await;
-        }
+/// Waits until the only connection of a pool is idle or closed. An idle connection has read all outstanding answers, so
+/// its last statement has ended on the server.
+pub(crate) fn returned(db: &DatabaseConnection) -> BoxFuture<'_, ()> {
+    with_pool!(db, pool => wait_until_returned(pool).boxed(), async {}.boxed())
+}
+
+/// sqlx has no event for a connection that returns. But it wakes a task that waits in `acquire`, so this function queues
+/// such a request. It drops the request when it is woken, because taking and returning the connection costs a round trip.
+async fn wait_until_returned<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) {
+    while pool.size() > 0 && pool.num_idle() == 0 && !pool.is_closed() {
+        let mut request = pin!(pool.acquire());
+        let mut is_queued = false;
+        poll_fn(|cx| {
+            if is_queued {
+                return Poll::Ready(());
+            }
+            is_queued = true;
+            request.poll_unpin(cx).map(drop)
+        })
+        .await;
     }
-    with_pool!(db, pool => of(pool).boxed(), async {}.boxed())
 }
 
-/// Marks a pool as closed at once. The future closes its idle connections.
-pub(super) fn close(db: &DatabaseConnection) -> BoxFuture<'_, ()> {
+/// Marks a pool as closed at once, even if the future is never polled. The future closes the pool's idle connections.
+pub(crate) fn close(db: &DatabaseConnection) -> BoxFuture<'_, ()> {
     with_pool!(db, pool => pool.close().boxed(), async {}.boxed())
 }
 
 /// Waits until a pool is closed, without keeping it alive.
-pub(super) fn closed(db: &DatabaseConnection) -> BoxFuture<'static, ()> {
+pub(crate) fn closed(db: &DatabaseConnection) -> BoxFuture<'static, ()> {
     with_pool!(db, pool => pool.close_event().boxed(), pending().boxed())
 }
 
-/// The user's options for one of our connections. Its `application_name` is `outbox`, `role`, and the user's name.
+/// Returns the user's options, adapted for one of outbox's connections. The `application_name` consists of `outbox`,
+/// `role`, and the user's own `application_name`.
 #[cfg(feature = "postgres")]
-pub(super) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOptions {
+pub(crate) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOptions {
     let options = PgConnectOptions::clone(&user.connect_options());
     let name = format!(
         "outbox {role} {}",
@@ -107,20 +116,21 @@ pub(super) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOpti
         .disable_statement_logging()
 }
 
-/// Closes the idle connections.
-pub(super) fn close_idle(db: &DatabaseConnection) {
+/// Closes the idle connections of a pool, and leaves the pool open.
+pub(crate) fn close_idle(db: &DatabaseConnection) {
     with_pool!(db, pool => {
-        for mut connection in Vec::from_iter(std::iter::from_fn(|| pool.try_acquire())) {
+        let idle: Vec<_> = std::iter::from_fn(|| pool.try_acquire()).collect();
+        for mut connection in idle {
             connection.close_on_drop();
         }
     }, ());
 }
 
-/// Options of a pool beside the user's, with the user's hooks: one may set the search path, a role
-/// or the character set.
+/// Returns the options for a pool beside the user's. They keep the user's hooks, because a hook may set the search path,
+/// a role or the character set.
 ///
-/// Pools are not tested before each use, since that costs a round trip. What finds its connection dead runs again on
-/// another one.
+/// The pool does not test a connection before each use, because that costs a round trip. A statement that finds its
+/// connection dead runs again on another connection.
 fn options<DB: sqlx::Database>(
     user: &sqlx::Pool<DB>,
     size: u32,
@@ -131,7 +141,8 @@ fn options<DB: sqlx::Database>(
         .clone()
         .max_connections(size)
         .min_connections(0)
-        // In sqlx 0.9.0, the task that applies these two can loop forever on a busy pool, and block a thread of tokio.
+        // Either time-out starts a task in sqlx. In sqlx 0.9.0, that task can loop forever on a busy pool, and block a
+        // thread of tokio.
         .idle_timeout(None)
         .max_lifetime(None)
         .test_before_acquire(false);
@@ -141,8 +152,9 @@ fn options<DB: sqlx::Database>(
     }
 }
 
+/// Returns a new pool of `size` connections to the user's database. The pool connects when it is first used.
 #[cfg_attr(not(feature = "postgres"), allow(unused_variables))]
-pub(super) fn derive(
+pub(crate) fn derive(
     user: &DatabaseConnection,
     size: u32,
     role: &str,
@@ -167,9 +179,9 @@ pub(super) fn derive(
         #[cfg(feature = "sqlite")]
         DatabaseConnectionType::SqlxSqlitePoolConnection(_) => {
             let user = user.get_sqlite_connection_pool();
-            let connect =
-                SqliteConnectOptions::clone(&user.connect_options()).disable_statement_logging();
-            let connect = connect.busy_timeout(SQLITE_BUSY_TIMEOUT);
+            let connect = SqliteConnectOptions::clone(&user.connect_options())
+                .disable_statement_logging()
+                .busy_timeout(SQLITE_BUSY_TIMEOUT);
             let options = options(user, size, timeout);
             sea_orm::SqlxSqliteConnector::from_sqlx_sqlite_pool(options.connect_lazy_with(connect))
         }
@@ -177,12 +189,14 @@ pub(super) fn derive(
     }
 }
 
-/// The options with which the user's pool makes its connections. Replacing them makes another `Arc`.
-pub(super) fn connect_options(user: &DatabaseConnection) -> Arc<dyn Any + Send + Sync> {
+/// Returns the options with which the user's pool connects. The result is the same `Arc` until the user replaces the
+/// options, so a comparison of pointers detects a change.
+pub(crate) fn connect_options(user: &DatabaseConnection) -> Arc<dyn Any + Send + Sync> {
     with_pool!(user, pool => pool.connect_options(), Arc::new(()))
 }
 
-pub(super) const fn is_sqlite(user: &DatabaseConnection) -> bool {
+/// Returns whether the pool's connections lead to SQLite.
+pub(crate) const fn is_sqlite(user: &DatabaseConnection) -> bool {
     match &user.inner {
         #[cfg(feature = "sqlite")]
         DatabaseConnectionType::SqlxSqlitePoolConnection(_) => true,
@@ -190,8 +204,8 @@ pub(super) const fn is_sqlite(user: &DatabaseConnection) -> bool {
     }
 }
 
-/// Whether each connection would have a separate empty database.
-pub(super) fn is_private_memory(user: &DatabaseConnection) -> bool {
+/// Returns whether the pool's options open a private database in memory, which no second connection can see.
+pub(crate) fn is_private_memory(user: &DatabaseConnection) -> bool {
     match &user.inner {
         #[cfg(feature = "sqlite")]
         DatabaseConnectionType::SqlxSqlitePoolConnection(_) => {
@@ -202,8 +216,8 @@ pub(super) fn is_private_memory(user: &DatabaseConnection) -> bool {
     }
 }
 
-/// Whether each connection of the pool has a separate empty database.
-pub(crate) fn is_scattered(user: &DatabaseConnection) -> bool {
+/// Returns whether the pool can open several connections, each with a separate, empty database in memory.
+pub(crate) fn has_separate_databases(user: &DatabaseConnection) -> bool {
     match &user.inner {
         #[cfg(feature = "sqlite")]
         DatabaseConnectionType::SqlxSqlitePoolConnection(_) => {

@@ -1,0 +1,46 @@
+//! The SQL of the inbox that differs by database.
+
+use std::time::Duration;
+
+use sea_orm::IsolationLevel;
+
+/// The part of a dialect that inserts inbox rows, and protects them from a handler's own `COMMIT`.
+pub(crate) trait InboxSql {
+    /// Returns the clause with which an INSERT skips rows that exist. Without such a clause, a duplicate is an error.
+    fn skip_duplicates(&self) -> Option<&'static str> {
+        Some("ON CONFLICT DO NOTHING")
+    }
+
+    /// Returns the clause with which an INSERT skips a row whose `key` exists, if an error is not good enough to report
+    /// that duplicate. `key` lists the columns of a unique index.
+    fn skip_duplicate_key(&self, _key: &str) -> Option<String> {
+        None
+    }
+
+    /// Returns the statements that make a handler's own `COMMIT` fail, if the database can refuse a commit.
+    fn commit_blocker(&self) -> Option<CommitBlocker> {
+        None
+    }
+
+    /// Returns the hint after the table of the UPDATE that marks inbox rows as finished.
+    fn finish_rows_hint(&self) -> &'static str {
+        ""
+    }
+
+    /// Returns the isolation level of a transaction that several handlers share, if the server's default does not fit.
+    fn shared_transaction_isolation(&self) -> Option<IsolationLevel> {
+        None
+    }
+
+    /// Returns the statement that limits waits for locks until the transaction ends. MySQL has none, because its limit
+    /// would outlast the transaction.
+    fn local_lock_timeout(&self, _limit: Duration) -> Option<String> {
+        None
+    }
+}
+
+/// A pair of statements. A `COMMIT` between them fails.
+pub(crate) struct CommitBlocker {
+    pub(crate) block: &'static str,
+    pub(crate) unblock: &'static str,
+}

@@ -1,0 +1,29 @@
+//! PostgreSQL's SQL for the inbox.
+
+use std::time::Duration;
+
+use super::{
+    super::inbox::{CommitBlocker, InboxSql},
+    Postgres,
+};
+
+impl InboxSql for Postgres {
+    /// PostgreSQL would write the error of each duplicate to its log.
+    fn skip_duplicate_key(&self, key: &str) -> Option<String> {
+        Some(format!("ON CONFLICT ({key}) DO NOTHING"))
+    }
+
+    /// A COMMIT runs the query of each open cursor `WITH HOLD`. This cursor's query fails, because it reads a setting
+    /// that does not exist. The error shows the setting's name, which explains the failure.
+    fn commit_blocker(&self) -> Option<CommitBlocker> {
+        Some(CommitBlocker {
+            block: "DECLARE outbox_no_commit NO SCROLL CURSOR WITH HOLD FOR \
+                    SELECT current_setting('outbox: a handler must not send COMMIT')",
+            unblock: "CLOSE outbox_no_commit",
+        })
+    }
+
+    fn local_lock_timeout(&self, limit: Duration) -> Option<String> {
+        Some(format!("SET LOCAL lock_timeout = {}", limit.as_millis()))
+    }
+}
