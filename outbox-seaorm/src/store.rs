@@ -60,8 +60,23 @@ impl Deref for SeaOrm {
     }
 }
 
-/// Rows of two ids that wait for one statement.
-pub(crate) type CoalescingQueue = Batches<(SeaOrm, (Uuid, Uuid)), bool>;
+/// The queue of the inbox's rows that wait for one shared statement. The answer says whether the statement has succeeded.
+pub(crate) type CoalescingQueue = Batches<CoalescedRequest, bool>;
+
+/// A request in a [`CoalescingQueue`].
+pub(crate) struct CoalescedRequest {
+    /// Each request brings the store along. The store owns the queue, so a queue that owned the store would never be dropped.
+    pub(crate) store: SeaOrm,
+    pub(crate) row: CoalescedRow,
+}
+
+/// One message's part of a shared statement.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CoalescedRow {
+    pub(crate) message_id: Uuid,
+    /// The message's fingerprint for a statement on the inbox, and the id of the start for one on the attempt log.
+    pub(crate) token: Uuid,
+}
 
 /// The kind of a lease's renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

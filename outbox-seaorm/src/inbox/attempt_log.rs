@@ -1,7 +1,7 @@
-//! The attempt log: what is recorded of starts and of their ends.
+//! Reads and writes the attempt log, which has one row per message with the starts and ends of its attempts.
 //!
-//! An answer can get lost, and then a write is repeated. So each start has an id, and the row keeps the last one
-//! that was recorded and the last one that has ended: a repeated write finds its own id and changes nothing.
+//! The answer to a write can get lost, and the write is then repeated. So each start has an id, and the row keeps the id
+//! of the last start and of the last end. A repeated write finds its own id there, and counts nothing twice.
 
 use outbox_core::{
     error::StoreError,
@@ -10,10 +10,11 @@ use outbox_core::{
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
 
-use super::coalesce::Step;
+use super::coalesce::CoalescedStep;
 use crate::{
     SeaOrm,
     db::{Upsert, clock::duration_micros, text::clip},
+    store::CoalescedRow,
 };
 
 const LOG: &str = "read the attempts at a message";
@@ -54,25 +55,30 @@ pub(super) async fn attempt_log(
     Ok(log.await?.unwrap_or_default())
 }
 
+/// Records a start. Returns `false` if another start of the message is still exclusive.
 pub(super) async fn start_attempt(
     store: &SeaOrm,
     consumer: &str,
     id: Uuid,
     start: &AttemptStart,
 ) -> Result<bool, StoreError> {
-    let step = Step::Start(start.exclusive_for);
-    if start.first
-        && store
-            .coalesced(OPEN, step, consumer, [(id, start.start)])
-            .await
-    {
-        return Ok(true);
+    if start.first {
+        // A first attempt usually has no row yet, so its INSERT can be shared with other messages.
+        let step = CoalescedStep::StartAttempt(start.exclusive_for);
+        let row = CoalescedRow {
+            message_id: id,
+            token: start.start,
+        };
+        if store.coalesced(OPEN, step, consumer, [row]).await {
+            return Ok(true);
+        }
     }
     store
         .upsert(OPEN, &record_start(store, consumer, id, start))
         .await
 }
 
+/// Extends the time for which a running start is exclusive.
 pub(super) async fn renew_attempt(
     store: &SeaOrm,
     consumer: &str,
@@ -83,6 +89,7 @@ pub(super) async fn renew_attempt(
     store.execute(OPEN, write.update).await.map(drop)
 }
 
+/// Records the end of an attempt, and returns the log that includes this end.
 pub(super) async fn finish_attempt(
     store: &SeaOrm,
     consumer: &str,
@@ -95,6 +102,7 @@ pub(super) async fn finish_attempt(
     store.attempt_log(consumer, id).await
 }
 
+/// Stores when a message will be retried, and the details by which an operator can find the message.
 pub(super) async fn note_retry(
     store: &SeaOrm,
     consumer: &str,
@@ -119,21 +127,32 @@ pub(super) async fn note_retry(
     store.execute(NOTE, store.sql(&sql, values)).await.map(drop)
 }
 
+/// Deletes a message's row, unless a start other than `own` is still exclusive.
 pub(super) async fn clear(
     store: &SeaOrm,
     consumer: &str,
     id: Uuid,
     own: Option<Uuid>,
 ) -> Result<(), StoreError> {
-    if let Some(own) = own
-        && store
-            .coalesced(CLEAR, Step::Clear, consumer, [(id, own)])
+    if let Some(own) = own {
+        let row = CoalescedRow {
+            message_id: id,
+            token: own,
+        };
+        if store
+            .coalesced(CLEAR, CoalescedStep::ClearAttempts, consumer, [row])
             .await
-    {
-        return Ok(());
+        {
+            return Ok(());
+        }
     }
-    // A copy must not erase that the original has to become a dead letter.
-    let keep_ended = own.map_or("", |_| " AND transaction_ended IS NULL");
+    // The row can say that a handler has ended its transaction, so that the message must become a dead letter. The success
+    // of a copy of the message must not erase that.
+    let keep_ended = if own.is_some() {
+        " AND transaction_ended IS NULL"
+    } else {
+        ""
+    };
     let sql = format!(
         "DELETE FROM {} WHERE message_id = ? AND consumer = ? \
          AND (exclusive_until IS NULL OR exclusive_until <= {} OR last_start = ?){keep_ended}",
@@ -168,13 +187,16 @@ fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
     )
 }
 
-/// Records a start, unless another one is exclusive.
+/// Returns the statements that record a start, unless another start is exclusive.
 fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) -> Upsert {
-    let (now, later) = (store.now(), store.later());
-    let (isolated, own): (Value, Value) = (i32::from(start.isolated).into(), start.start.into());
-    // NULL without a time: "until now" would keep out a start that waited for this one's lock, as its now is earlier.
-    let exclusive = Some(start.exclusive_for).filter(|time| !time.is_zero());
-    let exclusive: Value = exclusive.map(duration_micros).into();
+    let now = store.now();
+    let later = store.later();
+    let isolated = Value::from(i32::from(start.isolated));
+    let own = Value::from(start.start);
+    // A start that is not exclusive stores NULL, and not the present time. A statement that has waited for this row's lock
+    // sees an earlier present, and would take the start for exclusive.
+    let exclusive_for = Some(start.exclusive_for).filter(|time| !time.is_zero());
+    let exclusive = Value::from(exclusive_for.map(duration_micros));
     let update = format!(
         "open_starts = CASE WHEN last_start = ? THEN open_starts ELSE open_starts + 1 END, \
          isolated_starts = CASE WHEN last_start = ? THEN isolated_starts ELSE isolated_starts + ? END, \
@@ -191,10 +213,14 @@ fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) 
     let condition =
         format!("(last_start = ? OR exclusive_until IS NULL OR exclusive_until <= {now})");
     let inserted = [
-        ("open_starts", "?", Some(1.into())),
-        ("isolated_starts", "?", Some(isolated)),
-        ("last_start", "?", Some(own.clone())),
-        ("exclusive_until", later.as_str(), Some(exclusive)),
+        InsertedColumn::bound("open_starts", 1),
+        InsertedColumn::bound("isolated_starts", isolated),
+        InsertedColumn::bound("last_start", own.clone()),
+        InsertedColumn {
+            name: "exclusive_until",
+            sql: &later,
+            value: Some(exclusive),
+        },
     ];
     Upsert {
         update: change(store, consumer, id, &update, changed, &condition, own),
@@ -203,34 +229,71 @@ fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) 
     }
 }
 
-/// Records an end. If pruning or an operator has removed the row, the new row has this end only.
+/// What the end of an attempt changes in the counters of its row.
+struct CounterChanges {
+    /// The number of attempts that the end adds: 0 or 1.
+    attempts: i32,
+    /// The most open starts that the end closes.
+    closed_starts: i32,
+    /// The most isolated starts that the end closes.
+    closed_isolated_starts: i32,
+    /// The SQL expression for the new value of the column `uncounted`.
+    uncounted: &'static str,
+    /// The new number of waits, or `None` if the number stays.
+    waits: Option<i32>,
+}
+
+impl CounterChanges {
+    fn of(end: &AttemptEnd) -> Self {
+        let closes_isolated_start = end.opened && end.isolated;
+        let unchanged = Self {
+            attempts: 0,
+            // An isolated start that ends shows that the message has not caused the earlier crashes. So all starts close.
+            closed_starts: if closes_isolated_start {
+                i32::MAX
+            } else {
+                end.opened.into()
+            },
+            closed_isolated_starts: closes_isolated_start.into(),
+            uncounted: "uncounted",
+            waits: None,
+        };
+        match end.charge {
+            Charge::Attempt | Charge::TransactionEnded => Self {
+                attempts: 1,
+                uncounted: "0",
+                ..unchanged
+            },
+            Charge::Uncounted => Self {
+                uncounted: "uncounted + 1",
+                ..unchanged
+            },
+            Charge::Wait(waits) => Self {
+                waits: i32::try_from(waits).ok(),
+                ..unchanged
+            },
+            Charge::Nothing => unchanged,
+        }
+    }
+}
+
+/// Returns the statements that record an end. If pruning or an operator has removed the row, the new row has only this end.
 fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Upsert {
     let now = store.now();
-    let counted = i32::from(matches!(
-        end.charge,
-        Charge::Attempt | Charge::TransactionEnded
-    ));
-    let isolated = i32::from(end.opened && end.isolated);
-    // The end of an isolated start closes all open starts.
-    let opened = if isolated == 1 {
-        i32::MAX
-    } else {
-        end.opened.into()
-    };
+    let CounterChanges {
+        attempts,
+        closed_starts,
+        closed_isolated_starts,
+        uncounted,
+        waits,
+    } = CounterChanges::of(end);
     let ended: Value = (end.charge == Charge::TransactionEnded).then_some(1).into();
-    let (uncounted, waits) = match end.charge {
-        Charge::Attempt | Charge::TransactionEnded => ("0", None),
-        Charge::Uncounted => ("uncounted + 1", None),
-        Charge::Wait(waits) => ("uncounted", i32::try_from(waits).ok()),
-        Charge::Nothing => ("uncounted", None),
-    };
-    let (own, error): (Value, Value) = (end.start.into(), clip(end.error.as_deref()).into());
-    let waiting_since = if end.charge == Charge::Wait(1) {
-        &now
-    } else {
-        "NULL"
-    };
+    let own = Value::from(end.start);
+    let error = Value::from(clip(end.error.as_deref()));
+    let is_first_wait = end.charge == Charge::Wait(1);
+    let waiting_since = if is_first_wait { &now } else { "NULL" };
     let failed_at = if end.error.is_some() { &now } else { "NULL" };
+    // A NULL parameter or expression leaves its column as it is.
     let update = format!(
         "attempts = attempts + ?, waits = COALESCE(?, waits), transaction_ended = COALESCE(?, transaction_ended), \
          open_starts = CASE WHEN open_starts > ? THEN open_starts - ? ELSE 0 END, \
@@ -242,33 +305,29 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
          waiting_since = COALESCE({waiting_since}, waiting_since), last_end = ?, changed_at = {now}"
     );
     let changed = vec![
-        counted.into(),
+        attempts.into(),
         waits.into(),
         ended.clone(),
-        opened.into(),
-        opened.into(),
-        isolated.into(),
-        isolated.into(),
+        closed_starts.into(),
+        closed_starts.into(),
+        closed_isolated_starts.into(),
+        closed_isolated_starts.into(),
         error.clone(),
         error.clone(),
         own.clone(),
         own.clone(),
     ];
     let inserted = [
-        ("attempts", "?", Some(counted.into())),
-        (
-            "uncounted",
-            "?",
-            Some(i32::from(end.charge == Charge::Uncounted).into()),
-        ),
-        ("waits", "?", Some(waits.into())),
-        ("transaction_ended", "?", Some(ended)),
-        ("first_error", "?", Some(error.clone())),
-        ("last_error", "?", Some(error)),
-        ("first_failed_at", failed_at, None),
-        ("last_failed_at", failed_at, None),
-        ("waiting_since", waiting_since, None),
-        ("last_end", "?", Some(own.clone())),
+        InsertedColumn::bound("attempts", attempts),
+        InsertedColumn::bound("uncounted", i32::from(end.charge == Charge::Uncounted)),
+        InsertedColumn::bound("waits", waits),
+        InsertedColumn::bound("transaction_ended", ended),
+        InsertedColumn::bound("first_error", error.clone()),
+        InsertedColumn::bound("last_error", error),
+        InsertedColumn::computed("first_failed_at", failed_at),
+        InsertedColumn::computed("last_failed_at", failed_at),
+        InsertedColumn::computed("waiting_since", waiting_since),
+        InsertedColumn::bound("last_end", own.clone()),
     ];
     let condition = "(last_end IS NULL OR last_end <> ?)";
     Upsert {
@@ -278,6 +337,7 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     }
 }
 
+/// Returns the UPDATE of a message's row. `values` are the parameters of `changes`, and `own` is the one of `condition`.
 fn change(
     store: &SeaOrm,
     consumer: &str,
@@ -295,21 +355,43 @@ fn change(
     store.sql(&sql, values)
 }
 
-/// Inserts a row unless there is one; counters that are not given are zero.
-fn insert(
-    store: &SeaOrm,
-    consumer: &str,
-    id: Uuid,
-    columns: &[(&str, &str, Option<Value>)],
-) -> Statement {
+/// A column of a new row.
+struct InsertedColumn<'a> {
+    name: &'a str,
+    /// The SQL expression for the column's value.
+    sql: &'a str,
+    /// The parameter of `sql`, if it has one.
+    value: Option<Value>,
+}
+
+impl<'a> InsertedColumn<'a> {
+    fn bound(name: &'a str, value: impl Into<Value>) -> Self {
+        Self {
+            name,
+            sql: "?",
+            value: Some(value.into()),
+        }
+    }
+
+    const fn computed(name: &'a str, sql: &'a str) -> Self {
+        Self {
+            name,
+            sql,
+            value: None,
+        }
+    }
+}
+
+/// Returns the INSERT of a message's row. The counters that `columns` does not name are zero.
+fn insert(store: &SeaOrm, consumer: &str, id: Uuid, columns: &[InsertedColumn<'_>]) -> Statement {
     let now = store.now();
     let mut names = vec!["message_id", "consumer", "changed_at"];
     let mut places = vec!["?", "?", now.as_str()];
     let mut values: Vec<Value> = vec![id.into(), store.service.qualify(consumer).into()];
-    for (name, place, value) in columns {
-        names.push(name);
-        places.push(place);
-        values.extend(value.clone());
+    for column in columns {
+        names.push(column.name);
+        places.push(column.sql);
+        values.extend(column.value.clone());
     }
     for counter in ["attempts", "open_starts", "isolated_starts", "uncounted"] {
         if !names.contains(&counter) {
@@ -317,7 +399,11 @@ fn insert(
             places.push("0");
         }
     }
-    let (names, places, table) = (names.join(", "), places.join(", "), &store.tables().attempt);
-    let sql = format!("INSERT INTO {table} ({names}) VALUES ({places})");
+    let sql = format!(
+        "INSERT INTO {} ({}) VALUES ({})",
+        store.tables().attempt,
+        names.join(", "),
+        places.join(", ")
+    );
     store.sql(&sql, values)
 }

@@ -1,14 +1,15 @@
-//! One statement for the messages of all handlers that need it at the same time.
+//! Combines the statements of handlers that run without a transaction.
 //!
-//! A handler without a transaction needs four statements per message. Each of them assumes the usual case here: the
-//! message is new, and has no copy. If that is wrong for one message, or the statement fails, all callers get `false`.
-//! They then run their own statements, which are harmless after these.
+//! Such a handler needs four statements per message. When several handlers need the same statement at the same time, they
+//! share one. The shared statement assumes the usual case: each message is new, and no copy of it is running. If that is
+//! wrong for one message, or the statement fails, all its callers get `false`. Each caller then runs its own, general
+//! statement, which is correct whatever the shared statement has changed.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox_core::error::StoreError;
-use sea_orm::{ConnectionTrait, DbBackend, ExecResult, Statement, Value};
+use sea_orm::{ConnectionTrait, ExecResult, Statement, Value};
 use uuid::Uuid;
 
 use crate::{
@@ -18,37 +19,40 @@ use crate::{
         dialect::{Column, Items, binds, literal, padded},
         error::failed,
         rows,
+        tables::Table,
     },
-    store::{CoalescingQueue, SeaOrm},
+    store::{CoalescedRequest, CoalescedRow, CoalescingQueue, SeaOrm},
 };
 
-/// Rows per statement.
-const ROWS: usize = 256;
-/// An INSERT of up to so many rows is never split. This covers the default concurrency.
-const UNSPLIT: usize = 16;
-/// No handler waits for `Clear`, so it can wait for more rows.
+/// The most rows in one batch.
+const MAX_ROWS: usize = 256;
+/// An INSERT with up to this many rows is never split into chunks. That covers the default concurrency of a consumer.
+const MAX_UNSPLIT_ROWS: usize = 16;
+/// The pause between two batches of `ClearAttempts`. No handler waits for that statement, so it can collect more rows.
 const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 
+/// The statements that handlers can share, in the order in which a message needs them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// Inserts a start that is exclusive for so long. Rows: the id in the attempt log, and the start.
-    Start(Duration),
-    /// Checks that the inbox has no row. Rows: message id and fingerprint.
-    IsNew,
-    /// Inserts an inbox row. Rows: message id and fingerprint.
+pub(crate) enum CoalescedStep {
+    /// Inserts a start into the attempt log. The start keeps copies of the message from running for this time.
+    StartAttempt(Duration),
+    /// Checks that the inbox has no row for the message.
+    CheckIsNew,
+    /// Inserts the message's inbox row.
     Record,
-    /// Deletes a row of the attempt log. Rows: as for `Start`.
-    Clear,
+    /// Deletes the message's row from the attempt log.
+    ClearAttempts,
 }
 
 impl SeaOrm {
-    /// Returns whether `step` has worked for all `rows`.
+    /// Runs `step` for `rows`, together with the rows of concurrent callers. Returns whether the step has succeeded for all
+    /// rows of the shared statements.
     pub(crate) async fn coalesced(
         &self,
         operation: &'static str,
-        step: Step,
+        step: CoalescedStep,
         consumer: &str,
-        rows: impl IntoIterator<Item = (Uuid, Uuid)>,
+        rows: impl IntoIterator<Item = CoalescedRow>,
     ) -> bool {
         let consumer = &self.service.qualify(consumer);
         let queue = self
@@ -56,180 +60,198 @@ impl SeaOrm {
             .coalesced
             .lock()
             .entry(format!("{step:?} {consumer}"))
-            .or_insert_with(|| queue(operation, step, consumer))
+            .or_insert_with(|| start_queue(operation, step, consumer))
             .clone();
-        // The store owns the queue. If the queue's task owned the store, neither would be dropped.
         let requests: Vec<_> = rows
             .into_iter()
-            .map(|row| queue.ask((self.clone(), row)))
+            .map(|row| {
+                queue.ask(CoalescedRequest {
+                    store: self.clone(),
+                    row,
+                })
+            })
             .collect();
-        join_all(requests)
-            .await
-            .into_iter()
-            .all(|worked| worked == Some(true))
+        let answers = join_all(requests).await;
+        answers.into_iter().all(|answer| answer == Some(true))
     }
 }
 
-fn queue(operation: &'static str, step: Step, consumer: &str) -> CoalescingQueue {
-    let pause = if step == Step::Clear {
-        CLEAR_PAUSE
-    } else {
-        Duration::ZERO
+/// Starts the task that runs `step` for batches of this consumer's rows.
+fn start_queue(operation: &'static str, step: CoalescedStep, consumer: &str) -> CoalescingQueue {
+    let pause = match step {
+        CoalescedStep::ClearAttempts => CLEAR_PAUSE,
+        _ => Duration::ZERO,
     };
     let consumer = consumer.to_owned();
-    Batches::new(ROWS, pause, move |requests: Vec<(SeaOrm, _)>| {
+    Batches::new(MAX_ROWS, pause, move |requests: Vec<CoalescedRequest>| {
         let consumer = consumer.clone();
         async move {
-            let (stores, mut rows): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
-            // In ascending order, so that two processes do not deadlock.
+            let Some(CoalescedRequest { store, .. }) = requests.first() else {
+                return Vec::new();
+            };
+            let mut rows: Vec<_> = requests.iter().map(|request| request.row).collect();
+            // The rows go in ascending order, so that the statements of two processes do not deadlock.
             rows.sort_unstable();
-            let done = run(&stores[0], operation, step, &consumer, &rows).await;
-            vec![done.is_ok_and(|done| done == rows.len() as u64); rows.len()]
+            let succeeded = run(store, operation, step, &consumer, &rows).await;
+            let all_succeeded = succeeded.is_ok_and(|count| count == rows.len() as u64);
+            vec![all_succeeded; rows.len()]
         }
     })
 }
 
-/// Returns the number of rows for which the step has worked.
+/// Runs `step` for `rows`, in chunks if necessary. Returns the number of rows for which the step has succeeded.
 async fn run(
     store: &SeaOrm,
     operation: &'static str,
-    step: Step,
+    step: CoalescedStep,
     consumer: &str,
-    mut rows: &[(Uuid, Uuid)],
+    mut rows: &[CoalescedRow],
 ) -> Result<u64, StoreError> {
-    let mut done = 0;
+    let is_insert = matches!(step, CoalescedStep::StartAttempt(_) | CoalescedStep::Record);
+    let mut succeeded = 0;
     while !rows.is_empty() {
-        let size = match step {
-            Step::Start(_) | Step::Record if rows.len() > UNSPLIT => {
-                store.dialect().insert_chunk_size(rows.len())
-            }
-            _ => rows.len(),
-        };
-        let statement = statement(store, step, consumer, &rows[..size]);
-        rows = &rows[size..];
-        done += if step == Step::IsNew {
-            count(store, operation, statement).await?
+        let size = if is_insert && rows.len() > MAX_UNSPLIT_ROWS {
+            store.dialect().insert_chunk_size(rows.len())
         } else {
-            write(store, operation, statement).await?.rows_affected()
+            rows.len()
         };
+        let (chunk, rest) = rows.split_at(size);
+        let statement = statement(store, step, consumer, chunk);
+        succeeded += match step {
+            CoalescedStep::CheckIsNew => count(store, operation, statement).await?,
+            _ => write(store, operation, statement).await?.rows_affected(),
+        };
+        rows = rest;
     }
-    Ok(done)
+    Ok(succeeded)
 }
 
+/// Runs a query for the column `count`. If the system's pool is exhausted, the query may borrow a handler's connection.
 async fn count(
     store: &SeaOrm,
     operation: &'static str,
     statement: Statement,
 ) -> Result<u64, StoreError> {
-    let overflow = match statement.db_backend {
-        // Without autocommit, a query would leave a transaction open.
-        DbBackend::MySql => None,
-        _ => store.connections.overflow().await,
+    let overflow = match store.dialect().enable_autocommit() {
+        // A handler's connection may have autocommit off, so the query would leave a transaction open on it.
+        Some(_) => None,
+        None => store.connections.overflow().await,
     };
     let found = match overflow {
-        Some(pool) => {
-            store
-                .bounded(
-                    operation,
-                    pool.query_all_raw(store.connections.tagged(statement)),
-                )
-                .await?
+        Some(db) => {
+            let tagged = store.connections.tagged(statement);
+            store.bounded(operation, db.query_all_raw(tagged)).await?
         }
-        _ => store.query(operation, statement).await?,
+        None => store.query(operation, statement).await?,
     };
-    let counts = rows::read_all(&found, |row| row.get::<u64>("count"));
-    Ok(counts
-        .map_err(|error| failed(operation, &error))?
-        .into_iter()
-        .sum())
+    let counts = rows::read_all(&found, |row| row.get::<u64>("count"))
+        .map_err(|error| failed(operation, &error))?;
+    Ok(counts.into_iter().sum())
 }
 
+/// Runs a statement that writes. If the system's pool is exhausted, the statement may borrow a handler's connection.
 async fn write(
     store: &SeaOrm,
     operation: &'static str,
     statement: Statement,
 ) -> Result<ExecResult, StoreError> {
-    if let Some(pool) = store.connections.overflow().await {
-        if statement.db_backend != DbBackend::MySql {
-            return store
-                .bounded(
-                    operation,
-                    pool.execute_raw(store.connections.tagged(statement)),
-                )
-                .await;
-        }
-        if let Some(sql) = literal::inline(&statement) {
-            // The guard of the next handler turns autocommit off again.
-            let sql = format!("SET autocommit = 1; {sql}");
-            return store
-                .bounded(operation, pool.execute_unprepared(&sql))
-                .await;
+    if let Some(db) = store.connections.overflow().await {
+        let Some(enable_autocommit) = store.dialect().enable_autocommit() else {
+            let tagged = store.connections.tagged(statement);
+            return store.bounded(operation, db.execute_raw(tagged)).await;
+        };
+        // A handler's connection may have autocommit off, and would then not commit the write. With literals in place of
+        // its parameters, the write can turn autocommit on in the same round trip. The next handler's guard turns it off.
+        if let Some(inlined) = literal::inline(&statement) {
+            let sql = format!("{enable_autocommit}; {inlined}");
+            return store.bounded(operation, db.execute_unprepared(&sql)).await;
         }
     }
     store.execute(operation, statement).await
 }
 
-fn statement(store: &SeaOrm, step: Step, consumer: &str, rows: &[(Uuid, Uuid)]) -> Statement {
-    let (dialect, tables) = (store.dialect(), store.tables());
-    let (ids, values): (Vec<_>, Vec<_>) = rows.iter().copied().unzip();
-    let (table, mut columns) = match step {
-        Step::IsNew => {
-            // A subquery per row uses the index, even in a plan that was made for an empty inbox.
-            let (ids, mut values) = dialect.parameter_rows(&[Items::Ids(ids)]);
-            let row = format!(
-                "SELECT 1 FROM {} WHERE message_id = r.a AND consumer = ?",
-                tables.inbox
-            );
-            values.push(consumer.into());
-            return store.sql(
-                &format!("SELECT COUNT(*) AS count FROM {ids} WHERE ({row}) IS NULL"),
-                values,
-            );
+fn statement(
+    store: &SeaOrm,
+    step: CoalescedStep,
+    consumer: &str,
+    rows: &[CoalescedRow],
+) -> Statement {
+    let ids: Vec<_> = rows.iter().map(|row| row.message_id).collect();
+    let tokens: Vec<_> = rows.iter().map(|row| row.token).collect();
+    match step {
+        CoalescedStep::StartAttempt(exclusive_for) => {
+            let columns = start_columns(store, tokens, exclusive_for);
+            insert(store, &store.tables().attempt, consumer, ids, columns)
         }
-        Step::Clear => {
-            let list = binds(padded(&ids).count());
-            let sql = format!(
-                "DELETE FROM {} WHERE message_id IN ({list}) AND last_start IN ({list}) AND consumer = ? \
-                 AND transaction_ended IS NULL",
-                tables.attempt
-            );
-            let lists = padded(&ids)
-                .chain(padded(&values))
-                .map(|id| Value::from(*id));
-            return store.sql(&sql, lists.chain([consumer.into()]).collect());
-        }
-        Step::Record => (
-            &tables.inbox,
-            vec![
-                Column::new("fingerprint", Items::Ids(values)),
+        CoalescedStep::CheckIsNew => count_new(store, consumer, ids),
+        CoalescedStep::Record => {
+            let columns = vec![
+                Column::new("fingerprint", Items::Ids(tokens)),
                 Column::constant("processed_at", store.now()),
-            ],
-        ),
-        Step::Start(exclusive_for) => (
-            &tables.attempt,
-            vec![
-                Column::new("last_start", Items::Ids(values)),
-                Column::with(
-                    "exclusive_until",
-                    store.later(),
-                    Items::Numbers(vec![duration_micros(exclusive_for); rows.len()]),
-                ),
-                Column::constant("changed_at", store.now()),
-                Column::constant("open_starts", "1"),
-                Column::constant("isolated_starts", "0"),
-                Column::constant("attempts", "0"),
-                Column::constant("uncounted", "0"),
-            ],
-        ),
-    };
+            ];
+            insert(store, &store.tables().inbox, consumer, ids, columns)
+        }
+        CoalescedStep::ClearAttempts => clear_attempts(store, consumer, &ids, &tokens),
+    }
+}
+
+/// Returns the columns of new rows in the attempt log, each of which has one open start.
+fn start_columns(store: &SeaOrm, starts: Vec<Uuid>, exclusive_for: Duration) -> Vec<Column> {
+    let durations = vec![duration_micros(exclusive_for); starts.len()];
+    vec![
+        Column::new("last_start", Items::Ids(starts)),
+        Column::with("exclusive_until", store.later(), Items::Numbers(durations)),
+        Column::constant("changed_at", store.now()),
+        Column::constant("open_starts", "1"),
+        Column::constant("isolated_starts", "0"),
+        Column::constant("attempts", "0"),
+        Column::constant("uncounted", "0"),
+    ]
+}
+
+/// Returns the INSERT of one row per id. An existing row is either skipped or an error, and so does not count as a success.
+fn insert(
+    store: &SeaOrm,
+    table: &Table,
+    consumer: &str,
+    ids: Vec<Uuid>,
+    mut columns: Vec<Column>,
+) -> Statement {
+    let row_count = ids.len();
     columns.push(Column::new("message_id", Items::Ids(ids)));
     columns.push(Column::new(
         "consumer",
-        Items::Texts(vec![consumer.to_owned(); rows.len()]),
+        Items::Texts(vec![consumer.to_owned(); row_count]),
     ));
-    let mut statement = dialect.insert(table, &columns, rows.len());
-    if dialect.backend() != DbBackend::MySql {
-        statement.sql.push_str(" ON CONFLICT DO NOTHING");
+    let mut statement = store.dialect().insert(table, &columns, row_count);
+    if let Some(skip_duplicates) = store.dialect().skip_duplicates() {
+        statement.sql.extend([" ", skip_duplicates]);
     }
     statement
+}
+
+/// Returns the query that counts those of `ids` that have no inbox row.
+fn count_new(store: &SeaOrm, consumer: &str, ids: Vec<Uuid>) -> Statement {
+    let (id_rows, mut values) = store.dialect().parameter_rows(&[Items::Ids(ids)]);
+    // Unlike a join, a subquery per row uses the index even in a plan that was made while the inbox was empty.
+    let inbox_row = format!(
+        "SELECT 1 FROM {} WHERE message_id = r.a AND consumer = ?",
+        store.tables().inbox
+    );
+    values.push(consumer.into());
+    let sql = format!("SELECT COUNT(*) AS count FROM {id_rows} WHERE ({inbox_row}) IS NULL");
+    store.sql(&sql, values)
+}
+
+/// Returns the DELETE of those rows of the attempt log whose last start is one of `starts`. A row stays if it says that a
+/// handler has ended its transaction, because that message must become a dead letter.
+fn clear_attempts(store: &SeaOrm, consumer: &str, ids: &[Uuid], starts: &[Uuid]) -> Statement {
+    let list = binds(padded(ids).count());
+    let sql = format!(
+        "DELETE FROM {} WHERE message_id IN ({list}) AND last_start IN ({list}) AND consumer = ? \
+         AND transaction_ended IS NULL",
+        store.tables().attempt
+    );
+    let lists = padded(ids).chain(padded(starts)).map(|id| Value::from(*id));
+    store.sql(&sql, lists.chain([consumer.into()]).collect())
 }

@@ -1,26 +1,30 @@
-//! Inbox rows of discarded messages. A copy of such a message is a duplicate.
+//! Writes the inbox rows of messages that an operator has discarded, so that a later copy counts as a duplicate.
 
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
 use crate::db::Db;
 
-/// Inserts the row under the message's id. If another source has used that id, inserts it under the id in its source.
-/// A row that a handler has left unfinished is marked as discarded instead.
+/// Returns the statements that record a message as discarded. They must run in their order:
+///
+/// 1. If a handler has left an unfinished row, the first statement marks that row as discarded.
+/// 2. The second inserts a row under the message's id, unless that id is taken.
+/// 3. If another message has taken the id, the third inserts a row under the message's id in its source.
 pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
-    let (inbox, now, dual) = (
-        &store.tables().inbox,
-        store.now(),
-        store.dialect().dummy_table(),
-    );
+    let inbox = &store.tables().inbox;
+    let now = store.now();
+    let dual = store.dialect().dummy_table();
     let sql = format!(
         "INSERT INTO {inbox} (message_id, consumer, fingerprint, discarded, processed_at) SELECT ?, ?, ?, 1, {now}{dual} \
-         WHERE NOT EXISTS (SELECT 1 FROM {inbox} WHERE message_id IN (?, ?) AND consumer = ? AND (message_id = ? OR fingerprint = ?))"
+         WHERE NOT EXISTS (SELECT 1 FROM {inbox} \
+         WHERE message_id IN (?, ?) AND consumer = ? AND (message_id = ? OR fingerprint = ?))"
     );
-    let (consumer, fingerprint) = (store.service.qualify(consumer), message.fingerprint());
-    let finish = store.sql(
+    let consumer = store.service.qualify(consumer);
+    let fingerprint = message.fingerprint();
+    let mark_unfinished = store.sql(
         &format!(
-            "UPDATE {inbox} SET discarded = 1 WHERE message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND unfinished = 1"
+            "UPDATE {inbox} SET discarded = 1 \
+             WHERE message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND unfinished = 1"
         ),
         vec![
             message.id().into(),
@@ -35,10 +39,11 @@ pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [St
         let known = [consumer.as_str().into(), id.into(), fingerprint.into()];
         store.sql(&sql, row.into_iter().chain(ids).chain(known).collect())
     });
-    [finish, by_id, by_source]
+    [mark_unfinished, by_id, by_source]
 }
 
-/// Undoes [`statements`]. A row that a handler has left unfinished stays, because a part of the handler's work is saved.
+/// Returns the statements that undo [`statements`]. A row that a handler has left unfinished is kept, because it shows
+/// that a part of the handler's work is saved.
 pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 2] {
     let inbox = &store.tables().inbox;
     let own = "message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND discarded = 1";

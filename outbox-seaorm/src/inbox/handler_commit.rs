@@ -1,62 +1,58 @@
-//! Protection against a handler's own COMMIT, which would save the inbox row before the handler has finished.
+//! Protects against a handler's own COMMIT, which would save the inbox row before the handler has finished.
 //!
-//! On PostgreSQL, a cursor makes that COMMIT fail. The other databases cannot refuse it. Their inbox rows are inserted as
-//! unfinished, and marked as finished after the handler has returned. So a redelivery is not taken for a duplicate.
+//! On PostgreSQL, a cursor makes such a COMMIT fail. The other databases cannot refuse a COMMIT. There, inbox rows are
+//! inserted as *unfinished*, and marked as finished after the handler has returned. A redelivery that finds an unfinished
+//! row is then not mistaken for a duplicate.
 //!
-//! The statements have no parameters, so they share the round trips of the [guard](crate::db::guard).
+//! These statements have no parameters, so they can share the round trips of the [guard](crate::db::guard).
 
 use outbox_core::store::InboxWriter;
-use sea_orm::DbBackend;
+use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     db::{dialect::literal, guard::RELEASE},
 };
 
-/// A COMMIT runs the query of each open cursor `WITH HOLD`. This query fails, and its error shows the text.
-const PREVENT_COMMIT: &str = "DECLARE outbox_no_commit NO SCROLL CURSOR WITH HOLD FOR \
-    SELECT current_setting('outbox: a handler must not send COMMIT')";
-const ALLOW_COMMIT: &str = "CLOSE outbox_no_commit";
-/// MySQL scans the index for a very long list.
+/// The most ids in one UPDATE. With a very long list, MySQL would scan the index.
 const ROWS_PER_UPDATE: usize = 100;
 
+/// Returns whether the database refuses a handler's own COMMIT. If not, new inbox rows begin as unfinished.
 pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
-    store.dialect().backend() == DbBackend::Postgres
+    store.dialect().commit_blocker().is_some()
 }
 
-/// The first statements of an inbox transaction.
+/// Returns the first statements of an inbox transaction. They set the idle limit, block COMMIT, and set the guard.
 pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
-    // The writer's previous transaction may have failed.
+    // If the writer's previous transaction has failed, the writer still lists that transaction's rows.
     writer.take_unfinished();
+    let dialect = store.dialect();
     let session_limit = store.connections.session_idle_limit();
-    let limit = writer
+    let limit_idle = writer
         .idle_limit()
-        .and_then(|idle| store.dialect().limit_idle(idle, session_limit));
-    let statements = [
-        limit.as_deref(),
-        is_prevented(store).then_some(PREVENT_COMMIT),
-        Some(store.handling_guard()),
-    ];
-    Vec::from_iter(statements.into_iter().flatten()).join("; ")
+        .and_then(|idle| dialect.limit_idle(idle, session_limit));
+    let mut statements = Vec::new();
+    statements.extend(limit_idle.as_deref());
+    statements.extend(dialect.commit_blocker().map(|blocker| blocker.block));
+    statements.push(store.handling_guard());
+    statements.join("; ")
 }
 
-/// The last statements of an inbox transaction. The first of them fails if the transaction has ended.
+/// Returns the last statements of an inbox transaction. The first of them fails if the transaction has ended.
 pub(crate) fn before_commit(store: &SeaOrm, writer: &InboxWriter) -> String {
-    if is_prevented(store) {
-        return format!("{RELEASE}; {ALLOW_COMMIT}");
+    match store.dialect().commit_blocker() {
+        Some(blocker) => format!("{RELEASE}; {}", blocker.unblock),
+        None => format!("{RELEASE}{}", finish_rows(store, writer)),
     }
-    format!("{RELEASE}{}", finish_rows(store, writer))
 }
 
-/// The statements that mark the rows of `writer` as finished, each after a semicolon.
+/// Returns the statements that mark the unfinished rows of `writer` as finished. Each statement begins with a semicolon,
+/// so that the result can be appended to another statement.
 pub(crate) fn finish_rows(store: &SeaOrm, writer: &InboxWriter) -> String {
-    let (backend, inbox) = (store.dialect().backend(), &store.tables().inbox);
-    // A scan of a small table would wait for the rows of other transactions.
-    let hint = match backend {
-        DbBackend::MySql => " FORCE INDEX (PRIMARY)",
-        _ => "",
-    };
-    let update = |ids: &[_]| {
+    let backend = store.dialect().backend();
+    let inbox = &store.tables().inbox;
+    let hint = store.dialect().finish_rows_hint();
+    let update = |ids: &[Uuid]| {
         let ids: Vec<_> = ids.iter().map(|id| literal::id(backend, *id)).collect();
         format!(
             "; UPDATE {inbox}{hint} SET unfinished = 0 WHERE message_id IN ({}) AND consumer = {}",

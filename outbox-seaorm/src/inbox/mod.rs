@@ -1,4 +1,6 @@
-//! The records of each consumer: the inbox, the attempt log, and entity versions.
+//! Keeps the records of each consumer: the inbox of handled messages, the attempt log, and the versions of entities.
+//!
+//! `store.rs` implements the engine's `InboxStore`, and calls the other files. `record.rs` has the path of a usual message.
 
 mod attempt_log;
 mod coalesce;

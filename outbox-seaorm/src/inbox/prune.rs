@@ -1,6 +1,6 @@
 //! Deletes old rows of the inbox and the attempt log, and all rows of a removed consumer.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use outbox_core::{
     error::StoreError,
@@ -20,8 +20,11 @@ use crate::{
 
 const PRUNE: &str = "prune the inbox";
 const FORGET: &str = "delete the rows of a removed consumer";
+/// The most rows of a removed consumer that one statement deletes.
 const PAGE: usize = 512;
 
+/// Reads the next page of old rows from the inbox and from the attempt log, and deletes the rows of `consumers` among them.
+/// `pruned` remembers where the next call continues.
 pub(super) async fn prune(
     store: &SeaOrm,
     consumers: &[String],
@@ -53,14 +56,18 @@ pub(super) async fn prune(
                 .prune(table, column, &store.now(), age, &own);
             pruned.rows += store.execute(PRUNE, statement).await?.rows_affected();
         }
-        *reached = last.or(reached.take());
+        if last.is_some() {
+            *reached = last;
+        }
     }
     pruned.complete = complete;
     Ok(())
 }
 
-/// Up to `limit` rows after `reached` that are older than `age`, the oldest first. Reads without locks: a DELETE by
-/// time would wait for a handler that has just written the next row.
+/// Reads up to `limit` rows after `reached` that are older than `age`, the oldest first.
+///
+/// The rows are read without locks, and then deleted by their keys. A DELETE by time could also lock the first
+/// row after the range, and so wait for the handler that has just written that row.
 async fn old_rows(
     store: &SeaOrm,
     table: &Table,
@@ -69,13 +76,12 @@ async fn old_rows(
     limit: u32,
     reached: Option<&PruneCursor>,
 ) -> Result<Vec<PruneCursor>, StoreError> {
-    let (from, until) = (
-        store.time_parameter(),
-        store.dialect().add_micros(&store.statement_time(), "?"),
-    );
+    let from = store.time_parameter();
+    let until = store.dialect().add_micros(&store.statement_time(), "?");
     let Tables {
         inbox, dead_letter, ..
     } = store.tables();
+    // The inbox remembers a message for as long as the message's dead letter exists.
     let not_dead = if table == inbox {
         format!(
             "AND NOT EXISTS (SELECT 1 FROM {dead_letter} AS d WHERE d.consumer = t.consumer AND d.fingerprint = t.fingerprint)"
@@ -89,57 +95,38 @@ async fn old_rows(
          ORDER BY {column}, message_id, consumer LIMIT ?",
         store.micros(column),
     );
-    let (from, id, consumer) = match reached {
-        Some(row) => (
-            time_micros(row.written_at),
-            row.message_id,
-            row.consumer.as_str(),
-        ),
-        None => (0, Uuid::nil(), ""),
+    let start = PruneCursor {
+        written_at: SystemTime::UNIX_EPOCH,
+        message_id: Uuid::nil(),
+        consumer: String::new(),
     };
+    let after = reached.unwrap_or(&start);
+    let after_micros = time_micros(after.written_at);
     let values = vec![
-        from.into(),
+        after_micros.into(),
         (-duration_micros(age)).into(),
-        from.into(),
-        id.into(),
-        consumer.into(),
+        after_micros.into(),
+        after.message_id.into(),
+        after.consumer.as_str().into(),
         i64::from(limit).into(),
     ];
-    let places = store.fetch(PRUNE, store.sql(&sql, values), |row| {
+    let page = store.fetch(PRUNE, store.sql(&sql, values), |row| {
         Ok(PruneCursor {
             written_at: row.get("written")?,
             message_id: row.get("message_id")?,
             consumer: row.get("consumer")?,
         })
     });
-    places.await
+    page.await
 }
 
-/// Deletes all rows of a consumer, a page at a time. Returns whether it had any.
+/// Deletes all rows of a consumer, a page at a time. Returns whether the consumer had any rows.
 pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
-    let (tables, consumer) = (store.tables(), store.service.qualify(consumer));
+    let tables = store.tables();
+    let consumer = store.service.qualify(consumer);
     let mut deleted = 0;
     for table in [&tables.inbox, &tables.attempt] {
-        let select = format!(
-            "SELECT message_id AS id FROM {table} WHERE consumer = ? AND message_id >= ? ORDER BY message_id LIMIT {PAGE}"
-        );
-        let mut from = Uuid::nil();
-        loop {
-            let page = store.sql(&select, vec![consumer.as_str().into(), from.into()]);
-            let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
-            let Some(last) = ids.last() else { break };
-            from = *last;
-            let mut values: Vec<Value> = padded(&ids).map(|id| (*id).into()).collect();
-            let sql = format!(
-                "DELETE FROM {table} WHERE message_id IN ({}) AND consumer = ?",
-                binds(values.len())
-            );
-            values.push(consumer.as_str().into());
-            deleted += store
-                .execute(FORGET, store.sql(&sql, values))
-                .await?
-                .rows_affected();
-        }
+        deleted += delete_in_pages(store, table, &consumer).await?;
     }
     for table in [&tables.version, &tables.loss] {
         let sql = format!("DELETE FROM {table} WHERE consumer = ?");
@@ -147,4 +134,31 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
         deleted += done.await?.rows_affected();
     }
     Ok(deleted > 0)
+}
+
+/// Deletes the rows of `consumer` from a table with the column `message_id`, and returns their number.
+async fn delete_in_pages(store: &SeaOrm, table: &Table, consumer: &str) -> Result<u64, StoreError> {
+    let select = format!(
+        "SELECT message_id AS id FROM {table} WHERE consumer = ? AND message_id >= ? ORDER BY message_id LIMIT {PAGE}"
+    );
+    let mut deleted = 0;
+    let mut from = Uuid::nil();
+    loop {
+        let page = store.sql(&select, vec![consumer.into(), from.into()]);
+        let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
+        let Some(last) = ids.last() else {
+            return Ok(deleted);
+        };
+        from = *last;
+        let mut values: Vec<Value> = padded(&ids).map(|id| (*id).into()).collect();
+        let sql = format!(
+            "DELETE FROM {table} WHERE message_id IN ({}) AND consumer = ?",
+            binds(values.len())
+        );
+        values.push(consumer.into());
+        deleted += store
+            .execute(FORGET, store.sql(&sql, values))
+            .await?
+            .rows_affected();
+    }
 }

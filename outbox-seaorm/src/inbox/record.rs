@@ -1,4 +1,8 @@
-//! Records messages in the inbox, and looks them up.
+//! Records messages in the inbox, inside the handler's transaction, and finds out which of them are new.
+//!
+//! A row's key is the consumer and the message id. Its fingerprint shows whether another message with that id is a copy.
+//! If another source has already used a message's id, the message is recorded under a second id, its
+//! [`id_in_source`](MessageKey::id_in_source).
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -12,8 +16,8 @@ use outbox_core::{
     store::{Identity, InboxStore, InboxWriter, MessageKey, Recorded},
 };
 use sea_orm::{
-    ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
-    QueryResult, Statement,
+    ConnectionTrait, DatabaseTransaction, DbErr, ExecResult, IsolationLevel, QueryResult,
+    Statement, Value,
 };
 use uuid::Uuid;
 
@@ -24,7 +28,7 @@ use crate::{
         clock::duration_micros,
         dialect::{Column, Items, binds, literal},
         error::{failed, is_duplicate},
-        guard,
+        guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
         pools::SessionFilter,
         rows::read_all,
@@ -33,14 +37,19 @@ use crate::{
 
 pub(crate) const RECORD: &str = "record a message in the inbox";
 
+/// How long a transaction waits for an inbox row that another transaction has inserted and not yet committed. The wait is
+/// short, because the other transaction may belong to a frozen process.
+const ROW_WAIT: Duration = Duration::from_secs(1);
+
 impl SeaOrm {
-    /// Whether a handler's statements commit after its transaction has ended. Our own MySQL connections have autocommit off.
+    /// Returns whether a handler's statements commit one by one once its transaction has ended. They do not on outbox's own
+    /// connections to MySQL, where the guard turns autocommit off.
     pub(super) fn has_autocommit(&self) -> bool {
-        self.dialect().backend() != DbBackend::MySql || self.connections.shared()
+        self.dialect().enable_autocommit().is_none() || self.connections.shared()
     }
 
-    /// The query for the fingerprints of those `ids` that the inbox has; `None` if there are no `ids`.
-    pub(super) fn fingerprints(
+    /// Returns the query for the inbox rows with these `ids`, or `None` if there are no ids. [`by_id`] reads its result.
+    pub(super) fn existing_rows_query(
         &self,
         consumer: &str,
         ids: impl IntoIterator<Item = Uuid>,
@@ -55,27 +64,30 @@ impl SeaOrm {
             self.tables().inbox,
             binds(ids.len())
         );
-        let ids = ids.into_iter().map(Into::into);
-        Some(
-            self.sql(
-                &sql,
-                std::iter::once(self.service.qualify(consumer).into())
-                    .chain(ids)
-                    .collect(),
-            ),
-        )
+        let mut values: Vec<Value> = Vec::with_capacity(1 + ids.len());
+        values.push(self.service.qualify(consumer).into());
+        values.extend(ids.into_iter().map(Value::from));
+        Some(self.sql(&sql, values))
     }
+}
+
+/// An inbox row that is to be inserted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct NewInboxRow {
+    id: Uuid,
+    fingerprint: Uuid,
 }
 
 /// An inbox row that exists.
 #[derive(Clone, Copy)]
-pub(super) struct Existing {
+pub(super) struct ExistingInboxRow {
     fingerprint: Uuid,
+    /// A handler has committed the row, and has not finished. See [`handler_commit`].
     unfinished: bool,
 }
 
-impl Existing {
-    /// Compares the row with a message that has its id. `None` if the row is of another source.
+impl ExistingInboxRow {
+    /// Compares the row with a message that has the row's id. Returns `None` if the row belongs to another source.
     pub(super) fn compare(self, message: &MessageKey) -> Option<Recorded> {
         match message.compare(self.fingerprint) {
             Identity::Same if self.unfinished => Some(Recorded::Unfinished),
@@ -86,22 +98,24 @@ impl Existing {
     }
 }
 
-pub(super) fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, Existing>, DbErr> {
-    let rows = read_all(rows, |row| {
-        let existing = Existing {
+/// Reads the result of [`SeaOrm::existing_rows_query`] into a map by message id.
+pub(super) fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, ExistingInboxRow>, DbErr> {
+    let entries = read_all(rows, |row| {
+        let existing = ExistingInboxRow {
             fingerprint: row.get("fingerprint")?,
             unfinished: row.get("unfinished")?,
         };
         Ok((row.get("message_id")?, existing))
-    });
-    Ok(rows?.into_iter().collect())
+    })?;
+    Ok(entries.into_iter().collect())
 }
 
-/// How long a transaction waits for an inbox row that another one has inserted. The other one can belong to a frozen process.
-const ROW_WAIT: Duration = Duration::from_secs(1);
-
-/// Runs statements that insert inbox rows, and cancels them after [`ROW_WAIT`]. The message is then delivered again.
-async fn briefly<T>(store: &SeaOrm, writer: &InboxWriter, insert: impl Future<Output = T>) -> T {
+/// Runs `insert`, and cancels its statement on the server after [`ROW_WAIT`]. The message is then redelivered.
+async fn with_row_wait_limit<T>(
+    store: &SeaOrm,
+    writer: &InboxWriter,
+    insert: impl Future<Output = T>,
+) -> T {
     let watchdog = &store.connections.watchdog;
     match writer.session().map(SessionFilter) {
         Some(session) => watchdog.cancel_after(ROW_WAIT, &session, insert).await,
@@ -109,14 +123,14 @@ async fn briefly<T>(store: &SeaOrm, writer: &InboxWriter, insert: impl Future<Ou
     }
 }
 
-/// Begins an inbox transaction. The guard and the row of a single message take one round trip.
+/// Begins a handler's transaction, sets its guard, and records `messages` in it.
 pub(crate) async fn begin(
     store: &SeaOrm,
     isolation: Option<IsolationLevel>,
     writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-    let guard::BegunTransaction { tx, session } = store.begin_handling(isolation).await?;
+    let BegunTransaction { tx, session } = store.begin_handling(isolation).await?;
     let tx = ResetOnDrop::new(store, tx);
     let guard = handler_commit::after_begin(store, writer);
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
@@ -129,13 +143,14 @@ pub(crate) async fn begin(
         ))
     } else {
         writer.set_session(session.map(|session| session.0));
-        Box::pin(record_first(store, tx.get()?, &guard, writer, messages))
+        Box::pin(guard_and_record(store, tx.get()?, &guard, writer, messages))
     };
     let recorded = recording.await?;
     Ok((tx.into_inner()?, recorded))
 }
 
-/// Finds the transaction's session first, so that its wait for the inbox can be cancelled.
+/// Sets the guard and records `messages` on a session that the pools do not know. It finds that session first, so that a
+/// wait for an inbox row can be cancelled.
 async fn record_in_shared_session(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -144,21 +159,18 @@ async fn record_in_shared_session(
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, StoreError> {
     let pools = &store.connections;
-    let mut guard = pools.lock_timeout().unwrap_or_default() + &guard;
-    let session = store
-        .bounded(
-            guard::BEGIN,
-            SessionFilter::of_transaction(&pools.monitor, tx, &mut guard),
-        )
-        .await?;
+    let mut first_statements = pools.lock_timeout().unwrap_or_default() + &guard;
+    let find_session = SessionFilter::of_transaction(&pools.monitor, tx, &mut first_statements);
+    let session = store.bounded(guard::BEGIN, find_session).await?;
     writer.set_session(session.map(|session| session.0));
-    let mut abandoned = pools.watch_on_drop();
-    let recorded = record_first(store, tx, &guard, writer, messages).await;
-    abandoned.disarm();
+    let mut on_cancel = pools.watch_on_drop();
+    let recorded = guard_and_record(store, tx, &first_statements, writer, messages).await;
+    on_cancel.disarm();
     recorded
 }
 
-async fn record_first(
+/// Runs the statements of `guard`, and records `messages`. For a single new message, both take one round trip together.
+async fn guard_and_record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     guard: &str,
@@ -170,30 +182,82 @@ async fn record_first(
         guarded.map_err(|error| failed(guard::BEGIN, &error))?;
         return store.record(tx, writer, messages).await;
     };
-    let recorded = record_guarded(store, tx, guard, writer, *message);
-    let recorded = recorded.await.map_err(|error| {
+    let recorded = guard_and_record_one(store, tx, guard, writer, *message).await;
+    Ok(vec![finish_recording(store, recorded)?])
+}
+
+/// Converts the error of an attempt to record messages, or passes the failpoint after a successful attempt.
+pub(super) fn finish_recording<T>(
+    store: &SeaOrm,
+    result: Result<T, DbErr>,
+) -> Result<T, StoreError> {
+    let recorded = result.map_err(|error| {
         store.connections.replace_if_stale(&error);
         failed(RECORD, &error)
     })?;
     Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
-    Ok(vec![recorded])
+    Ok(recorded)
 }
 
-/// The value of the column `unfinished` in a new row.
-fn unfinished(store: &SeaOrm) -> u8 {
-    u8::from(!handler_commit::is_prevented(store))
+/// Returns the value of the column `unfinished` in a new row.
+fn initial_unfinished(store: &SeaOrm) -> &'static str {
+    if handler_commit::is_prevented(store) {
+        "0"
+    } else {
+        "1"
+    }
 }
 
+/// Remembers a new row if it must be marked as finished before the commit.
 fn note_inserted(store: &SeaOrm, writer: &InboxWriter, id: Uuid) {
     if !handler_commit::is_prevented(store) {
         writer.add_unfinished(id);
     }
 }
 
-/// Inserts the rows of those messages that are new.
+/// A message that is not yet known to be new or old.
+struct UndecidedMessage {
+    /// The message's position in the caller's list.
+    index: usize,
+    message: MessageKey,
+    /// The row under which this round tries to record the message.
+    row: NewInboxRow,
+}
+
+/// What one round of INSERTs has found.
+struct InsertRound {
+    /// The fingerprints of the inserted rows that no message has claimed yet, by id.
+    unclaimed: HashMap<Uuid, Uuid>,
+    /// The rows that existed before, and the inserted rows that a message has claimed.
+    existing: HashMap<Uuid, ExistingInboxRow>,
+}
+
+impl InsertRound {
+    /// Decides whether a message is new. Returns `None` if its id belongs to another source.
+    fn decide(&mut self, undecided: &UndecidedMessage) -> Option<Recorded> {
+        let NewInboxRow { id, fingerprint } = undecided.row;
+        // The first message claims an inserted row. So a message that is listed twice is new only once.
+        if self.unclaimed.get(&id) == Some(&fingerprint) {
+            self.unclaimed.remove(&id);
+            let row = ExistingInboxRow {
+                fingerprint,
+                unfinished: false,
+            };
+            self.existing.insert(id, row);
+            return Some(Recorded::New);
+        }
+        match self.existing.get(&id) {
+            Some(row) => row.compare(&undecided.message),
+            // The row was pruned between the INSERT and the query. It is assumed to have been this message's row.
+            None => Some(Recorded::Duplicate),
+        }
+    }
+}
+
+/// Inserts the rows of the new messages, and returns for each message whether it was new.
 ///
-/// Most are, so the rows are inserted first, and only those that are there already are compared. A message
-/// whose id another source has used is recorded under its [`id_in_source`](MessageKey::id_in_source).
+/// Most messages are new, so all rows are inserted first, and only the rows that already existed are read. A second round
+/// records the messages whose id another source has used.
 pub(super) async fn record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -201,114 +265,140 @@ pub(super) async fn record(
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, DbErr> {
     let mut recorded = vec![None; messages.len()];
-    for id in [MessageKey::id, MessageKey::id_in_source] {
-        let open: Vec<_> = (messages.iter().copied().enumerate())
-            .filter(|(index, _)| recorded[*index].is_none())
-            .collect();
-        // In ascending order, so that two transactions with several of the same ids wait for each other
-        // instead of getting into a deadlock.
-        let mut rows: Vec<_> = open
-            .iter()
-            .map(|(_, message)| (id(message), message.fingerprint()))
-            .collect();
-        rows.sort_by_key(|(id, _)| *id);
-        rows.dedup_by_key(|(id, _)| *id);
-        if rows.is_empty() {
+    for id_of in [MessageKey::id, MessageKey::id_in_source] {
+        let undecided = undecided_messages(messages, &recorded, id_of);
+        if undecided.is_empty() {
             break;
         }
-        let fresh = briefly(store, writer, insert(store, tx, writer, &rows)).await?;
-        let old = rows.iter().zip(&fresh).filter(|(_, fresh)| !**fresh);
-        let mut there = match store.fingerprints(writer.consumer(), old.map(|((id, _), _)| *id)) {
-            Some(statement) => by_id(&tx.query_all_raw(statement).await?)?,
-            None => HashMap::new(),
-        };
-        let mut fresh: HashMap<_, _> = rows.into_iter().zip(fresh).collect();
-        let mut others = BTreeSet::new();
-        for (index, message) in open {
-            let row = (id(&message), message.fingerprint());
-            // Removed when it is first found: a message that is listed twice is new only once.
-            if fresh.remove(&row) == Some(true) {
-                recorded[index] = Some(Recorded::New);
-                note_inserted(store, writer, row.0);
-                there.insert(
-                    row.0,
-                    Existing {
-                        fingerprint: row.1,
-                        unfinished: false,
-                    },
-                );
-                continue;
+        let mut round = insert_round(store, tx, writer, &undecided).await?;
+        let mut ids_of_others = BTreeSet::new();
+        for message in undecided {
+            let decision = round.decide(&message);
+            match decision {
+                Some(Recorded::New) => note_inserted(store, writer, message.row.id),
+                Some(Recorded::ReusedId) | None => {
+                    ids_of_others.insert(message.row.id);
+                }
+                Some(_) => {}
             }
-            // A row that was pruned since the INSERT was one of this message.
-            recorded[index] = there
-                .get(&row.0)
-                .map_or(Some(Recorded::Duplicate), |row| row.compare(&message));
-            if matches!(recorded[index], None | Some(Recorded::ReusedId)) {
-                others.insert(row.0);
-            }
+            recorded[message.index] = decision;
         }
-        keep(store, tx, writer.consumer(), &others).await?;
+        extend_retention(store, tx, writer.consumer(), &ids_of_others).await?;
     }
-    let unknown = Recorded::ReusedId;
-    Ok(recorded
+    // A message is still undecided if other messages have taken both of its ids.
+    let decisions = recorded
         .into_iter()
-        .map(|recorded| recorded.unwrap_or(unknown))
-        .collect())
+        .map(|decision| decision.unwrap_or(Recorded::ReusedId));
+    Ok(decisions.collect())
 }
 
-/// Inserts rows of message id and fingerprint, and tells for each whether its id is new. The ids ascend, without
-/// duplicates.
+/// Returns the messages without a decision in `recorded`, each with its row under the id that `id_of` gives.
+fn undecided_messages(
+    messages: &[MessageKey],
+    recorded: &[Option<Recorded>],
+    id_of: impl Fn(&MessageKey) -> Uuid,
+) -> Vec<UndecidedMessage> {
+    let mut undecided = Vec::new();
+    for (index, (&message, decision)) in messages.iter().zip(recorded).enumerate() {
+        if decision.is_none() {
+            let row = NewInboxRow {
+                id: id_of(&message),
+                fingerprint: message.fingerprint(),
+            };
+            undecided.push(UndecidedMessage {
+                index,
+                message,
+                row,
+            });
+        }
+    }
+    undecided
+}
+
+/// Inserts the rows of `undecided`, and reads the rows whose ids were taken.
+async fn insert_round(
+    store: &SeaOrm,
+    tx: &DatabaseTransaction,
+    writer: &InboxWriter,
+    undecided: &[UndecidedMessage],
+) -> Result<InsertRound, DbErr> {
+    let mut rows: Vec<_> = undecided.iter().map(|message| message.row).collect();
+    // The rows go in ascending order. Two transactions with several common ids then wait for each other without a deadlock.
+    rows.sort_by_key(|row| row.id);
+    rows.dedup_by_key(|row| row.id);
+    let inserted = with_row_wait_limit(store, writer, insert(store, tx, writer, &rows)).await?;
+
+    let taken_ids = rows
+        .iter()
+        .map(|row| row.id)
+        .filter(|id| !inserted.contains(id));
+    let query = store.existing_rows_query(writer.consumer(), taken_ids);
+    let existing = match query {
+        Some(query) => by_id(&tx.query_all_raw(query).await?)?,
+        None => HashMap::new(),
+    };
+    let new_rows = rows.iter().filter(|row| inserted.contains(&row.id));
+    Ok(InsertRound {
+        unclaimed: new_rows.map(|row| (row.id, row.fingerprint)).collect(),
+        existing,
+    })
+}
+
+/// Inserts those of `rows` whose id is new, and returns their ids. The ids of `rows` must ascend, without duplicates.
 ///
-/// A concurrent transaction with the same id is waited for.
+/// If an open transaction has inserted one of the ids, the statement waits for that transaction to end.
 async fn insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     writer: &InboxWriter,
-    rows: &[(Uuid, Uuid)],
-) -> Result<Vec<bool>, DbErr> {
-    let (ids, fingerprints): (Vec<Uuid>, Vec<Uuid>) = rows.iter().copied().unzip();
+    rows: &[NewInboxRow],
+) -> Result<HashSet<Uuid>, DbErr> {
+    let mut statement = insert_statement(store, writer, rows);
+    if let Some(skip_duplicates) = store.dialect().skip_duplicates() {
+        statement
+            .sql
+            .extend([" ", skip_duplicates, " RETURNING message_id"]);
+        let inserted = tx.query_all_raw(statement).await?;
+        let ids: Vec<Uuid> = read_all(&inserted, |row| row.get("message_id"))?;
+        return Ok(ids.into_iter().collect());
+    }
+    // This database reports a duplicate with an error. A failed INSERT changes nothing, so all rows are tried together
+    // first, and one by one only after an error.
+    if has_inserted(tx.execute_raw(statement).await)? {
+        return Ok(rows.iter().map(|row| row.id).collect());
+    }
+    let mut inserted = HashSet::new();
+    if rows.len() > 1 {
+        for row in rows {
+            let statement = insert_statement(store, writer, &[*row]);
+            if has_inserted(tx.execute_raw(statement).await)? {
+                inserted.insert(row.id);
+            }
+        }
+    }
+    Ok(inserted)
+}
+
+fn insert_statement(store: &SeaOrm, writer: &InboxWriter, rows: &[NewInboxRow]) -> Statement {
+    let ids = rows.iter().map(|row| row.id).collect();
+    let fingerprints = rows.iter().map(|row| row.fingerprint).collect();
+    let consumers = vec![store.service.qualify(writer.consumer()); rows.len()];
     let columns = [
         Column::new("message_id", Items::Ids(ids)),
         Column::new("fingerprint", Items::Ids(fingerprints)),
-        Column::new(
-            "consumer",
-            Items::Texts(vec![store.service.qualify(writer.consumer()); rows.len()]),
-        ),
-        Column::constant("unfinished", unfinished(store).to_string()),
+        Column::new("consumer", Items::Texts(consumers)),
+        Column::constant("unfinished", initial_unfinished(store)),
         Column::constant("processed_at", store.now()),
     ];
-    let (dialect, inbox) = (store.dialect(), &store.tables().inbox);
-    let mut statement = store
-        .connections
-        .tagged(dialect.insert(inbox, &columns, rows.len()));
-    if dialect.backend() != DbBackend::MySql {
-        statement
-            .sql
-            .push_str(" ON CONFLICT DO NOTHING RETURNING message_id");
-        let inserted = tx.query_all_raw(statement).await?;
-        let fresh: HashSet<Uuid> = read_all(&inserted, |row| row.get("message_id"))?
-            .into_iter()
-            .collect();
-        return Ok(rows.iter().map(|(id, _)| fresh.contains(id)).collect());
-    }
-    // MySQL tells a duplicate by an error: `INSERT IGNORE` would hide other errors, and `ON DUPLICATE KEY UPDATE` counts a
-    // duplicate as inserted. A failed INSERT leaves the transaction as it was, so all are tried together first.
-    if is_new(tx.execute_raw(statement).await)? {
-        return Ok(vec![true; rows.len()]);
-    }
-    let mut fresh = Vec::with_capacity(rows.len());
-    if let [_] = rows {
-        fresh.push(false);
-    } else {
-        for row in rows {
-            fresh.extend(Box::pin(insert(store, tx, writer, &[*row])).await?);
-        }
-    }
-    Ok(fresh)
+    let statement = store
+        .dialect()
+        .insert(&store.tables().inbox, &columns, rows.len());
+    store.connections.tagged(statement)
 }
 
-fn is_new(inserted: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
-    match inserted {
+/// Returns whether an INSERT has inserted its rows. The error for a duplicate means that it has not.
+fn has_inserted(result: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
+    match result {
         Ok(done) => Ok(done.rows_affected() > 0),
         Err(error) if is_duplicate(&error) => Ok(false),
         Err(error) => Err(error),
@@ -316,67 +406,73 @@ fn is_new(inserted: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
 }
 
 /// Runs the statements of `guard`, and records one message.
-pub(crate) async fn record_guarded(
+pub(crate) async fn guard_and_record_one(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     guard: &str,
     writer: &InboxWriter,
     message: MessageKey,
 ) -> Result<Recorded, DbErr> {
-    let inserting = insert_guarded(store, tx, guard, writer, row(&message));
-    if briefly(store, writer, inserting).await? {
-        note_inserted(store, writer, message.id());
+    let row = NewInboxRow {
+        id: message.id(),
+        fingerprint: message.fingerprint(),
+    };
+    let inserting = guard_and_insert(store, tx, guard, writer, row);
+    let is_new = with_row_wait_limit(store, writer, inserting).await?;
+    if is_new {
+        note_inserted(store, writer, row.id);
         return Ok(Recorded::New);
     }
+    // The id is taken. The general path finds out whether the message is a copy.
     let recorded = record(store, tx, writer, &[message]).await?;
     Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
 }
 
-pub(super) fn row(message: &MessageKey) -> (Uuid, Uuid) {
-    (message.id(), message.fingerprint())
-}
-
-/// Sets the guard of a transaction and inserts a row, in one round trip: statements without parameters can go together.
-async fn insert_guarded(
+/// Runs the statements of `guard`, inserts `row`, and returns whether the row was new.
+///
+/// A server gets all of that in one round trip. Only statements without parameters can go together, so the INSERT has
+/// literals.
+async fn guard_and_insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     guard: &str,
     writer: &InboxWriter,
-    (id, fingerprint): (Uuid, Uuid),
+    row: NewInboxRow,
 ) -> Result<bool, DbErr> {
-    let backend = store.dialect().backend();
-    let conflict = match backend {
-        DbBackend::Postgres => "ON CONFLICT DO NOTHING",
-        DbBackend::MySql => "",
-        // SQLite has no round trip to save.
-        _ => {
-            tx.execute_unprepared(guard).await?;
-            return Ok(insert(store, tx, writer, &[(id, fingerprint)]).await? == [true]);
-        }
-    };
-    let (inbox, now) = (&store.tables().inbox, store.now());
-    // PostgreSQL shows the whole text as the running statement, and MySQL only the INSERT.
+    let dialect = store.dialect();
+    if !dialect.has_server() {
+        tx.execute_unprepared(guard).await?;
+        let inserted = insert(store, tx, writer, &[row]).await?;
+        return Ok(inserted.contains(&row.id));
+    }
+    let backend = dialect.backend();
+    let inbox = &store.tables().inbox;
+    let now = store.now();
+    let skip_duplicates = dialect.skip_duplicates().unwrap_or_default();
+    // The tag occurs twice. PostgreSQL shows the whole text as the running statement, and MySQL shows only the INSERT.
     let tag = store.connections.tag();
     let sql = format!(
         "{tag}{guard}; {tag}INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
-         VALUES ({}, {}, {}, {}, {now}) {conflict}",
-        literal::id(backend, id),
-        literal::id(backend, fingerprint),
+         VALUES ({}, {}, {}, {}, {now}) {skip_duplicates}",
+        literal::id(backend, row.id),
+        literal::id(backend, row.fingerprint),
         literal::text(backend, &store.service.qualify(writer.consumer())),
-        unfinished(store)
+        initial_unfinished(store)
     );
-    is_new(tx.execute_unprepared(&sql).await)
+    has_inserted(tx.execute_unprepared(&sql).await)
 }
 
-/// Lets rows live longer than those that are recorded now. A message with the id of another one is recorded under a
-/// second id, because the first one is taken. Without the row that takes it, the next copy would be new.
-async fn keep(
+/// Makes the rows with these `ids` outlive the rows that are being recorded now.
+///
+/// A message is recorded under its second id because one of these rows has taken its first id. If that row were pruned
+/// earlier, the next copy of the message would find its first id free, and would count as new.
+async fn extend_retention(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     consumer: &str,
     ids: &BTreeSet<Uuid>,
 ) -> Result<(), DbErr> {
-    const LONGER: Duration = Duration::from_secs(1);
+    const MARGIN: Duration = Duration::from_secs(1);
     if ids.is_empty() {
         return Ok(());
     }
@@ -387,7 +483,7 @@ async fn keep(
         binds(ids.len())
     );
     let mut values = vec![
-        duration_micros(LONGER).into(),
+        duration_micros(MARGIN).into(),
         store.service.qualify(consumer).into(),
     ];
     values.extend(ids.iter().map(|id| (*id).into()));

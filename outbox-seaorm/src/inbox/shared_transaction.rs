@@ -1,7 +1,7 @@
-//! Transactions in which handlers run one after the other.
+//! Supports transactions that the handlers of several messages share, one handler after the other.
 //!
 //! A handler's own COMMIT must not save the inbox rows of later messages. On PostgreSQL, a cursor makes such a COMMIT
-//! fail, so one statement inserts all rows. The other databases get each row right before its handler.
+//! fail, so one statement inserts all rows. On the other databases, each row is inserted right before its handler runs.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{InboxStore, InboxWriter, MessageKey, Recorded},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, IsolationLevel};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 
 use super::{
     handler_commit,
-    record::{self, RECORD, record_guarded},
+    record::{self, RECORD, guard_and_record_one},
 };
 use crate::{
     SeaOrm,
@@ -25,10 +25,11 @@ use crate::{
 };
 
 const CHECK: &str = "check a handler's transaction";
-/// Also removes the savepoint of a nested transaction that a handler has left open. Its rollback would undo the work of
-/// later handlers.
+/// Checks the guard, and sets it again. The RELEASE also removes the savepoint of a nested transaction that a handler has
+/// left open. A later rollback to that savepoint would undo the work of the following handlers.
 const RENEW_GUARD: &str = "RELEASE SAVEPOINT outbox_guard; SAVEPOINT outbox_guard";
 
+/// Begins a shared transaction. Records all `messages` if the database can refuse a COMMIT, and otherwise only the first.
 pub(super) async fn begin_shared(
     store: &SeaOrm,
     writer: &InboxWriter,
@@ -36,15 +37,15 @@ pub(super) async fn begin_shared(
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
     match messages {
         [first, ..] if !handler_commit::is_prevented(store) => {
-            // At REPEATABLE READ, a handler would read the snapshot of an earlier one, even after it has taken a lock.
-            let is_mysql = store.dialect().backend() == DbBackend::MySql;
-            let isolation = is_mysql.then_some(IsolationLevel::Serializable);
+            let isolation = store.dialect().shared_transaction_isolation();
             record::begin(store, isolation, writer, &[*first]).await
         }
         _ => record::begin(store, None, writer, messages).await,
     }
 }
 
+/// Runs between two handlers, in one round trip. Checks that the transaction is still open, marks the rows so far as
+/// finished, limits later waits for locks to `lock_wait` where the database can, and records the `next` message.
 pub(super) async fn checkpoint(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -52,28 +53,31 @@ pub(super) async fn checkpoint(
     next: Option<MessageKey>,
     lock_wait: Option<Duration>,
 ) -> Result<Option<Recorded>, StoreError> {
-    // The limit of MySQL would outlast the transaction.
-    let lock_wait = lock_wait.filter(|_| store.dialect().backend() == DbBackend::Postgres);
-    let limit = lock_wait.map(|wait| format!("; SET LOCAL lock_timeout = {}", wait.as_millis()));
-    let finish = handler_commit::finish_rows(store, writer);
-    let sql = &format!("{RENEW_GUARD}{finish}{}", limit.unwrap_or_default());
+    let finish_rows = handler_commit::finish_rows(store, writer);
+    let mut sql = format!("{RENEW_GUARD}{finish_rows}");
+    if let Some(lock_timeout) =
+        lock_wait.and_then(|limit| store.dialect().local_lock_timeout(limit))
+    {
+        sql.extend(["; ", &lock_timeout]);
+    }
     let checked = match next {
-        Some(message) => Box::pin(record_guarded(store, tx, sql, writer, message))
+        Some(message) => Box::pin(guard_and_record_one(store, tx, &sql, writer, message))
             .await
             .map(Some),
-        None => tx.execute_unprepared(sql).await.map(|_| None),
+        None => tx.execute_unprepared(&sql).await.map(|_| None),
     };
     Failpoint::after(|| format!("{CHECK}: SAVEPOINT")).passed();
-    checked.map_err(|error| lost(&error))
+    checked.map_err(|error| checkpoint_failed(&error))
 }
 
+/// Deletes the rows of messages that were recorded in advance, and whose handlers have not run.
 pub(super) async fn unrecord(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
     writer: &InboxWriter,
     skipped: &[MessageKey],
 ) -> Result<(), StoreError> {
-    // Outside the transaction, the DELETE could remove the rows of another process.
+    // The transaction is checked first. If a handler has ended it, the DELETE could remove rows of another process.
     store.checkpoint(tx, writer, None, None).await?;
     let list = binds(padded(skipped).count());
     let sql = format!(
@@ -92,7 +96,8 @@ pub(super) async fn unrecord(
     deleted.map(drop).map_err(|error| failed(RECORD, &error))
 }
 
-fn lost(error: &DbErr) -> StoreError {
+/// Converts the error of a checkpoint. Unless it is an outage or a conflict, the error shows that the transaction is lost.
+fn checkpoint_failed(error: &DbErr) -> StoreError {
     match kind(error) {
         Some(StoreErrorKind::Unavailable | StoreErrorKind::Busy) => failed(CHECK, error),
         _ => StoreError::new(

@@ -1,4 +1,4 @@
-//! The inbox as the consumers see it.
+//! Implements the engine's `InboxStore`, through which consumers record messages and attempts.
 
 use std::time::Duration;
 
@@ -6,20 +6,19 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    failpoint::Failpoint,
     store::{
         Aborted, AttemptEnd, AttemptLog, AttemptStart, CallFailure, HandledAges, InboxStore,
         InboxWriter, MessageKey, PruneProgress, Recorded, RetryNote,
     },
 };
-use sea_orm::{DatabaseTransaction, DbBackend};
+use sea_orm::DatabaseTransaction;
 use uuid::Uuid;
 
 use super::{
     attempt_log,
-    coalesce::Step,
+    coalesce::CoalescedStep,
     handler_commit, prune,
-    record::{RECORD, begin, by_id, record, row},
+    record::{begin, by_id, finish_recording, record},
     shared_transaction, versions,
 };
 use crate::{
@@ -32,6 +31,7 @@ use crate::{
         rollback::StateAtRollback,
         row_security,
     },
+    store::CoalescedRow,
 };
 
 const RECORD_AFTER: &str = "record a handled message in the inbox";
@@ -48,12 +48,7 @@ impl InboxStore for SeaOrm {
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
         let recorded = record(self, tx, writer, messages).await;
-        let recorded = recorded.map_err(|error| {
-            self.connections.replace_if_stale(&error);
-            failed(RECORD, &error)
-        })?;
-        Failpoint::after(|| format!("{RECORD}: INSERT")).passed();
-        Ok(recorded)
+        finish_recording(self, recorded)
     }
 
     async fn begin_recorded(
@@ -69,14 +64,14 @@ impl InboxStore for SeaOrm {
         tx: DatabaseTransaction,
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
-        let last = handler_commit::before_commit(self, writer);
-        self.committed(guard::commit(
+        let last_statements = handler_commit::before_commit(self, writer);
+        let commit = guard::commit(
             &self.connections,
             tx,
-            last,
+            last_statements,
             self.handling_reset(),
-        ))
-        .await
+        );
+        self.committed(commit).await
     }
 
     async fn abort(
@@ -85,38 +80,26 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
         failure: CallFailure,
     ) -> Result<Aborted, StoreError> {
-        // The rollback waits behind the handler's last statement.
+        // The rollback has to wait for the handler's last statement, so that statement is cancelled after this time.
         const PATIENCE: Duration = Duration::from_millis(500);
         let session = writer.session().map(SessionFilter);
         let waited_for_lock = match &session {
             Some(session) if failure != CallFailure::Other => {
-                let waits = Box::pin(session.waits_for_lock(&self.connections.monitor));
-                waits.await.unwrap_or(false)
+                let check = Box::pin(session.waits_for_lock(&self.connections.monitor));
+                check.await.unwrap_or(false)
             }
             _ => false,
         };
         let rollback: BoxFuture<'_, _> = Box::pin(self.roll_back(tx));
         let state = match session {
             Some(session) => {
-                Box::pin(
-                    self.connections
-                        .watchdog
-                        .cancel_after(PATIENCE, &session, rollback),
-                )
-                .await?
+                let watchdog = &self.connections.watchdog;
+                Box::pin(watchdog.cancel_after(PATIENCE, &session, rollback)).await?
             }
             None => rollback.await?,
         };
-        let had_ended = match (state, failure) {
-            (StateAtRollback::Open, _) | (StateAtRollback::Interrupted, CallFailure::Cancelled) => {
-                false
-            }
-            // The other databases end a transaction at some errors.
-            (_, CallFailure::Database) => self.dialect().backend() == DbBackend::Postgres,
-            _ => self.has_autocommit(),
-        };
         Ok(Aborted {
-            had_ended,
+            had_ended: handler_had_ended(self, state, failure),
             waited_for_lock,
         })
     }
@@ -127,17 +110,17 @@ impl InboxStore for SeaOrm {
 
     fn is_autocommit(&self, error: &StoreError) -> bool {
         let code = cause(error).and_then(DatabaseError::code);
-        // The codes of PostgreSQL, MySQL and SQLite for a savepoint that does not exist.
-        let is_guard_gone = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));
-        is_guard_gone && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
+        // PostgreSQL, MySQL and SQLite report with these codes that a savepoint does not exist.
+        let is_guard_missing = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));
+        is_guard_missing && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
     }
 
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
         self.coalesced(
             RECORD_AFTER,
-            Step::Record,
+            CoalescedStep::Record,
             consumer,
-            messages.iter().map(row).collect::<Vec<_>>(),
+            coalesced_rows(messages),
         )
         .await
     }
@@ -147,7 +130,7 @@ impl InboxStore for SeaOrm {
     }
 
     fn has_single_writer(&self) -> bool {
-        self.dialect().backend() == DbBackend::Sqlite
+        self.dialect().has_single_writer()
     }
 
     async fn check_settings(&self) -> Result<Option<String>, StoreError> {
@@ -162,29 +145,32 @@ impl InboxStore for SeaOrm {
         consumer: &str,
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
-        let rows: Vec<_> = messages.iter().map(row).collect();
-        if self.coalesced(LOOK_UP, Step::IsNew, consumer, rows).await {
+        let rows = coalesced_rows(messages);
+        let all_are_new = self
+            .coalesced(LOOK_UP, CoalescedStep::CheckIsNew, consumer, rows)
+            .await;
+        if all_are_new {
             return Ok(vec![Recorded::New; messages.len()]);
         }
         let ids = messages
             .iter()
             .flat_map(|message| [message.id(), message.id_in_source()]);
-        let Some(statement) = self.fingerprints(consumer, ids) else {
+        let Some(statement) = self.existing_rows_query(consumer, ids) else {
             return Ok(Vec::new());
         };
         let found = by_id(&self.query(LOOK_UP, statement).await?)
             .map_err(|error| failed(LOOK_UP, &error))?;
-        let known = |message: &MessageKey| {
-            let under = |id| {
-                found
-                    .get(&id)
-                    .map_or(Some(Recorded::New), |row| row.compare(message))
+        // As `record` does, this tries a message's second id if another source has used its first id.
+        let decide = |message: &MessageKey| {
+            let decide_under = |id| match found.get(&id) {
+                Some(row) => row.compare(message),
+                None => Some(Recorded::New),
             };
-            under(message.id())
-                .or_else(|| under(message.id_in_source()))
+            decide_under(message.id())
+                .or_else(|| decide_under(message.id_in_source()))
                 .unwrap_or(Recorded::ReusedId)
         };
-        Ok(messages.iter().map(known).collect())
+        Ok(messages.iter().map(decide).collect())
     }
 
     async fn prune(
@@ -197,9 +183,11 @@ impl InboxStore for SeaOrm {
         prune::prune(self, consumers, age, limit, pruned).await
     }
 
-    /// Looks for the latest row first, which is found at once if the consumer was active recently.
+    /// Reads the latest row of each table first. That row is found at once if the consumer was active recently, and without
+    /// it the search for the oldest row is skipped.
     async fn handled(&self, consumer: &str) -> Result<Option<HandledAges>, StoreError> {
-        let (tables, consumer) = (self.tables(), self.service.qualify(consumer));
+        let tables = self.tables();
+        let consumer = self.service.qualify(consumer);
         let mut ages: Vec<Duration> = Vec::new();
         for (table, column) in [
             (&tables.inbox, "processed_at"),
@@ -315,4 +303,24 @@ impl InboxStore for SeaOrm {
     ) -> Result<(), StoreError> {
         versions::set_version(self, tx, consumer, entity, applied, version).await
     }
+}
+
+/// Decides whether a failed handler had ended its transaction itself, so that some of its statements may have committed.
+fn handler_had_ended(store: &SeaOrm, state: StateAtRollback, failure: CallFailure) -> bool {
+    match (state, failure) {
+        (StateAtRollback::Open, _) => false,
+        // The cancellation explains the end, and a cancelled handler has sent nothing afterwards.
+        (StateAtRollback::Interrupted, CallFailure::Cancelled) => false,
+        // The handler's database error explains the end, unless errors never end a transaction on this database.
+        (_, CallFailure::Database) => !store.dialect().errors_can_end_transaction(),
+        _ => store.has_autocommit(),
+    }
+}
+
+fn coalesced_rows(messages: &[MessageKey]) -> Vec<CoalescedRow> {
+    let row = |message: &MessageKey| CoalescedRow {
+        message_id: message.id(),
+        token: message.fingerprint(),
+    };
+    messages.iter().map(row).collect()
 }

@@ -1,4 +1,4 @@
-//! The last version of each entity that a consumer has applied.
+//! Reads and writes the last version of each entity that a consumer has applied, inside the handler's transaction.
 
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
@@ -14,6 +14,7 @@ use crate::{
 const READ: &str = "read the version of an entity";
 const RECORD: &str = "record the version of an entity";
 
+/// Reads the entity's version, and locks its row until `tx` ends. Returns 0 if the entity has no row.
 pub(super) async fn version(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -30,13 +31,13 @@ pub(super) async fn version(
         vec![store.service.qualify(consumer).into(), entity.into()],
     );
     let found = tx.query_all_raw(statement).await;
-    let versions = found.and_then(|found| read_all(&found, |row| row.get("version")));
-    Ok(versions
-        .map_err(|error| failed(READ, &error))?
-        .pop()
-        .unwrap_or(0))
+    let mut versions = found
+        .and_then(|rows| read_all(&rows, |row| row.get("version")))
+        .map_err(|error| failed(READ, &error))?;
+    Ok(versions.pop().unwrap_or(0))
 }
 
+/// Stores the entity's new `version`. `applied` is the version that this transaction has read before.
 pub(super) async fn set_version(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -47,7 +48,8 @@ pub(super) async fn set_version(
 ) -> Result<(), StoreError> {
     let table = &store.tables().version;
     let version = i64::try_from(version).unwrap_or(i64::MAX);
-    // A missing row was not locked. If another transaction has inserted it since, the INSERT fails.
+    // The read could not lock a missing row. If another transaction has inserted the row since, this INSERT fails, and the
+    // message is retried as after any conflict.
     let sql = match applied {
         0 => format!("INSERT INTO {table} (version, consumer, entity) VALUES (?, ?, ?)"),
         _ => format!("UPDATE {table} SET version = ? WHERE consumer = ? AND entity = ?"),
