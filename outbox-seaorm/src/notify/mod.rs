@@ -1,28 +1,28 @@
-//! Tells other processes at once that there is something for them.
+//! Notifies other processes of new events and messages, so that they need not wait for their next poll.
 //!
-//! On PostgreSQL, with LISTEN and NOTIFY. On SQLite, each process watches the counter of commits. A notification that is lost costs
-//! the time until the next look. On MariaDB and MySQL, and behind a pooler, there are no notifications, and
-//! processes look more often.
+//! PostgreSQL has `LISTEN` and `NOTIFY`. On SQLite, each process watches the database's counter of commits. A lost
+//! notification only delays the work until the next poll. MariaDB, MySQL and connections behind a pooler have no
+//! notifications, so processes poll more often there.
 
 #[cfg(feature = "postgres")]
 mod postgres;
+mod received;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use sea_orm::DbBackend;
 use tokio::{runtime::Handle, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::SeaOrm;
 pub(crate) use crate::state::notifier::{ListenerTask, Notification};
+use crate::{SeaOrm, db::dialect::NotificationMethod};
 
-/// Notifications of this time become one.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The least time between two notifications of one kind. All commits in between share the next notification.
+const MIN_INTERVAL: Duration = Duration::from_millis(5);
 
 impl SeaOrm {
-    /// Tells the subscriptions to these queues, in all processes, that they may have messages.
+    /// Wakes the subscriptions to these queues in all processes, because the queues may have new messages.
     pub(crate) fn notify_queues(&self, queues: &[&str]) {
         if !queues.is_empty() {
             self.inner.subscriptions.wake(queues);
@@ -30,77 +30,71 @@ impl SeaOrm {
         }
     }
 
-    /// Tells other processes that something was committed.
+    /// Notifies other processes of a commit, in the background. At most one notification of each kind is in flight, and one
+    /// more waits.
     pub(crate) fn send_notification(&self, notification: Notification, queues: &[&str]) {
-        let Some(runtime) = Handle::try_current()
-            .ok()
-            .filter(|_| self.dialect().backend() == DbBackend::Postgres)
-        else {
+        if self.dialect().notification_method() != Some(NotificationMethod::ListenNotify) {
+            return;
+        }
+        let Ok(runtime) = Handle::try_current() else {
             return;
         };
-        let sending = self.inner.notifier.outgoing(notification);
-        sending
+        let outgoing = self.inner.notifier.outgoing(notification);
+        outgoing
             .queues
             .lock()
             .extend(queues.iter().map(ToString::to_string));
-        let waiting = Arc::clone(&sending.waiting);
-        let Ok(waiting) = waiting.try_acquire_owned() else {
-            // The notification that waits will tell of this commit, too.
+        let Ok(waiting) = Arc::clone(&outgoing.waiting).try_acquire_owned() else {
+            // Another notification is waiting to be sent, and will cover this commit too.
             return;
         };
         let store = self.clone();
         runtime.spawn(async move {
-            let _in_flight = store.inner.notifier.outgoing(notification).in_flight.lock().await;
+            let outgoing = store.inner.notifier.outgoing(notification);
+            let _in_flight = outgoing.in_flight.lock().await;
+            // From here on, a new commit may come too late for this notification, and must be able to queue the next one.
             drop(waiting);
-            let pause = sleep(PAUSE);
+            let interval = sleep(MIN_INTERVAL);
             #[cfg(feature = "postgres")]
             if let Err(error) = postgres::send(&store, notification).await {
                 tracing::debug!(%error, "other processes are not told, and find out when they look");
             }
-            pause.await;
+            interval.await;
         });
     }
 
-    /// Calls `wake` whenever others have told of events.
+    /// Calls `wake` each time a notification says that events may have been committed. Runs until it is dropped.
     pub(crate) async fn wake_on_events(&self, wake: impl Fn()) -> Infallible {
         let _listener = self.listener();
-        let mut heard = self.inner.notifier.events_committed.subscribe();
+        let mut events_committed = self.inner.notifier.events_committed.subscribe();
         loop {
-            // The sender lives as long as `self`.
-            let _ = heard.changed().await;
+            // The wait cannot fail, because `self` owns the channel's sender.
+            let _ = events_committed.changed().await;
             wake();
         }
     }
 
-    /// Listens to other processes while the result lives.
+    /// Returns the task that receives notifications, and starts it if necessary. The task runs while any caller keeps the
+    /// result. In the mode *shared*, there is no task, because it would need a separate connection.
     pub(crate) fn listener(&self) -> Option<Arc<ListenerTask>> {
         if self.connections.shared() {
             return None;
         }
         let store = self.clone();
         let listening = async move {
-            match store.dialect().backend() {
+            match store.dialect().notification_method() {
                 #[cfg(feature = "postgres")]
-                DbBackend::Postgres => postgres::listen(store).await,
+                Some(NotificationMethod::ListenNotify) => postgres::listen(store).await,
                 #[cfg(feature = "sqlite")]
-                DbBackend::Sqlite => sqlite::listen(store).await,
+                Some(NotificationMethod::CommitCounter) => sqlite::listen(store).await,
                 _ => {}
             }
         };
-        let slot = &self.inner.notifier.listener;
-        let mut slot = slot.lock();
+        let mut slot = self.inner.notifier.listener.lock();
         let listener = slot
             .upgrade()
             .unwrap_or_else(|| Arc::new(AbortOnDropHandle::new(tokio::spawn(listening))));
         *slot = Arc::downgrade(&listener);
         Some(listener)
-    }
-
-    /// Wakes what waits for such notification in this process.
-    fn heard(&self, notification: Notification) {
-        match notification {
-            Notification::Events => self.inner.notifier.events_committed.send_replace(()),
-            Notification::Messages => self.inner.subscriptions.wake_all(),
-        }
     }
 }

@@ -1,27 +1,31 @@
-//! Notifications by LISTEN and NOTIFY.
+//! Sends and receives notifications with PostgreSQL's `NOTIFY` and `LISTEN`.
 //!
 //! Only a direct connection listens. Behind a pooler, the session's next client would get the notifications.
 
-use std::{error::Error, sync::atomic::Ordering, time::Duration};
+use std::{error::Error, time::Duration};
 
 use outbox_core::error::StoreError;
-use sqlx::{Row as _, postgres::PgListener};
+use sqlx::{
+    Row as _,
+    postgres::{PgListener, PgNotification},
+};
 use tokio::time::{sleep, timeout};
 
-use super::Notification;
+use super::{Notification, received::ListenerState};
 use crate::SeaOrm;
 
 const SEND: &str = "notify other processes";
-/// How long a notification may take.
-const ANSWER: Duration = Duration::from_secs(5);
-/// After so long without one, it is tested whether they still arrive.
-const SILENCE: Duration = Duration::from_secs(60);
-/// The pause before it listens again.
+/// The longest wait for an answer of the server, and for the listener's own test notification.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this time without a notification, the listener tests whether notifications still arrive.
+const TEST_AFTER: Duration = Duration::from_secs(60);
+/// The pause after a failure, before the listener connects again.
 const RETRY: Duration = Duration::from_secs(10);
-/// PostgreSQL refuses a payload of so many bytes.
+/// PostgreSQL refuses a payload of this many bytes or more.
 const PAYLOAD_LIMIT: usize = 8000;
 
-/// The payload is the sender's id, and one line per queue. Without a queue, it concerns all queues.
+/// Sends a notification. Its payload is the sender's id, followed by one line per queue. A payload without queues concerns
+/// all queues, so a list that is too long is simply left out.
 pub(super) async fn send(store: &SeaOrm, notification: Notification) -> Result<(), StoreError> {
     let notifier = &store.inner.notifier;
     let queues = std::mem::take(&mut *notifier.outgoing(notification).queues.lock());
@@ -37,26 +41,26 @@ pub(super) async fn send(store: &SeaOrm, notification: Notification) -> Result<(
 }
 
 /// Why the listener has ended.
-enum End {
+enum ListenerEnd {
+    /// The connection leads to a pooler, so the listener does not try again.
     Pooled,
     Disconnected,
 }
 
+/// Receives notifications, and connects again after each failure. Returns only if the connection leads to a pooler.
 pub(super) async fn listen(store: SeaOrm) {
     loop {
-        let ended = hear(&store).await;
-        store
-            .inner
-            .notifier
-            .receiving
-            .store(false, Ordering::Relaxed);
-        store.heard(Notification::Messages);
+        let ended = listen_until_failure(&store).await;
+        store.set_receiving(ListenerState::NotReceiving);
+        // The subscriptions are in the long sleep of a process that gets notifications. They must now poll more often.
+        store.wake_for(Notification::Messages);
         match ended {
             Err(error) => tracing::debug!(%error, "no notifications of other processes for now"),
-            Ok(End::Disconnected) => {}
-            Ok(End::Pooled) => {
+            Ok(ListenerEnd::Disconnected) => {}
+            Ok(ListenerEnd::Pooled) => {
                 tracing::info!(
-                    "the connection to PostgreSQL goes through a pooler, so outbox does not use LISTEN: the relay and the consumers poll for the commits of other processes"
+                    "the connection to PostgreSQL goes through a pooler, so outbox does not use LISTEN: \
+                     the relay and the consumers poll for the commits of other processes"
                 );
                 return;
             }
@@ -65,58 +69,63 @@ pub(super) async fn listen(store: SeaOrm) {
     }
 }
 
-/// Whether PostgreSQL has started this session for the connection whose `application_name` has the unique `name`.
+/// Returns whether the listener is connected to PostgreSQL without a pooler. `name` is the unique part of the connection's
+/// `application_name`.
 ///
 /// A pooler's session would keep listening for its next client, whose driver takes a notification for a protocol error.
 /// `RESET` returns to the value of the session's startup message. A pooler writes that message itself, and passes the
 /// name of each client on with `SET`. So `RESET` also removes our name from a pooled session.
 async fn is_direct(listener: &mut PgListener, name: &str) -> Result<bool, sqlx::Error> {
-    // One message, so that both statements run in the same session.
-    let rows = sqlx::raw_sql("RESET application_name; SHOW application_name");
-    let rows = rows.fetch_all(listener).await?;
+    // The statements go in one message, so that a pooler runs both in the same session.
+    let query = sqlx::raw_sql("RESET application_name; SHOW application_name");
+    let rows = query.fetch_all(listener).await?;
     Ok(rows
         .iter()
         .any(|row| row.try_get(0).is_ok_and(|found: &str| found.contains(name))))
 }
 
-/// Returns when notifications do not arrive any more.
-async fn hear(store: &SeaOrm) -> Result<End, Box<dyn Error + Send + Sync>> {
+/// Listens on the monitor's connection, and returns when notifications no longer arrive.
+async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Error + Send + Sync>> {
     let monitor = &store.connections.monitor;
-    let listener = monitor.listener(ANSWER).await?;
+    let listener = monitor.listener(ANSWER_TIMEOUT).await?;
     {
-        let mut connection = listener.connection.lock().await;
-        let connection = connection.as_mut().ok_or("the connection is broken")?;
-        if !timeout(ANSWER, is_direct(connection, monitor.role())).await?? {
-            return Ok(End::Pooled);
+        let mut slot = listener.connection.lock().await;
+        let connection = slot.as_mut().ok_or("the connection is broken")?;
+        if !timeout(ANSWER_TIMEOUT, is_direct(connection, monitor.role())).await?? {
+            return Ok(ListenerEnd::Pooled);
         }
         let channels = [Notification::Events, Notification::Messages].map(Notification::channel);
-        timeout(ANSWER, connection.listen_all(channels)).await??;
+        timeout(ANSWER_TIMEOUT, connection.listen_all(channels)).await??;
     }
     loop {
-        // A dead connection reports no error.
+        // A connection that the network has lost reports no error. So the listener sends a notification, and waits for it.
         send(store, Notification::Messages).await?;
-        let Ok(Some(_)) = timeout(ANSWER, listener.receive()).await else {
+        let Ok(Some(_)) = timeout(ANSWER_TIMEOUT, listener.receive()).await else {
             monitor.disconnect();
-            return Ok(End::Disconnected);
+            return Ok(ListenerEnd::Disconnected);
         };
-        store
-            .inner
-            .notifier
-            .receiving
-            .store(true, Ordering::Relaxed);
-        store.heard(Notification::Events);
-        store.heard(Notification::Messages);
-        while let Ok(heard) = timeout(SILENCE, listener.receive()).await {
-            let Some(notification) = heard else {
-                return Ok(End::Disconnected);
+        store.set_receiving(ListenerState::Receiving);
+        // Notifications may have been missed before the test, and the test may have consumed one of another process.
+        store.wake_for(Notification::Events);
+        store.wake_for(Notification::Messages);
+        while let Ok(received) = timeout(TEST_AFTER, listener.receive()).await {
+            let Some(notification) = received else {
+                return Ok(ListenerEnd::Disconnected);
             };
-            let is_of_events = notification.channel() == Notification::Events.channel();
-            match Vec::from_iter(notification.payload().lines()).as_slice() {
-                [sender, ..] if *sender == store.inner.notifier.sender => {}
-                _ if is_of_events => store.heard(Notification::Events),
-                [] | [_] => store.heard(Notification::Messages),
-                [_, queues @ ..] => store.inner.subscriptions.wake(queues),
-            }
+            dispatch(store, &notification);
         }
+    }
+}
+
+/// Wakes the tasks that a received notification concerns.
+fn dispatch(store: &SeaOrm, notification: &PgNotification) {
+    let is_about_events = notification.channel() == Notification::Events.channel();
+    let lines: Vec<_> = notification.payload().lines().collect();
+    match lines.as_slice() {
+        // This process has woken its own tasks when it committed.
+        [sender, ..] if *sender == store.inner.notifier.sender => {}
+        _ if is_about_events => store.wake_for(Notification::Events),
+        [] | [_] => store.wake_for(Notification::Messages),
+        [_sender, queues @ ..] => store.inner.subscriptions.wake(queues),
     }
 }
