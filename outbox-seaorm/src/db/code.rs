@@ -186,7 +186,7 @@ fn is_missing(code: i32, message: &str) -> bool {
             || message.contains(" has no column named "))
 }
 
-/// Classifies a SQLSTATE. See <https://www.postgresql.org/docs/current/errcodes-appendix.html>
+/// Classifies a SQLSTATE. See <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
 fn postgres(code: &str) -> StoreErrorKind {
     match code {
         // A retry can succeed after a serialisation failure, a deadlock, a lock time-out, or a cancelled statement.
@@ -214,7 +214,7 @@ fn postgres(code: &str) -> StoreErrorKind {
 }
 
 /// Classifies an error number. See <https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html> and
-/// <https://mariadb.com/kb/en/mariadb-error-code-reference/>
+/// <https://mariadb.com/kb/en/mariadb-error-code-reference/>.
 const fn mysql(code: u16) -> StoreErrorKind {
     match code {
         // A retry can succeed after a lock time-out, a deadlock, a row that changed since it was read, an XA deadlock,

@@ -6,7 +6,7 @@
 //! | the guard is set | because |
 //! |---|---|
 //! | before a nested transaction, or a statement that is not [plain](is_plain) | it can end the transaction without an error |
-//! | at the beginning, once any transaction of the store has lent SeaORM's handle | outbox cannot see the statements on that handle |
+//! | at the beginning, once any transaction of the store has lent its handle | outbox cannot see the statements on it |
 //! | at the beginning, on SQLite | a savepoint outside a transaction would begin a new one |
 //!
 //! A transaction that lends its handle before it has a guard never gets one, because a nested transaction could lie
@@ -113,7 +113,8 @@ impl LazyGuard {
         &self.tx
     }
 
-    /// Returns whether the transaction has run only plain statements, all of which outbox has seen.
+    /// Returns whether outbox knows exactly which events the transaction has. Code with a lent handle can write further
+    /// events, and a savepoint can roll events back.
     pub(super) fn coverage(&self) -> Coverage {
         if self.is_lent.load(SeqCst) || self.was_needed.load(SeqCst) {
             Coverage::Partial

@@ -213,6 +213,46 @@ fn with_advice(error: &PgWireError) -> String {
     }
 }
 
+/// The context that the stream sends before the rows that need it.
+#[derive(Default)]
+struct RowDecoder {
+    /// The names of each table's columns, by the table's id.
+    columns: HashMap<u32, Vec<String>>,
+    /// The position of the current transaction's commit in the log.
+    commit: u64,
+    transaction: u32,
+}
+
+impl RowDecoder {
+    /// Remembers the columns of a table, or adds an inserted row to the feed of its outbox.
+    fn apply(&mut self, message: PgOutput, outboxes: &[ReplicatedOutbox], feeds: &Feeds) {
+        match message {
+            PgOutput::Table { id, columns } => {
+                self.columns.insert(id, columns);
+            }
+            PgOutput::Insert { table, values } => {
+                let Some(columns) = self.columns.get(&table) else {
+                    return;
+                };
+                let Some(outbox) = outboxes.iter().find(|outbox| outbox.id == table) else {
+                    return;
+                };
+                let mut open = feeds.lock();
+                let feed = open.feeds.entry(outbox.target.clone()).or_default();
+                feed.push(ReceivedRow {
+                    commit: self.commit,
+                    transaction: self.transaction,
+                    row: pgoutput::row(columns, &values),
+                });
+                if feed.bytes() > MAX_BYTES {
+                    feed.drop_all();
+                }
+            }
+            PgOutput::Other => {}
+        }
+    }
+}
+
 /// Passes inserted rows to the feeds. Returns `Ok` if the stream should end without a warning, as for a new slot.
 async fn receive(
     mut client: ReplicationClient,
@@ -220,10 +260,7 @@ async fn receive(
     feeds: &Feeds,
     wake: &watch::Sender<()>,
 ) -> Result<(), String> {
-    let mut columns = HashMap::new();
-    // The stream names the commit's position and the transaction once, before the transaction's rows.
-    let mut commit = 0;
-    let mut transaction = 0;
+    let mut decoder = RowDecoder::default();
     let opened = Instant::now();
     let mut first_position = 0;
     let mut position = 0_u64;
@@ -243,34 +280,13 @@ async fn receive(
         match event {
             None => return Err("the server has ended the stream".to_owned()),
             Some(ReplicationEvent::Begin { final_lsn, xid, .. }) => {
-                commit = final_lsn.0;
-                transaction = xid;
+                decoder.commit = final_lsn.0;
+                decoder.transaction = xid;
             }
             Some(ReplicationEvent::XLogData { data, .. }) => {
-                match pgoutput::read(data).ok_or("a message of the stream cannot be read")? {
-                    PgOutput::Table { id, columns: names } => {
-                        columns.insert(id, names);
-                    }
-                    PgOutput::Insert { table, values } => {
-                        let Some(names) = columns.get(&table) else {
-                            continue;
-                        };
-                        let Some(outbox) = outboxes.iter().find(|outbox| outbox.id == table) else {
-                            continue;
-                        };
-                        let mut open = feeds.lock();
-                        let feed = open.feeds.entry(outbox.target.clone()).or_default();
-                        feed.push(ReceivedRow {
-                            commit,
-                            transaction,
-                            row: pgoutput::row(names, &values),
-                        });
-                        if feed.bytes() > MAX_BYTES {
-                            feed.drop_all();
-                        }
-                    }
-                    PgOutput::Other => {}
-                }
+                let message =
+                    pgoutput::read(data).ok_or("a message of the stream cannot be read")?;
+                decoder.apply(message, outboxes, feeds);
             }
             Some(ReplicationEvent::Commit { end_lsn, .. }) => {
                 position = end_lsn.0;

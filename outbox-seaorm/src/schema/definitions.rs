@@ -119,6 +119,8 @@ pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definiti
     let groups = [
         installation(types, tables),
         outbox(types, tables),
+        timers(types, tables),
+        relay(types, tables),
         inbox(types, tables),
         stream(types, tables),
         queues(dialect, tables),
@@ -157,12 +159,11 @@ fn installation<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     ]
 }
 
+/// Returns the columns of an event in an outbox, in the held table, or in the table of confirmed events.
 #[rustfmt::skip]
-fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
-    let Types {
-        serial, number, count, id, time, name, long_name, state, message_id, event_type, subject, key, headers, payload, ..
-    } = types;
-    let event = format!(
+fn event(types: &Types) -> String {
+    let Types { count, time, name, message_id, event_type, subject, key, headers, payload, .. } = types;
+    format!(
    "message_id {message_id},
     event_type {event_type} NOT NULL,
     event_version {count} NOT NULL,
@@ -172,7 +173,13 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     payload {payload},
     occurred_at {time} NOT NULL,
     service {name}"
-    );
+    )
+}
+
+#[rustfmt::skip]
+fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { serial, number, count, time, name, state, key, .. } = types;
+    let event = event(types);
     let outboxes = tables.outboxes().map(|(_, table)| {
         Definition::new(table, types.queue, format!(
    "seq {serial},
@@ -181,12 +188,10 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     first_error TEXT"
         ))
     });
-    let others = [
-        // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With
-        // `blocks_key`, the event returns under this number, and later events of its key wait for it. A scheduled event
-        // has one row per target, and `copies` is their number. `entry` is the operator's action that has discarded,
-        // edited or replayed the event.
-        Definition::new(&tables.held, types.table, format!(
+    // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With `blocks_key`,
+    // the event returns under this number, and later events of its key wait for it. A scheduled event has one row per
+    // target, and `copies` is their number. `entry` is the operator's action that has discarded, edited or replayed the event.
+    let held = Definition::new(&tables.held, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
     seq {number},
@@ -206,7 +211,14 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
         .index("due", "target, reason, due_at")
         .index("key", "target, blocks_key, ordering_key, seq")
         .partial_index("dead", "target, service, reason, id", "reason = 'dead'")
-        .partial_index("message", "message_id", "reason = 'scheduled'"),
+        .partial_index("message", "message_id", "reason = 'scheduled'");
+    outboxes.chain([held]).collect()
+}
+
+#[rustfmt::skip]
+fn timers<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { number, id, time, name, state, .. } = types;
+    vec![
         // `id` is a hash of the service, the target and the name of a scheduled event.
         Definition::new(&tables.timer, types.keyed_table, format!(
    "id {id} NOT NULL PRIMARY KEY,
@@ -222,6 +234,14 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     state {state} NOT NULL"
         ))
         .constraint("PRIMARY KEY (service, name)"),
+    ]
+}
+
+#[rustfmt::skip]
+fn relay<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
+    let Types { serial, number, id, time, name, long_name, .. } = types;
+    let event = event(types);
+    vec![
         // The oldest events of a stream have the lowest `stream_seq`, so pruning needs no index on `confirmed_at`.
         Definition::new(&tables.confirmed, types.table, format!(
    "id {serial},
@@ -244,8 +264,7 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     first_seq {number} NOT NULL DEFAULT 0,
     times_caught_up {number} NOT NULL DEFAULT 0"
         )),
-    ];
-    outboxes.chain(others).collect()
+    ]
 }
 
 #[rustfmt::skip]
