@@ -1,16 +1,16 @@
-//! Errors with their causes.
+//! Formats an error together with its causes.
 
 use std::error::Error;
 
-/// An error with its causes, on one line.
+/// Returns the text of an error, followed by the texts of its causes. Colons separate the texts.
 pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        let more = error.to_string();
-        // Some errors repeat their cause in their own text.
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
+        let cause_text = error.to_string();
+        // Some errors include their cause in their own text. The cause would then appear twice.
+        if !text.contains(&cause_text) {
+            text = format!("{text}: {cause_text}");
         }
         cause = error.source();
     }
