@@ -1,17 +1,21 @@
-//! The addresses of channels: subjects with parameters, such as `shop.{tenant}.orders.placed`.
+//! Reads the addresses of AsyncAPI channels. An address is a subject with parameters, such as
+//! `shop.{tenant}.orders.placed`.
 
+/// Returns the name between the braces, if this token of an address is a parameter.
 fn parameter(token: &str) -> Option<&str> {
     token.strip_prefix('{')?.strip_suffix('}')
 }
 
-/// The names of the parameters.
+/// Returns the names of the parameters in `address`.
 pub(super) fn parameters(address: &str) -> impl Iterator<Item = &str> {
     address.split('.').filter_map(parameter)
 }
 
-/// The address with `value` for each parameter.
+/// Replaces each parameter in `address` with `value`.
 pub(crate) fn fill(address: &str, value: &str) -> String {
-    let tokens = address.split('.');
-    let tokens = tokens.map(|token| parameter(token).map_or(token, |_| value));
-    tokens.collect::<Vec<_>>().join(".")
+    let tokens: Vec<_> = address
+        .split('.')
+        .map(|token| parameter(token).map_or(token, |_| value))
+        .collect();
+    tokens.join(".")
 }

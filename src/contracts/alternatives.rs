@@ -1,15 +1,22 @@
-//! Splits a JSON Schema into alternatives. Each has at most one type and one value, and no choice.
+//! Splits a JSON Schema into alternatives. A value matches the schema if it matches one of the alternatives.
+//!
+//! An alternative has at most one type and one constant. It has no reference and no choice, such as `oneOf` or `enum`,
+//! at its top level. Two alternatives can therefore be compared keyword by keyword.
+
+use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
 
-/// Nested choices multiply. A schema with more alternatives, or with a longer chain of references, is not understood.
-const MOST: usize = 2_000;
-const DEPTH: usize = 16;
+/// The most alternatives of one schema. Nested choices multiply, so a small schema could otherwise exhaust the memory.
+const MAX_ALTERNATIVES: usize = 2_000;
+/// The longest chain of references and nested choices. This limit ends a cycle of references.
+const MAX_DEPTH: usize = 16;
 
-/// Stands for two keywords that could not be merged. No comparison knows it.
-const CONFLICT: &str = "allOf";
+/// The keyword that marks an alternative in which two rules could not be merged. The comparison does not know this
+/// keyword, so it reports "cannot tell" if the consumer's schema has the marker.
+pub(super) const CONFLICT: &str = "allOf";
 
-/// Keywords that allow and forbid nothing.
+/// The keywords that only document a schema or hold definitions, and do not restrict its values.
 const ANNOTATIONS: [&str; 12] = [
     "$comment",
     "$defs",
@@ -25,99 +32,120 @@ const ANNOTATIONS: [&str; 12] = [
     "writeOnly",
 ];
 
+/// The keywords of a schema that has no reference and no choice at its top level.
 pub(super) type Alternative = Map<String, Value>;
 
-/// `root` is the target of references. `None` if the schema is not understood.
+/// Returns the alternatives of `schema`. References are resolved in `root`.
+///
+/// Returns `None` if the schema is invalid, exceeds a limit, or refers to another file.
 pub(super) fn of(schema: &Value, root: &Value) -> Option<Vec<Alternative>> {
     split(schema, root, 0)
 }
 
 fn split(schema: &Value, root: &Value, depth: usize) -> Option<Vec<Alternative>> {
-    let mut own = match schema {
-        Value::Bool(is_allowed) => return Some(Vec::from_iter(is_allowed.then(Map::new))),
-        Value::Object(own) if depth < DEPTH => own.clone(),
+    let mut keywords = match schema {
+        Value::Bool(true) => return Some(vec![Map::new()]),
+        Value::Bool(false) => return Some(Vec::new()),
+        Value::Object(keywords) if depth < MAX_DEPTH => keywords.clone(),
         _ => return None,
     };
-    own.retain(|name, _| !ANNOTATIONS.contains(&name.as_str()) && !name.starts_with("x-"));
-    let split = |schema: &Value| split(schema, root, depth + 1);
-    // A value must match one alternative of each choice.
-    let mut choices = Vec::new();
-    if let Some(reference) = own.remove("$ref") {
-        choices.push(split(
-            root.pointer(reference.as_str()?.strip_prefix('#')?)?,
-        )?);
-    }
-    if let Some(parts) = own.remove("allOf") {
-        for part in parts.as_array()? {
-            choices.push(split(part)?);
-        }
-    }
-    for name in ["oneOf", "anyOf"] {
-        if let Some(variants) = own.remove(name) {
-            let variants: Option<Vec<_>> = variants.as_array()?.iter().map(split).collect();
-            choices.push(variants?.concat());
-        }
-    }
-    let single = |name: &str, value: &Value| Map::from_iter([(name.to_owned(), value.clone())]);
-    let constant = |value: &Value| {
-        merged(
-            &single("const", value),
-            &single("type", &json!(type_of(value))),
-        )
-    };
-    if let Some(values) = own.remove("enum") {
-        choices.push(values.as_array()?.iter().filter_map(constant).collect());
-    }
-    if let Some(value) = own.remove("const") {
-        choices.push(Vec::from_iter(constant(&value)));
-    }
-    if let Some(Value::Array(types)) = own.get("type").cloned() {
-        own.remove("type");
-        choices.push(types.iter().map(|it| single("type", it)).collect());
-    }
-    choices.into_iter().try_fold(vec![own], |all, choice| {
-        let pairs = all.iter().flat_map(|first| {
-            choice
-                .iter()
-                .filter_map(move |second| merged(first, second))
-        });
-        (all.len() * choice.len() <= MOST).then(|| pairs.collect())
+    keywords.retain(|name, _| !ANNOTATIONS.contains(&name.as_str()) && !name.starts_with("x-"));
+    let choices = take_choices(&mut keywords, root, depth)?;
+    // A value must match the remaining keywords, and one alternative of each choice.
+    choices.iter().try_fold(vec![keywords], |combined, choice| {
+        combinations(&combined, choice)
     })
 }
 
-/// The values that match both. `None` if there are none, because the types or the constants differ.
-fn merged(first: &Alternative, second: &Alternative) -> Option<Alternative> {
-    let (mut whole, mut has_conflict) = (first.clone(), false);
-    for (name, part) in second {
-        match (
-            name.as_str(),
-            whole.entry(name).or_insert_with(|| part.clone()),
-            part,
-        ) {
-            (_, known, _) if known == part => {}
-            ("type", known, _)
-                if [&*known, part]
-                    .iter()
-                    .all(|it| *it == "integer" || *it == "number") =>
-            {
-                *known = json!("integer")
+/// Removes the references and the choices from `keywords`, and returns the alternatives of each of them.
+fn take_choices(
+    keywords: &mut Alternative,
+    root: &Value,
+    depth: usize,
+) -> Option<Vec<Vec<Alternative>>> {
+    let split_nested = |schema: &Value| split(schema, root, depth + 1);
+    let mut choices = Vec::new();
+    if let Some(reference) = keywords.remove("$ref") {
+        let pointer = reference.as_str()?.strip_prefix('#')?;
+        choices.push(split_nested(root.pointer(pointer)?)?);
+    }
+    if let Some(parts) = keywords.remove("allOf") {
+        for part in parts.as_array()? {
+            choices.push(split_nested(part)?);
+        }
+    }
+    for name in ["oneOf", "anyOf"] {
+        if let Some(variants) = keywords.remove(name) {
+            let alternatives: Option<Vec<_>> =
+                variants.as_array()?.iter().map(split_nested).collect();
+            choices.push(alternatives?.concat());
+        }
+    }
+    if let Some(values) = keywords.remove("enum") {
+        choices.push(values.as_array()?.iter().map(constant).collect());
+    }
+    if let Some(value) = keywords.remove("const") {
+        choices.push(vec![constant(&value)]);
+    }
+    if let Some(Value::Array(types)) = keywords.get("type").cloned() {
+        keywords.remove("type");
+        let of_type = |name| Map::from_iter([("type".to_owned(), name)]);
+        choices.push(types.into_iter().map(of_type).collect());
+    }
+    Some(choices)
+}
+
+/// Returns the alternative that allows only `value`.
+fn constant(value: &Value) -> Alternative {
+    Map::from_iter([
+        ("const".to_owned(), value.clone()),
+        ("type".to_owned(), json!(type_of(value))),
+    ])
+}
+
+/// Merges each alternative of `left` with each alternative of `right`. Returns `None` if there are too many pairs.
+fn combinations(left: &[Alternative], right: &[Alternative]) -> Option<Vec<Alternative>> {
+    if left.len() * right.len() > MAX_ALTERNATIVES {
+        return None;
+    }
+    let merged = left
+        .iter()
+        .flat_map(|first| right.iter().filter_map(move |second| merge(first, second)));
+    Some(merged.collect())
+}
+
+/// Returns the alternative for the values that match both `first` and `second`. Returns `None` if no value matches
+/// both, because their types or their constants differ.
+fn merge(first: &Alternative, second: &Alternative) -> Option<Alternative> {
+    let is_numeric = |name: &Value| *name == "integer" || *name == "number";
+    let mut merged = first.clone();
+    let mut has_conflict = false;
+    for (keyword, added) in second {
+        let existing = merged.entry(keyword).or_insert_with(|| added.clone());
+        if existing == added {
+            continue;
+        }
+        match (keyword.as_str(), existing, added) {
+            ("type", existing, _) if is_numeric(existing) && is_numeric(added) => {
+                *existing = json!("integer")
             }
             ("type" | "const", ..) => return None,
-            ("required", Value::Array(names), Value::Array(more)) => {
-                names.extend(more.iter().cloned())
+            ("required", Value::Array(names), Value::Array(added_names)) => {
+                names.extend(added_names.iter().cloned());
             }
-            ("properties", Value::Object(fields), Value::Object(more)) => {
-                for (field, schema) in more {
-                    has_conflict |= fields.entry(field).or_insert_with(|| schema.clone()) != schema;
+            ("properties", Value::Object(fields), Value::Object(added_fields)) => {
+                for (name, schema) in added_fields {
+                    let field = fields.entry(name).or_insert_with(|| schema.clone());
+                    has_conflict |= field != schema;
                 }
             }
             _ => has_conflict = true,
         }
     }
     if has_conflict {
-        whole.insert(CONFLICT.to_owned(), json!([]));
+        merged.insert(CONFLICT.to_owned(), json!([]));
     }
-    Some(whole)
+    Some(merged)
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -132,39 +160,47 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-/// The lowest and the highest value of an integer, from its bounds and from the formats of schemars. `None` is no bound.
-///
-/// The bounds of 128-bit integers are cut to the range of `i128`, and still differ from all others.
-pub(super) fn range(schema: &Alternative) -> (Option<i128>, Option<i128>) {
-    let number = |name: &str| schema.get(name)?.as_number()?.as_i128();
-    if let Some(value) = number("const") {
-        return (Some(value), Some(value));
-    }
-    let of_format = schema
-        .get("format")
-        .and_then(Value::as_str)
-        .and_then(format_range);
-    let (low, high) = of_format.unzip();
-    (
-        low.max(number("minimum")),
-        high.into_iter().chain(number("maximum")).min(),
-    )
+/// The lowest and the highest value of a number. `None` means that the number has no such bound.
+pub(super) struct NumberBounds {
+    pub(super) min: Option<i128>,
+    pub(super) max: Option<i128>,
 }
 
-pub(super) fn format_range(format: &str) -> Option<(i128, i128)> {
-    let (is_signed, bits) = match format.strip_prefix("uint") {
-        Some(bits) => (false, bits),
-        None => (true, format.strip_prefix("int")?),
-    };
-    let bits = match bits {
-        "" => 64,
-        "8" | "16" | "32" | "64" | "128" => bits.parse::<u32>().ok()?,
+/// Returns the narrowest bounds that follow from the schema's constant, `minimum`, `maximum` and integer format.
+pub(super) fn range(schema: &Alternative) -> NumberBounds {
+    let integer = |keyword: &str| schema.get(keyword)?.as_number()?.as_i128();
+    if let Some(value) = integer("const") {
+        return NumberBounds {
+            min: Some(value),
+            max: Some(value),
+        };
+    }
+    let format = schema.get("format").and_then(Value::as_str);
+    let (format_min, format_max) = format
+        .and_then(format_range)
+        .map(RangeInclusive::into_inner)
+        .unzip();
+    NumberBounds {
+        min: format_min.into_iter().chain(integer("minimum")).max(),
+        max: format_max.into_iter().chain(integer("maximum")).min(),
+    }
+}
+
+/// Returns the values of an integer format that schemars writes, such as `uint8`. Returns `None` for other formats.
+pub(super) fn format_range(format: &str) -> Option<RangeInclusive<i128>> {
+    Some(match format {
+        "int8" => i8::MIN.into()..=i8::MAX.into(),
+        "int16" => i16::MIN.into()..=i16::MAX.into(),
+        "int32" => i32::MIN.into()..=i32::MAX.into(),
+        "int64" | "int" => i64::MIN.into()..=i64::MAX.into(),
+        "uint8" => 0..=u8::MAX.into(),
+        "uint16" => 0..=u16::MAX.into(),
+        "uint32" => 0..=u32::MAX.into(),
+        "uint64" | "uint" => 0..=u64::MAX.into(),
+        // `i128` cannot hold the maximum of `u128`. The maximum of `int128` is lowered by one, so that the comparison
+        // still finds that a `u128` can be too large for an `i128`.
+        "int128" => i128::MIN..=i128::MAX - 1,
+        "uint128" => 0..=i128::MAX,
         _ => return None,
-    };
-    Some(match (is_signed, bits) {
-        (true, 128) => (i128::MIN, i128::MAX - 1),
-        (false, 128) => (0, i128::MAX),
-        (true, _) => (-(1 << (bits - 1)), (1 << (bits - 1)) - 1),
-        (false, _) => (0, (1 << bits) - 1),
     })
 }

@@ -1,7 +1,8 @@
-//! The contract of a service: which events it publishes and handles, as an [AsyncAPI](https://www.asyncapi.com) 3 document.
+//! Describes the contract of a service: the events that the service publishes and handles. The format is an
+//! [AsyncAPI](https://www.asyncapi.com) 3 document.
 //!
-//! Derive [`schemars::JsonSchema`](https://docs.rs/schemars) for the events. An event whose codec is not JSON is described by its content
-//! type, without a schema. The fields of a subject are the parameters of its channel.
+//! Derive [`schemars::JsonSchema`](https://docs.rs/schemars) for the events. An event whose codec is not JSON is
+//! described by its content type, without a schema. The fields of a subject are the parameters of its channel.
 //!
 //! ```
 //! use outbox::{IntegrationEvent, contracts::Contract};
@@ -41,22 +42,46 @@ pub use self::compare::{misfits, misfits_among};
 pub struct Contract {
     service: String,
     version: String,
-    /// By their names. Each has its own messages: consumers can know different parts of an event.
+    /// The operations by name. Each operation has its own messages, because two consumers can know different fields
+    /// of one event.
     operations: BTreeMap<String, Operation>,
 }
 
+/// An AsyncAPI operation: the service publishes one type of event, or one of its consumers handles one type.
 #[derive(Debug, Clone)]
 struct Operation {
-    action: &'static str,
+    direction: OperationDirection,
     subject: &'static str,
-    /// `None` for a handler of `Json` or `Bytes`.
+    /// The type of the event. `None` if the handler takes `Json` or `Bytes`.
     event_type: Option<&'static str>,
-    /// The content type and the schema of each version.
-    versions: BTreeMap<u16, (&'static str, Option<Value>)>,
+    versions: BTreeMap<u16, VersionFormat>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OperationDirection {
+    Send,
+    Receive,
+}
+
+impl OperationDirection {
+    /// Returns the value of the operation's `action` in an AsyncAPI document.
+    const fn action(self) -> &'static str {
+        match self {
+            Self::Send => "send",
+            Self::Receive => "receive",
+        }
+    }
+}
+
+/// The format of the payload in one version of an event.
+#[derive(Debug, Clone)]
+struct VersionFormat {
+    content_type: &'static str,
+    schema: Option<Value>,
 }
 
 impl Contract {
-    /// A contract without events, with the service's version.
+    /// Creates a contract without events. `version` is the version of the service.
     pub fn new(service: impl Into<String>, version: impl Into<String>) -> Self {
         Self {
             service: service.into(),
@@ -65,33 +90,41 @@ impl Contract {
         }
     }
 
-    /// A contract with all handlers of a runtime. Add the [`schema`](Self::schema) of each event that they take: [`misfits`] reports a
-    /// missing one. A runtime does not know which events its service [publishes](Self::publishes).
+    /// Creates a contract with all handlers of a runtime.
+    ///
+    /// Add the [`schema`](Self::schema) of each event that the handlers take. [`misfits`] reports a missing schema.
+    /// A runtime does not know which events its service [publishes](Self::publishes), so add those events too.
     pub fn of(runtime: &Runtime, version: impl Into<String>) -> Self {
         let (service, handlers) = runtime.handled_messages();
         let mut contract = Self::new(service, version);
-        for it in handlers {
-            contract.operation(
-                "receive",
-                it.consumer,
-                it.event_type,
-                it.subject,
-                it.versions,
+        for handler in handlers {
+            let operation = contract.operation(
+                OperationDirection::Receive,
+                handler.consumer,
+                handler.event_type,
+                handler.subject,
             );
+            operation.add_versions(handler.versions);
         }
         contract
     }
 
-    /// Describes the fields of one version of an event, for the handlers that are already in the contract and have no such schema yet.
-    /// Also call it for each older version that they convert with `upcast_from`.
+    /// Adds the schema of one version of an event to the handlers that are already in the contract. A handler that has
+    /// a schema for this version keeps its schema.
+    ///
+    /// Also call this method for each older version that a handler converts with `upcast_from`.
     pub fn schema<E: IntegrationEvent + JsonSchema>(mut self) -> Self {
-        let operations = self.operations.values_mut();
-        for operation in
-            operations.filter(|it| it.action == "receive" && it.event_type == Some(E::TYPE))
-        {
-            if let Some((_, payload @ None)) = operation.versions.get_mut(&E::VERSION) {
-                *payload = schema::<E>(SchemaSettings::draft07());
+        let handlers = self.operations.values_mut().filter(|operation| {
+            operation.direction == OperationDirection::Receive
+                && operation.event_type == Some(E::TYPE)
+        });
+        for operation in handlers {
+            if let Some(format) = operation.versions.get_mut(&E::VERSION)
+                && format.schema.is_none()
+            {
+                format.schema = schema::<E>(SchemaSettings::draft07());
             }
+            // The runtime knows only the subject with wildcards. The template also names the parameters.
             if operation.subject == E::SUBJECT {
                 operation.subject = E::SUBJECT_TEMPLATE;
             }
@@ -99,104 +132,89 @@ impl Contract {
         self
     }
 
-    /// The service publishes this event.
+    /// Declares that the service publishes the event `E`.
     pub fn publishes<E: IntegrationEvent + JsonSchema>(self) -> Self {
         self.sends::<E>(schema::<E>(SchemaSettings::draft07().for_serialize()))
     }
 
-    /// A consumer of the service handles this event. Prefer [`of`](Self::of), which cannot forget a handler.
+    /// Declares that `consumer` handles the event `E`. Prefer [`of`](Self::of), which cannot forget a handler.
     pub fn handles<E: IntegrationEvent + JsonSchema>(self, consumer: &str) -> Self {
         self.receives::<E>(consumer, schema::<E>(SchemaSettings::draft07()))
     }
 
-    /// The service publishes this event, which has no `JsonSchema`, such as one in Protobuf. [`misfits`] compares its subject,
-    /// version and content type, and reports that it cannot tell about the fields.
+    /// Declares that the service publishes an event that has no `JsonSchema`, such as an event in Protobuf.
+    ///
+    /// [`misfits`] compares the subject, the version and the content type, and reports that it cannot check the fields.
     pub fn publishes_without_schema<E: IntegrationEvent>(self) -> Self {
         self.sends::<E>(None)
     }
 
-    /// The same for an event that a consumer of the service handles.
+    /// Declares that `consumer` handles an event that has no `JsonSchema`, such as an event in Protobuf.
+    ///
+    /// [`misfits`] compares the subject, the version and the content type, and reports that it cannot check the fields.
     pub fn handles_without_schema<E: IntegrationEvent>(self, consumer: &str) -> Self {
         self.receives::<E>(consumer, None)
     }
 
     fn sends<E: IntegrationEvent>(mut self, schema: Option<Value>) -> Self {
         let operation = self.operation(
-            "send",
+            OperationDirection::Send,
             "publish",
             Some(E::TYPE),
             E::SUBJECT_TEMPLATE,
-            Vec::new(),
         );
-        operation
-            .versions
-            .insert(E::VERSION, (E::content_type(E::VERSION), schema));
+        operation.set_version::<E>(schema);
         self
     }
 
     fn receives<E: IntegrationEvent>(mut self, consumer: &str, schema: Option<Value>) -> Self {
-        let versions = wire::readable_versions::<E>();
         let operation = self.operation(
-            "receive",
+            OperationDirection::Receive,
             consumer,
             Some(E::TYPE),
             E::SUBJECT_TEMPLATE,
-            versions,
         );
-        operation
-            .versions
-            .insert(E::VERSION, (E::content_type(E::VERSION), schema));
+        operation.add_versions(wire::readable_versions::<E>());
+        operation.set_version::<E>(schema);
         self
     }
 
-    /// Finds or adds an operation, and adds versions without schemas to it.
+    /// Finds or adds an operation. The operation's name begins with `prefix`, which is a consumer's name or `publish`.
     fn operation(
         &mut self,
-        action: &'static str,
-        by: &str,
+        direction: OperationDirection,
+        prefix: &str,
         event_type: Option<&'static str>,
         subject: &'static str,
-        versions: Vec<(u16, &'static str)>,
     ) -> &mut Operation {
-        let mut name = format!(
-            "{}.{}",
-            identifier(by),
-            identifier(event_type.unwrap_or(subject))
-        );
-        // One consumer can have several handlers of a type, and different names can have one identifier.
-        let is_other = |it: &Operation| {
-            (it.action, it.event_type, it.subject) != (action, event_type, subject)
+        let event = event_type.unwrap_or(subject);
+        let mut name = format!("{}.{}", identifier(prefix), identifier(event));
+        // Two operations can get one name: a consumer can have several handlers of a type, and `identifier` can map
+        // different names to one. The later operation gets a suffix, so that the two are not merged.
+        let is_other = |existing: &Operation| {
+            existing.direction != direction
+                || existing.event_type != event_type
+                || existing.subject != subject
         };
         while self.operations.get(&name).is_some_and(is_other) {
             name.push('_');
         }
-        let operation = self.operations.entry(name).or_insert_with(|| Operation {
-            action,
+        self.operations.entry(name).or_insert_with(|| Operation {
+            direction,
             subject,
             event_type,
             versions: BTreeMap::new(),
-        });
-        for (version, content_type) in versions {
-            operation
-                .versions
-                .entry(version)
-                .or_insert((content_type, None));
-        }
-        operation
+        })
     }
 
-    /// The contract as an AsyncAPI 3 document. An operation has one message per version.
+    /// Returns the contract as an AsyncAPI 3 document. An operation has one message per version of its event.
     #[must_use]
     pub fn document(&self) -> Value {
-        let (mut channels, mut messages, mut operations) = (Map::new(), Map::new(), Map::new());
+        let mut channels = Map::new();
+        let mut messages = Map::new();
+        let mut operations = Map::new();
         for (name, operation) in &self.operations {
-            let mut id = identifier(operation.subject);
-            while channels
-                .get(&id)
-                .is_some_and(|it: &Value| it["address"] != operation.subject)
-            {
-                id.push('_');
-            }
+            let id = channel_id(&channels, operation.subject);
             let channel = channels
                 .entry(id.clone())
                 .or_insert_with(|| json!({ "address": operation.subject, "messages": {} }));
@@ -212,7 +230,7 @@ impl Contract {
                 messages.insert(name, message);
             }
             let definition = json!({
-                "action": operation.action,
+                "action": operation.direction.action(),
                 "channel": { "$ref": format!("#/channels/{id}") },
                 "messages": references,
             });
@@ -230,15 +248,39 @@ impl Contract {
 }
 
 impl Operation {
-    /// The messages with their names. The newest version has the name of the operation.
+    /// Adds versions without a schema, each with its content type. A version that the operation has stays unchanged.
+    fn add_versions(&mut self, versions: Vec<(u16, &'static str)>) {
+        for (version, content_type) in versions {
+            let format = VersionFormat {
+                content_type,
+                schema: None,
+            };
+            self.versions.entry(version).or_insert(format);
+        }
+    }
+
+    /// Adds or replaces the version `E::VERSION`.
+    fn set_version<E: IntegrationEvent>(&mut self, schema: Option<Value>) {
+        let content_type = E::content_type(E::VERSION);
+        self.versions.insert(
+            E::VERSION,
+            VersionFormat {
+                content_type,
+                schema,
+            },
+        );
+    }
+
+    /// Returns the entries of the document's `messages` for this operation, one per version. The newest version has
+    /// the operation's `name`, and older versions have a suffix such as `.v1`.
     fn messages(&self, name: &str) -> Vec<(String, Value)> {
         let Some(event_type) = self.event_type else {
             return vec![(name.to_owned(), json!({}))];
         };
-        let versions = self.versions.iter().rev().enumerate();
-        let named = versions.map(|(age, (version, (content_type, schema)))| {
-            let mut message = message(event_type, *version, content_type);
-            if let Some(schema) = schema {
+        let newest_first = self.versions.iter().rev().enumerate();
+        let entries = newest_first.map(|(age, (version, format))| {
+            let mut message = message(event_type, *version, format.content_type);
+            if let Some(schema) = &format.schema {
                 message["payload"] = schema.clone();
             }
             match age {
@@ -246,11 +288,23 @@ impl Operation {
                 _ => (format!("{name}.v{version}"), message),
             }
         });
-        named.collect()
+        entries.collect()
     }
 }
 
-/// AsyncAPI allows only some characters in names.
+/// Returns the key of the channel of `subject`. The key gets a suffix if another subject has the same [`identifier`].
+fn channel_id(channels: &Map<String, Value>, subject: &str) -> String {
+    let mut id = identifier(subject);
+    while channels
+        .get(&id)
+        .is_some_and(|channel| channel["address"] != subject)
+    {
+        id.push('_');
+    }
+    id
+}
+
+/// Replaces each character that AsyncAPI does not allow in a name with an underscore.
 fn identifier(name: &str) -> String {
     name.replace(
         |c: char| !c.is_ascii_alphanumeric() && !".-_".contains(c),
@@ -258,12 +312,15 @@ fn identifier(name: &str) -> String {
     )
 }
 
-/// `None` for another format than JSON, which the schema would not describe.
+/// Generates the JSON Schema of an event, with the samples that the schema allows and the type refuses.
+///
+/// Returns `None` if the event's content type is not JSON, because the schema would not describe the payload.
 fn schema<E: IntegrationEvent + JsonSchema>(settings: SchemaSettings) -> Option<Value> {
     if !media_type::is_same(E::content_type(E::VERSION), media_type::JSON) {
         return None;
     }
-    // Only a recursive type keeps references. They are relative to its schema.
+    // Subschemas are inlined, so only a recursive type keeps references. These references are relative to the event's
+    // schema, and not to the AsyncAPI document.
     let generate = |settings: SchemaSettings| {
         let settings = settings.with(|settings| {
             settings.inline_subschemas = true;
@@ -276,12 +333,15 @@ fn schema<E: IntegrationEvent + JsonSchema>(settings: SchemaSettings) -> Option<
     };
     let mut schema = generate(settings);
     let refused = samples::refused::<E>(&generate(SchemaSettings::draft07()));
-    if let Some(schema) = schema.as_object_mut().filter(|_| !refused.is_empty()) {
+    if !refused.is_empty()
+        && let Some(schema) = schema.as_object_mut()
+    {
         schema.insert(samples::REFUSED.to_owned(), refused.into());
     }
     Some(schema)
 }
 
+/// Describes one version of an event and its CloudEvents headers as an AsyncAPI message, without the payload.
 fn message(event_type: &str, version: u16, content_type: &str) -> Value {
     let text = json!({ "type": "string" });
     json!({

@@ -1,8 +1,12 @@
-//! Whether each value of one JSON Schema is a value of another one.
+//! Checks that each value that the publisher's JSON Schema allows is also allowed by the consumer's schema.
 //!
-//! An unknown keyword of the publisher can only forbid values, so it is ignored. An unknown keyword of the consumer ends in "cannot tell".
+//! In this module, `sent` is a part of the publisher's schema, and `wanted` is the matching part of the consumer's
+//! schema. `place` names that part in the report. Each check returns one sentence per incompatibility.
+//!
+//! An unknown keyword in the publisher's schema can only forbid values, so the comparison ignores it. An unknown
+//! keyword in the consumer's schema may forbid a value that is sent, so the comparison reports "cannot tell".
 
-use std::fmt::Display;
+use std::{fmt::Display, ops::RangeInclusive};
 
 use serde_json::{Map, Value, json};
 
@@ -11,12 +15,13 @@ use super::{
     samples::{self, REFUSED},
 };
 
-/// The deepest nesting, and the most pairs of schemas, that are compared.
-const DEPTH: usize = 64;
-const STEPS: usize = 200_000;
+/// The deepest nesting of schemas that is compared.
+const MAX_DEPTH: usize = 64;
+/// The most pairs of schemas that are compared for one event. This limit bounds the time for a huge schema.
+const MAX_STEPS: usize = 200_000;
 
-/// The keywords that are compared.
-const KNOWN: [&str; 15] = [
+/// The keywords that the comparison understands.
+const KNOWN_KEYWORDS: [&str; 15] = [
     "type",
     "const",
     "format",
@@ -34,9 +39,10 @@ const KNOWN: [&str; 15] = [
     "patternProperties",
 ];
 
-/// The schema of all values.
+/// The schema `true`, which allows every value.
 static ANY: &Value = &Value::Bool(true);
 
+/// Returns the sentence for a check that cannot prove whether an event is readable.
 pub(super) fn cannot_tell(why: impl Display) -> String {
     format!("cannot tell: {why}")
 }
@@ -44,57 +50,93 @@ pub(super) fn cannot_tell(why: impl Display) -> String {
 /// Returns a sentence for each value that the publisher can send and the consumer may refuse.
 pub(super) fn compare(event: &str, sent: &Value, wanted: &Value) -> Vec<String> {
     let mut comparison = Comparison {
-        roots: (sent, wanted),
-        open: Vec::new(),
+        sent_root: sent,
+        wanted_root: wanted,
+        in_progress: Vec::new(),
         steps: 0,
     };
     let mut found = comparison.schemas(&format!("`{event}`"), sent, wanted);
-    let is_shared = |entry: &Value| {
-        let of_publisher = sent[REFUSED].as_array();
-        samples::is_about_one_value(entry) && of_publisher.is_some_and(|it| it.contains(entry))
-    };
-    let mut refused = wanted[REFUSED].as_array().into_iter().flatten();
-    if let Some(entry) = refused.find(|it| !is_shared(it)) {
-        found.push(cannot_tell(format!(
-            "the consumer's type of `{event}` accepts less than its schema says. For example, it refuses {}: {}",
-            entry["sample"], entry["error"]
-        )));
-    }
+    found.extend(refused_samples(event, sent, wanted));
     found
 }
 
+/// Returns a sentence if the consumer's type refuses a sample that its schema allows. The comparison of the schemas
+/// then proves nothing. A value that the publisher's type refuses with the same error does not count.
+fn refused_samples(event: &str, sent: &Value, wanted: &Value) -> Option<String> {
+    let is_refused_by_publisher = |entry: &Value| {
+        samples::is_about_one_value(entry)
+            && sent[REFUSED]
+                .as_array()
+                .is_some_and(|refused| refused.contains(entry))
+    };
+    let entry = wanted[REFUSED]
+        .as_array()?
+        .iter()
+        .find(|entry| !is_refused_by_publisher(entry))?;
+    Some(cannot_tell(format!(
+        "the consumer's type of `{event}` accepts less than its schema says. For example, it refuses {}: {}",
+        entry["sample"], entry["error"]
+    )))
+}
+
+/// The state of the recursive walk through the two schemas of one event.
 struct Comparison<'a> {
-    roots: (&'a Value, &'a Value),
-    /// The pairs that are being compared. A recursive type meets its pair again.
-    open: Vec<(Value, Value)>,
+    /// The publisher's whole schema, in which the publisher's references are resolved.
+    sent_root: &'a Value,
+    /// The consumer's whole schema, in which the consumer's references are resolved.
+    wanted_root: &'a Value,
+    /// The pairs of schemas whose comparison has begun and not ended, the outermost first.
+    in_progress: Vec<SchemaPair>,
+    /// The number of pairs that have been visited.
     steps: usize,
 }
 
+struct SchemaPair {
+    sent: Value,
+    wanted: Value,
+}
+
 impl Comparison<'_> {
+    /// Compares two schemas. Each alternative of `sent` must fit one alternative of `wanted`.
     fn schemas(&mut self, place: &str, sent: &Value, wanted: &Value) -> Vec<String> {
-        if self.open.iter().any(|(s, w)| s == sent && w == wanted) {
+        // A recursive type reaches the same pair again. The outer call reports the findings for that pair.
+        if self
+            .in_progress
+            .iter()
+            .any(|pair| pair.sent == *sent && pair.wanted == *wanted)
+        {
             return Vec::new();
         }
         self.steps += 1;
-        let both = alternatives::of(sent, self.roots.0).zip(alternatives::of(wanted, self.roots.1));
-        let Some((sent_ones, accepted)) =
-            both.filter(|_| self.open.len() < DEPTH && self.steps < STEPS)
-        else {
-            return vec![cannot_tell(format!(
-                "{place} has a schema that is invalid, too large, or refers to another file"
-            ))];
-        };
-        self.open.push((sent.clone(), wanted.clone()));
-        let found = sent_ones
-            .iter()
-            .flat_map(|sent| self.choose(place, sent, &accepted))
-            .collect();
-        self.open.pop();
-        found
+        let is_within_limits = self.in_progress.len() < MAX_DEPTH && self.steps < MAX_STEPS;
+        if is_within_limits
+            && let Some(possible) = alternatives::of(sent, self.sent_root)
+            && let Some(accepted) = alternatives::of(wanted, self.wanted_root)
+        {
+            self.in_progress.push(SchemaPair {
+                sent: sent.clone(),
+                wanted: wanted.clone(),
+            });
+            let found = possible
+                .iter()
+                .flat_map(|sent| self.best_match(place, sent, &accepted))
+                .collect();
+            self.in_progress.pop();
+            return found;
+        }
+        vec![cannot_tell(format!(
+            "{place} has a schema that is invalid, too large, or refers to another file"
+        ))]
     }
 
-    /// One of the accepted alternatives must take all values of `sent`. Otherwise the most similar one gives the reasons.
-    fn choose(&mut self, place: &str, sent: &Alternative, accepted: &[Alternative]) -> Vec<String> {
+    /// Searches `accepted` for an alternative that allows all values of `sent`. If there is none, returns the findings
+    /// for the alternative that describes the same variant of an enum, because those findings help the user most.
+    fn best_match(
+        &mut self,
+        place: &str,
+        sent: &Alternative,
+        accepted: &[Alternative],
+    ) -> Vec<String> {
         let mut nearest = None;
         for wanted in accepted {
             let found = self.alternatives(place, sent, wanted);
@@ -113,92 +155,59 @@ impl Comparison<'_> {
         })
     }
 
+    /// Compares two alternatives: first their types, then their constants, then the keywords of their type.
     fn alternatives(
         &mut self,
         place: &str,
         sent: &Alternative,
         wanted: &Alternative,
     ) -> Vec<String> {
-        let (kind, expected) = (text(sent, "type"), text(wanted, "type"));
         if wanted.is_empty() || (sent == wanted && sent.len() == 1) {
             return Vec::new();
         }
-        if let Some(expected) =
-            expected.filter(|it| kind != Some(it) && (kind, *it) != (Some("integer"), "number"))
+        let sent_type = text(sent, "type");
+        if let Some(expected) = text(wanted, "type")
+            && !is_subtype(sent_type, expected)
         {
             return vec![format!(
                 "{place} can be `{}`, and the consumer expects `{expected}`",
-                kind.unwrap_or("anything")
+                sent_type.unwrap_or("anything")
             )];
         }
-        let mut found = match (sent.get("const"), wanted.get("const")) {
-            (Some(sent), Some(wanted)) if sent == wanted => return Vec::new(),
-            (Some(sent), Some(_)) => {
-                return vec![format!(
-                    "{place} can be {sent}, which the consumer does not know"
-                )];
-            }
-            (None, Some(_)) => {
-                return vec![format!(
-                    "{place} can be any `{}`, and the consumer knows only some values",
-                    kind.unwrap_or("value")
-                )];
-            }
-            (_, None) => match kind {
-                Some("null") => return Vec::new(),
-                Some("boolean") => Vec::new(),
-                Some("integer" | "number") => numbers(place, sent, wanted),
-                Some("string") => strings(place, sent, wanted),
-                Some("array") => self.arrays(place, sent, wanted),
-                Some("object") => self.objects(place, sent, wanted),
-                _ => vec![cannot_tell(format!(
-                    "{place} has no known type in the publisher's schema"
-                ))],
-            },
+        if let Some(constant) = wanted.get("const") {
+            return Vec::from_iter(constants(place, sent, constant));
+        }
+        let mut found = match sent_type {
+            Some("null") => return Vec::new(),
+            Some("boolean") => Vec::new(),
+            Some("integer" | "number") => numbers(place, sent, wanted),
+            Some("string") => strings(place, sent, wanted),
+            Some("array") => self.arrays(place, sent, wanted),
+            Some("object") => self.objects(place, sent, wanted),
+            _ => vec![cannot_tell(format!(
+                "{place} has no known type in the publisher's schema"
+            ))],
         };
-        // The publisher keeps a rule that it has too, unless the rule refers to another part of its schema.
-        let is_kept = |name: &str, rule: &Value| {
-            name != "allOf" && sent.get(name) == Some(rule) && !rule.to_string().contains("$ref")
-        };
-        let unknown = wanted
-            .iter()
-            .filter(|(name, rule)| !KNOWN.contains(&name.as_str()) && !is_kept(name, rule));
-        found.extend(unknown.map(|(name, _)| {
-            cannot_tell(format!(
-                "{place} has the keyword `{name}` in the consumer's schema"
-            ))
-        }));
+        found.extend(unknown_keywords(place, sent, wanted));
         found
     }
 
     fn arrays(&mut self, place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+        let sent_length = bounds(sent, "Items");
         let mut found = Vec::from_iter(lengths(
             place,
             "items",
-            bounds(sent, "Items"),
-            bounds(wanted, "Items"),
+            &sent_length,
+            &bounds(wanted, "Items"),
         ));
-        if wanted.get("uniqueItems") == Some(ANY) && sent.get("uniqueItems") != Some(ANY) {
+        if is_set(wanted) && !is_set(sent) {
             found.push(format!(
                 "{place} can have an item twice, and the consumer expects a set"
             ));
         }
-        fn item(schema: &Alternative, index: usize) -> &Value {
-            match schema.get("items") {
-                Some(Value::Array(items)) => items.get(index).unwrap_or(ANY),
-                _ if schema.contains_key("prefixItems") => ANY,
-                item => item.unwrap_or(ANY),
-            }
-        }
-        let listed = |schema: &Alternative| {
-            schema
-                .get("items")
-                .and_then(Value::as_array)
-                .map_or(0, Vec::len)
-        };
-        // The last index stands for all items after those of a tuple.
-        let indexes = (0..=listed(sent).max(listed(wanted)))
-            .take_while(|it| (*it as u64) < bounds(sent, "Items").1);
+        // The schema of a tuple lists one schema per index. One further index stands for all remaining items.
+        let last_index = tuple_length(sent).max(tuple_length(wanted));
+        let indexes = (0..=last_index).take_while(|index| (*index as u64) < *sent_length.end());
         for index in indexes {
             found.extend(self.schemas(
                 &format!("an item of {place}"),
@@ -210,123 +219,232 @@ impl Comparison<'_> {
     }
 
     fn objects(&mut self, place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
-        let mut found = Vec::new();
-        let required = |schema: &Alternative| {
-            schema
-                .get("required")
-                .and_then(Value::as_array)
-                .cloned()
-                .unwrap_or_default()
-        };
-        for name in required(wanted)
-            .iter()
-            .filter(|it| !required(sent).contains(it))
-        {
-            found.push(format!(
-                "{place} can lack the field {name}, which the consumer needs"
-            ));
+        let sent = ObjectSchema::new(sent);
+        let wanted = ObjectSchema::new(wanted);
+        let mut found = missing_fields(place, &sent, &wanted);
+        found.extend(self.named_fields(place, &sent, &wanted));
+        found.extend(renamed_field(place, &sent, &wanted));
+        found.extend(self.map_entries(place, &sent, &wanted));
+        if sent.is_constant() {
+            found.push(cannot_tell(format!("{place} is a constant object")));
         }
-        let (sent_fields, fields) = (entries(sent, "properties"), entries(wanted, "properties"));
-        let (sent_patterns, patterns) = (
-            entries(sent, "patternProperties"),
-            entries(wanted, "patternProperties"),
-        );
-        let rest = wanted.get("additionalProperties").unwrap_or(ANY);
-        // schemars does not say that a struct sends only its fields.
-        let is_open = !sent.contains_key("properties")
-            && sent_patterns.is_empty()
-            && !sent.contains_key("const");
-        let sent_rest = sent
-            .get("additionalProperties")
-            .or_else(|| is_open.then_some(ANY))
-            .filter(|it| **it != false);
-        let mut unread = Vec::new();
-        for (name, schema) in &sent_fields {
+        found
+    }
+
+    /// Checks each field that the publisher's schema names.
+    fn named_fields(
+        &mut self,
+        place: &str,
+        sent: &ObjectSchema<'_>,
+        wanted: &ObjectSchema<'_>,
+    ) -> Vec<String> {
+        let mut found = Vec::new();
+        for (name, schema) in &sent.fields {
             let field = format!("{place}, field `{name}`,");
-            match fields.get(name) {
-                Some(wanted) => found.extend(self.schemas(&field, schema, wanted)),
-                None if !patterns.is_empty() => found.push(format!(
+            match (wanted.fields.get(name), wanted.additional) {
+                (Some(wanted), _) => found.extend(self.schemas(&field, schema, wanted)),
+                _ if !wanted.patterns.is_empty() => found.push(format!(
                     "{field} may not be a key that the consumer accepts"
                 )),
-                None if *rest == false => found.push(format!(
+                (None, Some(Value::Bool(false))) => found.push(format!(
                     "{place} has the field `{name}`, which the consumer refuses"
                 )),
-                None if !wanted.contains_key("additionalProperties") => unread.push(name),
-                None => found.extend(self.schemas(&field, schema, rest)),
+                (None, Some(additional)) => found.extend(self.schemas(&field, schema, additional)),
+                // The consumer ignores the field.
+                (None, None) => {}
             }
         }
-        let unsent: Vec<_> = fields
-            .iter()
-            .filter(|(name, _)| !sent_fields.contains_key(*name))
-            .collect();
-        let optional = unsent
-            .iter()
-            .find(|(name, _)| !required(wanted).contains(&json!(name)));
-        if let (Some((wanted, _)), Some(sent)) = (optional, unread.first()) {
-            found.push(cannot_tell(format!(
-                "{place} has no field `{wanted}`, which the consumer reads if it exists. The consumer ignores `{sent}`: was a field renamed?"
-            )));
-        }
-        let value = format!("a value of {place}");
-        let keyed = sent_patterns
+        found
+    }
+
+    /// Checks the entries whose keys the publisher's schema does not name, such as the entries of a map.
+    fn map_entries(
+        &mut self,
+        place: &str,
+        sent: &ObjectSchema<'_>,
+        wanted: &ObjectSchema<'_>,
+    ) -> Vec<String> {
+        let mut found = Vec::new();
+        let value_place = format!("a value of {place}");
+        let additional = wanted.additional.unwrap_or(ANY);
+        let with_pattern = sent
+            .patterns
             .iter()
             .map(|(pattern, schema)| (Some(pattern), schema));
-        for (pattern, schema) in keyed.chain(sent_rest.map(|schema| (None, schema))) {
-            match pattern
-                .and_then(|it| patterns.get(it))
-                .filter(|_| patterns.len() == 1)
-            {
-                Some(wanted) => found.extend(self.schemas(&value, schema, wanted)),
-                None if *rest == false || !patterns.is_empty() => {
-                    found.push(format!("{place} can have keys that the consumer refuses"))
+        let with_any_key = sent.additional_values().map(|schema| (None, schema));
+        for (pattern, schema) in with_pattern.chain(with_any_key) {
+            match pattern.and_then(|pattern| wanted.patterns.get(pattern)) {
+                // If the consumer had several patterns, a key could also match a pattern with another schema.
+                Some(values) if wanted.patterns.len() == 1 => {
+                    found.extend(self.schemas(&value_place, schema, values))
                 }
-                None => found.extend(self.schemas(&value, schema, rest)),
+                _ if *additional == false || !wanted.patterns.is_empty() => {
+                    found.push(format!("{place} can have keys that the consumer refuses"));
+                }
+                _ => found.extend(self.schemas(&value_place, schema, additional)),
             }
-            // The key of a map can be the name of a field.
-            for (name, wanted) in &unsent {
-                found.extend(self.schemas(&format!("{place}, field `{name}`,"), schema, wanted));
+            // A key of the publisher's map can equal the name of a consumer's field, so the value must fit that field.
+            for (name, field) in wanted.fields_missing_in(sent) {
+                found.extend(self.schemas(&format!("{place}, field `{name}`,"), schema, field));
             }
-        }
-        if sent.contains_key("const") {
-            found.push(cannot_tell(format!("{place} is a constant object")));
         }
         found
     }
 }
 
+/// The keywords of an alternative that describe the entries of an object.
+struct ObjectSchema<'a> {
+    keywords: &'a Alternative,
+    /// The schemas of `properties`, by the name of the field.
+    fields: Map<String, Value>,
+    /// The schemas of `patternProperties`, by the pattern of the key.
+    patterns: Map<String, Value>,
+    /// The names of the fields that the object must have.
+    required: &'a [Value],
+    /// The schema of `additionalProperties`, which applies to keys that match no field and no pattern.
+    additional: Option<&'a Value>,
+}
+
+impl<'a> ObjectSchema<'a> {
+    fn new(keywords: &'a Alternative) -> Self {
+        let required = keywords.get("required").and_then(Value::as_array);
+        Self {
+            keywords,
+            fields: entries(keywords, "properties"),
+            patterns: entries(keywords, "patternProperties"),
+            required: required.map(Vec::as_slice).unwrap_or_default(),
+            additional: keywords.get("additionalProperties"),
+        }
+    }
+
+    fn is_constant(&self) -> bool {
+        self.keywords.contains_key("const")
+    }
+
+    /// Returns the schema of the values that a publisher can send under other keys than its fields and patterns.
+    /// Returns `None` if the publisher sends no other keys.
+    fn additional_values(&self) -> Option<&'a Value> {
+        // A struct sends only its fields, although schemars does not write `additionalProperties: false` for it.
+        let names_its_keys = self.keywords.contains_key("properties")
+            || !self.patterns.is_empty()
+            || self.is_constant();
+        match self.additional {
+            Some(Value::Bool(false)) => None,
+            Some(schema) => Some(schema),
+            None if names_its_keys => None,
+            None => Some(ANY),
+        }
+    }
+
+    /// Returns the fields that this schema names and `other` does not name.
+    fn fields_missing_in(
+        &self,
+        other: &ObjectSchema<'_>,
+    ) -> impl Iterator<Item = (&String, &Value)> {
+        self.fields
+            .iter()
+            .filter(|(name, _)| !other.fields.contains_key(*name))
+    }
+}
+
+/// Returns a sentence for each field that the consumer requires and the publisher does not always send.
+fn missing_fields(place: &str, sent: &ObjectSchema<'_>, wanted: &ObjectSchema<'_>) -> Vec<String> {
+    wanted
+        .required
+        .iter()
+        .filter(|name| !sent.required.contains(name))
+        .map(|name| format!("{place} can lack the field {name}, which the consumer needs"))
+        .collect()
+}
+
+/// Returns a sentence if the consumer ignores a field that is sent, and has an optional field that is never sent.
+/// The field may have been renamed. Decoding would then succeed, and silently lose the value.
+fn renamed_field(
+    place: &str,
+    sent: &ObjectSchema<'_>,
+    wanted: &ObjectSchema<'_>,
+) -> Option<String> {
+    let ignores_unknown_fields = wanted.patterns.is_empty() && wanted.additional.is_none();
+    if !ignores_unknown_fields {
+        return None;
+    }
+    let (ignored, _) = sent.fields_missing_in(wanted).next()?;
+    let (optional, _) = wanted
+        .fields_missing_in(sent)
+        .find(|(name, _)| !wanted.required.contains(&json!(name)))?;
+    Some(cannot_tell(format!(
+        "{place} has no field `{optional}`, which the consumer reads if it exists. The consumer ignores \
+         `{ignored}`: was a field renamed?"
+    )))
+}
+
+/// Returns whether each value of the JSON type `sent` also has the type `wanted`. `None` stands for any type.
+fn is_subtype(sent: Option<&str>, wanted: &str) -> bool {
+    sent == Some(wanted) || (sent == Some("integer") && wanted == "number")
+}
+
+/// Returns a sentence if the publisher can send another value than the consumer's constant `wanted`.
+fn constants(place: &str, sent: &Alternative, wanted: &Value) -> Option<String> {
+    match sent.get("const") {
+        Some(value) if value == wanted => None,
+        Some(value) => Some(format!(
+            "{place} can be {value}, which the consumer does not know"
+        )),
+        None => Some(format!(
+            "{place} can be any `{}`, and the consumer knows only some values",
+            text(sent, "type").unwrap_or("value")
+        )),
+    }
+}
+
+/// Returns a sentence for each keyword of the consumer that the comparison does not understand.
+fn unknown_keywords(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+    // The publisher obeys an unknown rule if its own schema has an equal rule. Equality proves nothing for the marker
+    // of a failed merge, or for a rule with a `$ref`, whose target can differ between the two schemas.
+    let is_obeyed = |keyword: &str, rule: &Value| {
+        keyword != alternatives::CONFLICT
+            && sent.get(keyword) == Some(rule)
+            && !rule.to_string().contains("$ref")
+    };
+    wanted
+        .iter()
+        .filter(|(keyword, rule)| {
+            !KNOWN_KEYWORDS.contains(&keyword.as_str()) && !is_obeyed(keyword, rule)
+        })
+        .map(|(keyword, _)| {
+            cannot_tell(format!(
+                "{place} has the keyword `{keyword}` in the consumer's schema"
+            ))
+        })
+        .collect()
+}
+
 fn numbers(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
-    let format = text(wanted, "format");
-    let is_whole = |name| {
-        wanted
-            .get(name)
-            .is_none_or(|it| it.is_i64() || it.is_u64() || Some(it) == sent.get(name))
-    };
-    let is_known = |format| {
-        ["float", "double"].contains(&format) || alternatives::format_range(format).is_some()
-    };
-    if !is_whole("minimum")
-        || !is_whole("maximum")
-        || format.is_some_and(|it| !is_known(it) && format != text(sent, "format"))
-    {
+    if !are_numbers_comparable(sent, wanted) {
         return vec![cannot_tell(format!(
             "{place} has an unknown format or a decimal bound in the consumer's schema"
         ))];
     }
-    let ((low, high), (lowest, highest)) = (alternatives::range(sent), alternatives::range(wanted));
+    let possible = alternatives::range(sent);
+    let accepted = alternatives::range(wanted);
     let mut found = Vec::new();
-    if let Some(lowest) = lowest.filter(|lowest| low.is_none_or(|low| low < *lowest)) {
+    if let Some(lowest) = accepted.min
+        && possible.min.is_none_or(|min| min < lowest)
+    {
         found.push(format!(
             "{place} can be below {lowest}, which the consumer refuses"
         ));
     }
-    if let Some(highest) = highest.filter(|highest| high.is_none_or(|high| high > *highest)) {
+    if let Some(highest) = accepted.max
+        && possible.max.is_none_or(|max| max > highest)
+    {
         found.push(format!(
             "{place} can be above {highest}, which the consumer refuses"
         ));
     }
-    if format == Some("float")
+    if text(wanted, "format") == Some("float")
         && text(sent, "type") == Some("number")
-        && text(sent, "format") != format
+        && text(sent, "format") != Some("float")
     {
         found.push(format!(
             "{place} can be too large for the consumer's 32-bit number"
@@ -335,14 +453,37 @@ fn numbers(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
     found
 }
 
+/// Returns whether the consumer's bounds are integers and its format is known. A decimal bound or an unknown format
+/// is comparable only if the publisher has an equal one.
+fn are_numbers_comparable(sent: &Alternative, wanted: &Alternative) -> bool {
+    let is_comparable_bound = |keyword| {
+        wanted.get(keyword).is_none_or(|bound| {
+            bound.is_i64() || bound.is_u64() || Some(bound) == sent.get(keyword)
+        })
+    };
+    let is_comparable_format = |format| {
+        ["float", "double"].contains(&format)
+            || alternatives::format_range(format).is_some()
+            || text(sent, "format") == Some(format)
+    };
+    is_comparable_bound("minimum")
+        && is_comparable_bound("maximum")
+        && text(wanted, "format").is_none_or(is_comparable_format)
+}
+
 fn strings(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
-    let exact = text(sent, "const").map(|it| it.chars().count() as u64);
-    let length = exact.map_or_else(|| bounds(sent, "Length"), |it| (it, it));
+    let sent_length = match text(sent, "const") {
+        Some(constant) => {
+            let length = constant.chars().count() as u64;
+            length..=length
+        }
+        None => bounds(sent, "Length"),
+    };
     let mut found = Vec::from_iter(lengths(
         place,
         "characters",
-        length,
-        bounds(wanted, "Length"),
+        &sent_length,
+        &bounds(wanted, "Length"),
     ));
     match (text(sent, "format"), text(wanted, "format")) {
         (_, None) | (Some("ipv4" | "ipv6"), Some("ip")) => {}
@@ -354,27 +495,54 @@ fn strings(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
     found
 }
 
+/// Returns a sentence if a string or an array can be shorter or longer than the consumer accepts.
 fn lengths(
     place: &str,
     unit: &str,
-    (low, high): (u64, u64),
-    (lowest, highest): (u64, u64),
+    sent: &RangeInclusive<u64>,
+    wanted: &RangeInclusive<u64>,
 ) -> Option<String> {
-    match (low < lowest, high > highest) {
-        (true, _) => Some(format!(
-            "{place} can have fewer than {lowest} {unit}, which the consumer refuses"
-        )),
-        (_, true) => Some(format!(
-            "{place} can have more than {highest} {unit}, which the consumer refuses"
-        )),
-        _ => None,
+    if sent.start() < wanted.start() {
+        Some(format!(
+            "{place} can have fewer than {} {unit}, which the consumer refuses",
+            wanted.start()
+        ))
+    } else if sent.end() > wanted.end() {
+        Some(format!(
+            "{place} can have more than {} {unit}, which the consumer refuses",
+            wanted.end()
+        ))
+    } else {
+        None
     }
 }
 
-/// The keywords `min{suffix}` and `max{suffix}`.
-fn bounds(schema: &Alternative, suffix: &str) -> (u64, u64) {
+/// Returns the lengths that the keywords `min{suffix}` and `max{suffix}` allow. `suffix` is `Items` or `Length`.
+fn bounds(schema: &Alternative, suffix: &str) -> RangeInclusive<u64> {
     let bound = |prefix: &str| schema.get(&format!("{prefix}{suffix}"))?.as_u64();
-    (bound("min").unwrap_or(0), bound("max").unwrap_or(u64::MAX))
+    bound("min").unwrap_or(0)..=bound("max").unwrap_or(u64::MAX)
+}
+
+fn is_set(array: &Alternative) -> bool {
+    array.get("uniqueItems") == Some(&Value::Bool(true))
+}
+
+/// Returns the number of positions for which `array` lists a schema. That number is 0 if the array is not a tuple.
+fn tuple_length(array: &Alternative) -> usize {
+    array
+        .get("items")
+        .and_then(Value::as_array)
+        .map_or(0, Vec::len)
+}
+
+/// Returns the schema of the item at `index`.
+fn item(array: &Alternative, index: usize) -> &Value {
+    match array.get("items") {
+        Some(Value::Array(items)) => items.get(index).unwrap_or(ANY),
+        // Beside `prefixItems`, the keyword `items` does not apply to the first items, so any item is assumed.
+        _ if array.contains_key("prefixItems") => ANY,
+        item => item.unwrap_or(ANY),
+    }
 }
 
 fn text<'a>(schema: &'a Alternative, keyword: &str) -> Option<&'a str> {
@@ -389,18 +557,15 @@ fn entries(schema: &Alternative, keyword: &str) -> Map<String, Value> {
         .unwrap_or_default()
 }
 
-/// Names a variant of an enum: by the value of its tag, by its only field, or by its type.
+/// Names a variant of an enum for the report: by the value of its tag, by its only required field, or by its type.
 fn variant(schema: &Alternative) -> String {
-    let tag = entries(schema, "properties")
-        .into_iter()
-        .find_map(|(_, it)| it.get("const").cloned());
-    let only = schema
-        .get("required")
-        .and_then(Value::as_array)
-        .filter(|names| names.len() == 1);
-    let name = tag.or_else(|| only?.first().cloned());
-    name.map_or_else(
-        || format!("`{}`", text(schema, "type").unwrap_or("anything")),
-        |it| it.to_string(),
-    )
+    let fields = entries(schema, "properties");
+    if let Some(tag) = fields.values().find_map(|field| field.get("const")) {
+        return tag.to_string();
+    }
+    let required = schema.get("required").and_then(Value::as_array);
+    if let Some([only_field]) = required.map(Vec::as_slice) {
+        return only_field.to_string();
+    }
+    format!("`{}`", text(schema, "type").unwrap_or("anything"))
 }
