@@ -1,13 +1,14 @@
-//! Operators, their roles and their tokens.
+//! Defines who may use the dashboard: the operators, their roles and their tokens.
 
 use std::{collections::HashSet, fmt, sync::Arc};
 
 use axum::http::HeaderMap;
 use url::Url;
 
-/// The length of `openssl rand -hex 16`.
+/// The length of the shortest token. `openssl rand -hex 16` prints a token of this length.
 const MIN_TOKEN_LENGTH: usize = 32;
-/// A random token of the shortest length has about 29 patterns. See [`is_weak`].
+/// The fewest distinct patterns in a token. [`is_weak`] defines a pattern. A random token of the shortest length has
+/// about 29 patterns.
 const MIN_PATTERNS: usize = 18;
 
 /// The permissions of an operator. Each role includes the roles before it.
@@ -33,7 +34,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// An operator with this name and role.
+    /// Creates an operator with this name and role.
     pub fn new(name: impl Into<String>, role: Role) -> Self {
         Self {
             name: name.into(),
@@ -42,11 +43,11 @@ impl Operator {
     }
 }
 
-/// A setting of [`Access`] is refused.
+/// The error for an invalid setting of [`Access`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError {
-    /// The token is short, or has a pattern.
+    /// The token is too short, or consists of repetitions or sequences.
     #[error(
         "a dashboard token must be random and have at least {MIN_TOKEN_LENGTH} characters: create one with \
          `openssl rand -hex 16`"
@@ -54,7 +55,8 @@ pub enum AccessError {
     WeakToken,
     /// The public URL is not the address of a web page.
     #[error(
-        "the dashboard's public URL must have a scheme, a host and at most a path, such as `https://ops.example.com/outbox`"
+        "the dashboard's public URL must have a scheme, a host and at most a path, such as \
+         `https://ops.example.com/outbox`"
     )]
     InvalidPublicUrl,
 }
@@ -64,13 +66,13 @@ type Authenticate = dyn Fn(&HeaderMap) -> Option<Operator> + Send + Sync;
 /// The operators of a dashboard, and its public address. The default refuses every request.
 #[derive(Clone, Default)]
 pub struct Access {
-    pub(super) accounts: Vec<Account>,
+    pub(super) accounts: Vec<OperatorAccount>,
     pub(super) authenticate: Option<Arc<Authenticate>>,
     pub(super) public_url: Option<Url>,
 }
 
 #[derive(Clone)]
-pub(super) struct Account {
+pub(super) struct OperatorAccount {
     pub(super) operator: Operator,
     pub(super) token: String,
 }
@@ -94,14 +96,15 @@ impl Access {
         if is_weak(token) {
             return Err(AccessError::WeakToken);
         }
-        let (name, token) = (name.to_owned(), token.to_owned());
-        let operator = Operator { name, role };
-        self.accounts.push(Account { operator, token });
+        self.accounts.push(OperatorAccount {
+            operator: Operator::new(name, role),
+            token: token.to_owned(),
+        });
         Ok(self)
     }
 
-    /// Admits the operator that `authenticate` finds in a request's headers. Use this behind your own sign-in. If it
-    /// returns `None`, the operators of [`and_token`](Self::and_token) can still sign in.
+    /// Admits the operator that `authenticate` finds in a request's headers. Use this function behind your own
+    /// sign-in. If `authenticate` returns `None`, the operators of [`and_token`](Self::and_token) can still sign in.
     ///
     /// If you trust a header that a proxy adds, make sure that requests can reach the service only through this proxy.
     pub fn from_fn(
@@ -123,23 +126,26 @@ impl Access {
     ///
     /// `url` is not an `http` or `https` URL, or has a user, a query or a fragment.
     pub fn public_url(mut self, url: &str) -> Result<Self, AccessError> {
-        let url = Url::parse(url).ok().filter(|url| {
-            let origin = url.origin().ascii_serialization();
-            matches!(url.scheme(), "http" | "https") && url.as_str() == origin + url.path()
-        });
-        self.public_url = Some(url.ok_or(AccessError::InvalidPublicUrl)?);
+        let url = Url::parse(url).map_err(|_| AccessError::InvalidPublicUrl)?;
+        let is_http = matches!(url.scheme(), "http" | "https");
+        let origin_and_path = url.origin().ascii_serialization() + url.path();
+        if !is_http || url.as_str() != origin_and_path {
+            return Err(AccessError::InvalidPublicUrl);
+        }
+        self.public_url = Some(url);
         Ok(self)
     }
 }
 
 impl fmt::Debug for Access {
-    /// Shows no token.
+    /// Omits all fields, so that no token reaches a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access").finish_non_exhaustive()
     }
 }
 
-/// A pattern is the two steps between three neighbouring characters. `aaaa`, `abcd` and a repeated word have few.
+/// Returns whether a token is short, or has few distinct patterns. A pattern is the pair of differences between three
+/// neighbouring bytes. Tokens such as `aaaa…`, `abcd…` and a repeated word have few distinct patterns.
 fn is_weak(token: &str) -> bool {
     let triples = token.as_bytes().windows(3);
     let patterns = triples.map(|c| (c[1].wrapping_sub(c[0]), c[2].wrapping_sub(c[1])));

@@ -1,4 +1,4 @@
-//! Finds the operator of a request.
+//! Finds the operator of a request, and starts a session for a valid token or sign-in link.
 
 use std::net::IpAddr;
 
@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{
-    access::{Access, Account, Operator, Role},
-    session::{Session, Sessions, Status, secrets_match},
+    access::{Access, Operator, OperatorAccount, Role},
+    session::{SessionStatus, SignedSession, VerifiedSessions, secrets_match},
     throttle::Throttle,
 };
 use crate::dashboard::urls::Urls;
@@ -21,8 +21,8 @@ const COOKIE_NAME: &str = "outbox-session";
 pub(in crate::dashboard) struct Authenticated {
     pub(in crate::dashboard) operator: Operator,
     pub(in crate::dashboard) urls: Urls,
-    /// `None` if the application's own sign-in has admitted the operator.
-    pub(super) session: Option<Session>,
+    /// The operator's session. `None` if the function of [`Access::from_fn`] has admitted the operator.
+    pub(super) session: Option<SignedSession>,
 }
 
 impl Authenticated {
@@ -34,18 +34,28 @@ impl Authenticated {
         self.session.is_some()
     }
 
-    /// Without a session there is no token, and the check of `Origin` protects the forms alone.
+    /// Returns the token that the operator's forms must carry. An operator without a session has no token, and only
+    /// the check of the `Origin` header protects that operator's forms.
     pub(in crate::dashboard) fn csrf_token(&self) -> Option<String> {
-        self.session.as_ref().map(Session::csrf_token)
+        self.session.as_ref().map(SignedSession::csrf_token)
     }
 }
 
+/// The secret with which operators sign in.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum SignInMethod {
+    /// Each operator enters a token in the sign-in form.
+    Token,
+    /// The only operator of a local dashboard opens a link that works once.
+    OneTimeLink,
+}
+
+/// The accounts and the sessions of one dashboard.
 pub(in crate::dashboard) struct Authenticator {
     pub(super) access: Access,
-    pub(super) sessions: Sessions,
-    /// Whether operators sign in by a link, and not by a token.
-    pub(super) is_local: bool,
-    /// The code of the link, until it is used.
+    pub(super) sessions: VerifiedSessions,
+    pub(super) method: SignInMethod,
+    /// The secret code of the one-time sign-in link. `None` once the link has been used, or if there is no link.
     code: Mutex<Option<String>>,
     throttle: Throttle,
 }
@@ -54,81 +64,112 @@ impl Authenticator {
     pub(in crate::dashboard) fn new(access: Access) -> Self {
         Self {
             access,
-            sessions: Sessions::default(),
-            is_local: false,
+            sessions: VerifiedSessions::default(),
+            method: SignInMethod::Token,
             code: Mutex::default(),
             throttle: Throttle::default(),
         }
     }
 
-    /// Admits the first browser that sends `code`.
+    /// Creates an authenticator that admits only the first browser that sends `code`.
     pub(in crate::dashboard) fn local(operator: Operator, code: &str) -> Self {
-        // Nobody learns this token. It only signs the session.
+        // A session is signed with its account's token, so the account needs one. The token is never shown.
         let token = Uuid::new_v4().to_string();
         let access = Access {
-            accounts: vec![Account { operator, token }],
+            accounts: vec![OperatorAccount { operator, token }],
             ..Access::default()
         };
         Self {
-            is_local: true,
+            method: SignInMethod::OneTimeLink,
             code: Mutex::new(Some(code.to_owned())),
             ..Self::new(access)
         }
     }
 
+    /// Finds the operator of a request: first with the application's own function, then from the session cookie.
     pub(super) async fn authenticate(
         &self,
         headers: &HeaderMap,
         client: Option<IpAddr>,
-    ) -> Option<(Operator, Option<Session>)> {
-        let own = self.access.authenticate.as_ref();
-        if let Some(operator) = own.and_then(|authenticate| authenticate(headers)) {
-            return Some((operator, None));
+        urls: &Urls,
+    ) -> Option<Authenticated> {
+        if let Some(authenticate) = &self.access.authenticate
+            && let Some(operator) = authenticate(headers)
+        {
+            return Some(Authenticated {
+                operator,
+                urls: urls.clone(),
+                session: None,
+            });
         }
         let session = session_of(headers)?;
         if self.sessions.status(&session).is_none() {
-            // A forged signature is a guess of a token.
+            // An attacker can test a guessed token by signing a cookie with it, so this check is throttled too.
             let mut accounts = self.access.accounts.iter();
             let verify = || accounts.find(|account| session.is_signed_by(account));
-            let account = self.throttle.check(client, "session cookie", verify);
-            self.sessions.activate(&session, &account.await?.operator);
+            let account = self
+                .throttle
+                .check(client, "session cookie", verify)
+                .await?;
+            self.sessions.activate(&session, &account.operator);
         }
         match self.sessions.status(&session)? {
-            Status::Active(operator) => Some((operator, Some(session))),
-            Status::SignedOut => None,
+            SessionStatus::Active(operator) => Some(Authenticated {
+                operator,
+                urls: urls.clone(),
+                session: Some(session),
+            }),
+            SessionStatus::SignedOut => None,
         }
     }
 
-    pub(super) async fn sign_in(&self, token: &str, client: Option<IpAddr>) -> Option<Session> {
+    /// Starts a session if `token` belongs to an operator.
+    pub(super) async fn sign_in(
+        &self,
+        token: &str,
+        client: Option<IpAddr>,
+    ) -> Option<SignedSession> {
         let mut accounts = self.access.accounts.iter();
         let verify = || accounts.find(|account| secrets_match(&account.token, token));
         let account = self.throttle.check(client, "token", verify).await?;
         Some(self.start_session(account, client))
     }
 
-    pub(super) async fn redeem(&self, code: &str, client: Option<IpAddr>) -> Option<Session> {
-        let verify = || self.code.lock().take_if(|own| secrets_match(own, code));
+    /// Starts a session if `code` is the unused code of the sign-in link. The link then no longer works.
+    pub(super) async fn redeem(&self, code: &str, client: Option<IpAddr>) -> Option<SignedSession> {
+        let verify = || {
+            self.code
+                .lock()
+                .take_if(|expected| secrets_match(expected, code))
+        };
         self.throttle.check(client, "sign-in link", verify).await?;
         Some(self.start_session(self.access.accounts.first()?, client))
     }
 
-    fn start_session(&self, account: &Account, client: Option<IpAddr>) -> Session {
-        let session = Session::new(account);
+    fn start_session(&self, account: &OperatorAccount, client: Option<IpAddr>) -> SignedSession {
+        let session = SignedSession::new(account);
         self.sessions.activate(&session, &account.operator);
-        let (operator, client) = (&account.operator.name, client.map(tracing::field::display));
+        let operator = &account.operator.name;
+        let client = client.map(tracing::field::display);
         tracing::info!(operator, client, "an operator signed in to the dashboard");
         session
     }
 }
 
-pub(super) fn session_of(headers: &HeaderMap) -> Option<Session> {
-    let lists = headers.get_all(COOKIE).iter();
-    let lists = lists.filter_map(|list| list.to_str().ok());
-    let mut cookies = lists.flat_map(Cookie::split_parse).flatten();
-    Session::parse(cookies.find(|cookie| cookie.name() == COOKIE_NAME)?.value())
+/// Parses the request's session cookie, without verifying its signature.
+pub(super) fn session_of(headers: &HeaderMap) -> Option<SignedSession> {
+    let cookie = headers
+        .get_all(COOKIE)
+        .iter()
+        .filter_map(|header| header.to_str().ok())
+        .flat_map(Cookie::split_parse)
+        .flatten()
+        .find(|cookie| cookie.name() == COOKIE_NAME)?;
+    SignedSession::parse(cookie.value())
 }
 
-/// `SameSite=Lax` lets a link from an alert or a chat open its page. No `GET` request changes anything.
+/// Builds the session cookie. With `SameSite=Lax`, a link in an alert or a chat opens its page without a new sign-in.
+/// That is safe, because no `GET` request makes a change.
 pub(super) fn session_cookie(urls: &Urls, value: String) -> cookie::CookieBuilder<'static> {
     Cookie::build((COOKIE_NAME, value))
         .path(urls.cookie_path().to_owned())

@@ -1,4 +1,4 @@
-//! Forms with CSRF protection.
+//! Protects forms against cross-site request forgery (CSRF). Each form carries a token that belongs to the session.
 
 use axum::{
     Form,
@@ -13,7 +13,7 @@ use crate::dashboard::document::refusal;
 
 const CSRF_FIELD: &str = "csrf_token";
 
-/// A form that one of the operator's own pages has sent. Every handler of a `POST` reads its fields from here.
+/// A form that one of the operator's own pages has sent. The extractor refuses a form with a wrong CSRF token.
 pub(in crate::dashboard) struct VerifiedForm {
     pub(in crate::dashboard) user: Authenticated,
     fields: Vec<(String, String)>,
@@ -29,7 +29,7 @@ impl VerifiedForm {
         fields.map(|(_, value)| value.as_str())
     }
 
-    /// Returns the response for an operator without `role`.
+    /// Returns a refusal if the operator lacks `role`, and `None` if the operator may continue.
     pub(in crate::dashboard) fn forbidden(&self, role: Role) -> Option<Response> {
         let text = format!("This needs the role {role:?}. Nothing was changed.");
         (!self.user.has(role)).then(|| refusal(&self.user.urls, StatusCode::FORBIDDEN, &text))
@@ -40,10 +40,12 @@ impl<S: Send + Sync> FromRequest<S> for VerifiedForm {
     type Rejection = Response;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
-        let user = request.extensions().get::<Authenticated>().cloned();
-        let user = user.ok_or_else(|| StatusCode::UNAUTHORIZED.into_response())?;
-        let fields = Form::from_request(request, state).await;
-        let Form(fields) = fields.map_err(IntoResponse::into_response)?;
+        let Some(user) = request.extensions().get::<Authenticated>().cloned() else {
+            return Err(StatusCode::UNAUTHORIZED.into_response());
+        };
+        let Form(fields) = Form::from_request(request, state)
+            .await
+            .map_err(IntoResponse::into_response)?;
         let form = Self { user, fields };
         let sent = form.get(CSRF_FIELD).unwrap_or_default();
         let expected = form.user.csrf_token();
@@ -56,7 +58,7 @@ impl<S: Send + Sync> FromRequest<S> for VerifiedForm {
     }
 }
 
-/// The hidden field that [`VerifiedForm`] checks.
+/// Renders the hidden field with the CSRF token that [`VerifiedForm`] checks.
 pub(in crate::dashboard) fn csrf_field(user: &Authenticated) -> Markup {
     html! {
         @if let Some(token) = user.csrf_token() { input type="hidden" name=(CSRF_FIELD) value=(token); }

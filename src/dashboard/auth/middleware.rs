@@ -1,4 +1,4 @@
-//! Authentication, the check of `Origin`, and security headers for every request.
+//! Guards every request: checks its `Origin`, authenticates its operator, and adds security headers to the response.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -13,13 +13,13 @@ use axum::{
 };
 
 use super::{
-    authenticator::{Authenticated, Authenticator},
-    origin::{self, Transport},
+    authenticator::Authenticator,
+    origin::{self, BrowserConnection},
     sign_in::{self, Client},
 };
 use crate::dashboard::{document::refusal, urls::Urls};
 
-const HEADERS: [(HeaderName, &str); 4] = [
+const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (
         CONTENT_SECURITY_POLICY,
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
@@ -31,6 +31,7 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (CACHE_CONTROL, "no-store"),
 ];
 
+/// The paths that need no authentication, because the sign-in page uses them.
 const PUBLIC_PATHS: [&str; 4] = ["/style.css", "/live.js", "/outbox.svg", "/sign-in"];
 
 pub(in crate::dashboard) async fn protect(
@@ -41,15 +42,16 @@ pub(in crate::dashboard) async fn protect(
 ) -> Response {
     let public_url = auth.access.public_url.as_ref();
     let urls = Urls::new(public_url, &original, request.uri());
-    let address = origin::client(&request, public_url.is_some());
+    let address = origin::client(&request, public_url);
     let mut response = admit(&auth, urls, address, request, next).await;
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         let value = HeaderValue::from_static(value);
         response.headers_mut().insert(name, value);
     }
     response
 }
 
+/// Passes the request to its handler, or answers with a refusal or the sign-in page.
 async fn admit(
     auth: &Authenticator,
     urls: Urls,
@@ -58,9 +60,9 @@ async fn admit(
     next: Next,
 ) -> Response {
     let public_url = auth.access.public_url.as_ref();
-    let transport = origin::transport(request.headers(), public_url);
+    let connection = origin::browser_connection(request.headers(), public_url);
     let is_safe = request.method().is_safe();
-    if transport == Transport::Http && request.uri().path() == "/sign-in" {
+    if connection == BrowserConnection::Http && request.uri().path() == "/sign-in" {
         return refusal(&urls, StatusCode::FORBIDDEN, sign_in::NEEDS_HTTPS);
     }
     if !is_safe && !origin::is_same_origin(request.headers(), public_url) {
@@ -72,19 +74,15 @@ async fn admit(
         request.extensions_mut().insert(Client {
             urls,
             address,
-            transport,
+            connection,
         });
         return next.run(request).await;
     }
-    let Some((operator, session)) = auth.authenticate(request.headers(), address).await else {
-        // The target of a form is no page to return to.
+    let Some(user) = auth.authenticate(request.headers(), address, &urls).await else {
+        // After signing in, the browser returns with a `GET`, which the target of a `POST` does not answer.
         let wanted = if is_safe { urls.current() } else { "/" };
         return sign_in::required(auth, &urls, wanted, request.headers());
     };
-    request.extensions_mut().insert(Authenticated {
-        operator,
-        urls,
-        session,
-    });
+    request.extensions_mut().insert(user);
     next.run(request).await
 }

@@ -1,4 +1,6 @@
-//! Authentication, roles and CSRF protection.
+//! Authenticates operators, checks their roles, and protects forms against cross-site request forgery (CSRF).
+//!
+//! Every request passes [`protect`]. A handler that acts on an operator's form reads the form as a [`VerifiedForm`].
 
 mod access;
 mod authenticator;

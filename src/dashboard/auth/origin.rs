@@ -1,4 +1,4 @@
-//! Where a request comes from, and how the browser sees the dashboard.
+//! Reads from a request which site has sent it, whether the browser uses HTTPS, and which address the client has.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,7 +11,7 @@ use axum::{
 };
 use url::{Host, Url};
 
-/// Whether the browser says that one of the dashboard's own pages has sent the request.
+/// Returns whether the browser says that one of the dashboard's own pages has sent the request.
 pub(super) fn is_same_origin(headers: &HeaderMap, public_url: Option<&Url>) -> bool {
     let origin = header(headers, ORIGIN.as_str());
     let site = header(headers, "sec-fetch-site");
@@ -21,7 +21,7 @@ pub(super) fn is_same_origin(headers: &HeaderMap, public_url: Option<&Url>) -> b
     match (public_url, origin) {
         (_, None) => false,
         (Some(url), Some(origin)) => origin == url.origin().ascii_serialization(),
-        // A proxy can change `Host`, so it decides only if the browser does not send `Sec-Fetch-Site`.
+        // A proxy can change `Host`, so `Host` is compared only if the browser does not send `Sec-Fetch-Site`.
         (None, Some(_)) if site.is_some() => true,
         (None, Some(origin)) => origin
             .split_once("://")
@@ -29,21 +29,27 @@ pub(super) fn is_same_origin(headers: &HeaderMap, public_url: Option<&Url>) -> b
     }
 }
 
-/// How the browser is connected.
+/// The kind of connection between the browser and the dashboard or its proxy.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Transport {
+pub(super) enum BrowserConnection {
     Https,
     /// Plain HTTP on the loopback interface, or allowed by the public URL.
     TrustedHttp,
+    /// Plain HTTP over a network, which would expose a token.
     Http,
 }
 
-/// Reads the `Origin` of a form. Unlike `Host` and `X-Forwarded-Proto`, it needs no help from a proxy.
-pub(super) fn transport(headers: &HeaderMap, public_url: Option<&Url>) -> Transport {
+/// Finds the kind of connection from the `Origin` header. The browser sets that header, so unlike `Host` and
+/// `X-Forwarded-Proto` it does not depend on the configuration of a proxy.
+pub(super) fn browser_connection(
+    headers: &HeaderMap,
+    public_url: Option<&Url>,
+) -> BrowserConnection {
     let origin = header(headers, ORIGIN.as_str()).and_then(|origin| Url::parse(origin).ok());
-    // Without `Origin`, a cookie is not set, except by the link of a local dashboard.
+    // A `POST` without `Origin` is refused elsewhere. So the only sign-in without `Origin` is the link of a local
+    // dashboard, which is served on the loopback interface.
     let Some(origin) = origin else {
-        return Transport::TrustedHttp;
+        return BrowserConnection::TrustedHttp;
     };
     let is_loopback = match origin.host() {
         Some(Host::Domain(name)) => name == "localhost",
@@ -52,22 +58,32 @@ pub(super) fn transport(headers: &HeaderMap, public_url: Option<&Url>) -> Transp
         None => false,
     };
     if origin.scheme() != "http" {
-        Transport::Https
+        BrowserConnection::Https
     } else if public_url.map_or(is_loopback, |url| url.scheme() == "http") {
-        Transport::TrustedHttp
+        BrowserConnection::TrustedHttp
     } else {
-        Transport::Http
+        BrowserConnection::Http
     }
 }
 
-/// The client's address, for the log and the throttle's queue. A forged address does not raise the limit on guesses.
-pub(super) fn client<B>(request: &Request<B>, behind_proxy: bool) -> Option<IpAddr> {
-    let forwarded = request.headers().get_all("x-forwarded-for");
-    let forwarded = forwarded.iter().next_back().filter(|_| behind_proxy);
-    let forwarded =
-        forwarded.and_then(|list| list.to_str().ok()?.rsplit(',').next()?.trim().parse().ok());
-    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-    forwarded.or(peer.map(|peer| peer.ip()))
+/// Returns the client's address, for the log and for the throttle's queue. A public URL means that the dashboard is
+/// behind a proxy, whose `X-Forwarded-For` is then trusted. A forged address gains no guesses, because the throttle's
+/// pause applies to all clients together.
+pub(super) fn client<B>(request: &Request<B>, public_url: Option<&Url>) -> Option<IpAddr> {
+    if public_url.is_some()
+        && let Some(address) = last_forwarded_address(request.headers())
+    {
+        return Some(address);
+    }
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>()?;
+    Some(peer.ip())
+}
+
+/// Returns the last address in `X-Forwarded-For`. The nearest proxy adds that address, and a client can forge the others.
+fn last_forwarded_address(headers: &HeaderMap) -> Option<IpAddr> {
+    let last_header = headers.get_all("x-forwarded-for").iter().next_back()?;
+    let last_address = last_header.to_str().ok()?.rsplit(',').next()?;
+    last_address.trim().parse().ok()
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

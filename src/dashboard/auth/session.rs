@@ -1,4 +1,4 @@
-//! Sessions: a random id and an expiry, signed with the operator's token.
+//! Creates and verifies sessions. A session is a random id and an expiry, signed with the operator's token.
 //!
 //! Every process that has the token can verify a session, so sessions work behind a load balancer, after a restart,
 //! and while the database is unavailable.
@@ -15,22 +15,23 @@ use sha2::Sha256;
 use subtle::ConstantTimeEq;
 use uuid::Uuid;
 
-use super::access::{Account, Operator};
+use super::access::{Operator, OperatorAccount};
 
 pub(super) const LIFETIME: Duration = Duration::from_hours(8);
 
-/// The value of a session cookie. A parsed one is not verified yet.
+/// The value of a session cookie. The signature of a parsed value is not verified yet.
 #[derive(Clone)]
-pub(super) struct Session {
+pub(super) struct SignedSession {
     id: Uuid,
-    /// Seconds since 1970.
+    /// The time at which the session expires, in seconds since 1970.
     expires: u64,
     signature: String,
 }
 
-impl Session {
-    pub(super) fn new(account: &Account) -> Self {
-        let (id, expires) = (Uuid::new_v4(), now() + LIFETIME.as_secs());
+impl SignedSession {
+    pub(super) fn new(account: &OperatorAccount) -> Self {
+        let id = Uuid::new_v4();
+        let expires = now() + LIFETIME.as_secs();
         Self {
             id,
             expires,
@@ -38,7 +39,7 @@ impl Session {
         }
     }
 
-    /// Returns `None` for an expired session, too.
+    /// Parses the value of a cookie. Returns `None` if the value is malformed, or if the session has expired.
     pub(super) fn parse(cookie: &str) -> Option<Self> {
         let (id, rest) = cookie.split_once('.')?;
         let (expires, signature) = rest.split_once('.')?;
@@ -49,17 +50,17 @@ impl Session {
         })
     }
 
-    pub(super) fn is_signed_by(&self, account: &Account) -> bool {
+    pub(super) fn is_signed_by(&self, account: &OperatorAccount) -> bool {
         secrets_match(&self.signature, &signature(account, self.id, self.expires))
     }
 
-    /// The value that the forms of this session carry. It does not reveal the cookie.
+    /// Returns the token that the forms of this session carry. The token is a hash, so it does not reveal the cookie.
     pub(super) fn csrf_token(&self) -> String {
         hmac(&self.signature, "csrf")
     }
 }
 
-impl fmt::Display for Session {
+impl fmt::Display for SignedSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.id.simple();
         write!(f, "{id}.{}.{}", self.expires, self.signature)
@@ -68,49 +69,65 @@ impl fmt::Display for Session {
 
 /// The sessions that this process has verified. Only an unknown session has to wait for the throttle.
 #[derive(Default)]
-pub(super) struct Sessions(Mutex<HashMap<Uuid, (Session, Status)>>);
+pub(super) struct VerifiedSessions(Mutex<HashMap<Uuid, KnownSession>>);
+
+struct KnownSession {
+    session: SignedSession,
+    status: SessionStatus,
+}
 
 #[derive(Clone)]
-pub(super) enum Status {
+pub(super) enum SessionStatus {
     Active(Operator),
+    /// The operator has signed out. The cookie's signature stays valid, so this process must remember to refuse it.
     SignedOut,
 }
 
-impl Sessions {
-    pub(super) fn status(&self, session: &Session) -> Option<Status> {
+impl VerifiedSessions {
+    /// Returns the status of a session that this process has verified before, and `None` for any other cookie.
+    pub(super) fn status(&self, session: &SignedSession) -> Option<SessionStatus> {
         let sessions = self.0.lock();
-        let (known, status) = sessions.get(&session.id)?;
-        let same =
-            known.expires == session.expires && secrets_match(&known.signature, &session.signature);
-        same.then(|| status.clone())
+        let known = sessions.get(&session.id)?;
+        let is_same_cookie = known.session.expires == session.expires
+            && secrets_match(&known.session.signature, &session.signature);
+        is_same_cookie.then(|| known.status.clone())
     }
 
-    /// Remembers a verified session. A session that was signed out meanwhile stays signed out.
-    pub(super) fn activate(&self, session: &Session, operator: &Operator) {
-        let (mut sessions, now) = (self.0.lock(), now());
-        sessions.retain(|_, (session, _)| session.expires > now);
-        let active = (session.clone(), Status::Active(operator.clone()));
+    /// Remembers a verified session, and forgets expired sessions. A session that was signed out meanwhile stays
+    /// signed out.
+    pub(super) fn activate(&self, session: &SignedSession, operator: &Operator) {
+        let mut sessions = self.0.lock();
+        let now = now();
+        sessions.retain(|_, known| known.session.expires > now);
+        let active = KnownSession {
+            session: session.clone(),
+            status: SessionStatus::Active(operator.clone()),
+        };
         sessions.entry(session.id).or_insert(active);
     }
 
-    pub(super) fn sign_out(&self, session: &Session) {
-        let signed_out = (session.clone(), Status::SignedOut);
+    pub(super) fn sign_out(&self, session: &SignedSession) {
+        let signed_out = KnownSession {
+            session: session.clone(),
+            status: SessionStatus::SignedOut,
+        };
         self.0.lock().insert(session.id, signed_out);
     }
 }
 
-/// Compares in constant time.
+/// Compares two secrets in constant time, so that the duration does not reveal how much of a guess is right.
 pub(super) fn secrets_match(a: &str, b: &str) -> bool {
     a.as_bytes().ct_eq(b.as_bytes()).into()
 }
 
-fn signature(account: &Account, id: Uuid, expires: u64) -> String {
+fn signature(account: &OperatorAccount, id: Uuid, expires: u64) -> String {
     let name = &account.operator.name;
     hmac(&account.token, &format!("session {id} {expires} {name}"))
 }
 
 fn hmac(key: &str, text: &str) -> String {
-    // HMAC takes keys of any length. A random value matches nothing.
+    // HMAC takes keys of any length, so this call does not fail. The fallback avoids a panic, and is random so that it
+    // matches no signature.
     let Ok(mac) = Hmac::<Sha256>::new_from_slice(key.as_bytes()) else {
         return Uuid::new_v4().to_string();
     };
@@ -130,7 +147,7 @@ mod tests {
     #[test]
     fn an_expired_session_is_refused() {
         let cookie = |expires| format!("{}.{expires}.signature", Uuid::new_v4());
-        assert!(Session::parse(&cookie(now() + 60)).is_some());
-        assert!(Session::parse(&cookie(now())).is_none());
+        assert!(SignedSession::parse(&cookie(now() + 60)).is_some());
+        assert!(SignedSession::parse(&cookie(now())).is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! Signing in and out.
+//! Handles signing in with a token or a one-time link, and signing out.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,10 +12,10 @@ use maud::html;
 use serde::Deserialize;
 
 use super::{
-    authenticator::{Authenticator, session_cookie, session_of},
+    authenticator::{Authenticator, SignInMethod, session_cookie, session_of},
     form::VerifiedForm,
-    origin::Transport,
-    session::{LIFETIME, Session},
+    origin::BrowserConnection,
+    session::{LIFETIME, SignedSession},
 };
 use crate::dashboard::{
     document::{refusal, simple_page},
@@ -33,7 +33,7 @@ const LINK_USED: &str =
 pub(in crate::dashboard) struct Client {
     pub(super) urls: Urls,
     pub(super) address: Option<IpAddr>,
-    pub(super) transport: Transport,
+    pub(super) connection: BrowserConnection,
 }
 
 #[derive(Deserialize)]
@@ -56,14 +56,14 @@ pub(in crate::dashboard) async fn with_token(
 }
 
 #[derive(Deserialize)]
-pub(in crate::dashboard) struct Link {
+pub(in crate::dashboard) struct LinkQuery {
     code: Option<String>,
 }
 
 pub(in crate::dashboard) async fn with_link(
     State(auth): State<Arc<Authenticator>>,
     Extension(client): Extension<Client>,
-    Query(link): Query<Link>,
+    Query(link): Query<LinkQuery>,
 ) -> Response {
     if let Some(code) = link.code
         && let Some(session) = auth.redeem(&code, client.address).await
@@ -84,7 +84,7 @@ pub(in crate::dashboard) async fn sign_out(
     without_cookie(urls, Redirect::to(&urls.to("/")).into_response())
 }
 
-/// The answer to a request without a valid session.
+/// Answers a request that has no valid session with the sign-in page. `wanted` is the page to open afterwards.
 pub(super) fn required(
     auth: &Authenticator,
     urls: &Urls,
@@ -94,14 +94,15 @@ pub(super) fn required(
     if session_of(headers).is_none() {
         return page(auth, urls, wanted, None);
     }
-    // An open page would send the refused cookie again and again, and each time would count as a guess.
+    // The refused cookie is removed. Otherwise a page that is still open would send the cookie with each reload, and
+    // the throttle would count each request as a wrong guess.
     let ended = Some("Your session has ended.");
     without_cookie(urls, page(auth, urls, wanted, ended))
 }
 
-fn signed_in(client: &Client, session: &Session, next: &str) -> Response {
+fn signed_in(client: &Client, session: &SignedSession, next: &str) -> Response {
     let cookie = session_cookie(&client.urls, session.to_string())
-        .secure(client.transport == Transport::Https)
+        .secure(client.connection == BrowserConnection::Https)
         .max_age(LIFETIME.try_into().unwrap_or_default());
     let redirect = Redirect::to(&client.urls.to_untrusted(next));
     ([(SET_COOKIE, cookie.to_string())], redirect).into_response()
@@ -112,8 +113,9 @@ fn without_cookie(urls: &Urls, response: Response) -> Response {
     ([(SET_COOKIE, removal.to_string())], response).into_response()
 }
 
+/// Renders the sign-in form, or a refusal if no operator can sign in with a token.
 fn page(auth: &Authenticator, urls: &Urls, next: &str, error: Option<&str>) -> Response {
-    if auth.is_local {
+    if auth.method == SignInMethod::OneTimeLink {
         return refusal(urls, StatusCode::UNAUTHORIZED, LINK_USED);
     }
     if auth.access.accounts.is_empty() {
@@ -124,11 +126,15 @@ fn page(auth: &Authenticator, urls: &Urls, next: &str, error: Option<&str>) -> R
     let allows_http = public_url.is_some_and(|url| url.scheme() == "http");
     let content = html! {
         @if let Some(error) = error { p.need role="alert" { (error) } }
-        // The script shows this before the token is sent. Only the browser knows how it is connected.
+        // The script `live.js` shows this warning on plain HTTP, before the operator sends the token. The server cannot
+        // decide that, because a `GET` has no `Origin` header.
         @if !allows_http { p #insecure.need hidden { (prose(NEEDS_HTTPS)) } }
         form.filter method="post" action=(urls.to("/sign-in")) {
             input type="hidden" name="next" value=(next);
-            label.long { "Token" input name="token" type="password" autocomplete="current-password" required autofocus; }
+            label.long {
+                "Token"
+                input name="token" type="password" autocomplete="current-password" required autofocus;
+            }
             button.main { "Sign in" }
         }
     };

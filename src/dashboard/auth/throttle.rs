@@ -19,27 +19,30 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Throttle {
-    /// The end of the pause. Tokio's mutex is fair, so it is also the queue.
+    /// The time at which the pause after the last wrong guess ends. Tokio's mutex is fair, so the checks that wait for
+    /// this mutex form the queue.
     paused_until: Mutex<Option<Instant>>,
-    /// A client holds one place in the queue at a time, however many requests it sends.
+    /// One lock per client, which a check takes before it joins the queue. A client therefore holds one place in the
+    /// queue, and its many requests cannot push other clients back.
     clients: parking_lot::Mutex<HashMap<Option<IpAddr>, Weak<Mutex<()>>>>,
 }
 
 impl Throttle {
-    /// Runs `check` when it is the client's turn. `None` is a wrong guess of `secret`.
+    /// Runs `verify` when it is the client's turn. If `verify` returns `None`, the guess was wrong, and the next check
+    /// must wait. `secret` names the kind of secret in the log.
     pub(super) async fn check<T>(
         &self,
         client: Option<IpAddr>,
         secret: &'static str,
-        check: impl FnOnce() -> Option<T>,
+        verify: impl FnOnce() -> Option<T>,
     ) -> Option<T> {
-        let _place = self.queue_of(client).lock_owned().await;
+        let _place = self.client_lock(client).lock_owned().await;
         let mut paused_until = self.paused_until.lock().await;
         // The pause comes before the check, so a client cannot skip it by closing its connection.
         if let Some(end) = *paused_until {
             sleep_until(end).await;
         }
-        let found = check();
+        let found = verify();
         if found.is_none() {
             *paused_until = Some(Instant::now() + PAUSE);
             let client = client.map(tracing::field::display);
@@ -48,12 +51,15 @@ impl Throttle {
         found
     }
 
-    fn queue_of(&self, client: Option<IpAddr>) -> Arc<Mutex<()>> {
+    /// Returns the lock that all waiting requests of a client share, and forgets the clients that have no request.
+    fn client_lock(&self, client: Option<IpAddr>) -> Arc<Mutex<()>> {
         let mut clients = self.clients.lock();
-        clients.retain(|_, queue| queue.strong_count() > 0);
-        let queue = clients.get(&client).and_then(Weak::upgrade);
-        let queue = queue.unwrap_or_default();
-        clients.insert(client, Arc::downgrade(&queue));
-        queue
+        clients.retain(|_, lock| lock.strong_count() > 0);
+        let lock = clients
+            .get(&client)
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
+        clients.insert(client, Arc::downgrade(&lock));
+        lock
     }
 }
