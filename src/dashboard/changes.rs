@@ -1,6 +1,10 @@
-//! The one path of every change: plan, ask, apply.
+//! Handles every change that an operator makes. A change has three steps:
 //!
-//! The server keeps no plan. The question's form carries the narrowed action and the plan's digest.
+//! 1. A button posts an action to `/plan`. The server plans the action, and shows the plan as a question.
+//! 2. The operator confirms the question, whose form posts the planned action and the plan's digest to `/apply`.
+//! 3. The server plans the action again. It applies the plan if the digest is unchanged, and otherwise asks again.
+//!
+//! The server stores no plan between the steps, so any process can answer each request.
 
 use std::sync::Arc;
 
@@ -13,7 +17,7 @@ use maud::html;
 use super::{
     auth::{Role, VerifiedForm},
     frame::{Frame, Page, Section},
-    pages::question::question,
+    pages::question::{Asking, question},
     state::{App, AppState},
     text::capitalized,
 };
@@ -28,7 +32,7 @@ pub(super) async fn plan(app: App, form: VerifiedForm) -> Response {
     }
     let plan = async { app.admin.plan(requested_action(&form)?).await };
     let page = match plan.await {
-        Ok(plan) => question(&form, &plan, false),
+        Ok(plan) => question(&form, &plan, Asking::FirstTime),
         Err(error) => Page::error(NOT_CHANGED, &error),
     };
     Frame::load(&app, form.user).await.render(&page.snapshot())
@@ -39,31 +43,37 @@ pub(super) async fn apply(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Admin) {
         return response;
     }
-    let page = match confirmed_plan(&app.admin, &form).await {
-        Ok(Ok(plan)) => {
-            let next = match plan.action() {
+    let page = match check_plan(&app.admin, &form).await {
+        Ok(PlanCheck::Confirmed(plan)) => {
+            let next_page = match plan.action() {
+                // The page of a removed consumer no longer exists.
                 Action::RemoveConsumer(_) => "/consumers",
                 _ => form.get("back").unwrap_or("/"),
             };
-            match run(Arc::clone(&app), plan, &form).await {
-                Ok(Outcome {
-                    entry: Some(entry), ..
-                }) => {
-                    let next = form.user.urls.to_untrusted(next);
-                    let separator = if next.contains('?') { '&' } else { '?' };
-                    return Redirect::to(&format!("{next}{separator}done={entry}")).into_response();
-                }
-                Ok(outcome) => unchanged(&form, &outcome),
+            match apply_in_task(Arc::clone(&app), plan, &form).await {
+                Ok(outcome) => match outcome.entry {
+                    Some(entry) => return redirect_with_outcome(&form, next_page, entry),
+                    None => unchanged(&form, &outcome),
+                },
                 Err(error) => Page::error(
                     "The change has failed. The audit log says how far it got",
                     &error,
                 ),
             }
         }
-        Ok(Err(other)) => question(&form, &other, true).status(StatusCode::CONFLICT),
+        Ok(PlanCheck::Changed(plan)) => {
+            question(&form, &plan, Asking::AfterPlanChanged).status(StatusCode::CONFLICT)
+        }
         Err(error) => Page::error(NOT_CHANGED, &error),
     };
     Frame::load(&app, form.user).await.render(&page.snapshot())
+}
+
+/// Redirects to `page`, which then shows the audit log's `entry` as the outcome of the change.
+fn redirect_with_outcome(form: &VerifiedForm, page: &str, entry: i64) -> Response {
+    let address = form.user.urls.to_untrusted(page);
+    let separator = if address.contains('?') { '&' } else { '?' };
+    Redirect::to(&format!("{address}{separator}done={entry}")).into_response()
 }
 
 fn action_field(form: &VerifiedForm) -> Result<Action, AdminError> {
@@ -77,7 +87,7 @@ fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
     let mut action = action_field(form)?;
     match &mut action {
         Action::Edit(_, payload) => {
-            // Browsers send line breaks as CR LF.
+            // Browsers send each line break of a text area as CR LF, which would change lines that were not edited.
             *payload = form
                 .get("payload")
                 .unwrap_or_default()
@@ -104,35 +114,49 @@ fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
     Ok(action)
 }
 
-/// Makes the plan again. The inner error is a plan that differs from the one in the question.
-async fn confirmed_plan(
-    admin: &Admin,
-    form: &VerifiedForm,
-) -> Result<Result<Plan, Plan>, AdminError> {
+/// The result of planning an action again, after the operator has confirmed the question.
+enum PlanCheck {
+    /// The plan changes what the operator has confirmed.
+    Confirmed(Plan),
+    /// The plan differs from the plan in the question, so the operator must be asked again.
+    Changed(Plan),
+}
+
+/// Plans the form's action again, and compares the new plan with the plan that the operator has confirmed.
+async fn check_plan(admin: &Admin, form: &VerifiedForm) -> Result<PlanCheck, AdminError> {
     let plan = admin.plan(action_field(form)?).await?;
     if form.get("digest") != Some(&plan.digest()) {
-        return Ok(Err(plan));
+        return Ok(PlanCheck::Changed(plan));
     }
-    let mut action = plan.action().clone();
+    let action = with_chosen_pace(plan.action().clone(), form);
+    if action == *plan.action() {
+        return Ok(PlanCheck::Confirmed(plan));
+    }
+    // The operator has changed the pace of a replay. The digest covers the pace, so only the messages are compared.
+    let paced = admin.plan(action).await?;
+    Ok(if paced.messages() == plan.messages() {
+        PlanCheck::Confirmed(paced)
+    } else {
+        PlanCheck::Changed(paced)
+    })
+}
+
+/// Sets the canary and the rate of a replay to the values that the operator has entered in the question.
+fn with_chosen_pace(mut action: Action, form: &VerifiedForm) -> Action {
     if let Action::StartReplay(_, options) = &mut action {
         let number = |name| form.get(name)?.parse::<u32>().ok();
         options.canary = number("canary").unwrap_or(options.canary);
         options.per_second = number("per_second").unwrap_or(options.per_second).max(1);
     }
-    if action == *plan.action() {
-        return Ok(Ok(plan));
-    }
-    // The question lets the operator set the pace, which is a part of the digest.
-    let paced = admin.plan(action).await?;
-    Ok(if paced.messages() == plan.messages() {
-        Ok(paced)
-    } else {
-        Err(paced)
-    })
+    action
 }
 
-/// Runs in a task, so that a closed tab or a proxy's time-out does not stop a change halfway.
-async fn run(app: Arc<AppState>, plan: Plan, form: &VerifiedForm) -> Result<Outcome, AdminError> {
+/// Applies a plan in a spawned task, so that a closed tab or a proxy's time-out does not stop the change halfway.
+async fn apply_in_task(
+    app: Arc<AppState>,
+    plan: Plan,
+    form: &VerifiedForm,
+) -> Result<Outcome, AdminError> {
     let operator = form.user.operator.name.clone();
     let reason = form.get("reason").unwrap_or_default().trim().to_owned();
     let task = tokio::spawn(async move { app.admin.apply(&plan, &operator, &reason).await });

@@ -1,4 +1,4 @@
-//! The HTML document around every page.
+//! Wraps the content of a page in an HTML document, and escapes characters that could mislead the operator.
 
 use std::{fmt::Write as _, time::SystemTime};
 
@@ -13,11 +13,19 @@ use super::{
     urls::Urls,
 };
 
-/// The script reloads the content of a page that `is_live`.
-pub(super) fn document(urls: &Urls, title: &str, is_live: bool, body: &Markup) -> Html<String> {
+/// The choice whether the script `live.js` keeps a page up to date.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Refresh {
+    /// The script reloads the page's content periodically.
+    Live,
+    /// The page keeps the content that it had when it was loaded.
+    Snapshot,
+}
+
+pub(super) fn document(urls: &Urls, title: &str, refresh: Refresh, body: &Markup) -> Html<String> {
     let page = html! {
         (DOCTYPE)
-        html lang="en" data-now=(rfc3339(SystemTime::now())) data-live[is_live] {
+        html lang="en" data-now=(rfc3339(SystemTime::now())) data-live[refresh == Refresh::Live] {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width";
@@ -34,34 +42,31 @@ pub(super) fn document(urls: &Urls, title: &str, is_live: bool, body: &Markup) -
             }
         }
     };
-    // Escaping the whole document leaves no field that could be forgotten.
+    // The whole document is escaped at once, so that no page can forget to escape an error text or a key.
     Html(escape_invisible(&page.into_string()))
 }
 
-/// A page that shows nothing of the service.
+/// Renders a page without data of the service, which a visitor may see without signing in.
 pub(super) fn simple_page(urls: &Urls, title: &str, content: &Markup) -> Html<String> {
     let body = html! {
         header.top { div { a.brand href=(urls.to("/")) { b { "outbox" } } } }
         main #main { section.verdict.narrow { h1 { (title) } (content) } }
     };
-    document(urls, title, false, &body)
+    document(urls, title, Refresh::Snapshot, &body)
 }
 
+/// Returns a page that explains why a request was refused.
 pub(super) fn refusal(urls: &Urls, status: StatusCode, text: &str) -> Response {
     let page = simple_page(urls, "Refused", &html! { p { (prose(text)) } });
     (status, page).into_response()
 }
 
-/// Escapes control characters, and characters that reorder or hide text. The notation is JSON's, so JSON in a form
-/// field keeps its meaning.
+/// Escapes control characters, and characters that reorder or hide text. The escapes use JSON's notation `\u0000`, so
+/// that JSON in a form field keeps its meaning.
 pub(super) fn escape_invisible(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        let misleads = matches!(
-            c,
-            '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
-        );
-        if misleads || c.is_control() && c != '\n' && c != '\t' {
+        if is_invisible(c) {
             // Writing to a string cannot fail.
             let _ = write!(escaped, "\\u{:04x}", u32::from(c));
         } else {
@@ -69,4 +74,19 @@ pub(super) fn escape_invisible(text: &str) -> String {
         }
     }
     escaped
+}
+
+fn is_invisible(c: char) -> bool {
+    match c {
+        '\n' | '\t' => false,
+        // These characters set the direction of text, separate lines, or have no width.
+        '\u{61c}'
+        | '\u{200b}'
+        | '\u{200e}'
+        | '\u{200f}'
+        | '\u{2028}'..='\u{202e}'
+        | '\u{2060}'..='\u{2069}'
+        | '\u{feff}' => true,
+        _ => c.is_control(),
+    }
 }

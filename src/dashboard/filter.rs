@@ -1,4 +1,4 @@
-//! The conditions of a listing, as a query string has them.
+//! Reads the filter of a listing from the query string, and renders the form that changes the filter.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,16 +8,17 @@ use serde::Deserialize;
 use super::urls::Urls;
 use crate::admin::{MessageFilter, Overview};
 
-/// The rows on one page of a listing.
+/// The number of rows on one page of a listing.
 pub(super) const PAGE_SIZE: u32 = 100;
 
+/// The options of the form's "When" field: a number of minutes, and its label.
 const PERIODS: [(&str, &str); 3] = [
     ("10", "in the last 10 minutes"),
     ("60", "in the last hour"),
     ("1440", "in the last 24 hours"),
 ];
 
-/// An empty value is no condition, as a form sends it.
+/// The conditions of a listing. An empty string means "no condition", because a form also sends its empty fields.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Filter {
@@ -26,7 +27,14 @@ pub(super) struct Filter {
     pub(super) event: String,
     pub(super) minutes: String,
     pub(super) cause: String,
+    /// The id of the last message on the previous page.
     pub(super) after: String,
+}
+
+/// A query parameter that the filter's form sends again unchanged, in a hidden field.
+pub(super) struct HiddenField<'a> {
+    pub(super) name: &'a str,
+    pub(super) value: &'a str,
 }
 
 impl Filter {
@@ -49,16 +57,18 @@ impl Filter {
         self.pairs().iter().all(|(_, value)| value.is_empty())
     }
 
-    /// The address of `path` with these conditions. `changes` replace or add parameters.
+    /// Returns the address of `path` with the conditions of this filter. `changes` replace or add query parameters.
     pub(super) fn link(&self, urls: &Urls, path: &str, changes: &[(&str, &str)]) -> String {
-        let kept = self.pairs().into_iter();
-        let kept = kept.filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
-        urls.with(
-            path,
-            &kept.chain(changes.iter().copied()).collect::<Vec<_>>(),
-        )
+        let is_changed = |name: &str| changes.iter().any(|(changed, _)| *changed == name);
+        let kept = self
+            .pairs()
+            .into_iter()
+            .filter(|(name, _)| !is_changed(name));
+        let query: Vec<_> = kept.chain(changes.iter().copied()).collect();
+        urls.with(path, &query)
     }
 
+    /// Returns the conditions as query parameters. `after` is left out, so that a link leads to the first page.
     fn pairs(&self) -> [(&str, &str); 5] {
         [
             ("text", &self.text),
@@ -69,21 +79,24 @@ impl Filter {
         ]
     }
 
-    /// `events` are the event types on the page. `fixed` is a parameter that the form keeps.
+    /// Renders the form that changes the filter. The form offers the event types that a consumer handles, and
+    /// `events`, which are the event types on the current page.
     pub(super) fn form<'a>(
         &'a self,
         overview: &'a Overview,
         events: impl Iterator<Item = &'a str>,
-        fixed: Option<(&str, &str)>,
+        hidden: Option<HiddenField<'_>>,
     ) -> Markup {
         let consumers = overview.consumers.iter().map(|consumer| &*consumer.name);
-        let described = overview.consumers.iter().flat_map(|it| &it.description);
-        let handled = described
-            .flat_map(|it| &it.handlers)
-            .filter_map(|it| it.event_type.as_deref());
+        let handled = overview
+            .consumers
+            .iter()
+            .flat_map(|consumer| &consumer.description)
+            .flat_map(|description| &description.handlers)
+            .filter_map(|handler| handler.event_type.as_deref());
         html! {
             form.filter role="search" aria-label="Filter the messages" {
-                @if let Some((name, value)) = fixed { input type="hidden" name=(name) value=(value); }
+                @if let Some(field) = hidden { input type="hidden" name=(field.name) value=(field.value); }
                 label.long { "Error text, or key" input name="text" type="search" value=(self.text); }
                 label { "Consumer" (select("consumer", &self.consumer, consumers.collect())) }
                 label { "Event" (select("event", &self.event, handled.chain(events).collect())) }
@@ -91,7 +104,9 @@ impl Filter {
                     "When"
                     select name="minutes" {
                         option value="" { "any time" }
-                        @for (minutes, name) in PERIODS { option value=(minutes) selected[self.minutes == minutes] { (name) } }
+                        @for (minutes, name) in PERIODS {
+                            option value=(minutes) selected[self.minutes == minutes] { (name) }
+                        }
                     }
                 }
                 button { "Filter" }
@@ -100,6 +115,7 @@ impl Filter {
     }
 }
 
+/// Renders a drop-down list. The list always has the `chosen` value, and the empty value, which is shown as "all".
 fn select<'a>(name: &str, chosen: &'a str, mut options: Vec<&'a str>) -> Markup {
     options.extend([chosen, ""]);
     options.sort_unstable();

@@ -1,4 +1,6 @@
-//! The header and the footer around the pages of an authenticated operator.
+//! Renders the header and the footer around each page of an authenticated operator.
+//!
+//! An axum handler extracts a [`Frame`], builds a [`Page`], and passes the page to the frame.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -13,9 +15,9 @@ use serde::Deserialize;
 use super::{
     auth::{Authenticated, Role, csrf_field},
     components::{audit, totals},
-    document::document,
+    document::{Refresh, document},
     state::AppState,
-    text::{capitalized, capped, prose, time_of_day},
+    text::{TimePrecision, capitalized, capped, prose, time_of_day},
     urls::Urls,
 };
 use crate::{
@@ -24,7 +26,7 @@ use crate::{
     health::{Problem, ProblemKind},
 };
 
-/// The entries of the navigation.
+/// The entry of the navigation that a page highlights.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Section {
     Overview,
@@ -33,8 +35,19 @@ pub(super) enum Section {
     Consumers,
     Processes,
     AuditLog,
+    /// The page highlights no entry.
     Other,
 }
+
+/// The entries of the navigation, each with its path and its label.
+const NAVIGATION: [(Section, &str, &str); 6] = [
+    (Section::Overview, "/", "Overview"),
+    (Section::DeadLetters, "/dead-letters", "Dead letters"),
+    (Section::Messages, "/messages", "Messages"),
+    (Section::Consumers, "/consumers", "Consumers"),
+    (Section::Processes, "/processes", "Processes"),
+    (Section::AuditLog, "/audit-log", "Audit log"),
+];
 
 /// The content of a page.
 pub(super) struct Page {
@@ -42,7 +55,7 @@ pub(super) struct Page {
     title: String,
     main: Markup,
     status: StatusCode,
-    is_live: bool,
+    refresh: Refresh,
 }
 
 impl Page {
@@ -52,7 +65,7 @@ impl Page {
             title: title.into(),
             main,
             status: StatusCode::OK,
-            is_live: true,
+            refresh: Refresh::Live,
         }
     }
 
@@ -60,10 +73,10 @@ impl Page {
         Self { status, ..self }
     }
 
-    /// Makes a page that is not updated, and says so.
+    /// Turns off the periodic reload of the page. The header then shows "As of" before the time.
     pub(super) fn snapshot(self) -> Self {
         Self {
-            is_live: false,
+            refresh: Refresh::Snapshot,
             ..self
         }
     }
@@ -92,12 +105,14 @@ impl Page {
 pub(super) struct Frame {
     pub(super) user: Authenticated,
     pub(super) overview: Overview,
-    /// The change that the operator has just made.
-    done: Option<AuditEntry>,
+    /// The audit log's entry for the change that the operator has just made.
+    outcome: Option<AuditEntry>,
 }
 
+/// The query parameter that the redirect after a change adds.
 #[derive(Deserialize)]
-struct Done {
+struct OutcomeQuery {
+    /// The id of the change's entry in the audit log.
     done: i64,
 }
 
@@ -110,12 +125,13 @@ impl FromRequestParts<Arc<AppState>> for Frame {
     ) -> Result<Self, StatusCode> {
         let user = parts.extensions.get::<Authenticated>().cloned();
         let mut frame = Self::load(app, user.ok_or(StatusCode::UNAUTHORIZED)?).await;
-        // The outcome comes from the audit log, so a link cannot make the page claim anything.
-        if let Ok(Query(Done { done })) = Query::try_from_uri(&parts.uri)
+        // The address has only the id of the outcome. The text comes from the audit log, so that a forged link cannot
+        // make the page report a change that did not happen.
+        if let Ok(Query(OutcomeQuery { done })) = Query::try_from_uri(&parts.uri)
             && frame.database_error().is_none()
         {
             let entries = app.admin.audit_log(done.checked_add(1), 1).await;
-            frame.done = entries.into_iter().flatten().find(|entry| entry.id == done);
+            frame.outcome = entries.into_iter().flatten().find(|entry| entry.id == done);
         }
         Ok(frame)
     }
@@ -127,7 +143,7 @@ impl Frame {
         Self {
             user,
             overview,
-            done: None,
+            outcome: None,
         }
     }
 
@@ -135,56 +151,64 @@ impl Frame {
         &self.user.urls
     }
 
-    /// While the database is unavailable, each further read would wait for its own time-out.
+    /// Returns the error with which the overview found the database or its tables unusable. Pages then skip their
+    /// reads, because each further read could wait for its own time-out.
     pub(super) fn database_error(&self) -> Option<&str> {
         self.overview
             .problems
             .iter()
-            .find(|it| matches!(it.kind(), ProblemKind::Database | ProblemKind::Schema))?
+            .find(|problem| matches!(problem.kind(), ProblemKind::Database | ProblemKind::Schema))?
             .error()
     }
 
-    /// Loads a page, and renders it or its error.
+    /// Awaits `load`, and renders its page or its error. `load` does not run while the database is unusable.
     pub(super) async fn show(
         &self,
         load: impl Future<Output = Result<Page, AdminError>>,
     ) -> Response {
         const TITLE: &str = "This cannot be shown";
-        self.render(&match self.database_error() {
+        let page = match self.database_error() {
             Some(error) => Page::failure(TITLE, error).status(StatusCode::SERVICE_UNAVAILABLE),
             None => load
                 .await
                 .unwrap_or_else(|error| Page::error(TITLE, &error)),
-        })
+        };
+        self.render(&page)
     }
 
     pub(super) fn render(&self, page: &Page) -> Response {
-        let problems = self.overview.problems.iter();
-        let mut gaps =
-            problems.filter(|it| matches!(it.kind(), ProblemKind::Unknown | ProblemKind::Broker));
-        let gap = gaps.next().filter(|_| page.section != Section::Overview);
         let body = html! {
             div #page.calm[self.overview.problems.iter().all(Problem::is_notice)] {
                 (self.header(page))
-                @if let Some(entry) = &self.done { div #outcome.notice role="status" { p { (audit::outcome(entry)) } } }
-                @if let Some(problem) = gap {
-                    div #incomplete.notice {
-                        p {
-                            i.mark.stuck {} " This page can be incomplete. "
-                            a href=(self.urls().to("/")) { (prose(&capitalized(problem.summary()))) } "."
-                        }
-                    }
+                @if let Some(entry) = &self.outcome {
+                    div #outcome.notice role="status" { p { (audit::outcome(entry)) } }
                 }
+                // The overview lists all problems, so it needs no notice.
+                @if page.section != Section::Overview { (self.incomplete_notice()) }
                 main #main { (page.main) }
                 (self.footer())
             }
         };
         let title = format!("{} · {}", page.title, self.service());
-        (
-            page.status,
-            document(self.urls(), &title, page.is_live, &body),
-        )
-            .into_response()
+        let html = document(self.urls(), &title, page.refresh, &body);
+        (page.status, html).into_response()
+    }
+
+    /// Renders a warning if the broker or another source of the page's data could not be read.
+    fn incomplete_notice(&self) -> Markup {
+        let hides_data = |problem: &&Problem| {
+            matches!(problem.kind(), ProblemKind::Unknown | ProblemKind::Broker)
+        };
+        html! {
+            @if let Some(problem) = self.overview.problems.iter().find(hides_data) {
+                div #incomplete.notice {
+                    p {
+                        i.mark.stuck {} " This page can be incomplete. "
+                        a href=(self.urls().to("/")) { (prose(&capitalized(problem.summary()))) } "."
+                    }
+                }
+            }
+        }
     }
 
     fn service(&self) -> String {
@@ -195,30 +219,19 @@ impl Frame {
     }
 
     fn header(&self, page: &Page) -> Markup {
-        let (urls, overview) = (self.urls(), &self.overview);
-        let sections = [
-            (Section::Overview, "/", "Overview", None),
-            (
-                Section::DeadLetters,
-                "/dead-letters",
-                "Dead letters",
-                Some(totals::dead_letters(overview)),
-            ),
-            (Section::Messages, "/messages", "Messages", None),
-            (Section::Consumers, "/consumers", "Consumers", None),
-            (Section::Processes, "/processes", "Processes", None),
-            (Section::AuditLog, "/audit-log", "Audit log", None),
-        ];
+        let urls = self.urls();
+        let dead_letters = totals::dead_letters(&self.overview);
         html! {
             header.top {
                 div {
                     a.brand href=(urls.to("/")) { b { "outbox" } " " (self.service()) }
                     nav aria-label="Pages" {
                         ul {
-                            @for (section, path, name, count) in sections {
+                            @for (section, path, name) in NAVIGATION {
                                 li {
                                     a href=(urls.to(path)) aria-current=[(section == page.section).then_some("page")] {
-                                        (name) @if let Some(count) = count { " " b { (capped(count)) } }
+                                        (name)
+                                        @if section == Section::DeadLetters { " " b { (capped(dead_letters)) } }
                                     }
                                 }
                             }
@@ -229,7 +242,10 @@ impl Frame {
                         input #find name="id" type="search" placeholder="Message id or key" required;
                         button { "Find" }
                     }
-                    p.clock { @if !page.is_live { "As of " } time { (time_of_day(SystemTime::now(), 8)) } " UTC" }
+                    p.clock {
+                        @if page.refresh == Refresh::Snapshot { "As of " }
+                        time { (time_of_day(SystemTime::now(), TimePrecision::Second)) } " UTC"
+                    }
                 }
             }
         }
@@ -248,7 +264,10 @@ impl Frame {
                 p { "Times are in UTC" }
                 p { "Signed in as " (operator.name) ", " (permissions) }
                 @if self.user.can_sign_out() {
-                    form method="post" action=(self.urls().to("/sign-out")) { (csrf_field(&self.user)) button.link { "Sign out" } }
+                    form method="post" action=(self.urls().to("/sign-out")) {
+                        (csrf_field(&self.user))
+                        button.link { "Sign out" }
+                    }
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! A dashboard for operators, to mount in an axum service.
+//! Provides a dashboard for operators, which you mount in an axum service.
 //!
 //! ```no_run
 //! use outbox::{
@@ -48,9 +48,10 @@ use crate::admin::Admin;
 
 pub use self::auth::{Access, AccessError, Operator, Role};
 
-const MAX_FORM: usize = 64 << 10;
-/// The form of a change can contain a payload, or thousands of ids.
-const MAX_CHANGE: usize = 16 << 20;
+/// The largest body of a request, in bytes, except for the form of a change.
+const MAX_FORM_BYTES: usize = 64 << 10;
+/// The largest form of a change, in bytes. Such a form can contain a payload, or thousands of ids.
+const MAX_CHANGE_BYTES: usize = 16 << 20;
 
 /// Creates the pages. Mount them with [`Router::nest_service`]. With [`Router::nest`], axum does not answer at the
 /// prefix with a trailing slash.
@@ -61,9 +62,11 @@ pub fn dashboard(admin: Admin, access: Access) -> Router {
 /// Creates the pages for one operator with [`Role::Admin`], to serve on the loopback interface. Also returns the path
 /// and query of a sign-in link that works once.
 ///
-/// The pages are below a secret path, because browsers send a cookie to every port of a host that has the cookie's path.
+/// The pages are below a secret path, and the session cookie is limited to that path. Browsers send a cookie to every
+/// port of a host, so another local server could otherwise receive the cookie.
 pub fn local(admin: Admin, operator: &str) -> (Router, String) {
-    let [secret, code] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
+    let secret = Uuid::new_v4().simple().to_string();
+    let code = Uuid::new_v4().simple().to_string();
     let operator = Operator {
         name: operator.to_owned(),
         role: Role::Admin,
@@ -77,10 +80,10 @@ pub fn local(admin: Admin, operator: &str) -> (Router, String) {
 
 fn router(admin: Admin, auth: Authenticator) -> Router {
     let auth = Arc::new(auth);
-    let file = |kind: &'static str, text: &'static str| {
-        get(move || async move { ([(CONTENT_TYPE, kind)], text) })
+    let file = |content_type: &'static str, text: &'static str| {
+        get(move || async move { ([(CONTENT_TYPE, content_type)], text) })
     };
-    let large = DefaultBodyLimit::max(MAX_CHANGE);
+    let change_limit = DefaultBodyLimit::max(MAX_CHANGE_BYTES);
     Router::new()
         .route("/", get(pages::overview::get))
         .route("/dead-letters", get(pages::causes::get))
@@ -94,8 +97,8 @@ fn router(admin: Admin, auth: Authenticator) -> Router {
         .route("/processes", get(pages::processes::get))
         .route("/audit-log", get(pages::audit_log::get))
         .route("/payload", post(pages::payload::post))
-        .route("/plan", post(changes::plan).layer(large))
-        .route("/apply", post(changes::apply).layer(large))
+        .route("/plan", post(changes::plan).layer(change_limit))
+        .route("/apply", post(changes::apply).layer(change_limit))
         .with_state(Arc::new(AppState { admin }))
         .route(
             "/sign-in",
@@ -108,7 +111,7 @@ fn router(admin: Admin, auth: Authenticator) -> Router {
             "/outbox.svg",
             file("image/svg+xml", include_str!("outbox.svg")),
         )
-        .layer(DefaultBodyLimit::max(MAX_FORM))
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
         .route_layer(middleware::from_fn_with_state(
             Arc::clone(&auth),
             auth::protect,

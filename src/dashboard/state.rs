@@ -1,4 +1,4 @@
-//! The state that all handlers share.
+//! Defines the state that the axum handlers of all pages share.
 
 use std::sync::Arc;
 
@@ -10,5 +10,5 @@ pub(super) struct AppState {
     pub(super) admin: Admin,
 }
 
-/// The extractor of [`AppState`].
+/// The axum extractor of [`AppState`].
 pub(super) type App = State<Arc<AppState>>;

@@ -1,4 +1,4 @@
-//! Numbers, times, ids and sentences.
+//! Formats numbers, times, ids and sentences for the pages.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +8,10 @@ use uuid::Uuid;
 
 use crate::admin::Backlog;
 
-/// A number with commas.
+/// The number of characters at the beginning of a UUID that [`short_id`] hides. The last eight digits remain.
+const HIDDEN_ID_LENGTH: usize = 28;
+
+/// Formats a number with commas between groups of three digits.
 pub(super) fn number(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::new();
@@ -21,7 +24,7 @@ pub(super) fn number(value: u64) -> String {
     text
 }
 
-/// A count that can be unknown, or can have stopped at the limit of counting.
+/// Formats a count as `?` if it is unknown, and with a `+` if counting has stopped at [`Backlog::COUNT_LIMIT`].
 pub(super) fn capped(value: Option<u64>) -> String {
     match value {
         None => "?".to_owned(),
@@ -30,13 +33,13 @@ pub(super) fn capped(value: Option<u64>) -> String {
     }
 }
 
-/// Such as "1 dead letter" or "2,000 dead letters".
+/// Formats a count with its noun, such as "1 dead letter" or "2,000 dead letters".
 pub(super) fn counted(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", number(count))
 }
 
-/// The script rounds in the same way.
+/// Formats a duration in one unit, such as "5 min". The script `live.js` updates such texts, and must round alike.
 pub(super) fn rough(duration: Duration) -> String {
     match duration.as_secs() {
         seconds @ ..90 => format!("{seconds} s"),
@@ -52,21 +55,31 @@ pub(super) fn rfc3339(at: SystemTime) -> String {
     millis.format(&Rfc3339).unwrap_or_default()
 }
 
-/// The time of day as `03:12:20.412`, cut to `length` characters.
-pub(super) fn time_of_day(at: SystemTime, length: usize) -> String {
-    let (hour, minute, second, milli) = OffsetDateTime::from(at).to_hms_milli();
-    let mut text = format!("{hour:02}:{minute:02}:{second:02}.{milli:03}");
-    text.truncate(length);
-    text
+/// The smallest unit that [`time_of_day`] shows.
+#[derive(Clone, Copy)]
+pub(super) enum TimePrecision {
+    Minute,
+    Second,
+    Millisecond,
 }
 
-/// A past time, with the exact time on hover.
+/// Formats the time of day in UTC, such as `03:12`, `03:12:20` or `03:12:20.412`.
+pub(super) fn time_of_day(at: SystemTime, precision: TimePrecision) -> String {
+    let (hour, minute, second, milli) = OffsetDateTime::from(at).to_hms_milli();
+    match precision {
+        TimePrecision::Minute => format!("{hour:02}:{minute:02}"),
+        TimePrecision::Second => format!("{hour:02}:{minute:02}:{second:02}"),
+        TimePrecision::Millisecond => format!("{hour:02}:{minute:02}:{second:02}.{milli:03}"),
+    }
+}
+
+/// Renders a past time as "5 min ago". The exact time appears on hover.
 pub(super) fn ago(at: SystemTime) -> Markup {
     let exact = rfc3339(at);
     html! { time.ago datetime=(exact) title=(exact) { (rough(at.elapsed().unwrap_or_default())) " ago" } }
 }
 
-/// A future time, with the exact time on hover.
+/// Renders a future time as "in 5 min", or as "now" if the time has come. The exact time appears on hover.
 pub(super) fn due(at: SystemTime) -> Markup {
     let exact = rfc3339(at);
     html! {
@@ -79,12 +92,13 @@ pub(super) fn due(at: SystemTime) -> Markup {
     }
 }
 
-/// Shows only the end of a UUID, because those of one minute begin alike. The whole id is copied.
+/// Renders an id. Of a UUID only the end is visible, because UUIDs of version 7 from one minute begin with the same
+/// digits. The beginning stays in the HTML, so that the operator can copy the whole id.
 pub(super) fn short_id(id: &str) -> Markup {
     let parts = id
         .parse::<Uuid>()
         .ok()
-        .and_then(|_| id.split_at_checked(28));
+        .and_then(|_| id.split_at_checked(HIDDEN_ID_LENGTH));
     html! {
         @match parts {
             Some((hidden, shown)) => code.id { span { (hidden) } (shown) },
@@ -93,7 +107,7 @@ pub(super) fn short_id(id: &str) -> Markup {
     }
 }
 
-/// A text with names between backticks.
+/// Renders a text, and sets the parts between backticks as code.
 pub(super) fn prose(text: &str) -> Markup {
     html! {
         @for (index, part) in text.split('`').enumerate() {

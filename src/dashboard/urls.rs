@@ -1,8 +1,9 @@
-//! The addresses of pages, as the browser sees them.
+//! Builds the addresses of pages as the browser sees them, below the path at which the dashboard is mounted.
 
 use axum::http::Uri;
 use url::{Url, form_urlencoded};
 
+/// The location of the dashboard and of the requested page, for one request.
 #[derive(Clone)]
 pub(super) struct Urls {
     /// The path of the overview. It can end with a slash.
@@ -16,18 +17,21 @@ impl Urls {
     pub(super) fn new(public_url: Option<&Url>, original: &Uri, nested: &Uri) -> Self {
         let mounted = original.path().strip_suffix(nested.path());
         let home = public_url.map_or(mounted.unwrap_or(original.path()), Url::path);
-        let current = nested.path_and_query().map_or("/", |path| path.as_str());
-        // The outcome of a change is the last parameter, and is not shown again after the next change.
-        let outcome = current.rfind("&done=").or_else(|| current.rfind("?done="));
-        let current = &current[..outcome.unwrap_or(current.len())];
+        let requested = nested.path_and_query().map_or("/", |path| path.as_str());
+        // After a change, the last parameter `done` makes the page show the outcome. Forms return to `current`, so
+        // `done` is removed. Otherwise the old outcome would appear again after the next change.
+        let outcome = requested
+            .rfind("&done=")
+            .or_else(|| requested.rfind("?done="));
+        let current = &requested[..outcome.unwrap_or(requested.len())];
         Self {
-            // Two slashes would begin the name of a host.
+            // A browser reads a path that begins with `//` or `/\` as the address of another host.
             home: format!("/{}", home.trim_start_matches(['/', '\\'])),
             current: current.to_owned(),
         }
     }
 
-    /// The address of `page`, which begins with a slash and can have a query.
+    /// Returns the address of `page`, which begins with a slash and can have a query.
     pub(super) fn to(&self, page: &str) -> String {
         match page.strip_prefix('/') {
             Some(query) if query.is_empty() || query.starts_with('?') => self.home.clone() + query,
@@ -35,7 +39,8 @@ impl Urls {
         }
     }
 
-    /// The address of a page that a request has named. An address outside the dashboard becomes the overview.
+    /// Returns the address of a page that the client has named, such as the target of a redirect. Any value that is not
+    /// a page of the dashboard becomes the overview, so that a forged link cannot redirect to another site.
     pub(super) fn to_untrusted(&self, page: &str) -> String {
         let path = page.split('?').next().unwrap_or_default();
         let name = path.strip_prefix('/');
@@ -45,7 +50,7 @@ impl Urls {
         self.to(if is_valid { page } else { "/" })
     }
 
-    /// The address of `path` with a query.
+    /// Returns the address of `path` with a query.
     pub(super) fn with(&self, path: &str, query: &[(&str, &str)]) -> String {
         self.to(&with_query(path, query))
     }
@@ -62,7 +67,7 @@ impl Urls {
     }
 }
 
-/// Leaves out empty values.
+/// Appends a query string to `path`. Parameters with an empty value are left out.
 pub(super) fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let pairs = query.iter().filter(|(_, value)| !value.is_empty());
     let mut encoded = form_urlencoded::Serializer::new(String::new());

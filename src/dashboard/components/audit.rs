@@ -1,4 +1,4 @@
-//! Entries of the audit log.
+//! Renders entries of the audit log.
 
 use maud::{Markup, html};
 
@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// The result of a change that the operator has just made.
+/// Renders the result of a change that the operator has just made.
 pub(in crate::dashboard) fn outcome(entry: &AuditEntry) -> Markup {
     html! {
         i.mark.hand {} " "
@@ -37,7 +37,7 @@ pub(in crate::dashboard) fn table(
                 caption { (caption) @if entries.is_empty() { small { "none" } } }
                 @if !entries.is_empty() {
                     thead {
-                        tr { th scope="col" { "When" } th scope="col" { "Who" } th scope="col" { "What" } th scope="col" { "Result" } }
+                        tr { @for name in ["When", "Who", "What", "Result"] { th scope="col" { (name) } } }
                     }
                 }
                 tbody { @for entry in entries { (row(user, entry)) } }
@@ -51,7 +51,10 @@ fn row(user: &Authenticated, entry: &AuditEntry) -> Markup {
         tr id={ "entry-" (entry.id) } {
             td { (ago(entry.at)) }
             td { (entry.operator) }
-            td.text { (entry.action) " " (entry.subject) @if !entry.reason.is_empty() { br; span.soft { "“" (entry.reason) "”" } } }
+            td.text {
+                (entry.action) " " (entry.subject)
+                @if !entry.reason.is_empty() { br; span.soft { "“" (entry.reason) "”" } }
+            }
             td.text {
                 @match entry.state {
                     AuditState::Started => { i.mark.late {} " running, or interrupted" }

@@ -1,4 +1,4 @@
-//! Buttons that lead to the question about a change. Only operators who may make changes see them.
+//! Renders the buttons that begin a change or open a payload. An operator sees only the buttons that the role allows.
 
 use maud::{Markup, html};
 
@@ -7,18 +7,19 @@ use crate::{
     dashboard::auth::{Authenticated, Role, csrf_field},
 };
 
-/// The selection of a button that [`selectable`] completes with the ticked rows.
+/// The empty selection in the actions of a [`selectable`] table. The server fills it with the ids of the ticked rows.
 pub(in crate::dashboard) const TICKED: Selection = Selection::Ids(Vec::new());
 
 pub(in crate::dashboard) fn to_json(action: &Action) -> String {
     serde_json::to_string(action).unwrap_or_default()
 }
 
+/// Renders a form with one button, which leads to the question about `action`.
 pub(in crate::dashboard) fn button(user: &Authenticated, action: &Action, label: &str) -> Markup {
     html! { @if user.has(Role::Admin) { (plan_form(user, user.urls.current(), &submit(action, label))) } }
 }
 
-/// A form whose [`submit`] buttons lead to a question, and afterwards to the page `back`.
+/// Renders a form whose [`submit`] buttons lead to a question. After the change, the operator returns to the page `back`.
 pub(in crate::dashboard) fn plan_form(
     user: &Authenticated,
     back: &str,
@@ -37,27 +38,51 @@ pub(in crate::dashboard) fn submit(action: &Action, label: &str) -> Markup {
     html! { button name="action" value=(to_json(action)) { (label) "…" } }
 }
 
-/// A table whose rows can be ticked, with buttons for the ticked rows. `rows` have their cells without `tr`.
+/// An action, with the text of its button.
+pub(in crate::dashboard) struct LabelledAction {
+    pub(in crate::dashboard) action: Action,
+    pub(in crate::dashboard) label: &'static str,
+}
+
+impl LabelledAction {
+    pub(in crate::dashboard) const fn new(action: Action, label: &'static str) -> Self {
+        Self { action, label }
+    }
+}
+
+/// The row of one message in a [`selectable`] table.
+pub(in crate::dashboard) struct SelectableRow {
+    pub(in crate::dashboard) id: MessageRef,
+    /// The row's `td` elements, without the enclosing `tr`.
+    pub(in crate::dashboard) cells: Markup,
+}
+
+/// Renders a table with a checkbox per row, and with buttons that apply `actions` to the ticked rows. An operator who
+/// may not make changes gets the plain table.
 pub(in crate::dashboard) fn selectable(
     user: &Authenticated,
-    actions: &[(Action, &str)],
+    actions: &[LabelledAction],
     head: &Markup,
-    rows: impl Iterator<Item = (MessageRef, Markup)>,
+    rows: impl Iterator<Item = SelectableRow>,
 ) -> Markup {
     let can_select = user.has(Role::Admin) && !actions.is_empty();
     let table = html! {
         table.list {
             thead {
                 tr {
-                    @if can_select { th.tick scope="col" { input.select-all type="checkbox" aria-label="Select all" hidden; } }
+                    @if can_select {
+                        th.tick scope="col" { input.select-all type="checkbox" aria-label="Select all" hidden; }
+                    }
                     (head)
                 }
             }
             tbody {
-                @for (id, cells) in rows {
-                    tr id=(id) {
-                        @if can_select { td.tick { input type="checkbox" name="id" value=(id) aria-label={ "Select " (id) }; } }
-                        (cells)
+                @for row in rows {
+                    tr id=(row.id) {
+                        @if can_select {
+                            td.tick { input type="checkbox" name="id" value=(row.id) aria-label={ "Select " (row.id) }; }
+                        }
+                        (row.cells)
                     }
                 }
             }
@@ -67,13 +92,17 @@ pub(in crate::dashboard) fn selectable(
         return table;
     }
     let content = html! {
-        div.acts.bulk { span.soft { "Selected:" } @for (action, label) in actions { (submit(action, label)) } }
+        div.acts.bulk {
+            span.soft { "Selected:" }
+            @for LabelledAction { action, label } in actions { (submit(action, label)) }
+        }
         (table)
     };
     plan_form(user, user.urls.current(), &content)
 }
 
-/// A button that shows a payload. `field` is `id` for a message, or `entry` for the original of an edit.
+/// Renders a button that opens a payload. If `field` is `id`, `value` names a message. If `field` is `entry`, `value`
+/// names the audit log's entry of an edit, and the button opens the payload from before the edit.
 pub(in crate::dashboard) fn open_payload(
     user: &Authenticated,
     field: &str,
@@ -82,7 +111,10 @@ pub(in crate::dashboard) fn open_payload(
 ) -> Markup {
     html! {
         @if user.has(Role::Inspector) {
-            form method="post" action=(user.urls.to("/payload")) { (csrf_field(user)) button name=(field) value=(value) { (label) } }
+            form method="post" action=(user.urls.to("/payload")) {
+                (csrf_field(user))
+                button name=(field) value=(value) { (label) }
+            }
         }
     }
 }

@@ -1,8 +1,12 @@
-//! The state of consumers.
+//! Describes the state of consumers: in a few words, in sentences, and as a table.
 
 use maud::{Markup, html};
 
-use super::{curves, links, problems, totals};
+use super::{
+    curves, links,
+    mark::{Mark, StateLabel},
+    problems, totals,
+};
 use crate::{
     admin::{
         Activity, Admin, Backlog, Component, ConsumerOverview, ConsumerProgress, DeadLetterCause,
@@ -15,7 +19,8 @@ use crate::{
     health::ProblemKind,
 };
 
-/// The causes of all dead letters. `None` if they are unknown, or too many to read for each update of a page.
+/// Reads the causes of all dead letters. Returns `None` if the causes cannot be read, or if there are too many dead
+/// letters to read them with each reload of a page.
 pub(in crate::dashboard) async fn causes(
     admin: &Admin,
     overview: &Overview,
@@ -27,21 +32,25 @@ pub(in crate::dashboard) async fn causes(
     }
 }
 
+/// Counts the dead letters of the consumer `name`. Returns `None` if the causes are unknown.
 pub(in crate::dashboard) fn dead_letters(
     causes: Option<&[DeadLetterCause]>,
     name: &str,
 ) -> Option<u64> {
-    let own = causes?
-        .iter()
-        .filter(|cause| cause.consumer.as_deref() == Some(name));
-    Some(own.map(|cause| cause.count).sum())
+    Some(causes_of(causes?, name).map(|cause| cause.count).sum())
 }
 
-/// A mark, and words that follow the consumer's name.
-pub(in crate::dashboard) fn state(
-    overview: &Overview,
-    consumer: &ConsumerOverview,
-) -> (&'static str, String) {
+pub(in crate::dashboard) fn causes_of<'a>(
+    causes: &'a [DeadLetterCause],
+    consumer: &str,
+) -> impl Iterator<Item = &'a DeadLetterCause> {
+    causes
+        .iter()
+        .filter(move |cause| cause.consumer.as_deref() == Some(consumer))
+}
+
+/// Returns the state of a consumer in a few words. The consumer's worst problem takes precedence.
+pub(in crate::dashboard) fn state(overview: &Overview, consumer: &ConsumerOverview) -> StateLabel {
     let component = Component::Consumer(consumer.name.clone());
     if let Some(problem) = overview.problems_of(&component).next() {
         let words = match problem.kind() {
@@ -57,38 +66,38 @@ pub(in crate::dashboard) fn state(
             ProblemKind::Behind => "is behind",
             _ => "has a problem",
         };
-        return (problems::mark(problem), words.to_owned());
+        return StateLabel::new(problems::mark(problem), words);
     }
-    match (
-        consumer.retrying,
-        totals::running(overview, Some(&consumer.name)),
-    ) {
-        _ if consumer.processes == 0 => ("mark none", "has no process".to_owned()),
-        _ if consumer.progress.is_none() => ("mark none", "is in an unknown state".to_owned()),
-        (0, 0) => ("mark", "works".to_owned()),
-        (0, slow) => (
-            "mark late",
-            format!("has {}", counted(slow, "long-running message")),
-        ),
-        (retrying, _) => (
-            "mark late",
-            format!("retries {}", counted(retrying, "message")),
-        ),
+    let long_running = totals::long_running(overview, Some(&consumer.name));
+    if consumer.processes == 0 {
+        StateLabel::new(Mark::Neutral, "has no process")
+    } else if consumer.progress.is_none() {
+        StateLabel::new(Mark::Neutral, "is in an unknown state")
+    } else if consumer.retrying > 0 {
+        StateLabel::new(
+            Mark::Late,
+            format!("retries {}", counted(consumer.retrying, "message")),
+        )
+    } else if long_running > 0 {
+        StateLabel::new(
+            Mark::Late,
+            format!("has {}", counted(long_running, "long-running message")),
+        )
+    } else {
+        StateLabel::new(Mark::Healthy, "works")
     }
 }
 
-/// Sentences about a consumer's backlog and dead letters, with links to their lists.
+/// Renders sentences about a consumer's backlog and dead letters, with links to their lists.
 pub(in crate::dashboard) fn facts(
     urls: &Urls,
     consumer: &ConsumerOverview,
     causes: Option<&[DeadLetterCause]>,
 ) -> Markup {
     let name = &*consumer.name;
-    let own = causes
-        .into_iter()
-        .flatten()
-        .filter(|cause| cause.consumer.as_deref() == Some(name));
-    let recent: u64 = own.map(|cause| cause.last_minute).sum();
+    let recent: u64 = causes_of(causes.unwrap_or_default(), name)
+        .map(|cause| cause.last_minute)
+        .sum();
     let dead_letters_page = urls.with("/dead-letters", &[("consumer", name)]);
     html! {
         @match totals::backlog(consumer) {
@@ -121,16 +130,15 @@ pub(in crate::dashboard) fn table(
     activity: Option<&[Activity]>,
     causes: Option<&[DeadLetterCause]>,
 ) -> Markup {
-    let known = |count: Option<u64>| count.map_or("?".to_owned(), number);
     let sum = |count: fn(&ConsumerProgress) -> u64| {
-        let all = overview
+        let counts = overview
             .consumers
             .iter()
-            .flat_map(|it| &it.progress)
+            .flat_map(|consumer| &consumer.progress)
             .map(count);
-        known(totals::all_backlogs(overview).map(|_| all.sum()))
+        // If the broker could not be read, the sum of the known consumers would be misleadingly low.
+        number_or_unknown(totals::all_backlogs(overview).map(|_| counts.sum()))
     };
-    let handled = |name| known(activity.map(|activity| curves::handled_per_minute(activity, name)));
     html! {
         section #consumers {
             table {
@@ -140,39 +148,23 @@ pub(in crate::dashboard) fn table(
                         th scope="col" { "Name" }
                         th scope="col" { "State" }
                         th.number scope="col" { "Pending" }
-                        @for name in ["In flight", "Oldest", "Handled per minute", "Processes"] { th.number.more scope="col" { (name) } }
+                        @for name in ["In flight", "Oldest", "Handled per minute", "Processes"] {
+                            th.number.more scope="col" { (name) }
+                        }
                         th.number scope="col" { "Dead letters" }
                     }
                 }
                 tbody {
-                    @for consumer in &overview.consumers {
-                        @let (name, progress) = (&*consumer.name, consumer.progress.as_ref());
-                        @let (mark, words) = state(overview, consumer);
-                        tr {
-                            th scope="row" { (links::consumer(urls, Some(name))) }
-                            td { i class=(mark) {} " " (words) }
-                            td.number { (known(progress.map(|it| it.pending))) }
-                            td.number.more { (known(progress.map(|it| it.ack_pending))) }
-                            td.number.more { (progress.and_then(|it| it.oldest).map(rough).unwrap_or_default()) }
-                            td.number.more { (handled(Some(name))) }
-                            td.number.more { (consumer.processes) }
-                            td.number {
-                                @match dead_letters(causes, name) {
-                                    Some(0) => "0",
-                                    count => a href=(urls.with("/dead-letters", &[("consumer", name)])) { (known(count)) },
-                                }
-                            }
-                        }
-                    }
+                    @for consumer in &overview.consumers { (row(urls, overview, consumer, activity, causes)) }
                 }
                 tfoot {
                     tr {
                         th scope="row" { "all" }
                         td {}
-                        td.number { (sum(|it| it.pending)) }
-                        td.number.more { (sum(|it| it.ack_pending)) }
+                        td.number { (sum(|progress| progress.pending)) }
+                        td.number.more { (sum(|progress| progress.ack_pending)) }
                         td.more {}
-                        td.number.more { (handled(None)) }
+                        td.number.more { (handled(activity, None)) }
                         td.more {}
                         td.number { (capped(overview.dead_messages)) }
                     }
@@ -180,4 +172,42 @@ pub(in crate::dashboard) fn table(
             }
         }
     }
+}
+
+fn row(
+    urls: &Urls,
+    overview: &Overview,
+    consumer: &ConsumerOverview,
+    activity: Option<&[Activity]>,
+    causes: Option<&[DeadLetterCause]>,
+) -> Markup {
+    let name = &*consumer.name;
+    let progress = consumer.progress.as_ref();
+    let state = state(overview, consumer);
+    html! {
+        tr {
+            th scope="row" { (links::consumer(urls, Some(name))) }
+            td { i class=(state.mark) {} " " (state.words) }
+            td.number { (number_or_unknown(progress.map(|progress| progress.pending))) }
+            td.number.more { (number_or_unknown(progress.map(|progress| progress.ack_pending))) }
+            td.number.more { (progress.and_then(|progress| progress.oldest).map(rough).unwrap_or_default()) }
+            td.number.more { (handled(activity, Some(name))) }
+            td.number.more { (consumer.processes) }
+            td.number {
+                @match dead_letters(causes, name) {
+                    Some(0) => "0",
+                    count => a href=(urls.with("/dead-letters", &[("consumer", name)])) { (number_or_unknown(count)) },
+                }
+            }
+        }
+    }
+}
+
+/// Formats the number of messages per minute that one consumer handles, or that all consumers handle.
+fn handled(activity: Option<&[Activity]>, consumer: Option<&str>) -> String {
+    number_or_unknown(activity.map(|activity| curves::handled_per_minute(activity, consumer)))
+}
+
+fn number_or_unknown(count: Option<u64>) -> String {
+    count.map_or("?".to_owned(), number)
 }

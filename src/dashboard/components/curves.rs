@@ -1,4 +1,4 @@
-//! Curves of the last hour.
+//! Draws the curves of the last hour as SVG: the backlog, the handled messages, the failures and the new dead letters.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,100 +6,137 @@ use maud::{Markup, html};
 
 use crate::{
     admin::Activity,
-    dashboard::text::{number, time_of_day},
+    dashboard::text::{TimePrecision, number, time_of_day},
 };
 
 const MINUTES: usize = 60;
-/// The curves leave out the empty minutes at their beginning, but show at least so many.
+/// The index of the current minute in a [`Series`].
+const CURRENT_MINUTE: usize = MINUTES - 1;
+/// The fewest minutes that the curves show. Otherwise the curves leave out the empty minutes at their beginning.
 const MIN_MINUTES: usize = 10;
 
+/// One value per minute, the oldest first.
 type Series = [u64; MINUTES];
 
 struct Curve {
     name: &'static str,
-    /// The CSS class while the curve is not flat.
+    /// The CSS class that colours the curve, unless all of its values are zero.
     class: &'static str,
     values: Series,
-    /// The values before this minute are unknown.
+    /// The index of the first minute whose value is known. The curve begins there.
     known_from: usize,
-    /// The present size of a backlog. `None` for a rate.
+    /// The current size of a backlog, for the caption. `None` if the curve shows a rate.
     level: Option<String>,
 }
 
-/// The sum for one consumer, or for all.
+impl Curve {
+    const fn new(name: &'static str, class: &'static str, values: &Series) -> Self {
+        Self {
+            name,
+            class,
+            values: *values,
+            known_from: 0,
+            level: None,
+        }
+    }
+}
+
+/// Sums the `values` of one consumer, or of all consumers if `consumer` is `None`. The outbox is not included.
 fn series(
-    activity: &[Activity],
+    activities: &[Activity],
     consumer: Option<&str>,
     values: fn(&Activity) -> &[u64],
 ) -> Series {
     let mut sum = [0; MINUTES];
-    let of_consumers = activity.iter().filter(|it| it.consumer.is_some());
-    for it in of_consumers.filter(|it| consumer.is_none() || it.consumer.as_deref() == consumer) {
-        sum.iter_mut()
-            .zip(values(it))
-            .for_each(|(sum, value)| *sum += value);
+    for activity in activities {
+        if let Some(name) = &activity.consumer
+            && consumer.is_none_or(|wanted| wanted == name)
+        {
+            add(&mut sum, values(activity));
+        }
     }
     sum
 }
 
-pub(in crate::dashboard) fn handled_per_minute(
-    activity: &[Activity],
-    consumer: Option<&str>,
-) -> u64 {
-    series(activity, consumer, |it| &it.handled)[MINUTES - 1]
+fn add(sum: &mut Series, values: &[u64]) {
+    for (total, value) in sum.iter_mut().zip(values) {
+        *total += value;
+    }
 }
 
-/// The curves of one consumer, or of the service. `backlog` is the present one. `since` gets a vertical line.
+pub(in crate::dashboard) fn handled_per_minute(
+    activities: &[Activity],
+    consumer: Option<&str>,
+) -> u64 {
+    series(activities, consumer, |activity| &activity.handled)[CURRENT_MINUTE]
+}
+
+/// Returns the curve of the backlog, which ends with the `current` size. The service's backlog includes the outbox.
+fn backlog_curve(activities: &[Activity], consumer: Option<&str>, current: Option<u64>) -> Curve {
+    let mut pending = series(activities, consumer, |activity| &activity.pending);
+    if consumer.is_none() {
+        for outbox in activities
+            .iter()
+            .filter(|activity| activity.consumer.is_none())
+        {
+            add(&mut pending, &outbox.pending);
+        }
+    }
+    if let Some(current) = current {
+        pending[CURRENT_MINUTE] = current;
+    }
+    Curve {
+        level: Some(current.map_or("?".to_owned(), number)),
+        ..Curve::new("Backlog", "wait", &pending)
+    }
+}
+
+fn handled_curve(activities: &[Activity], consumer: Option<&str>) -> Curve {
+    let handled = series(activities, consumer, |activity| &activity.handled);
+    let mut curve = Curve::new("Handled", "", &handled);
+    // Only the latest inbox rows are counted. If the count has reached its limit, the first minute with a value may be
+    // incomplete, and the zeros before that minute do not mean that nothing was handled.
+    let of_all = series(activities, None, |activity| &activity.handled);
+    if of_all.iter().sum::<u64>() >= Activity::HANDLED_LIMIT {
+        curve.known_from = (first_nonzero(&of_all) + 1).min(CURRENT_MINUTE);
+    }
+    curve
+}
+
+/// Renders the curves of one consumer, or of the whole service if `consumer` is `None`. `backlog` is the current size
+/// of the backlog. `since` is the time at which the worst problem began, which a vertical line marks.
 pub(in crate::dashboard) fn section(
-    activity: &[Activity],
+    activities: &[Activity],
     consumer: Option<&str>,
     backlog: Option<u64>,
     since: Option<SystemTime>,
 ) -> Markup {
-    let curve = |name, class, values| Curve {
-        name,
-        class,
-        values,
-        known_from: 0,
-        level: None,
-    };
-    // The current minute is not over, so its count alone would look like a recovery.
-    let rate = |values| {
-        let mut rate = series(activity, consumer, values);
-        rate[MINUTES - 1] = rate[MINUTES - 1].max(rate[MINUTES - 2]);
+    // The current minute is not over, so its lower count of failures would look like a recovery. The current minute
+    // therefore shows at least the count of the previous minute.
+    let failure_rate = |values| {
+        let mut rate = series(activities, consumer, values);
+        rate[CURRENT_MINUTE] = rate[CURRENT_MINUTE].max(rate[CURRENT_MINUTE - 1]);
         rate
     };
-    let mut pending = series(activity, consumer, |it| &it.pending);
-    for outbox in activity
-        .iter()
-        .filter(|it| it.consumer.is_none() && consumer.is_none())
-    {
-        pending
-            .iter_mut()
-            .zip(&outbox.pending)
-            .for_each(|(sum, value)| *sum += value);
-    }
-    pending[MINUTES - 1] = backlog.unwrap_or(pending[MINUTES - 1]);
-    let all_handled = series(activity, None, |it| &it.handled);
-    let is_cut = all_handled.iter().sum::<u64>() >= Activity::HANDLED_LIMIT;
     let curves = [
-        Curve {
-            level: Some(backlog.map_or("?".to_owned(), number)),
-            ..curve("Backlog", "wait", pending)
-        },
-        Curve {
-            known_from: if is_cut {
-                (first_value(&all_handled) + 1).min(MINUTES - 1)
-            } else {
-                0
-            },
-            ..curve("Handled", "", series(activity, consumer, |it| &it.handled))
-        },
-        curve("Failed attempts", "wait", rate(|it| &it.failed)),
-        curve("New dead letters", "need", rate(|it| &it.dead)),
+        backlog_curve(activities, consumer, backlog),
+        handled_curve(activities, consumer),
+        Curve::new(
+            "Failed attempts",
+            "wait",
+            &failure_rate(|activity| &activity.failed),
+        ),
+        Curve::new(
+            "New dead letters",
+            "need",
+            &failure_rate(|activity| &activity.dead),
+        ),
     ];
-    let start = curves.iter().map(|curve| first_value(&curve.values)).min();
-    let start = start.unwrap_or_default().min(MINUTES - MIN_MINUTES);
+    let first_active = curves
+        .iter()
+        .map(|curve| first_nonzero(&curve.values))
+        .min();
+    let start = first_active.unwrap_or_default().min(MINUTES - MIN_MINUTES);
     html! {
         section #hour {
             h2 { @if start == 0 { "The last hour" } @else { "The last " (MINUTES - start) " minutes" } }
@@ -108,17 +145,21 @@ pub(in crate::dashboard) fn section(
     }
 }
 
-fn first_value(values: &Series) -> usize {
+/// Returns the index of the first minute with a value above zero, or [`MINUTES`] if there is none.
+fn first_nonzero(values: &Series) -> usize {
     values
         .iter()
         .position(|value| *value > 0)
         .unwrap_or(MINUTES)
 }
 
+/// Draws one curve from the minute `start` to the current minute. One unit on the x-axis is one minute.
 fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
-    let (width, first) = (MINUTES - 1 - start, curve.known_from.max(start));
+    let width = CURRENT_MINUTE - start;
+    let first = curve.known_from.max(start);
     let values = &curve.values[first..];
     let most = values.iter().copied().max().unwrap_or_default();
+    // The plot is 40 units high, and its y-axis points down. The highest value stays 4 units below the top.
     let point = |(x, value): (usize, &u64)| {
         let y = 40.0 - *value as f64 * 36.0 / most.max(1) as f64;
         format!("{x} {y:.1}")
@@ -127,9 +168,11 @@ fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
     let line = format!("M{}", points.join(" "));
     let now = SystemTime::now();
     let began = now - Duration::from_mins(width as u64);
-    let since =
-        since.and_then(|at| Some((at, at.duration_since(began).ok()?.as_secs_f64() / 60.0)));
-    let last = number(curve.values[MINUTES - 1]);
+    let since_x = since
+        .and_then(|at| at.duration_since(began).ok())
+        .map(|offset| offset.as_secs_f64() / 60.0);
+    let last = number(curve.values[CURRENT_MINUTE]);
+    let axis_label = |at| time_of_day(at, TimePrecision::Minute);
     html! {
         figure class=(if most > 0 { curve.class } else { "" }) {
             figcaption {
@@ -140,17 +183,19 @@ fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
             svg.plot viewBox={ "0 0 " (width) " 40" } preserveAspectRatio="none" role="img"
                 aria-label={ (number(values[0])) " at first, at most " (number(most)) ", " (last) " now" } {
                 path.area d={ (line) " " (width) " 40 " (first - start) " 40Z" } {}
-                @if let Some((_, x)) = since { path.since d=(format!("M{x:.1} 0V40")) {} }
+                @if let Some(x) = since_x { path.since d=(format!("M{x:.1} 0V40")) {} }
                 path.line d=(line) {}
             }
             svg.axis aria-hidden="true" {
-                text y="13" { (time_of_day(began, 5)) }
-                @if let Some((at, x)) = since {
+                text y="13" { (axis_label(began)) }
+                @if let Some((at, x)) = since.zip(since_x) {
                     @let percent = x * 100.0 / width as f64;
-                    // Nearer to an end, the labels would overlap.
-                    @if (33.0..67.0).contains(&percent) { text x=(format!("{percent:.0}%")) y="13" text-anchor="middle" { (time_of_day(at, 5)) } }
+                    // Outside the middle third, this label could overlap the label at an end of the axis.
+                    @if (33.0..67.0).contains(&percent) {
+                        text x=(format!("{percent:.0}%")) y="13" text-anchor="middle" { (axis_label(at)) }
+                    }
                 }
-                text x="100%" y="13" text-anchor="end" { (time_of_day(now, 5)) }
+                text x="100%" y="13" text-anchor="end" { (axis_label(now)) }
             }
         }
     }

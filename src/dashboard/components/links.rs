@@ -1,4 +1,4 @@
-//! Links between pages.
+//! Builds the links between pages. The functions named `to_…` return an address, and the others render HTML.
 
 use maud::{Markup, html};
 use uuid::Uuid;
@@ -24,7 +24,7 @@ pub(in crate::dashboard) fn to_view(urls: &Urls, view: &View) -> String {
     }
 }
 
-/// An empty `consumer` means all.
+/// Returns the address of the list of messages in `state`. If `consumer` is empty, the list is not filtered.
 pub(in crate::dashboard) fn to_messages(
     urls: &Urls,
     state: MessageState,
@@ -36,7 +36,7 @@ pub(in crate::dashboard) fn to_messages(
     )
 }
 
-/// The name of a consumer as a link. `None` is the outbox.
+/// Renders the name of a consumer as a link to its page. For `None`, renders the words "the outbox".
 pub(in crate::dashboard) fn consumer(urls: &Urls, name: Option<&str>) -> Markup {
     html! {
         @match name {
@@ -54,7 +54,7 @@ pub(in crate::dashboard) fn message(urls: &Urls, id: &MessageRef) -> Markup {
     html! { a href=(urls.with("/message", &[("id", &id.to_string())])) { (short_id(&shown)) } }
 }
 
-/// A table cell that names a message.
+/// Renders a table cell with a link to a message, and the message's event type below the link.
 pub(in crate::dashboard) fn message_cell(
     urls: &Urls,
     id: &MessageRef,
@@ -67,11 +67,21 @@ pub(in crate::dashboard) fn by_uuid(urls: &Urls, id: Uuid) -> Markup {
     message(urls, &id.into())
 }
 
-/// The links between the listings of one section: their addresses, their names, and whether they are the current page.
-pub(in crate::dashboard) fn tabs(tabs: &[(String, String, bool)]) -> Markup {
+/// The link to one of several related listings.
+pub(in crate::dashboard) struct Tab {
+    pub(in crate::dashboard) address: String,
+    pub(in crate::dashboard) name: String,
+    pub(in crate::dashboard) is_current: bool,
+}
+
+pub(in crate::dashboard) fn tabs(tabs: &[Tab]) -> Markup {
     html! {
         nav.tabs aria-label="Listings" {
-            ul { @for (address, name, is_current) in tabs { li { a href=(address) aria-current=[is_current.then_some("page")] { (name) } } } }
+            ul {
+                @for tab in tabs {
+                    li { a href=(tab.address) aria-current=[tab.is_current.then_some("page")] { (tab.name) } }
+                }
+            }
         }
     }
 }
@@ -82,5 +92,9 @@ pub(in crate::dashboard) fn dead_letter_tabs(urls: &Urls, current: &str) -> Mark
         ("/dead-letter-list", "One by one"),
         ("/discarded", "Discarded"),
     ];
-    tabs(&pages.map(|(path, name)| (urls.to(path), name.to_owned(), path == current)))
+    tabs(&pages.map(|(path, name)| Tab {
+        address: urls.to(path),
+        name: name.to_owned(),
+        is_current: path == current,
+    }))
 }

@@ -1,10 +1,15 @@
-//! The path of an event. The upper line leads to the handled messages, and the branches to held events and dead letters.
+//! Draws the path of an event as a row of stations, each with its current number of messages.
+//!
+//! ```text
+//! Outbox ──────────► Relay ──────────► Broker ──► Consumers ──────────► Handled
+//!   └─► Held           └─► Dead in the outbox       └─► Dead in consumers
+//! ```
 
 use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::{curves, links, problems, totals};
+use super::{curves, links, mark::Mark, problems, totals};
 use crate::{
     admin::{Activity, Component, HeldReason, MessageState, Overview},
     dashboard::{
@@ -14,24 +19,34 @@ use crate::{
     health::{Problem, ProblemKind},
 };
 
+/// One place on the path, such as the outbox or the relay.
 #[derive(Default)]
-struct Station<'a> {
+struct Station {
+    /// The CSS classes that give the station's line its shape and its colour.
     class: String,
-    mark: &'a str,
-    name: &'a str,
+    mark: Mark,
+    name: &'static str,
     link: Option<String>,
     value: String,
     note: String,
-    /// The messages per minute that leave it.
+    /// The number of messages that leave the station per minute.
     rate: Option<u64>,
 }
 
-impl Station<'_> {
+impl Station {
     fn render(&self) -> Markup {
         html! {
             li class=(self.class) {
-                p.rail { i class=(self.mark) {} @if let Some(rate) = self.rate { span { (number(rate)) " per minute" } } }
-                h3 { @match &self.link { Some(link) => a href=(link) { (self.name) }, None => (self.name) } }
+                p.rail {
+                    i class=(self.mark) {}
+                    @if let Some(rate) = self.rate { span { (number(rate)) " per minute" } }
+                }
+                h3 {
+                    @match &self.link {
+                        Some(link) => a href=(link) { (self.name) },
+                        None => (self.name),
+                    }
+                }
                 p { b { (self.value) } }
                 @if !self.note.is_empty() { p.soft { (self.note) } }
             }
@@ -39,53 +54,58 @@ impl Station<'_> {
     }
 }
 
-/// The CSS class that colours a branch with `count` messages.
-fn tone(count: Option<u64>, class: &str) -> &str {
-    if count.unwrap_or_default() == 0 {
-        "zero"
-    } else {
-        class
+/// The urgency of the messages on a branch below the main line. The urgency decides the branch's colour.
+#[derive(Clone, Copy)]
+enum Urgency {
+    /// The branch has no messages, or only scheduled events.
+    Idle,
+    /// The branch has events that are retrying or blocked.
+    Waiting,
+    /// The branch has dead letters.
+    NeedsOperator,
+}
+
+impl Urgency {
+    fn of_dead_letters(count: Option<u64>) -> Self {
+        match count {
+            None | Some(0) => Self::Idle,
+            Some(_) => Self::NeedsOperator,
+        }
+    }
+
+    /// Returns the CSS classes of the station on the main line at which the branch begins.
+    fn fork_class(self) -> String {
+        let colour = match self {
+            Self::Idle => "idle",
+            Self::Waiting => "wait",
+            Self::NeedsOperator => "need",
+        };
+        format!("split {colour}")
+    }
+
+    /// Returns the CSS classes of the station on the branch. `shape` has the classes for the station's layout.
+    fn branch_class(self, shape: &str) -> String {
+        let colour = match self {
+            Self::Idle => "zero",
+            Self::Waiting => "wait",
+            Self::NeedsOperator => "need",
+        };
+        format!("side {shape} {colour}")
+    }
+
+    const fn mark(self) -> Mark {
+        match self {
+            Self::Idle => Mark::Neutral,
+            Self::Waiting => Mark::Late,
+            Self::NeedsOperator => Mark::Dead,
+        }
     }
 }
 
-/// A station on the lower line.
-fn branch<'a>(
-    name: &'a str,
-    shape: &str,
+/// The number of held events in one state. The number is `None` if the outbox could not be read.
+struct HeldCount {
+    state: MessageState,
     count: Option<u64>,
-    class: &str,
-    link: String,
-) -> Station<'a> {
-    let tone = tone(count, class);
-    Station {
-        class: format!("side {shape} {tone}"),
-        mark: match tone {
-            "need" => "mark dead",
-            "wait" => "mark late",
-            _ => "mark none",
-        },
-        name,
-        link: Some(link),
-        value: capped(count),
-        ..Station::default()
-    }
-}
-
-/// The mark of the worst problem at a station.
-fn mark(overview: &Overview, is_known: bool, is_here: fn(&Problem) -> bool) -> &'static str {
-    match overview.problems.iter().find(|problem| is_here(problem)) {
-        Some(problem) => problems::mark(problem),
-        None if is_known => "mark",
-        None => "mark none",
-    }
-}
-
-fn waiting(count: Option<u64>, oldest: Option<Duration>) -> String {
-    match (count, oldest) {
-        (None, _) => "unknown".to_owned(),
-        (_, Some(age)) if age.as_secs() > 0 => format!("waiting, {} at most", rough(age)),
-        _ => "waiting".to_owned(),
-    }
 }
 
 pub(in crate::dashboard) fn section(
@@ -93,97 +113,18 @@ pub(in crate::dashboard) fn section(
     overview: &Overview,
     activity: Option<&[Activity]>,
 ) -> Markup {
-    let backlogs = || overview.targets.iter().map(|target| &target.backlog);
-    let (outbox, refused) = (
-        totals::outbox(overview),
-        totals::held(overview, HeldReason::Dead),
-    );
-    let published = outbox.map(|_| {
-        backlogs()
-            .flat_map(|it| &it.relay)
-            .map(|it| u64::from(it.per_minute))
-            .sum()
-    });
-    let handled = activity.map(|activity| curves::handled_per_minute(activity, None));
-    let (backlog, held) = (totals::all_backlogs(overview), held(urls, overview));
-    let oldest = overview
-        .consumers
-        .iter()
-        .filter_map(|it| it.progress.as_ref()?.oldest)
-        .max();
-    let dead_letters = || urls.to("/dead-letters");
+    let held_counts = held_counts(overview);
+    let dead_in_outbox = totals::held(overview, HeldReason::Dead);
+    let dead_in_consumers = overview.dead_messages;
     let stations = [
-        Station {
-            class: format!(
-                "split {}",
-                if held.mark == "mark late" {
-                    "wait"
-                } else {
-                    "idle"
-                }
-            ),
-            mark: mark(overview, outbox.is_some(), |it| {
-                it.component().is_none()
-                    && matches!(
-                        it.kind(),
-                        ProblemKind::Database
-                            | ProblemKind::DatabaseWait
-                            | ProblemKind::OperationFailing
-                    )
-            }),
-            name: "Outbox",
-            value: capped(outbox),
-            note: waiting(outbox, backlogs().filter_map(|it| it.oldest_age).max()),
-            ..Station::default()
-        },
-        held,
-        Station {
-            class: format!("split {}", tone(refused, "need").replace("zero", "idle")),
-            rate: published,
-            link: Some(urls.to("/processes")),
-            ..relay(overview)
-        },
-        branch(
-            "Dead in the outbox",
-            "wide end",
-            refused,
-            "need",
-            dead_letters(),
-        ),
+        outbox(overview, held_urgency(&held_counts)),
+        held(urls, &held_counts),
+        relay(urls, overview, Urgency::of_dead_letters(dead_in_outbox)),
+        dead_letters(urls, "Dead in the outbox", "wide end", dead_in_outbox),
         broker(overview),
-        Station {
-            class: format!(
-                "split {}",
-                tone(overview.dead_messages, "need").replace("zero", "idle")
-            ),
-            mark: mark(overview, backlog.is_some(), |it| {
-                matches!(it.component(), Some(Component::Consumer(_)))
-            }),
-            name: "Consumers",
-            link: Some(urls.to("/consumers")),
-            value: backlog.map_or("?".to_owned(), number),
-            note: waiting(backlog, oldest),
-            rate: None,
-        },
-        branch(
-            "Dead in consumers",
-            "end",
-            overview.dead_messages,
-            "need",
-            dead_letters(),
-        ),
-        Station {
-            class: "end".to_owned(),
-            mark: if handled.is_some() {
-                "mark"
-            } else {
-                "mark none"
-            },
-            name: "Handled",
-            value: handled.map_or("?".to_owned(), number),
-            note: "in the last minute".to_owned(),
-            ..Station::default()
-        },
+        consumers(urls, overview, Urgency::of_dead_letters(dead_in_consumers)),
+        dead_letters(urls, "Dead in consumers", "end", dead_in_consumers),
+        handled(activity),
     ];
     html! {
         section #path {
@@ -193,44 +134,78 @@ pub(in crate::dashboard) fn section(
     }
 }
 
-fn held(urls: &Urls, overview: &Overview) -> Station<'static> {
-    let counts = [
-        (MessageState::Retrying, HeldReason::Retrying),
-        (MessageState::Blocked, HeldReason::Blocked),
-        (MessageState::Scheduled, HeldReason::Scheduled),
-    ];
-    let counts = counts.map(|(state, reason)| (state, totals::held(overview, reason)));
-    let present = || {
-        counts
-            .iter()
-            .filter(|(_, count)| count.unwrap_or_default() > 0)
+fn outbox(overview: &Overview, branch: Urgency) -> Station {
+    let pending = totals::outbox(overview);
+    let oldest = overview
+        .targets
+        .iter()
+        .filter_map(|target| target.backlog.oldest_age)
+        .max();
+    let is_about_database = |problem: &Problem| {
+        problem.component().is_none()
+            && matches!(
+                problem.kind(),
+                ProblemKind::Database | ProblemKind::DatabaseWait | ProblemKind::OperationFailing
+            )
     };
-    let notes: Vec<_> = present()
-        .map(|(state, count)| format!("{} {state}", capped(*count)))
-        .collect();
-    let first = present()
-        .next()
-        .map_or(MessageState::Scheduled, |(state, _)| *state);
-    // A scheduled event is not late.
-    let class = if first == MessageState::Scheduled {
-        "zero"
-    } else {
-        "wait"
-    };
-    let all = counts.iter().map(|(_, count)| *count).sum();
     Station {
-        note: notes.join(", "),
-        ..branch(
-            "Held in the outbox",
-            "end",
-            all,
-            class,
-            links::to_messages(urls, first, ""),
-        )
+        class: branch.fork_class(),
+        mark: problem_mark(overview, is_about_database).unwrap_or(healthy_if_known(pending)),
+        name: "Outbox",
+        value: capped(pending),
+        note: backlog_note(pending, oldest),
+        ..Station::default()
     }
 }
 
-fn relay(overview: &Overview) -> Station<'static> {
+/// Counts the held events by state, the most urgent state first.
+fn held_counts(overview: &Overview) -> [HeldCount; 3] {
+    let count = |state, reason| HeldCount {
+        state,
+        count: totals::held(overview, reason),
+    };
+    [
+        count(MessageState::Retrying, HeldReason::Retrying),
+        count(MessageState::Blocked, HeldReason::Blocked),
+        count(MessageState::Scheduled, HeldReason::Scheduled),
+    ]
+}
+
+fn non_empty(counts: &[HeldCount]) -> impl Iterator<Item = &HeldCount> {
+    counts
+        .iter()
+        .filter(|held| held.count.unwrap_or_default() > 0)
+}
+
+fn held_urgency(counts: &[HeldCount]) -> Urgency {
+    // A scheduled event waits on purpose, so it is no reason for a warning.
+    if non_empty(counts).all(|held| held.state == MessageState::Scheduled) {
+        Urgency::Idle
+    } else {
+        Urgency::Waiting
+    }
+}
+
+fn held(urls: &Urls, counts: &[HeldCount]) -> Station {
+    let urgency = held_urgency(counts);
+    let most_urgent = non_empty(counts)
+        .next()
+        .map_or(MessageState::Scheduled, |held| held.state);
+    let notes: Vec<_> = non_empty(counts)
+        .map(|held| format!("{} {}", capped(held.count), held.state))
+        .collect();
+    Station {
+        class: urgency.branch_class("end"),
+        mark: urgency.mark(),
+        name: "Held in the outbox",
+        link: Some(links::to_messages(urls, most_urgent, "")),
+        value: capped(counts.iter().map(|held| held.count).sum()),
+        note: notes.join(", "),
+        rate: None,
+    }
+}
+
+fn relay(urls: &Urls, overview: &Overview, branch: Urgency) -> Station {
     let target = overview.targets.first();
     let (value, note) = match target {
         None => ("?", "unknown".to_owned()),
@@ -240,41 +215,114 @@ fn relay(overview: &Overview) -> Station<'static> {
             None => ("None", "no process is the leader".to_owned()),
         },
     };
+    let published_per_minute = overview
+        .targets
+        .iter()
+        .flat_map(|target| &target.backlog.relay)
+        .map(|leader| u64::from(leader.per_minute))
+        .sum();
+    let is_about_relay =
+        |problem: &Problem| matches!(problem.component(), Some(Component::Relay(_)));
     Station {
-        mark: mark(overview, target.is_some(), |it| {
-            matches!(it.component(), Some(Component::Relay(_)))
-        }),
+        class: branch.fork_class(),
+        mark: problem_mark(overview, is_about_relay).unwrap_or(healthy_if_known(target)),
         name: "Relay",
+        link: Some(urls.to("/processes")),
         value: value.to_owned(),
         note,
+        rate: target.is_some().then_some(published_per_minute),
+    }
+}
+
+fn dead_letters(urls: &Urls, name: &'static str, shape: &str, count: Option<u64>) -> Station {
+    let urgency = Urgency::of_dead_letters(count);
+    Station {
+        class: urgency.branch_class(shape),
+        mark: urgency.mark(),
+        name,
+        link: Some(urls.to("/dead-letters")),
+        value: capped(count),
         ..Station::default()
     }
 }
 
-fn broker(overview: &Overview) -> Station<'static> {
-    let is_down = |problem: &Problem| problem.kind() == ProblemKind::Broker;
-    // A tool can lack a connection to the broker. It then knows only what the processes report.
-    let is_doubted = |it: &Problem| {
-        it.kind() == ProblemKind::Unknown
-            || it.kind() == ProblemKind::OperationFailing && it.component().is_some()
+fn broker(overview: &Overview) -> Station {
+    // The dashboard may have no connection to the broker, and then knows only what the processes report. The failing
+    // operation of a relay or a consumer can mean that the broker is down, so the station does not claim "Up".
+    let may_hide_outage = |problem: &Problem| {
+        problem.kind() == ProblemKind::Unknown
+            || (problem.kind() == ProblemKind::OperationFailing && problem.component().is_some())
     };
-    let is_known = !overview.targets.is_empty() && !overview.problems.iter().any(is_doubted);
-    let value = if overview.problems.iter().any(is_down) {
-        "Error"
-    } else if is_known {
-        "Up"
-    } else {
-        "?"
-    };
+    let is_known = !overview.targets.is_empty() && !overview.problems.iter().any(may_hide_outage);
+    let (mark, value) =
+        match problem_mark(overview, |problem| problem.kind() == ProblemKind::Broker) {
+            Some(mark) => (mark, "Error"),
+            None if is_known => (Mark::Healthy, "Up"),
+            None => (Mark::Neutral, "?"),
+        };
     Station {
-        mark: mark(overview, is_known, is_down),
+        mark,
         name: "Broker",
         value: value.to_owned(),
         note: overview
             .broker
             .as_ref()
-            .map(|it| it.kind.clone())
+            .map(|broker| broker.kind.clone())
             .unwrap_or_default(),
         ..Station::default()
+    }
+}
+
+fn consumers(urls: &Urls, overview: &Overview, branch: Urgency) -> Station {
+    let backlog = totals::all_backlogs(overview);
+    let oldest = overview
+        .consumers
+        .iter()
+        .filter_map(|consumer| consumer.progress.as_ref()?.oldest)
+        .max();
+    let is_about_consumer =
+        |problem: &Problem| matches!(problem.component(), Some(Component::Consumer(_)));
+    Station {
+        class: branch.fork_class(),
+        mark: problem_mark(overview, is_about_consumer).unwrap_or(healthy_if_known(backlog)),
+        name: "Consumers",
+        link: Some(urls.to("/consumers")),
+        value: backlog.map_or("?".to_owned(), number),
+        note: backlog_note(backlog, oldest),
+        rate: None,
+    }
+}
+
+fn handled(activity: Option<&[Activity]>) -> Station {
+    let count = activity.map(|activity| curves::handled_per_minute(activity, None));
+    Station {
+        class: "end".to_owned(),
+        mark: healthy_if_known(count),
+        name: "Handled",
+        value: count.map_or("?".to_owned(), number),
+        note: "in the last minute".to_owned(),
+        ..Station::default()
+    }
+}
+
+/// Returns the mark of the worst problem that concerns a station. The overview lists the worst problem first.
+fn problem_mark(overview: &Overview, concerns_station: fn(&Problem) -> bool) -> Option<Mark> {
+    let worst = overview
+        .problems
+        .iter()
+        .find(|problem| concerns_station(problem))?;
+    Some(problems::mark(worst))
+}
+
+/// Returns the mark of a station without a problem. The station is shown as healthy only if its `data` could be read.
+fn healthy_if_known<T>(data: Option<T>) -> Mark {
+    data.map_or(Mark::Neutral, |_| Mark::Healthy)
+}
+
+fn backlog_note(count: Option<u64>, oldest: Option<Duration>) -> String {
+    match (count, oldest) {
+        (None, _) => "unknown".to_owned(),
+        (_, Some(age)) if age.as_secs() > 0 => format!("waiting, {} at most", rough(age)),
+        _ => "waiting".to_owned(),
     }
 }

@@ -1,8 +1,8 @@
-//! Problems, each with its advice and its button.
+//! Renders the problems of the health report, each with its advice and the button that follows the advice.
 
 use maud::{Markup, html};
 
-use super::{buttons::button, links};
+use super::{buttons::button, links, mark::Mark};
 use crate::{
     admin::{Action, Advice, Component, Step, View},
     dashboard::{
@@ -13,20 +13,20 @@ use crate::{
     health::{Problem, ProblemKind, Severity},
 };
 
-/// A longer headline gets a smaller font.
+/// The length in bytes above which a headline gets a smaller font.
 const LONG_HEADLINE: usize = 56;
 
-pub(in crate::dashboard) const fn mark(problem: &Problem) -> &'static str {
+pub(in crate::dashboard) const fn mark(problem: &Problem) -> Mark {
     match (problem.kind(), problem.severity()) {
-        (ProblemKind::Paused, _) => "mark paused",
-        (ProblemKind::Unknown, _) => "mark none",
-        (_, Severity::Critical) => "mark dead",
-        (_, Severity::Error) => "mark stuck",
-        _ => "mark late",
+        (ProblemKind::Paused, _) => Mark::Paused,
+        (ProblemKind::Unknown, _) => Mark::Neutral,
+        (_, Severity::Critical) => Mark::Dead,
+        (_, Severity::Error) => Mark::Stuck,
+        _ => Mark::Late,
     }
 }
 
-/// The summary, beginning with the consumer's name or a capital letter.
+/// Returns the problem's summary as a sentence, which begins with the consumer's name or with a capital letter.
 fn sentence(problem: &Problem) -> String {
     let summary = problem.summary();
     summary
@@ -34,17 +34,20 @@ fn sentence(problem: &Problem) -> String {
         .map_or_else(|| capitalized(summary), str::to_owned)
 }
 
+/// Returns the problem's summary as plain text, without backticks.
 pub(in crate::dashboard) fn title(problem: &Problem) -> String {
     sentence(problem).replace('`', "")
 }
 
+/// Renders the problem's mark and summary. The name of the problem's consumer becomes a link.
 fn headline(urls: &Urls, problem: &Problem) -> Markup {
     let component = problem.component();
+    let is_consumer_name =
+        |part: &str| matches!(&component, Some(Component::Consumer(name)) if name == part);
     html! {
         i class=(mark(problem)) {} " "
         @for part in sentence(problem).split('`') {
-            @if matches!(&component, Some(Component::Consumer(name)) if name == part) { (links::consumer(urls, Some(part))) }
-            @else { (part) }
+            @if is_consumer_name(part) { (links::consumer(urls, Some(part))) } @else { (part) }
         }
     }
 }
@@ -65,7 +68,7 @@ fn since(problem: &Problem) -> Markup {
     html! { @if let Some(at) = problem.since() { "It began " (ago(at)) ". " } }
 }
 
-/// The button or the link of a problem's advice.
+/// Renders the button or the link with which the operator follows a problem's advice.
 pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Markup {
     match Advice::of(problem).step {
         Step::Apply(action) => button(user, &action, &label(&action)),
@@ -80,12 +83,13 @@ pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Mar
             };
             html! { p { a.button href=(links::to_view(&user.urls, &view)) { (label) } } }
         }
-        // The service's database user often may not change tables.
+        // The dashboard has no button for a migration, because the service's database user often may not change tables.
         Step::Migrate => html! { p { "Run " code { "outbox migrate" } "." } },
         _ => html! {},
     }
 }
 
+/// Returns the text of the button for an action.
 pub(in crate::dashboard) fn label(action: &Action) -> String {
     match action {
         Action::Pause(Component::Consumer(name)) => format!("Pause {name}"),
@@ -99,7 +103,8 @@ pub(in crate::dashboard) fn label(action: &Action) -> String {
     }
 }
 
-/// The worst problem with the first thing to do, and the others below it. `facts` are sentences about the worst one.
+/// Renders the worst problem as the headline with its advice, and the other problems below it. `facts` are further
+/// sentences about the worst problem.
 pub(in crate::dashboard) fn list(
     user: &Authenticated,
     worst: &Problem,
@@ -123,7 +128,7 @@ pub(in crate::dashboard) fn list(
             @for problem in others {
                 li {
                     h2 { (headline(&user.urls, problem)) }
-                    // One error often causes several problems.
+                    // One error often causes several problems, so the error of the worst problem is not repeated.
                     @if problem.error() != worst.error() { (error(problem)) }
                     p { (since(problem)) b { (heading(problem)) ": " } (prose(&Advice::of(problem).text)) }
                     (step(user, problem))

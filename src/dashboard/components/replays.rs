@@ -1,4 +1,4 @@
-//! The progress of replays.
+//! Renders the progress of replays, each as a bar with its rate and its remaining time.
 
 use std::time::Duration;
 
@@ -13,11 +13,12 @@ use crate::{
     },
 };
 
-/// How long an ended replay stays on the pages.
+/// The time for which the pages show a replay after it has finished.
 const SHOWN_WHEN_DONE: Duration = Duration::from_mins(10);
+/// The time for which the pages show a replay after it was stopped before its end.
 const SHOWN_WHEN_STOPPED: Duration = Duration::from_hours(24);
-/// A running replay that is idle for longer has no process.
-const STALLED: Duration = Duration::from_secs(45);
+/// The idle time after which a running replay is shown as making no progress, for example because no process runs it.
+const STALLED_AFTER: Duration = Duration::from_secs(45);
 
 pub(in crate::dashboard) fn recent(user: &Authenticated, replays: &[Replay]) -> Markup {
     let is_recent = |replay: &&Replay| match replay.state {
@@ -54,13 +55,21 @@ pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> M
                     _ => "Done.",
                 }
             }
-            @if replay.state == ReplayState::Running { (button(user, &Action::StopReplay(replay.id), "Stop the replay")) }
+            @if replay.state == ReplayState::Running {
+                (button(user, &Action::StopReplay(replay.id), "Stop the replay"))
+            }
         }
     }
 }
 
-/// The measured rate, not the allowed one.
+/// Describes the rate that a running replay has reached so far, and estimates the remaining time from that rate.
 fn pace(replay: &Replay) -> String {
+    if replay.idle > STALLED_AFTER {
+        return format!("No progress for {}.", rough(replay.idle));
+    }
+    if replay.position() == 0 {
+        return "It is starting.".to_owned();
+    }
     let seconds = replay
         .started_at
         .elapsed()
@@ -68,13 +77,10 @@ fn pace(replay: &Replay) -> String {
         .as_secs()
         .max(1);
     let left = replay.planned.saturating_sub(replay.position());
-    match (left * seconds).checked_div(replay.position()) {
-        _ if replay.idle > STALLED => format!("No progress for {}.", rough(replay.idle)),
-        Some(time) => format!(
-            "{} per minute since its start, about {} to go.",
-            number(replay.position() * 60 / seconds),
-            rough(Duration::from_secs(time))
-        ),
-        _ => "It is starting.".to_owned(),
-    }
+    let time_left = Duration::from_secs(left * seconds / replay.position());
+    format!(
+        "{} per minute since its start, about {} to go.",
+        number(replay.position() * 60 / seconds),
+        rough(time_left)
+    )
 }

@@ -1,4 +1,4 @@
-//! Dead letters by cause.
+//! Shows the dead letters grouped by their cause, with buttons that replay or discard a whole group.
 
 use axum::{extract::Query, response::Response};
 use maud::{Markup, html};
@@ -21,40 +21,54 @@ use crate::{
 const MAX_CAUSES: usize = 100;
 
 #[derive(Deserialize)]
-pub(in crate::dashboard) struct Params {
-    /// Reads all dead letters, however long that takes.
+pub(in crate::dashboard) struct CausesQuery {
+    /// The link "Count all" sets this parameter. The page then reads all dead letters, however long that takes.
     #[serde(default)]
     all: bool,
+}
+
+/// The part of the dead letters that the page has read.
+#[derive(Clone, Copy, PartialEq)]
+enum CountedLetters {
+    All,
+    /// There are too many dead letters to read them with each reload, so the page has read only recent ones.
+    Recent,
 }
 
 pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
     Query(filter): Query<Filter>,
-    Query(params): Query<Params>,
+    Query(query): Query<CausesQuery>,
 ) -> Response {
-    frame
-        .show(load(&app.admin, &frame, &filter, params.all))
-        .await
+    frame.show(load(&app.admin, &frame, &filter, &query)).await
 }
 
 async fn load(
     admin: &Admin,
     frame: &Frame,
     filter: &Filter,
-    all: bool,
+    query: &CausesQuery,
 ) -> Result<Page, AdminError> {
-    let is_partial = !all && totals::dead_letters(&frame.overview) >= Some(Backlog::COUNT_LIMIT);
-    let causes = match is_partial {
-        true => {
+    let is_too_many =
+        totals::dead_letters(&frame.overview).is_some_and(|count| count >= Backlog::COUNT_LIMIT);
+    let counted_letters = if is_too_many && !query.all {
+        CountedLetters::Recent
+    } else {
+        CountedLetters::All
+    };
+    let causes = match counted_letters {
+        CountedLetters::All => admin.causes(&filter.to_admin()).await?,
+        CountedLetters::Recent => {
             admin
                 .latest_causes(&filter.to_admin(), Backlog::COUNT_LIMIT)
                 .await?
         }
-        false => admin.causes(&filter.to_admin()).await?,
     };
-    let page = page(frame, filter, &causes, &admin.replays().await?, is_partial);
-    Ok(if all { page.snapshot() } else { page })
+    let replays = admin.replays().await?;
+    let page = page(frame, filter, &causes, &replays, counted_letters);
+    // Reading all dead letters can take long, so that page is not reloaded periodically.
+    Ok(if query.all { page.snapshot() } else { page })
 }
 
 fn page(
@@ -62,11 +76,12 @@ fn page(
     filter: &Filter,
     causes: &[DeadLetterCause],
     replays: &[Replay],
-    is_partial: bool,
+    counted_letters: CountedLetters,
 ) -> Page {
-    let (urls, count) = (frame.urls(), causes.iter().map(|cause| cause.count).sum());
+    let urls = frame.urls();
+    let count = causes.iter().map(|cause| cause.count).sum();
     let title = match causes.len() as u64 {
-        _ if is_partial => format!(
+        _ if counted_letters == CountedLetters::Recent => format!(
             "{} dead letters",
             capped(totals::dead_letters(&frame.overview))
         ),
@@ -88,7 +103,7 @@ fn page(
                 "Each is a message that could not be published or handled. It stays here until you replay or discard it. "
                 @if !filter.is_empty() { "This list is filtered. " a href=(urls.to("/dead-letters")) { "Show all" } }
             }
-            @if is_partial {
+            @if counted_letters == CountedLetters::Recent {
                 p {
                     b { "This page counts only " (number(count)) " recent ones. " }
                     "The buttons of a cause include its older dead letters, and their question has the exact number. "
@@ -100,13 +115,16 @@ fn page(
         }
         (replays::recent(&frame.user, replays))
         ol #causes.causes { @for cause in causes.iter().take(MAX_CAUSES) { (item(frame, filter, cause)) } }
-        @if causes.len() > MAX_CAUSES { p { "These are the " (MAX_CAUSES) " most frequent causes. Use the filter to see others." } }
+        @if causes.len() > MAX_CAUSES {
+            p { "These are the " (MAX_CAUSES) " most frequent causes. Use the filter to see others." }
+        }
     };
     Page::new(Section::DeadLetters, title, main)
 }
 
 fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
-    let (user, urls) = (&frame.user, frame.urls());
+    let user = &frame.user;
+    let urls = frame.urls();
     let mut selection = filter.to_admin();
     selection.cause = Some(cause.id.clone());
     selection.after = None;
@@ -120,11 +138,15 @@ fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
             div {
                 h2 { code { (cause.error) } }
                 p { (explanation(frame, cause)) }
-                @if let Some(problem) = obstacle { p { b { "Not yet: " } (problems::title(problem)) ", so a replay would not help now." } }
+                @if let Some(problem) = obstacle {
+                    p { b { "Not yet: " } (problems::title(problem)) ", so a replay would not help now." }
+                }
                 @if !cause.variants.is_empty() {
                     details {
                         summary { "The most frequent variants" }
-                        ul.variants { @for (error, count) in &cause.variants { li { b { (number(*count)) } code { (error) } } } }
+                        ul.variants {
+                            @for (error, count) in &cause.variants { li { b { (number(*count)) } code { (error) } } }
+                        }
                     }
                 }
                 div.acts {
@@ -144,7 +166,9 @@ fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
     }
 }
 
+/// Renders a sentence that says who gave up on which events, and why.
 fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Markup {
+    const UNKNOWN_REASON: &str = "could not handle";
     let verb = match &*cause.reason {
         "not-published" => "could not publish",
         "rejected" => "rejected",
@@ -154,16 +178,16 @@ fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Markup {
         "newer-version" => "does not know the version of",
         "crashed" => "crashed on",
         "operator" => "was told by an operator to stop retrying",
-        _ => "could not handle",
+        _ => UNKNOWN_REASON,
     };
     html! {
         @if cause.consumer.is_some() { (links::consumer(frame.urls(), cause.consumer.as_deref())) } @else { "The relay" }
         " " (verb) " each " @match &cause.event_type { Some(name) => code { (name) }, None => "message" }
-        @if verb == "could not handle" { ": " (cause.reason) }
+        @if verb == UNKNOWN_REASON { ": " (cause.reason) }
     }
 }
 
-/// The problem that would make replayed messages fail or wait.
+/// Returns the consumer's problem that would make replayed messages fail or wait.
 fn obstacle<'a>(frame: &'a Frame, cause: &DeadLetterCause) -> Option<&'a Problem> {
     let component = Component::Consumer(cause.consumer.clone()?);
     frame.overview.problems.iter().find(|problem| {

@@ -1,4 +1,4 @@
-//! One consumer: its state, its handlers and its last failures.
+//! Shows one consumer: its state, its handlers and its last failures.
 
 use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::{Markup, html};
@@ -10,7 +10,14 @@ use crate::{
         DeadLetterCause, MessageFilter, MessageState, PendingMessage, Step,
     },
     dashboard::{
-        components::{audit, buttons::button, consumers, curves, links, problems, totals},
+        components::{
+            audit,
+            buttons::button,
+            consumers, curves, links,
+            mark::{Mark, StateLabel},
+            problems, totals,
+            verdict::HealthVerdict,
+        },
         frame::{Frame, Page, Section},
         state::App,
         text::{ago, counted, due, rough, short_id},
@@ -21,19 +28,20 @@ use crate::{
 
 /// The number of the audit log's latest entries that are searched for this consumer.
 const SEARCHED_ENTRIES: u32 = 500;
+/// The most retrying messages, causes of dead letters, and entries of the audit log that the page lists.
 const ROWS: usize = 8;
 
 #[derive(Deserialize)]
-pub(in crate::dashboard) struct Params {
+pub(in crate::dashboard) struct ConsumerQuery {
     name: String,
 }
 
 pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
-    Query(params): Query<Params>,
+    Query(query): Query<ConsumerQuery>,
 ) -> Response {
-    frame.show(load(&app.admin, &frame, &params.name)).await
+    frame.show(load(&app.admin, &frame, &query.name)).await
 }
 
 async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminError> {
@@ -53,12 +61,12 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
     entries.truncate(ROWS);
 
     let problems: Vec<_> = frame.overview.problems_of(&component).collect();
-    let (title, verdict) = verdict(frame, consumer, &problems, causes.as_deref());
+    let verdict = verdict(frame, consumer, &problems, causes.as_deref());
     let since = problems.first().and_then(|problem| problem.since());
     let main = html! {
         section #verdict.verdict {
             p.count { "Consumer" }
-            (verdict)
+            (verdict.content)
             (controls(frame, consumer, &problems))
         }
         (curves::section(&activity, Some(name), totals::backlog(consumer), since))
@@ -66,7 +74,7 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
         (failures(frame.urls(), name, &retrying, causes.as_deref().unwrap_or_default()))
         (audit::table(&frame.user, "Changes by operators", &entries))
     };
-    Ok(Page::new(Section::Consumers, title, main))
+    Ok(Page::new(Section::Consumers, verdict.title, main))
 }
 
 fn verdict(
@@ -74,43 +82,41 @@ fn verdict(
     consumer: &ConsumerOverview,
     problems: &[&Problem],
     causes: Option<&[DeadLetterCause]>,
-) -> (String, Markup) {
+) -> HealthVerdict {
     let facts = consumers::facts(frame.urls(), consumer, causes);
     if let Some((worst, others)) = problems.split_first() {
-        return (
-            problems::title(worst),
-            problems::list(&frame.user, worst, others, &facts),
-        );
+        return HealthVerdict {
+            title: problems::title(worst),
+            content: problems::list(&frame.user, worst, others, &facts),
+        };
     }
-    let name = &consumer.name;
-    let (mark, state) = match (
-        consumers::state(&frame.overview, consumer),
-        consumers::dead_letters(causes, name),
-    ) {
-        (("mark", _), Some(count @ 1..)) => (
-            "mark dead",
-            format!("has {}", counted(count, "dead letter")),
-        ),
-        (state, _) => state,
-    };
-    let title = format!("{name} {state}");
-    let verdict = html! { div.lead { div { h1 { i class=(mark) {} " " (title) } p { (facts) } } } };
-    (title, verdict)
+    let mut state = consumers::state(&frame.overview, consumer);
+    if state.mark == Mark::Healthy
+        && let Some(count @ 1..) = consumers::dead_letters(causes, &consumer.name)
+    {
+        state = StateLabel::new(Mark::Dead, format!("has {}", counted(count, "dead letter")));
+    }
+    let title = format!("{} {}", consumer.name, state.words);
+    let content =
+        html! { div.lead { div { h1 { i class=(state.mark) {} " " (title) } p { (facts) } } } };
+    HealthVerdict { title, content }
 }
 
-/// The lists and the actions of a consumer, except the actions that the advice has.
+/// Renders the buttons of a consumer, and the links to its messages.
 fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -> Markup {
     let component = Component::Consumer(consumer.name.clone());
     let mut actions = vec![match consumer.paused {
         Some(_) => Action::Resume(component),
         None => Action::Pause(component),
     }];
-    actions
-        .extend((consumer.processes == 0).then(|| Action::RemoveConsumer(consumer.name.clone())));
+    if consumer.processes == 0 {
+        actions.push(Action::RemoveConsumer(consumer.name.clone()));
+    }
+    // An action that a problem advises already has a button beside that problem.
     actions.retain(|action| {
         problems
             .iter()
-            .all(|it| Advice::of(it).step != Step::Apply(action.clone()))
+            .all(|problem| Advice::of(problem).step != Step::Apply(action.clone()))
     });
     html! {
         div.acts.bulk {
@@ -130,16 +136,33 @@ fn handlers(description: &ConsumerDescription) -> Markup {
             table {
                 caption {
                     "Handlers"
-                    small { (description.concurrency) " at once per process" @if description.ordered { ", in the order of each key" } }
+                    small {
+                        (description.concurrency) " at once per process"
+                        @if description.ordered { ", in the order of each key" }
+                    }
                 }
-                thead { tr { th scope="col" { "Name" } th.number scope="col" { "Attempts" } th.number.whole scope="col" { "Time-out" } } }
+                thead {
+                    tr {
+                        th scope="col" { "Name" }
+                        th.number scope="col" { "Attempts" }
+                        th.number.whole scope="col" { "Time-out" }
+                    }
+                }
                 tbody {
                     @for handler in &description.handlers {
                         tr {
-                            th.text scope="row" { code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) } br; small { "takes " code { (handler.takes()) } } }
+                            th.text scope="row" {
+                                code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) }
+                                br;
+                                small { "takes " code { (handler.takes()) } }
+                            }
                             td.number { (handler.max_attempts) }
                             td.number {
-                                @if handler.timeout.as_secs() == 0 { (handler.timeout.as_millis()) " ms" } @else { (rough(handler.timeout)) }
+                                @if handler.timeout.as_secs() == 0 {
+                                    (handler.timeout.as_millis()) " ms"
+                                } @else {
+                                    (rough(handler.timeout))
+                                }
                             }
                         }
                     }
@@ -149,34 +172,18 @@ fn handlers(description: &ConsumerDescription) -> Markup {
     }
 }
 
-/// The messages that retry, and the last dead letter of each cause.
+/// Renders the table of the consumer's failures: one row per cause of dead letters, then the retrying messages.
 fn failures(
     urls: &Urls,
     name: &str,
     retrying: &[PendingMessage],
     causes: &[DeadLetterCause],
 ) -> Markup {
-    let retrying = retrying.iter().map(|message| {
-        let cells = html! {
-            td { (links::message(urls, &message.id)) }
-            td.more { @if let Some(key) = &message.key { (short_id(key)) } }
-            td.text { (message.error.as_deref().unwrap_or_default()) }
-            td.more.whole { (message.attempts) @if let Some(most) = message.max_attempts { " of " (most) } }
-            td { @match message.next_attempt_at { Some(at) => { "again " (due(at)) } None => "runs again" } }
-        };
-        (message.since, cells)
-    });
-    let dead = causes.iter().filter(|cause| cause.consumer.as_deref() == Some(name)).map(|cause| {
-        let cells = html! {
-            td { (links::message(urls, &cause.example.into())) }
-            td.more {}
-            td.text { (cause.error) }
-            td.more {}
-            td { i.mark.dead {} " " a href=(urls.with("/dead-letters", &[("cause", &cause.id)])) { (counted(cause.count, "dead letter")) } }
-        };
-        (cause.first, cells)
-    });
-    let rows: Vec<_> = dead.take(ROWS).chain(retrying).collect();
+    let dead_rows = consumers::causes_of(causes, name)
+        .take(ROWS)
+        .map(|cause| cause_row(urls, cause));
+    let retrying_rows = retrying.iter().map(|message| retrying_row(urls, message));
+    let rows: Vec<_> = dead_rows.chain(retrying_rows).collect();
     html! {
         @if !rows.is_empty() {
             section #failures {
@@ -192,7 +199,41 @@ fn failures(
                             th scope="col" { "Then" }
                         }
                     }
-                    tbody { @for (at, cells) in &rows { tr { td.more { (ago(*at)) } (cells) } } }
+                    tbody { @for row in &rows { (row) } }
+                }
+            }
+        }
+    }
+}
+
+fn cause_row(urls: &Urls, cause: &DeadLetterCause) -> Markup {
+    html! {
+        tr {
+            td.more { (ago(cause.first)) }
+            td { (links::message(urls, &cause.example.into())) }
+            td.more {}
+            td.text { (cause.error) }
+            td.more {}
+            td {
+                i.mark.dead {} " "
+                a href=(urls.with("/dead-letters", &[("cause", &cause.id)])) { (counted(cause.count, "dead letter")) }
+            }
+        }
+    }
+}
+
+fn retrying_row(urls: &Urls, message: &PendingMessage) -> Markup {
+    html! {
+        tr {
+            td.more { (ago(message.since)) }
+            td { (links::message(urls, &message.id)) }
+            td.more { @if let Some(key) = &message.key { (short_id(key)) } }
+            td.text { (message.error.as_deref().unwrap_or_default()) }
+            td.more.whole { (message.attempts) @if let Some(most) = message.max_attempts { " of " (most) } }
+            td {
+                @match message.next_attempt_at {
+                    Some(at) => { "again " (due(at)) }
+                    None => "runs again",
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The list of consumers.
+//! Shows the table of all consumers.
 
 use axum::response::Response;
 use maud::html;
@@ -15,8 +15,8 @@ pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
         let overview = &frame.overview;
         let activity = app.admin.activity().await?;
         let causes = consumers::causes(&app.admin, overview).await;
-        // The overview reports a broker that does not answer.
-        let unread = app
+        // An error is ignored here, because the frame already warns if the broker does not answer.
+        let unconsumed = app
             .admin
             .subjects_without_consumer()
             .await
@@ -28,7 +28,7 @@ pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
                 p { "Pending messages wait in the broker. Messages in flight are being handled, or wait for a retry." }
             }
             (consumers::table(frame.urls(), overview, Some(&activity), causes.as_deref()))
-            @if !unread.is_empty() { p { "Published subjects without a consumer: " (unread.join(", ")) } }
+            @if !unconsumed.is_empty() { p { "Published subjects without a consumer: " (unconsumed.join(", ")) } }
         };
         Ok(Page::new(Section::Consumers, title, main))
     };

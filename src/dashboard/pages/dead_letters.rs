@@ -1,4 +1,4 @@
-//! Dead letters, one by one.
+//! Lists dead letters one by one, so that the operator can replay or discard single ones.
 
 use axum::{extract::Query, response::Response};
 use maud::html;
@@ -7,10 +7,10 @@ use crate::{
     admin::{Action, DeadLetterSummary, MessageRef},
     dashboard::{
         components::{
-            buttons::{TICKED, selectable},
+            buttons::{LabelledAction, SelectableRow, TICKED, selectable},
             links,
         },
-        filter::{Filter, PAGE_SIZE},
+        filter::{Filter, HiddenField, PAGE_SIZE},
         frame::{Frame, Page, Section},
         state::App,
         text::{ago, short_id},
@@ -25,11 +25,8 @@ pub(in crate::dashboard) async fn get(
     Query(filter): Query<Filter>,
 ) -> Response {
     let load = async {
-        Ok(page(
-            &frame,
-            &filter,
-            &app.admin.dead_letters(&filter.to_admin()).await?,
-        ))
+        let letters = app.admin.dead_letters(&filter.to_admin()).await?;
+        Ok(page(&frame, &filter, &letters))
     };
     frame.show(load).await
 }
@@ -58,12 +55,16 @@ fn page(frame: &Frame, filter: &Filter, letters: &[DeadLetterSummary]) -> Page {
             td.number.more { (letter.attempts) }
             td.more { (ago(letter.dead_at)) }
         };
-        (id, cells)
+        SelectableRow { id, cells }
     });
     let actions = [
-        (Action::Replay(TICKED), "Replay"),
-        (Action::Discard(TICKED), "Discard"),
+        LabelledAction::new(Action::Replay(TICKED), "Replay"),
+        LabelledAction::new(Action::Discard(TICKED), "Discard"),
     ];
+    let cause_field = HiddenField {
+        name: "cause",
+        value: &filter.cause,
+    };
     let events = letters
         .iter()
         .filter_map(|letter| letter.event_type.as_deref());
@@ -71,11 +72,15 @@ fn page(frame: &Frame, filter: &Filter, letters: &[DeadLetterSummary]) -> Page {
         section.verdict {
             h1 { (title) }
             p { "The oldest first, " (PAGE_SIZE) " per page." }
-            (filter.form(&frame.overview, events, Some(("cause", &filter.cause))))
+            (filter.form(&frame.overview, events, Some(cause_field)))
             (links::dead_letter_tabs(urls, PATH))
         }
         section #list {
-            @if letters.is_empty() { p { "No dead letter matches." } } @else { (selectable(&frame.user, &actions, &head, rows)) }
+            @if letters.is_empty() {
+                p { "No dead letter matches." }
+            } @else {
+                (selectable(&frame.user, &actions, &head, rows))
+            }
         }
         @if let Some(last) = letters.get(PAGE_SIZE as usize - 1) {
             p { a href=(filter.link(urls, PATH, &[("after", &last.id.to_string())])) { "Next page" } }

@@ -1,4 +1,4 @@
-//! Discarded messages that can be restored.
+//! Lists the discarded messages that can still be restored.
 
 use axum::{extract::Query, response::Response};
 use maud::html;
@@ -7,7 +7,7 @@ use crate::{
     admin::{Action, DiscardedMessage, MessageRef, RESTORABLE_FOR},
     dashboard::{
         components::{
-            buttons::{TICKED, button, selectable},
+            buttons::{LabelledAction, SelectableRow, TICKED, button, selectable},
             links,
         },
         filter::{Filter, PAGE_SIZE},
@@ -23,17 +23,15 @@ pub(in crate::dashboard) async fn get(
     Query(filter): Query<Filter>,
 ) -> Response {
     let load = async {
-        Ok(page(
-            &frame,
-            &filter,
-            &app.admin.discarded(&filter.to_admin()).await?,
-        ))
+        let messages = app.admin.discarded(&filter.to_admin()).await?;
+        Ok(page(&frame, &filter, &messages))
     };
     frame.show(load).await
 }
 
 fn page(frame: &Frame, filter: &Filter, messages: &[DiscardedMessage]) -> Page {
-    let (user, urls) = (&frame.user, frame.urls());
+    let user = &frame.user;
+    let urls = frame.urls();
     let head = html! {
         th scope="col" { "Message" }
         th.more scope="col" { "Where" }
@@ -54,15 +52,15 @@ fn page(frame: &Frame, filter: &Filter, messages: &[DiscardedMessage]) -> Page {
             }
             td.more { (due(message.expires_at)) }
         };
-        (id, cells)
+        SelectableRow { id, cells }
     });
     let actions = [
-        (Action::Restore(TICKED), "Restore"),
-        (Action::Erase(TICKED), "Erase"),
+        LabelledAction::new(Action::Restore(TICKED), "Restore"),
+        LabelledAction::new(Action::Erase(TICKED), "Erase"),
     ];
     let events = messages
         .iter()
-        .filter_map(|it| it.dead_letter.event_type.as_deref());
+        .filter_map(|message| message.dead_letter.event_type.as_deref());
     let main = html! {
         section.verdict {
             h1 { "Discarded messages" }
@@ -71,7 +69,11 @@ fn page(frame: &Frame, filter: &Filter, messages: &[DiscardedMessage]) -> Page {
             (links::dead_letter_tabs(urls, "/discarded"))
         }
         section #list {
-            @if messages.is_empty() { p { "No discarded message matches." } } @else { (selectable(user, &actions, &head, rows)) }
+            @if messages.is_empty() {
+                p { "No discarded message matches." }
+            } @else {
+                (selectable(user, &actions, &head, rows))
+            }
         }
         @if messages.len() >= PAGE_SIZE as usize {
             div.acts.bulk {

@@ -1,4 +1,4 @@
-//! One message: where it is, what has happened to it, and what happens next.
+//! Shows one message: where it is, what has happened to it, and what happens next.
 
 use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::{Markup, html};
@@ -13,8 +13,10 @@ use crate::{
     dashboard::{
         auth::Role,
         components::{
-            buttons::{button, open_payload},
-            links, problems, story,
+            buttons::{LabelledAction, button, open_payload},
+            links,
+            mark::{Mark, StateLabel},
+            problems, timeline,
         },
         frame::{Frame, Page, Section},
         state::App,
@@ -24,17 +26,17 @@ use crate::{
 };
 
 #[derive(Deserialize)]
-pub(in crate::dashboard) struct Params {
-    /// An id, or an ordering key.
+pub(in crate::dashboard) struct MessageQuery {
+    /// The id of a message, or an ordering key. The search field sends both under this name.
     id: String,
 }
 
 pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
-    Query(params): Query<Params>,
+    Query(query): Query<MessageQuery>,
 ) -> Response {
-    frame.show(load(&app.admin, &frame, params.id.trim())).await
+    frame.show(load(&app.admin, &frame, query.id.trim())).await
 }
 
 async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminError> {
@@ -43,8 +45,10 @@ async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminE
         Err(_) => MessageHistory::default(),
     };
     if history.entries.is_empty() {
-        // A search reads many messages of the broker, so it is not repeated.
-        return Ok(with_key(frame, wanted, &admin.with_key(wanted).await?).snapshot());
+        // No message has this id, so the text is tried as an ordering key. That search reads many messages of the
+        // broker, so its page is a snapshot and is not reloaded.
+        let messages = admin.with_key(wanted).await?;
+        return Ok(key_search_page(frame, wanted, &messages).snapshot());
     }
     let mut blocking = Vec::new();
     for letter in &history.dead_letters {
@@ -55,18 +59,16 @@ async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminE
     Ok(page(frame, wanted, &history, &blocking))
 }
 
+/// Builds the page of a message. `blocking` lists the message's dead letters that block later messages of their key.
 fn page(frame: &Frame, wanted: &str, history: &MessageHistory, blocking: &[DeadLetterId]) -> Page {
     let urls = frame.urls();
-    let (mark, state) = state(history);
-    let title = format!(
-        "{} {state}",
-        history.event_type.as_deref().unwrap_or("The message")
-    );
-    let handled = history
+    let state = state(history);
+    let event = history.event_type.as_deref().unwrap_or("The message");
+    let title = format!("{event} {}", state.words);
+    let handled: Vec<_> = history
         .entries
         .iter()
-        .filter(|entry| entry.kind == EntryKind::Handled);
-    let handled: Vec<_> = handled
+        .filter(|entry| entry.kind == EntryKind::Handled)
         .filter_map(|entry| entry.consumer.as_deref())
         .collect();
     let id = history
@@ -77,142 +79,176 @@ fn page(frame: &Frame, wanted: &str, history: &MessageHistory, blocking: &[DeadL
             div.lead {
                 div {
                     p.count { "Message " (short_id(&id)) }
-                    h1 { i class=(mark) {} " " (title) }
+                    h1 { i class=(state.mark) {} " " (title) }
                     @if !handled.is_empty() { p { "Handled by " (handled.join(", ")) "." } }
                     @if let Some(error) = &history.search_error {
                         p { "The streams could not be searched, so this page can be incomplete:" }
                         pre.error { (error) }
                     }
-                    dl.facts {
-                        @if let Some(key) = &history.key {
-                            div { dt { "Key" } dd { a href=(urls.with("/message", &[("id", key)])) { (short_id(key)) } } }
-                        }
-                        @if let Some(at) = story::created_at(history) { div { dt { "Created" } dd { (ago(at)) } } }
-                        @if let Some(letter) = history.dead_letters.first() { div { dt { "Size" } dd { (counted(letter.size as u64, "byte")) } } }
-                        @if let Some(trace) = history.dead_letters.iter().find_map(|it| it.trace_id.as_ref()) {
-                            div { dt { "Trace" } dd { code { (trace) } } }
-                        }
-                    }
+                    (facts(frame, history))
                 }
-                (next(frame, history, blocking))
+                (next_steps(frame, history, blocking))
             }
         }
         div #details.lead {
-            (story::section(urls, history))
+            (timeline::section(urls, history))
             (copies(frame, history, blocking))
         }
     };
     Page::new(Section::Other, title, main)
 }
 
-/// A mark, and words that follow the event's name. The state that needs an operator most comes first.
-fn state(history: &MessageHistory) -> (&'static str, String) {
+fn facts(frame: &Frame, history: &MessageHistory) -> Markup {
+    html! {
+        dl.facts {
+            @if let Some(key) = &history.key {
+                div { dt { "Key" } dd { a href=(frame.urls().with("/message", &[("id", key)])) { (short_id(key)) } } }
+            }
+            @if let Some(at) = timeline::created_at(history) { div { dt { "Created" } dd { (ago(at)) } } }
+            @if let Some(letter) = history.dead_letters.first() {
+                div { dt { "Size" } dd { (counted(letter.size as u64, "byte")) } }
+            }
+            @if let Some(trace) = history.dead_letters.iter().find_map(|letter| letter.trace_id.as_ref()) {
+                div { dt { "Trace" } dd { code { (trace) } } }
+            }
+        }
+    }
+}
+
+/// Returns the state of a message in a few words. A message can have another state in each consumer, so the state
+/// that needs an operator most is chosen.
+fn state(history: &MessageHistory) -> StateLabel {
     let places = |kind| {
         let entries = history.entries.iter().filter(|entry| entry.kind == kind);
         let mut names: Vec<_> = entries
-            .map(|it| it.consumer.as_deref().unwrap_or("the outbox"))
+            .map(|entry| entry.consumer.as_deref().unwrap_or("the outbox"))
             .collect();
         names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     };
     if let Some(places) = places(EntryKind::Dead) {
-        ("mark dead", format!("is dead in {places}"))
+        StateLabel::new(Mark::Dead, format!("is dead in {places}"))
     } else if let Some(places) = places(EntryKind::Stuck) {
-        ("mark stuck", format!("is stuck in {places}"))
+        StateLabel::new(Mark::Stuck, format!("is stuck in {places}"))
     } else if let Some(places) = places(EntryKind::Waiting) {
-        ("mark late", format!("waits in {places}"))
+        StateLabel::new(Mark::Late, format!("waits in {places}"))
     } else if !history.discarded.is_empty() {
-        ("mark hand", "was discarded".to_owned())
+        StateLabel::new(Mark::Manual, "was discarded")
     } else if places(EntryKind::Handled).is_some() {
-        ("mark", "was handled".to_owned())
+        StateLabel::new(Mark::Healthy, "was handled")
     } else {
-        ("mark none", "has no record of being handled".to_owned())
+        StateLabel::new(Mark::Neutral, "has no record of being handled")
     }
 }
 
-/// The worst problem of the consumer or the relays at which a message is.
+/// Returns the worst problem that can delay a message in `consumer`, or in the outbox if `consumer` is `None`.
 fn obstacle<'a>(frame: &'a Frame, consumer: Option<&str>) -> Option<&'a Problem> {
-    let problems = frame.overview.problems.iter();
-    let mut problems = problems.filter(|it| {
-        !matches!(
-            it.kind(),
+    let is_about_single_messages = |problem: &Problem| {
+        matches!(
+            problem.kind(),
             ProblemKind::DeadLetters | ProblemKind::MessagesLost | ProblemKind::Retrying
         )
-    });
-    problems.find(|problem| match problem.component() {
-        Some(Component::Consumer(name)) => consumer == Some(&name),
-        Some(_) => consumer.is_none(),
-        None => false,
-    })
+    };
+    frame
+        .overview
+        .problems
+        .iter()
+        .filter(|problem| !is_about_single_messages(problem))
+        .find(|problem| match problem.component() {
+            Some(Component::Consumer(name)) => consumer == Some(&name),
+            Some(_) => consumer.is_none(),
+            None => false,
+        })
 }
 
-fn next(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
+/// Renders the box "What happens next", with one paragraph per place in which the message waits or is dead.
+fn next_steps(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
     let waiting: Vec<_> = history
         .entries
         .iter()
-        .filter(|entry| story::is_waiting(entry))
+        .filter(|entry| timeline::is_waiting(entry))
         .collect();
     html! {
         @if !waiting.is_empty() || !history.dead_letters.is_empty() {
             div.first {
                 h2 { "What happens next" }
                 @for entry in waiting { (next_of_waiting(frame, history, entry)) }
-                @for letter in &history.dead_letters { (next_of_dead(frame, letter, blocking.contains(&letter.id))) }
+                @for letter in &history.dead_letters { (next_of_dead(frame, letter, blocking)) }
             }
         }
     }
 }
 
 fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry) -> Markup {
-    let (urls, consumer) = (frame.urls(), entry.consumer.as_deref());
+    let urls = frame.urls();
+    let consumer = entry.consumer.as_deref();
     let pending = history
         .pending
         .iter()
-        .find(|it| it.consumer == entry.consumer);
+        .find(|message| message.consumer == entry.consumer);
     html! {
         p {
             b { "In " (links::consumer(urls, consumer)) ": " }
-            @match (entry.kind, &entry.link, pending.and_then(|it| it.next_attempt_at)) {
+            @match (entry.kind, &entry.link, pending.and_then(|message| message.next_attempt_at)) {
                 (EntryKind::Stuck, Some(first), _) => { "nothing, while " (links::message(urls, first)) " blocks its key." }
                 (EntryKind::Stuck, ..) => "nothing, while the consumer is paused or has no process.",
                 (_, Some(first), _) => { "it follows the earlier message " (links::message(urls, first)) "." }
                 (_, _, Some(at)) => { "it is due " (due(at)) "." }
-                _ => { "it " (pending.map_or("waits for its turn".to_owned(), |it| format!("is {}", it.state))) "." }
+                _ => {
+                    "it "
+                    @match pending {
+                        Some(message) => { "is " (message.state) }
+                        None => "waits for its turn",
+                    }
+                    "."
+                }
             }
             @if let Some(problem) = obstacle(frame, consumer) { " Note: " (problems::title(problem)) "." }
         }
         @if let Some(message) = pending {
-            div.acts { @for (action, label) in actions(message.state, message.id.clone().into()) { (button(&frame.user, &action, label)) } }
+            div.acts {
+                @for LabelledAction { action, label } in actions(message.state, message.id.clone().into()) {
+                    (button(&frame.user, &action, label))
+                }
+            }
         }
     }
 }
 
-fn next_of_dead(frame: &Frame, letter: &DeadLetterSummary, blocks_key: bool) -> Markup {
+fn next_of_dead(frame: &Frame, letter: &DeadLetterSummary, blocking: &[DeadLetterId]) -> Markup {
     let consumer = letter.consumer.as_deref();
     let label = consumer.map_or("Replay".to_owned(), |name| format!("Replay to {name}"));
     html! {
         p {
             b { "In " (links::consumer(frame.urls(), consumer)) ": " } "nothing, until you replay or discard it."
-            @if blocks_key { " Later messages of its key wait for it." }
-            @if let Some(problem) = obstacle(frame, consumer) { " A replay may not help yet: " (problems::title(problem)) "." }
+            @if blocking.contains(&letter.id) { " Later messages of its key wait for it." }
+            @if let Some(problem) = obstacle(frame, consumer) {
+                " A replay may not help yet: " (problems::title(problem)) "."
+            }
         }
         (button(&frame.user, &Action::Replay(letter.id.into()), &label))
     }
 }
 
-/// The stored copies of the message, with their actions.
-fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
-    let user = &frame.user;
+/// Returns a copy of the message whose payload can be opened: a dead letter, a discarded message or a held event.
+fn openable_copy(history: &MessageHistory) -> Option<MessageRef> {
+    let discarded = history
+        .discarded
+        .first()
+        .map(|message| &message.dead_letter);
+    if let Some(letter) = history.dead_letters.first().or(discarded) {
+        return Some(letter.id.into());
+    }
     let held = history
         .pending
         .iter()
-        .filter(|it| it.consumer.is_none())
-        .map(|it| it.id.clone());
-    let letters = history
-        .dead_letters
-        .iter()
-        .chain(history.discarded.iter().map(|it| &it.dead_letter));
-    let first: Option<MessageRef> = letters.map(|letter| letter.id.into()).chain(held).next();
+        .find(|message| message.consumer.is_none())?;
+    Some(held.id.clone())
+}
+
+/// Renders the stored copies of the message, with the buttons that open, discard, restore and erase them.
+fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
+    let user = &frame.user;
     let owner = |letter: &DeadLetterSummary| {
         letter
             .consumer
@@ -223,22 +259,29 @@ fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) ->
         section #payload.copies {
             h2 { "Payload and headers" }
             div.sealed {
-                @match first {
+                @match openable_copy(history) {
                     Some(id) if user.has(Role::Inspector) => {
                         p { "Closed, because they can contain personal data. The audit log records who opens them." }
                         (open_payload(user, "id", &id.to_string(), "Open"))
                     }
                     Some(_) => p { "Your role may not open them." },
-                    None => p { "Only those of dead letters, discarded messages and events that the outbox holds can be opened." },
+                    None => p {
+                        "Only those of dead letters, discarded messages and events that the outbox holds can be opened."
+                    },
                 }
             }
             @for letter in &history.dead_letters {
                 h2 { "The dead letter of " (owner(letter)) }
-                p { code { (letter.id) } @if letter.replays > 0 { ", replayed " (counted(letter.replays.into(), "time")) " before" } }
+                p {
+                    code { (letter.id) }
+                    @if letter.replays > 0 { ", replayed " (counted(letter.replays.into(), "time")) " before" }
+                }
                 div.acts {
                     @if user.has(Role::Admin) { (open_payload(user, "id", &letter.id.to_string(), "Open and edit")) }
                     (button(user, &Action::Discard(letter.id.into()), "Discard"))
-                    @if blocking.contains(&letter.id) { (button(user, &Action::ReleaseKey(letter.id.into()), "Release its key")) }
+                    @if blocking.contains(&letter.id) {
+                        (button(user, &Action::ReleaseKey(letter.id.into()), "Release its key"))
+                    }
                 }
             }
             @for copy in &history.discarded {
@@ -254,14 +297,16 @@ fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) ->
     }
 }
 
-fn with_key(frame: &Frame, key: &str, messages: &[KeyedMessage]) -> Page {
+/// Builds the page that lists the messages with an ordering key.
+fn key_search_page(frame: &Frame, key: &str, messages: &[KeyedMessage]) -> Page {
     if messages.is_empty() {
         let main = html! {
             section.verdict {
                 h1 { "No message was found" }
                 p {
-                    "No message has the id or the ordering key " code { (key) } ". Old messages are deleted, only the latest ones "
-                    "of a stream are searched, and other services can have another database."
+                    "No message has the id or the ordering key " code { (key) } ". "
+                    "Old messages are deleted, only the latest ones of a stream are searched, and other services can "
+                    "have another database."
                 }
             }
         };

@@ -1,4 +1,4 @@
-//! Messages that are retrying, running, blocked or scheduled.
+//! Lists the messages that are retrying, running, blocked or scheduled.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use crate::{
     admin::{Action, HeldReason, MessageState, Overview, PendingMessage, Selection},
     dashboard::{
         components::{
-            buttons::{TICKED, button, selectable},
-            links, totals,
+            buttons::{LabelledAction, SelectableRow, TICKED, button, selectable},
+            links::{self, Tab},
+            totals,
         },
-        filter::{Filter, PAGE_SIZE},
+        filter::{Filter, HiddenField, PAGE_SIZE},
         frame::{Frame, Page, Section},
         state::App,
         text::{ago, capitalized, counted, due, short_id},
@@ -33,7 +34,7 @@ const STATES: [MessageState; 4] = [
 ];
 
 #[derive(Deserialize)]
-pub(in crate::dashboard) struct Params {
+pub(in crate::dashboard) struct MessagesQuery {
     state: Option<MessageState>,
 }
 
@@ -41,10 +42,11 @@ pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
     Query(filter): Query<Filter>,
-    Query(params): Query<Params>,
+    Query(query): Query<MessagesQuery>,
 ) -> Response {
-    let Some(state) = params.state else {
-        // The address names the state, so that an update does not switch to another list.
+    let Some(state) = query.state else {
+        // The redirect puts the chosen state into the address. Otherwise a periodic reload could choose another state,
+        // and replace the list that the operator is reading.
         let state = STATES
             .into_iter()
             .find(|state| has_messages(&frame.overview, *state));
@@ -52,12 +54,8 @@ pub(in crate::dashboard) async fn get(
         return Redirect::to(&list).into_response();
     };
     let load = async {
-        Ok(page(
-            &frame,
-            state,
-            &filter,
-            &app.admin.messages(state, &filter.to_admin()).await?,
-        ))
+        let messages = app.admin.messages(state, &filter.to_admin()).await?;
+        Ok(page(&frame, state, &filter, &messages))
     };
     frame.show(load).await
 }
@@ -66,12 +64,12 @@ fn has_messages(overview: &Overview, state: MessageState) -> bool {
     let blocked_keys: u64 = overview
         .consumers
         .iter()
-        .flat_map(|it| &it.progress)
-        .map(|it| it.blocked_keys)
+        .flat_map(|consumer| &consumer.progress)
+        .map(|progress| progress.blocked_keys)
         .sum();
     let count = match state {
         MessageState::Retrying => totals::retrying(overview),
-        MessageState::Running => Some(totals::running(overview, None)),
+        MessageState::Running => Some(totals::long_running(overview, None)),
         MessageState::Blocked => {
             totals::held(overview, HeldReason::Blocked).map(|held| held + blocked_keys)
         }
@@ -81,95 +79,131 @@ fn has_messages(overview: &Overview, state: MessageState) -> bool {
     count.is_some_and(|count| count > 0)
 }
 
-/// The actions for messages in a state, with their labels.
-pub(super) fn actions(state: MessageState, selection: Selection) -> Vec<(Action, &'static str)> {
+/// Returns the actions that an operator can apply to messages in `state`.
+pub(super) fn actions(state: MessageState, selection: Selection) -> Vec<LabelledAction> {
     match state {
         MessageState::Retrying => vec![
-            (Action::RetryNow(selection.clone()), "Retry now"),
-            (Action::DeadLetterNow(selection), "Dead-letter now"),
+            LabelledAction::new(Action::RetryNow(selection.clone()), "Retry now"),
+            LabelledAction::new(Action::DeadLetterNow(selection), "Dead-letter now"),
         ],
         MessageState::Scheduled => vec![
-            (
+            LabelledAction::new(
                 Action::Reschedule(selection.clone(), Duration::ZERO),
                 "Publish now",
             ),
-            (Action::Cancel(selection), "Cancel"),
+            LabelledAction::new(Action::Cancel(selection), "Cancel"),
         ],
         _ => Vec::new(),
     }
 }
 
 fn page(frame: &Frame, state: MessageState, filter: &Filter, messages: &[PendingMessage]) -> Page {
-    let (user, urls) = (&frame.user, frame.urls());
+    let urls = frame.urls();
     let is_full = messages.len() >= PAGE_SIZE as usize;
     let title = match messages.len() as u64 {
         0 => format!("No {state} messages"),
         count if is_full => format!("{count} or more {state} messages"),
         count => counted(count, &format!("{state} message")),
     };
-    let (meaning, column) = match state {
-        MessageState::Retrying => (
-            "A handler has failed, or the broker has refused the event. Each is tried again.",
-            "Error",
-        ),
-        MessageState::Running => (
-            "Their handlers had been running for more than five seconds at the last heartbeat.",
-            "Process",
-        ),
-        MessageState::Blocked => (
-            "Each waits for an earlier message of its key, or for its stream.",
-            "Waits for",
-        ),
-        MessageState::Scheduled => (
-            "They were published with a delay, or are the next period of a schedule.",
-            "Due",
-        ),
-        _ => ("", ""),
+    let state_name = state.to_string();
+    let state_field = HiddenField {
+        name: "state",
+        value: &state_name,
     };
-    let name = state.to_string();
-    let tabs = STATES.map(|other| {
-        let address = filter.link(urls, "/messages", &[("state", &other.to_string())]);
-        (address, capitalized(&other.to_string()), other == state)
+    let events = messages.iter().map(|message| &*message.event_type);
+    let tabs = STATES.map(|tab_state| Tab {
+        address: filter.link(urls, "/messages", &[("state", &tab_state.to_string())]),
+        name: capitalized(&tab_state.to_string()),
+        is_current: tab_state == state,
     });
+    let main = html! {
+        section.verdict {
+            h1 { (title) }
+            p {
+                (explanation(state))
+                @if !filter.is_empty() {
+                    " This list is filtered. " a href=(links::to_messages(urls, state, "")) { "Show all" }
+                } @else if state == MessageState::Scheduled {
+                    @let schedules = filter.link(urls, "/messages", &[("state", &state_name), ("text", SCHEDULE_PREFIX)]);
+                    " " a href=(schedules) { "Show only schedules" }
+                }
+            }
+            (filter.form(&frame.overview, events, Some(state_field)))
+            (links::tabs(&tabs))
+        }
+        @if !messages.is_empty() { section #list { (table(frame, state, messages)) } }
+        @if is_full && let Some(last) = messages.last() { (full_page_footer(frame, state, filter, last)) }
+    };
+    Page::new(Section::Messages, title, main)
+}
+
+const fn explanation(state: MessageState) -> &'static str {
+    match state {
+        MessageState::Retrying => {
+            "A handler has failed, or the broker has refused the event. Each is tried again."
+        }
+        MessageState::Running => {
+            "Their handlers had been running for more than five seconds at the last heartbeat."
+        }
+        MessageState::Blocked => "Each waits for an earlier message of its key, or for its stream.",
+        MessageState::Scheduled => {
+            "They were published with a delay, or are the next period of a schedule."
+        }
+        _ => "",
+    }
+}
+
+fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Markup {
+    let details_heading = match state {
+        MessageState::Retrying => "Error",
+        MessageState::Running => "Process",
+        MessageState::Blocked => "Waits for",
+        MessageState::Scheduled => "Due",
+        _ => "",
+    };
     let head = html! {
         th scope="col" { "Message" }
         th.more scope="col" { "Where" }
         th.more scope="col" { "Key" }
-        th scope="col" { (column) }
+        th scope="col" { (details_heading) }
         th.more scope="col" { "Since" }
     };
-    // The order of the last failures would move the rows while the operator ticks them.
-    let mut rows: Vec<_> = messages.iter().collect();
+    // Retrying messages are sorted by id. In the order of their last failures, each reload would move the rows while
+    // the operator ticks them.
+    let mut sorted: Vec<_> = messages.iter().collect();
     if state == MessageState::Retrying {
-        rows.sort_by_key(|message| message.message_id);
+        sorted.sort_by_key(|message| message.message_id);
     }
-    let rows = rows
-        .into_iter()
-        .map(|message| (message.id.clone(), cells(urls, message)));
-    let main = html! {
-        section.verdict {
-            h1 { (title) }
-            p { (meaning) @if !filter.is_empty() { " This list is filtered. " a href=(links::to_messages(urls, state, "")) { "Show all" } }
-                @else if state == MessageState::Scheduled {
-                    " " a href=(filter.link(urls, "/messages", &[("state", &name), ("text", SCHEDULE_PREFIX)])) { "Show only schedules" }
-                }
-            }
-            (filter.form(&frame.overview, messages.iter().map(|it| &*it.event_type), Some(("state", &name))))
-            (links::tabs(&tabs))
-        }
-        @if !messages.is_empty() { section #list { (selectable(user, &actions(state, TICKED), &head, rows)) } }
-        @if let Some(last) = messages.last().filter(|_| is_full) {
-            div.acts.bulk {
-                span.soft { "Only " (PAGE_SIZE) " are shown." }
-                @if last.consumer.is_none() {
-                    a href=(filter.link(urls, "/messages", &[("state", &name), ("after", &last.id.to_string())])) { "Next page" }
-                }
-                @let all = Filter { after: String::new(), ..filter.clone() }.to_admin();
-                @for (action, label) in actions(state, all.into()) { (button(user, &action, &format!("{label}: all that match"))) }
-            }
-        }
+    let rows = sorted.into_iter().map(|message| SelectableRow {
+        id: message.id.clone(),
+        cells: cells(frame.urls(), message),
+    });
+    selectable(&frame.user, &actions(state, TICKED), &head, rows)
+}
+
+/// Renders the ways to reach the messages that do not fit on the page: the next page, and actions for all matches.
+fn full_page_footer(
+    frame: &Frame,
+    state: MessageState,
+    filter: &Filter,
+    last: &PendingMessage,
+) -> Markup {
+    let all_pages = Filter {
+        after: String::new(),
+        ..filter.clone()
     };
-    Page::new(Section::Messages, title, main)
+    html! {
+        div.acts.bulk {
+            span.soft { "Only " (PAGE_SIZE) " are shown." }
+            @if last.consumer.is_none() {
+                @let next_page = [("state", &*state.to_string()), ("after", &*last.id.to_string())];
+                a href=(filter.link(frame.urls(), "/messages", &next_page)) { "Next page" }
+            }
+            @for LabelledAction { action, label } in actions(state, all_pages.to_admin().into()) {
+                (button(&frame.user, &action, &format!("{label}: all that match")))
+            }
+        }
+    }
 }
 
 fn cells(urls: &Urls, message: &PendingMessage) -> Markup {
@@ -189,15 +223,23 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
                 (message.error.as_deref().unwrap_or("unknown")) br;
                 small.soft {
                     (message.attempts) @if let Some(most) = message.max_attempts { " of " (most) } " attempts failed. "
-                    @match message.next_attempt_at { Some(at) => { "Next attempt " (due(at)) } None => "An attempt is running" }
+                    @match message.next_attempt_at {
+                        Some(at) => { "Next attempt " (due(at)) }
+                        None => "An attempt is running",
+                    }
                 }
             }
             (MessageState::Running, _) => (message.process.as_deref().unwrap_or_default()),
             (MessageState::Blocked, Some(first)) if first.is_dead => {
-                i.mark.stuck {} " dead letter " (links::message(urls, &first.id)) ", until you replay, discard or release it"
+                i.mark.stuck {} " dead letter " (links::message(urls, &first.id))
+                ", until you replay, discard or release it"
             }
-            (MessageState::Blocked, Some(first)) => { i.mark.late {} " the earlier message " (links::message(urls, &first.id)) }
-            (MessageState::Blocked, None) => { i.mark.late {} " its stream, or " a href=(urls.to("/processes")) { "the relay" } }
+            (MessageState::Blocked, Some(first)) => {
+                i.mark.late {} " the earlier message " (links::message(urls, &first.id))
+            }
+            (MessageState::Blocked, None) => {
+                i.mark.late {} " its stream, or " a href=(urls.to("/processes")) { "the relay" }
+            }
             (MessageState::Scheduled, _) => {
                 @if let Some(at) = message.next_attempt_at { (due(at)) }
                 @if let Some(name) = &message.name { br; small.soft { code { (name) } } }

@@ -1,4 +1,4 @@
-//! One module per page.
+//! Contains one module per page. The function `get` or `post` of a module is the page's axum handler.
 
 pub(super) mod audit_log;
 pub(super) mod causes;

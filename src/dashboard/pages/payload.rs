@@ -1,4 +1,4 @@
-//! An opened payload, and the form to edit it.
+//! Shows the payload and the headers of a message, and the form that edits the payload of a dead letter.
 
 use axum::{http::StatusCode, response::Response};
 use maud::{Markup, html};
@@ -19,7 +19,7 @@ use crate::{
     hex,
 };
 
-/// Opening is a `POST`, because the audit log records it.
+/// Opens a payload. The request is a `POST`, because it adds an entry to the audit log.
 pub(in crate::dashboard) async fn post(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Inspector) {
         return response;
@@ -36,23 +36,27 @@ pub(in crate::dashboard) async fn post(app: App, form: VerifiedForm) -> Response
     Frame::load(&app, form.user).await.render(&page.snapshot())
 }
 
+/// Reads the payload that the form names. Returns `None` if that payload no longer exists.
 async fn load(admin: &Admin, form: &VerifiedForm) -> Result<Option<Page>, AdminError> {
     let operator = &form.user.operator.name;
     if let Some(entry) = form.get("entry").and_then(|entry| entry.parse().ok()) {
-        return Ok(admin
-            .original(entry, operator)
-            .await?
-            .map(|payload| original(&payload)));
+        let payload = admin.original(entry, operator).await?;
+        return Ok(payload.map(|payload| original_page(&payload)));
     }
     let Some(id) = form.get("id").and_then(|id| id.parse().ok()) else {
         return Ok(None);
     };
     let is_dead = !admin.dead_letters_of(&id).await?.is_empty();
-    let content = admin.open(&id, operator).await?;
-    Ok(content.map(|content| page(&form.user, &id, &content, is_dead)))
+    let Some(content) = admin.open(&id, operator).await? else {
+        return Ok(None);
+    };
+    let can_edit = is_dead && form.user.has(Role::Admin);
+    let editor = can_edit.then(|| editor(&form.user, &id, &content));
+    Ok(Some(page(&form.user, &id, &content, editor)))
 }
 
-fn shown(payload: &[u8], text: Option<&str>) -> Markup {
+/// Renders a payload as `text`, or as hexadecimal digits if the payload is not text.
+fn payload_block(payload: &[u8], text: Option<&str>) -> Markup {
     html! {
         @match text {
             Some(text) => pre.error { (text) },
@@ -64,42 +68,63 @@ fn shown(payload: &[u8], text: Option<&str>) -> Markup {
     }
 }
 
-fn original(payload: &[u8]) -> Page {
+fn original_page(payload: &[u8]) -> Page {
     let main = html! {
-        section.verdict { h1 { "The payload before the edit" } (shown(payload, str::from_utf8(payload).ok())) }
+        section.verdict {
+            h1 { "The payload before the edit" }
+            (payload_block(payload, str::from_utf8(payload).ok()))
+        }
     };
     Page::new(Section::AuditLog, "Payload", main)
 }
 
-fn page(user: &Authenticated, id: &MessageRef, content: &MessageContent, is_dead: bool) -> Page {
-    // A form would change bytes that are not text, and characters that the page escapes.
-    let text = content
+/// Renders the form that edits the payload of a dead letter.
+fn editor(user: &Authenticated, id: &MessageRef, content: &MessageContent) -> Markup {
+    // A form would corrupt a binary payload, and a payload with invisible characters, which every page escapes.
+    let editable = content
         .text()
         .filter(|text| escape_invisible(text) == *text);
-    let editor = text.map(|text| html! {
-        // Browsers drop one line break after the start tag.
+    let Some(text) = editable else {
+        return html! {
+            p {
+                "This payload is binary, or has bytes that a form would change. Edit it with "
+                code { "outbox dead edit " (id) } "."
+            }
+        };
+    };
+    let fields = html! {
+        // Browsers drop one line break after `<textarea>`. The added line break keeps a payload's own leading one.
         label { "The new payload" textarea name="payload" rows="14" spellcheck="false" { "\n" (text) } }
         div.acts { (submit(&Action::Edit(id.clone(), Vec::new()), "Edit and replay")) }
-    });
+    };
+    plan_form(
+        user,
+        &with_query("/message", &[("id", &id.to_string())]),
+        &fields,
+    )
+}
+
+fn page(
+    user: &Authenticated,
+    id: &MessageRef,
+    content: &MessageContent,
+    editor: Option<Markup>,
+) -> Page {
     let main = html! {
         section.verdict {
             p.count { "Message " (links::message(&user.urls, id)) }
             h1 { "Payload and headers" }
-            (shown(&content.payload, content.text()))
+            (payload_block(&content.payload, content.text()))
         }
-        @if is_dead && user.has(Role::Admin) {
-            section {
-                h2 { "Edit" }
-                @match &editor {
-                    Some(editor) => (plan_form(user, &with_query("/message", &[("id", &id.to_string())]), editor)),
-                    None => p { "This payload is binary, or has bytes that a form would change. Edit it with " code { "outbox dead edit " (id) } "." },
-                }
-            }
-        }
+        @if let Some(editor) = editor { section { h2 { "Edit" } (editor) } }
         section {
             table {
                 caption { "Headers" }
-                tbody { @for (name, value) in content.headers.iter() { tr { th scope="row" { (name) } td.text { code { (value) } } } } }
+                tbody {
+                    @for (name, value) in content.headers.iter() {
+                        tr { th scope="row" { (name) } td.text { code { (value) } } }
+                    }
+                }
             }
         }
     };

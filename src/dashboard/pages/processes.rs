@@ -1,4 +1,4 @@
-//! The processes of all services in the database, and the relays.
+//! Shows the processes of all services in the database, and the relay of each target.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::{
     admin::{Action, Component, MessageState, Process, TargetOverview},
     dashboard::{
-        components::{buttons::button, links, problems, totals},
+        components::{buttons::button, links, mark::Mark, problems, totals},
         frame::{Frame, Page, Section},
         state::App,
         text::{ago, capped, prose, rough},
@@ -14,31 +14,37 @@ use crate::{
 };
 
 pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
-    frame
-        .show(async { Ok(page(&frame, app.admin.processes().await?)) })
-        .await
+    let load = async {
+        let processes = app.admin.processes().await?;
+        Ok(page(&frame, processes))
+    };
+    frame.show(load).await
 }
 
 fn page(frame: &Frame, mut processes: Vec<Process>) -> Page {
     let service = &frame.overview.service;
+    // The processes of this service come first, and live processes come before ended ones. The sort is stable, so
+    // within each group the process that started last comes first.
     processes.reverse();
     processes.sort_by_key(|process| (process.service != *service, !process.is_live()));
-    let title = match processes
+    let live_count = processes
         .iter()
-        .filter(|it| it.is_live() && it.service == *service)
-        .count()
-    {
+        .filter(|process| process.is_live() && process.service == *service)
+        .count();
+    let title = match live_count {
         0 => format!("No process runs {service}"),
         1 => format!("1 process runs {service}"),
         count => format!("{count} processes run {service}"),
     };
-    let running = totals::running(&frame.overview, None);
+    let running = totals::long_running(&frame.overview, None);
     let main = html! {
         section.verdict {
             h1 { (title) }
             p {
                 "Each process sends a heartbeat every 20 seconds. Processes that have ended stay here for an hour. "
-                @if running > 0 { a href=(links::to_messages(frame.urls(), MessageState::Running, "")) { "See the running messages" } }
+                @if running > 0 {
+                    a href=(links::to_messages(frame.urls(), MessageState::Running, "")) { "See the running messages" }
+                }
             }
         }
         section #processes {
@@ -57,7 +63,14 @@ fn page(frame: &Frame, mut processes: Vec<Process>) -> Page {
         section #relays {
             table {
                 caption { "Relays" }
-                thead { tr { th scope="col" { "Target" } th scope="col" { "Leader" } th.number.more scope="col" { "Pending" } td {} } }
+                thead {
+                    tr {
+                        th scope="col" { "Target" }
+                        th scope="col" { "Leader" }
+                        th.number.more scope="col" { "Pending" }
+                        td {}
+                    }
+                }
                 tbody { @for target in &frame.overview.targets { (relay_row(frame, target)) } }
             }
         }
@@ -67,41 +80,76 @@ fn page(frame: &Frame, mut processes: Vec<Process>) -> Page {
 
 fn process_row(frame: &Frame, process: &Process) -> Markup {
     let description = &process.description;
-    let is_own = process.service == frame.overview.service;
-    let problems = process.status.problems.iter().filter(|_| process.is_live());
-    let role = |target: &str| {
-        let target = frame.overview.targets.iter().find(|it| it.name == target);
-        match target.and_then(|it| it.backlog.relay.as_ref()) {
-            _ if !process.is_live() => "ended",
-            Some(leader) if leader.process == description.host => "leader",
-            _ => "standby",
-        }
-    };
+    let is_of_this_service = process.service == frame.overview.service;
     html! {
         tr id=(process.id) {
             th scope="row" {
                 (description.host) br;
-                small { (process.service) " " (description.version.as_deref().unwrap_or_default()) " with outbox " (description.outbox_version) }
-            }
-            td.text {
-                @if process.stopped { i.mark.none {} " stopped " (rough(process.heartbeat_age)) " ago" }
-                @else if !process.is_live() { i.mark.stuck {} " no heartbeat for " (rough(process.heartbeat_age)) }
-                @else {
-                    i class=(problems.clone().next().map_or("mark", problems::mark)) {} " runs, last heartbeat " (rough(process.heartbeat_age)) " ago"
+                small {
+                    (process.service) " " (description.version.as_deref().unwrap_or_default())
+                    " with outbox " (description.outbox_version)
                 }
-                @for problem in problems.clone() { p { (prose(&problem.to_string())) } }
-                @if let Some(error) = &process.last_error && problems.count() == 0 { p.soft { "Its last problem: " (prose(error)) } }
             }
+            td.text { (process_state(process)) }
             td.more { (ago(process.started_at)) }
-            td.more { @for target in description.targets.iter().filter(|it| it.relay) { p { (target.name) ": " (role(&target.name)) } } }
+            td.more {
+                @for target in description.targets.iter().filter(|target| target.relay) {
+                    p { (target.name) ": " (relay_role(frame, process, &target.name)) }
+                }
+            }
             td.more {
                 @for (index, consumer) in description.consumers.iter().enumerate() {
                     @if index > 0 { ", " }
-                    @if is_own { (links::consumer(frame.urls(), Some(&consumer.name))) } @else { (consumer.name) }
+                    // Only the consumers of this service have a page in this dashboard.
+                    @if is_of_this_service {
+                        (links::consumer(frame.urls(), Some(&consumer.name)))
+                    } @else {
+                        (consumer.name)
+                    }
                 }
                 @for consumer in &description.instance_consumers { p { (consumer.name) " (every instance)" } }
             }
         }
+    }
+}
+
+fn process_state(process: &Process) -> Markup {
+    // The problems in the last heartbeat of an ended process are out of date.
+    let problems: &[_] = if process.is_live() {
+        &process.status.problems
+    } else {
+        &[]
+    };
+    let heartbeat_age = rough(process.heartbeat_age);
+    html! {
+        @if process.stopped {
+            i.mark.none {} " stopped " (heartbeat_age) " ago"
+        } @else if !process.is_live() {
+            i.mark.stuck {} " no heartbeat for " (heartbeat_age)
+        } @else {
+            i class=(problems.first().map_or(Mark::Healthy, problems::mark)) {}
+            " runs, last heartbeat " (heartbeat_age) " ago"
+        }
+        @for problem in problems { p { (prose(&problem.to_string())) } }
+        @if problems.is_empty() && let Some(error) = &process.last_error {
+            p.soft { "Its last problem: " (prose(error)) }
+        }
+    }
+}
+
+/// Returns the role that a process has in the relay of the target `target_name`.
+fn relay_role(frame: &Frame, process: &Process, target_name: &str) -> &'static str {
+    if !process.is_live() {
+        return "ended";
+    }
+    let target = frame
+        .overview
+        .targets
+        .iter()
+        .find(|target| target.name == target_name);
+    match target.and_then(|target| target.backlog.relay.as_ref()) {
+        Some(leader) if leader.process == process.description.host => "leader",
+        _ => "standby",
     }
 }
 
@@ -113,17 +161,22 @@ fn relay_row(frame: &Frame, target: &TargetOverview) -> Markup {
         .next()
         .map(problems::mark);
     let action = match target.paused {
-        Some(_) => Action::Resume(component.clone()),
-        None => Action::Pause(component.clone()),
+        Some(_) => Action::Resume(component),
+        None => Action::Pause(component),
     };
     html! {
         tr {
-            th.text scope="row" { (target.name) @if let Some(broker) = &target.broker { br; small.more { (prose(&broker.to_string())) } } }
+            th.text scope="row" {
+                (target.name)
+                @if let Some(broker) = &target.broker { br; small.more { (prose(&broker.to_string())) } }
+            }
             td {
                 @match (&target.paused, &target.backlog.relay) {
                     (Some(pause), _) => { i.mark.paused {} " paused by " (pause.operator) " " (ago(pause.at)) }
-                    (_, Some(leader)) => { i class=(mark.unwrap_or("mark")) {} " " (leader.process) ", elected " (ago(leader.since)) }
-                    _ => { i class=(mark.unwrap_or("mark none")) {} " none" }
+                    (_, Some(leader)) => {
+                        i class=(mark.unwrap_or(Mark::Healthy)) {} " " (leader.process) ", elected " (ago(leader.since))
+                    }
+                    _ => { i class=(mark.unwrap_or(Mark::Neutral)) {} " none" }
                 }
             }
             td.number.more { (capped(Some(target.backlog.pending))) }

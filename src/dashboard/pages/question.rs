@@ -1,4 +1,4 @@
-//! The question before a change. It shows the plan.
+//! Shows the plan of a change, and asks the operator to confirm the plan.
 
 use maud::{Markup, html};
 
@@ -14,49 +14,51 @@ use crate::{
     },
 };
 
-/// `has_changed` says that the operator has confirmed another plan, which was not applied.
-pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, has_changed: bool) -> Page {
-    let (user, urls) = (&form.user, &form.user.urls);
+/// The reason why the operator sees a question.
+#[derive(Clone, Copy, PartialEq)]
+pub(in crate::dashboard) enum Asking {
+    /// The operator has pressed the button of an action.
+    FirstTime,
+    /// The operator has confirmed an earlier plan. That plan was not applied, because its messages have changed.
+    AfterPlanChanged,
+}
+
+pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: Asking) -> Page {
+    let urls = &form.user.urls;
     let back = form.get("back").unwrap_or("/");
-    let title = match plan.is_empty() {
-        true => "There is nothing to change".to_owned(),
-        false => format!("{}?", plan.question()),
+    let title = if plan.is_empty() {
+        "There is nothing to change".to_owned()
+    } else {
+        format!("{}?", plan.question())
     };
     let main = html! {
         section.verdict {
             div.lead {
                 div {
-                    @if has_changed {
-                        p.need role="alert" { b { "Nothing was changed, because the messages are no longer those that you confirmed." } }
+                    @if asking == Asking::AfterPlanChanged {
+                        p.need role="alert" {
+                            b { "Nothing was changed, because the messages are no longer those that you confirmed." }
+                        }
                     }
                     h1 { (title) }
                     @if plan.is_empty() {
-                        p { "The messages are gone, or in another state. " a href=(urls.to_untrusted(back)) { "Go back" } }
+                        p {
+                            "The messages are gone, or in another state. "
+                            a href=(urls.to_untrusted(back)) { "Go back" }
+                        }
                     } @else {
                         p { (effect(plan.action())) }
                     }
                     ul.warnings {
                         @for warning in plan.warnings() { li { i.mark.late {} " " (prose(warning)) } }
                         @if !plan.missing().is_empty() {
-                            li { i.mark.none {} " Gone or in another state: " (counted(plan.missing().len() as u64, "message")) "." }
+                            @let missing = counted(plan.missing().len() as u64, "message");
+                            li { i.mark.none {} " Gone or in another state: " (missing) "." }
                         }
                     }
                     @if let Action::Edit(_, payload) = plan.action() { pre.error { (String::from_utf8_lossy(payload)) } }
                 }
-                @if !plan.is_empty() {
-                    form.first method="post" action=(urls.to("/apply")) {
-                        (csrf_field(user))
-                        input type="hidden" name="back" value=(back);
-                        input type="hidden" name="action" value=(to_json(plan.action()));
-                        input type="hidden" name="digest" value=(plan.digest());
-                        @if let Action::StartReplay(_, options) = plan.action() {
-                            label { "Canary: how many go first" input name="canary" type="number" min="0" value=(options.canary); }
-                            label { "Dead letters per second, at most" input name="per_second" type="number" min="1" value=(options.per_second); }
-                        }
-                        label { "Reason, for the audit log" input name="reason" maxlength="1000" value=[form.get("reason")] autofocus; }
-                        div.acts.bulk { button #confirm { (plan.question()) } a href=(urls.to_untrusted(back)) { "Go back" } }
-                    }
-                }
+                @if !plan.is_empty() { (confirmation_form(form, plan, back)) }
             }
         }
         @if !plan.causes().is_empty() { (causes(urls, plan)) }
@@ -65,33 +67,87 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, has_chang
     Page::new(Section::Other, title, main)
 }
 
+/// Renders the form that applies the plan. The digest lets the server detect that the plan has changed meanwhile.
+fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Markup {
+    let urls = &form.user.urls;
+    html! {
+        form.first method="post" action=(urls.to("/apply")) {
+            (csrf_field(&form.user))
+            input type="hidden" name="back" value=(back);
+            input type="hidden" name="action" value=(to_json(plan.action()));
+            input type="hidden" name="digest" value=(plan.digest());
+            @if let Action::StartReplay(_, options) = plan.action() {
+                label {
+                    "Canary: how many go first"
+                    input name="canary" type="number" min="0" value=(options.canary);
+                }
+                label {
+                    "Dead letters per second, at most"
+                    input name="per_second" type="number" min="1" value=(options.per_second);
+                }
+            }
+            label {
+                "Reason, for the audit log"
+                input name="reason" maxlength="1000" value=[form.get("reason")] autofocus;
+            }
+            div.acts.bulk {
+                button #confirm { (plan.question()) }
+                a href=(urls.to_untrusted(back)) { "Go back" }
+            }
+        }
+    }
+}
+
+/// Returns sentences that explain the consequences of an action.
 fn effect(action: &Action) -> String {
     let kept = rough(RESTORABLE_FOR);
-    match action {
+    let text = match action {
         Action::Pause(Component::Consumer(_)) => {
-            "Its messages then wait in the broker. All processes stop within five seconds, also after a restart. Running handlers finish."
+            "Its messages then wait in the broker. All processes stop within five seconds, also after a restart. \
+             Running handlers finish."
         }
-        Action::Pause(_) => "Events then wait in the outbox, also those of other services in this database.",
+        Action::Pause(_) => {
+            "Events then wait in the outbox, also those of other services in this database."
+        }
         Action::Resume(_) => "The waiting messages then continue, the oldest first.",
-        Action::Replay(_) => "Each goes again to the place where it failed, with all of its attempts.",
-        Action::StartReplay(..) => {
-            "The canary goes first. If one of its messages fails again, the replay stops, and the others stay dead letters."
+        Action::Replay(_) => {
+            "Each goes again to the place where it failed, with all of its attempts."
         }
-        Action::StopReplay(_) => "The dead letters that are not replayed yet stay. You can resume the replay later.",
-        Action::Discard(_) => return format!("They will not be handled. You can restore them for {kept}."),
-        Action::Cancel(_) => return format!("They will not be published. You can restore them as dead letters for {kept}."),
+        Action::StartReplay(..) => {
+            "The canary goes first. If one of its messages fails again, the replay stops, and the others stay dead \
+             letters."
+        }
+        Action::StopReplay(_) => {
+            "The dead letters that are not replayed yet stay. You can resume the replay later."
+        }
+        Action::Discard(_) => {
+            &format!("They will not be handled. You can restore them for {kept}.")
+        }
+        Action::Cancel(_) => {
+            &format!("They will not be published. You can restore them as dead letters for {kept}.")
+        }
         Action::Restore(_) => "They become dead letters again, with new ids.",
-        Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_) => "This cannot be undone.",
-        Action::Edit(..) => return format!("The message is replayed with this payload. The audit log keeps the old one for {kept}."),
-        Action::ReleaseKey(_) => "Later messages of the key then pass, so the key's order is lost. The dead letter stays.",
+        Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_) => {
+            "This cannot be undone."
+        }
+        Action::Edit(..) => &format!(
+            "The message is replayed with this payload. The audit log keeps the old one for {kept}."
+        ),
+        Action::ReleaseKey(_) => {
+            "Later messages of the key then pass, so the key's order is lost. The dead letter stays."
+        }
         Action::RetryNow(_) => "Their next attempt starts now.",
-        Action::DeadLetterNow(_) => "They get no further attempt, and stay dead letters until you replay or discard them.",
+        Action::DeadLetterNow(_) => {
+            "They get no further attempt, and stay dead letters until you replay or discard them."
+        }
         Action::Reschedule(_, delay) if delay.is_zero() => "They are published now.",
-        Action::Reschedule(_, delay) => return format!("They are published in {}.", rough(*delay)),
-        Action::AcknowledgeLoss(_) => "The loss is no longer reported. This does not bring the messages back.",
+        Action::Reschedule(_, delay) => &format!("They are published in {}.", rough(*delay)),
+        Action::AcknowledgeLoss(_) => {
+            "The loss is no longer reported. This does not bring the messages back."
+        }
         _ => "",
-    }
-    .to_owned()
+    };
+    text.to_owned()
 }
 
 fn causes(urls: &Urls, plan: &Plan) -> Markup {
@@ -100,7 +156,12 @@ fn causes(urls: &Urls, plan: &Plan) -> Markup {
             table {
                 caption { "Their causes" }
                 thead {
-                    tr { th scope="col" { "Error" } th scope="col" { "Where" } th.more scope="col" { "First" } th.number scope="col" { "Messages" } }
+                    tr {
+                        th scope="col" { "Error" }
+                        th scope="col" { "Where" }
+                        th.more scope="col" { "First" }
+                        th.number scope="col" { "Messages" }
+                    }
                 }
                 tbody {
                     @for cause in plan.causes() {
@@ -118,11 +179,15 @@ fn causes(urls: &Urls, plan: &Plan) -> Markup {
 }
 
 fn messages(urls: &Urls, plan: &Plan) -> Markup {
-    let (all, shown) = (plan.messages().len(), PAGE_SIZE as usize);
+    let all = plan.messages().len();
+    let shown = PAGE_SIZE as usize;
     html! {
         section {
             table {
-                caption { "The messages" @if all > shown { small { "the first " (shown) " of " (number(all as u64)) } } }
+                caption {
+                    "The messages"
+                    @if all > shown { small { "the first " (shown) " of " (number(all as u64)) } }
+                }
                 thead { tr { th scope="col" { "Message" } th scope="col" { "Where" } th.more scope="col" { "Key" } } }
                 tbody {
                     @for message in plan.messages().iter().take(shown) {

@@ -1,4 +1,4 @@
-//! The result of each dead letter of a replay.
+//! Shows the progress of one replay, and the result for each of its dead letters.
 
 use axum::{extract::Query, response::Response};
 use maud::html;
@@ -15,9 +15,9 @@ use crate::{
 };
 
 #[derive(Deserialize)]
-pub(in crate::dashboard) struct Params {
+pub(in crate::dashboard) struct ReplayQuery {
     id: i64,
-    /// The position after which the page begins.
+    /// The position in the replay of the last dead letter on the previous page.
     #[serde(default)]
     after: u64,
 }
@@ -25,7 +25,7 @@ pub(in crate::dashboard) struct Params {
 pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
-    Query(params): Query<Params>,
+    Query(query): Query<ReplayQuery>,
 ) -> Response {
     let load = async {
         let replay = app
@@ -33,18 +33,16 @@ pub(in crate::dashboard) async fn get(
             .replays()
             .await?
             .into_iter()
-            .find(|it| it.id == params.id);
-        let messages = app
-            .admin
-            .replayed(params.id, params.after, PAGE_SIZE)
-            .await?;
-        Ok(page(&frame, params.id, replay.as_ref(), &messages))
+            .find(|replay| replay.id == query.id);
+        let messages = app.admin.replayed(query.id, query.after, PAGE_SIZE).await?;
+        Ok(page(&frame, query.id, replay.as_ref(), &messages))
     };
     frame.show(load).await
 }
 
 fn page(frame: &Frame, id: i64, replay: Option<&Replay>, messages: &[ReplayedMessage]) -> Page {
-    let (urls, title) = (frame.urls(), format!("Replay {id}"));
+    let urls = frame.urls();
+    let title = format!("Replay {id}");
     let main = html! {
         section.verdict { h1 { (title) } p { "The result of each replayed dead letter, " (PAGE_SIZE) " per page." } }
         @if let Some(replay) = replay { (replays::progress(&frame.user, replay)) }
@@ -54,7 +52,12 @@ fn page(frame: &Frame, id: i64, replay: Option<&Replay>, messages: &[ReplayedMes
                 tbody {
                     @for message in messages {
                         tr {
-                            td { @match message.message_id { Some(id) => (links::by_uuid(urls, id)), None => (message.id) } }
+                            td {
+                                @match message.message_id {
+                                    Some(id) => (links::by_uuid(urls, id)),
+                                    None => (message.id),
+                                }
+                            }
                             td { (links::consumer(urls, message.consumer.as_deref())) }
                             td.text {
                                 @match &message.outcome {
@@ -69,7 +72,8 @@ fn page(frame: &Frame, id: i64, replay: Option<&Replay>, messages: &[ReplayedMes
             }
         }
         @if let Some(last) = messages.get(PAGE_SIZE as usize - 1) {
-            p { a href=(urls.with("/replay", &[("id", &id.to_string()), ("after", &last.position.to_string())])) { "Next page" } }
+            @let next_page = urls.with("/replay", &[("id", &id.to_string()), ("after", &last.position.to_string())]);
+            p { a href=(next_page) { "Next page" } }
         }
     };
     Page::new(Section::DeadLetters, title, main)
