@@ -49,8 +49,8 @@ use self::{
     watchdog::{WatchOnDrop, Watchdog},
 };
 pub(crate) use self::{session::SessionFilter, settings::PoolLimits};
+pub(crate) use super::pool_role::PoolRole;
 use super::{code::Staleness, dialect::Dialect, error::find_code, upstream::sqlx_pool};
-pub(crate) use super::{dialect::SESSION_FITS, pool_role::PoolRole};
 
 /// The user's connections, the monitor, and one pool per [`PoolRole`].
 pub(crate) struct Pools {

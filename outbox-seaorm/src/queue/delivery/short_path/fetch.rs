@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
-    db::{clock::duration_micros, pools::SESSION_FITS, rows::Row},
+    db::{clock::duration_micros, dialect::SESSION_FITS, rows::Row},
     queue::{
         claims::first_due,
         consumer_queue::Queue,

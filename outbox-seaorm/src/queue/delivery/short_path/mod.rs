@@ -4,7 +4,7 @@
 //! is that the whole statement has one snapshot, which is older than the locks that the statement takes. `store` and
 //! `fetch` explain how they cope with that.
 //!
-//! The statements need a connection that outbox has opened with its [planner settings](crate::db::pools::SESSION_FITS).
+//! The statements need a connection that outbox has opened with its [planner settings](crate::db::dialect::SESSION_FITS).
 //! So they do not run behind a pooler, or on the application's connections.
 
 mod fetch;

@@ -4,7 +4,7 @@ use outbox_core::error::StoreError;
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
-    db::{dialect::Items, pools::SESSION_FITS},
+    db::dialect::{Items, SESSION_FITS},
     queue::consumer_queue::{Queue, SETTLE},
 };
 

@@ -18,7 +18,12 @@ use tokio::time::Instant;
 use super::session::{is_available, statement};
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, dialect::Items, pools::SESSION_FITS, rows::Row, tables::Table},
+    db::{
+        clock::duration_micros,
+        dialect::{Items, SESSION_FITS},
+        rows::Row,
+        tables::Table,
+    },
     queue::{
         enqueue::{Enqueued, HandOver, claimed_message},
         insert::STORE,
