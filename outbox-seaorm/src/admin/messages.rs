@@ -309,10 +309,10 @@ impl Admin {
                 first_by_key.insert((&row.target, key), first);
                 message.blocked_by =
                     first
-                        .filter(|(id, _)| *id != row.id)
-                        .map(|(id, reason)| Blocker {
-                            id: DeadLetterId::Outbox(id).into(),
-                            is_dead: reason == HeldReason::Dead,
+                        .filter(|first| first.id != row.id)
+                        .map(|first| Blocker {
+                            id: DeadLetterId::Outbox(first.id).into(),
+                            is_dead: first.reason == HeldReason::Dead,
                         });
             }
             messages.push(message);

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::entry::{AuditEntry, AuditKey, AuditState, AuditedMessage, ChangeState};
 use crate::{
     SeaOrm,
-    db::{Upsert, clock::duration_micros, error::refused, rows::Row},
+    db::{Upsert, clock::duration_micros, error::refused, rows::SqlRow},
 };
 
 const WRITE: &str = "write to the audit log";
@@ -300,7 +300,7 @@ pub(crate) fn entry_columns(store: &SeaOrm, time: &str) -> String {
     )
 }
 
-pub(crate) fn entry(row: Row<'_>) -> Result<AuditEntry, DbErr> {
+pub(crate) fn entry(row: SqlRow<'_>) -> Result<AuditEntry, DbErr> {
     Ok(AuditEntry {
         id: row.get("id")?,
         at: row.get("written")?,
@@ -321,7 +321,7 @@ pub(crate) fn entry(row: Row<'_>) -> Result<AuditEntry, DbErr> {
 pub(crate) const MESSAGE_COLUMNS: &str =
     "m.entry, m.ordinal, m.reference, m.message_id, m.attempt_id, m.consumer, m.state";
 
-pub(crate) fn message(store: &SeaOrm, row: Row<'_>) -> Result<AuditedMessage, DbErr> {
+pub(crate) fn message(store: &SeaOrm, row: SqlRow<'_>) -> Result<AuditedMessage, DbErr> {
     let consumer: Option<String> = row.get("consumer")?;
     Ok(AuditedMessage {
         key: AuditKey {

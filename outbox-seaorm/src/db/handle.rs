@@ -21,7 +21,7 @@ use super::{
     guard,
     pools::Pools,
     retry::retried,
-    rows::{Row, read_all},
+    rows::{SqlRow, read_all},
     service::ServiceScope,
     single_flight::SingleFlight,
     tables::{Table, Tables},
@@ -175,7 +175,7 @@ impl Db {
         &self,
         operation: &'static str,
         statement: Statement,
-        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
         let rows = self.query(operation, statement).await?;
         read_all(&rows, read).map_err(|error| failed(operation, &error))
@@ -186,7 +186,7 @@ impl Db {
         &self,
         operation: &'static str,
         statement: Statement,
-        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<Option<T>, StoreError> {
         Ok(self.fetch(operation, statement, read).await?.pop())
     }
@@ -201,7 +201,7 @@ impl Db {
         sql: &str,
         name: &str,
         after: Instant,
-        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<SharedRow<T>, StoreError> {
         let query = || {
             let db = self.clone();

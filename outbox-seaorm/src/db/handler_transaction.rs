@@ -16,6 +16,7 @@ use super::{
     pools::Pools,
     rollback,
 };
+use crate::db::dialect::ConnectionOwner;
 
 /// A transaction that has not reached its handler yet. If it is dropped, it also removes its idle limit, which would
 /// otherwise stay on a connection of the user's pool.
@@ -102,7 +103,12 @@ impl Db {
 
     /// Returns the statement that sets the guard of a transaction on the handlers' pool.
     pub(crate) fn handling_guard(&self) -> &'static str {
-        self.dialect().guard(!self.connections.shared())
+        let owner = if self.connections.shared() {
+            ConnectionOwner::Application
+        } else {
+            ConnectionOwner::Outbox
+        };
+        self.dialect().guard(owner)
     }
 
     /// Returns the statement that removes a handler's idle limit from a connection of the user's pool.

@@ -1,4 +1,4 @@
-//! Access to the database: connections, transactions, errors, and the SQL that differs by database.
+//! Gives access to the database: connections, transactions, errors, and the SQL that differs by database.
 //!
 //! This folder imports no other folder of the crate.
 

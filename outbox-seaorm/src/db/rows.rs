@@ -10,9 +10,9 @@ use super::clock::{moment, to_duration};
 
 /// A row of a query.
 #[derive(Clone, Copy)]
-pub(crate) struct Row<'a>(pub(crate) &'a QueryResult);
+pub(crate) struct SqlRow<'a>(pub(crate) &'a QueryResult);
 
-impl Row<'_> {
+impl SqlRow<'_> {
     /// Reads a column. NULL is an error, unless `T` is an `Option`.
     pub(crate) fn get<T: FromColumn>(self, column: &str) -> Result<T, DbErr> {
         T::decode(self.0, column)?.ok_or_else(|| DbErr::Type(format!("`{column}` is NULL")))
@@ -22,9 +22,9 @@ impl Row<'_> {
 /// Converts each row with `read`.
 pub(crate) fn read_all<T>(
     rows: &[QueryResult],
-    read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+    read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
 ) -> Result<Vec<T>, DbErr> {
-    rows.iter().map(Row).map(read).collect()
+    rows.iter().map(SqlRow).map(read).collect()
 }
 
 /// A type that can be read from a column, although the column's SQL type differs by database.

@@ -8,11 +8,11 @@ use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
 use super::{
     auto_rollback,
-    rows::{Row, read_all},
+    rows::{SqlRow, read_all},
 };
 use crate::db::{
     Db,
-    dialect::{Query, Task, together},
+    dialect::{Durability, Query, Task, together},
     error::failed,
     guard,
     pools::Pools,
@@ -37,7 +37,7 @@ pub(crate) struct SystemTransaction<'a> {
 
 impl<'a> SystemTransaction<'a> {
     pub(crate) async fn begin(db: &'a Db, operation: &'static str) -> Result<Self, StoreError> {
-        Self::begin_with(db, operation, IDLE_LIMIT, true).await
+        Self::begin_with(db, operation, IDLE_LIMIT, Durability::Durable).await
     }
 
     /// Begins a transaction whose commit may return before it is on the disk, on databases that can do so for a single
@@ -46,7 +46,7 @@ impl<'a> SystemTransaction<'a> {
         db: &'a Db,
         operation: &'static str,
     ) -> Result<Self, StoreError> {
-        Self::begin_with(db, operation, IDLE_LIMIT, false).await
+        Self::begin_with(db, operation, IDLE_LIMIT, Durability::Volatile).await
     }
 
     /// Begins a transaction that the server ends if this process sends nothing for as long as `idle`. Without that limit, a
@@ -55,7 +55,7 @@ impl<'a> SystemTransaction<'a> {
         db: &'a Db,
         operation: &'static str,
         idle: Duration,
-        durable: bool,
+        durability: Durability,
     ) -> Result<Self, StoreError> {
         let connections = &db.connections;
         let writer = connections.writer().await;
@@ -64,7 +64,7 @@ impl<'a> SystemTransaction<'a> {
         let begin = async move {
             let tx = guard::begin_plain(
                 Arc::clone(&pools),
-                dialect.transaction_settings(idle, durable),
+                dialect.transaction_settings(idle, durability),
             )
             .await?;
             Ok(ResettingTransaction {
@@ -106,7 +106,7 @@ impl<'a> SystemTransaction<'a> {
     pub(crate) async fn fetch<T>(
         &self,
         statement: Statement,
-        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
         let run = async {
             let tagged = self.db.connections.tagged(statement);

@@ -11,7 +11,7 @@ use sea_orm::{DbErr, Value};
 
 use crate::{
     SeaOrm,
-    db::rows::{Row, signed},
+    db::rows::{SqlRow, signed},
     queue::message,
 };
 
@@ -31,7 +31,7 @@ pub(crate) fn columns(store: &SeaOrm) -> String {
 }
 
 /// Reads a letter and its number.
-pub(crate) fn letter(store: &SeaOrm, row: Row<'_>) -> Result<(u64, DeadLetter), DbErr> {
+pub(crate) fn letter(store: &SeaOrm, row: SqlRow<'_>) -> Result<(u64, DeadLetter), DbErr> {
     let stored = message::read(row)?;
     let consumer: String = row.get("consumer")?;
     let letter = DeadLetter {

@@ -16,7 +16,7 @@ use crate::{
     db::{
         batches::Batches,
         clock::duration_micros,
-        dialect::{Column, Items, binds, literal, padded},
+        dialect::{Column, Fragment, Items, binds, literal, padded},
         error::failed,
         rows,
         tables::Table,
@@ -232,7 +232,10 @@ fn insert(
 
 /// Returns the query that counts those of `ids` that have no inbox row.
 fn count_new(store: &SeaOrm, consumer: &str, ids: Vec<Uuid>) -> Statement {
-    let (id_rows, mut values) = store.dialect().parameter_rows(&[Items::Ids(ids)]);
+    let Fragment {
+        sql: id_rows,
+        mut values,
+    } = store.dialect().parameter_rows(&[Items::Ids(ids)]);
     // Unlike a join, a subquery per row uses the index even in a plan that was made while the inbox was empty.
     let inbox_row = format!(
         "SELECT 1 FROM {} WHERE message_id = r.a AND consumer = ?",

@@ -13,7 +13,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::{duration_micros, time_micros},
-        dialect::{binds, padded},
+        dialect::{InboxKey, binds, padded},
         tables::{Table, Tables},
     },
 };
@@ -47,8 +47,11 @@ pub(super) async fn prune(
         let last = page.last().cloned();
         let own: Vec<_> = page
             .into_iter()
-            .map(|row| (row.message_id, row.consumer))
-            .filter(|(_, consumer)| consumers.contains(consumer))
+            .map(|row| InboxKey {
+                message_id: row.message_id,
+                consumer: row.consumer,
+            })
+            .filter(|key| consumers.contains(&key.consumer))
             .collect();
         if !own.is_empty() {
             let statement = store

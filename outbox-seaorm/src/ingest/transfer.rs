@@ -340,9 +340,9 @@ async fn acquire_lease(
     let owner = Uuid::new_v4();
     let mut read_at = Instant::now();
     while !stop.is_cancelled() {
-        let (is_taken, checked_at) = lease::is_taken(store, name, read_at).await?;
-        read_at = checked_at;
-        if !is_taken && lease::acquire(store, &target, owner, LEASE_LENGTH).await? {
+        let status = lease::read_status(store, name, read_at).await?;
+        read_at = status.read_at;
+        if !status.is_taken && lease::acquire(store, &target, owner, LEASE_LENGTH).await? {
             return Ok(Some(Lease {
                 target,
                 owner,

@@ -15,7 +15,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Items, MESSAGE, binds, padded},
+        dialect::{Fragment, Items, MESSAGE, OutboxKey, binds, padded},
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -41,9 +41,15 @@ pub(super) async fn keep(
     for chunk in rows.chunks(store.dialect().max_rows_per_move()) {
         let tx = SystemTransaction::begin(store, KEEP).await?;
         let copied = tx.execute(copy(store, table, target, chunk)).await?;
-        let pairs: Vec<_> = chunk.iter().map(|row| (row.seq, row.id)).collect();
+        let keys: Vec<_> = chunk
+            .iter()
+            .map(|row| OutboxKey {
+                seq: row.seq,
+                message_id: row.id,
+            })
+            .collect();
         let deleted = tx
-            .execute(store.dialect().delete_outbox_rows(table, &pairs))
+            .execute(store.dialect().delete_outbox_rows(table, &keys))
             .await?;
         // Another relay can have deleted some rows before, so only the copied rows must have been deleted.
         tx.all_moved(copied, copied, deleted)
@@ -58,7 +64,7 @@ pub(super) async fn keep(
 /// Returns the statement that copies `rows` from the outbox `table`, with their positions in the broker's stream.
 fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> Statement {
     let dialect = store.dialect();
-    let (rows, values) = dialect.parameter_rows(&[
+    let Fragment { sql: rows, values } = dialect.parameter_rows(&[
         Items::Numbers(rows.iter().map(|row| row.seq).collect()),
         Items::Ids(rows.iter().map(|row| row.id).collect()),
         Items::Texts(rows.iter().map(|row| row.stream.to_string()).collect()),

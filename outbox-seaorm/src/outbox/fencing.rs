@@ -8,7 +8,7 @@ use outbox_core::{
 use super::lease;
 use crate::{
     SeaOrm,
-    db::{error::refused, system_transaction::SystemTransaction},
+    db::{dialect::Durability, error::refused, system_transaction::SystemTransaction},
     store::Renewal,
 };
 
@@ -31,7 +31,7 @@ impl<'a> SystemTransaction<'a> {
         renewal: Renewal,
     ) -> Result<Self, StoreError> {
         // If this process freezes, the server ends the transaction before the lease expires, so a standby can take over.
-        let tx = Self::begin_with(store, operation, lease.length / 2, true).await?;
+        let tx = Self::begin_with(store, operation, lease.length / 2, Durability::Durable).await?;
         if tx
             .execute(lease::renew_statement(store, lease, renewal))
             .await?

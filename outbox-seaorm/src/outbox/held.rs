@@ -86,11 +86,19 @@ pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, Stor
     store.fetch_one(LIST, statement, rows::held).await
 }
 
+/// The held row for which the later events of an ordering key wait.
+#[derive(Clone, Copy)]
+pub(crate) struct BlockingRow {
+    pub(crate) id: i64,
+    pub(crate) reason: HeldReason,
+}
+
+/// Returns the first held row that blocks the ordering key `key`.
 pub(crate) async fn first(
     store: &SeaOrm,
     target: &str,
     key: &str,
-) -> Result<Option<(i64, HeldReason)>, StoreError> {
+) -> Result<Option<BlockingRow>, StoreError> {
     let sql = format!(
         "SELECT id, reason FROM {} WHERE target = ? AND blocks_key = 1 AND ordering_key = {} ORDER BY seq LIMIT 1",
         store.tables().held,
@@ -99,7 +107,10 @@ pub(crate) async fn first(
     let statement = store.sql(&sql, vec![target.into(), key.into()]);
     store
         .fetch_one(LIST, statement, |row| {
-            Ok((row.get("id")?, rows::reason(row)?))
+            Ok(BlockingRow {
+                id: row.get("id")?,
+                reason: rows::reason(row)?,
+            })
         })
         .await
 }

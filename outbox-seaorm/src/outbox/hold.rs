@@ -13,7 +13,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Items, MESSAGE},
+        dialect::{Fragment, Items, MESSAGE, OutboxKey},
         system_transaction::SystemTransaction,
         tables::Table,
         text::{ascii, clip},
@@ -38,9 +38,15 @@ pub(super) async fn hold(
         let copied = tx
             .execute(copy(store, table, &lease.target, chunk, on_dead_event))
             .await?;
-        let pairs: Vec<_> = chunk.iter().map(|row| (row.seq, row.id)).collect();
+        let keys: Vec<_> = chunk
+            .iter()
+            .map(|row| OutboxKey {
+                seq: row.seq,
+                message_id: row.id,
+            })
+            .collect();
         let deleted = tx
-            .execute(store.dialect().delete_outbox_rows(table, &pairs))
+            .execute(store.dialect().delete_outbox_rows(table, &keys))
             .await?;
         tx = tx.all_moved(chunk.len() as u64, copied, deleted).await?;
     }
@@ -72,7 +78,7 @@ fn copy(
     let number = |number: fn(&HoldMove) -> i64| Items::Numbers(moves.iter().map(number).collect());
     let text = |text: fn(&HoldMove) -> String| Items::Texts(moves.iter().map(text).collect());
     // The statement names these columns `r.a` to `r.f`.
-    let (rows, values) = dialect.parameter_rows(&[
+    let Fragment { sql: rows, values } = dialect.parameter_rows(&[
         number(|row| row.seq),
         Items::Ids(moves.iter().map(|row| row.id).collect()),
         text(|row| row.reason.as_str().to_owned()),

@@ -14,7 +14,7 @@ use crate::{
         dialect::{Column, Items, OpenCheck},
         error::{Code, code, failed, refused},
         packet::PacketLimit,
-        rows::{Row, read_all},
+        rows::{SqlRow, read_all},
     },
 };
 
@@ -90,7 +90,7 @@ pub(super) async fn insert_returning(
 }
 
 /// Builds the row that the relay would read for `record`. `None` if the role may not read the sequence.
-fn inserted_row(record: &OutboxRecord, returned: Row<'_>) -> Result<Option<OutboxRow>, DbErr> {
+fn inserted_row(record: &OutboxRecord, returned: SqlRow<'_>) -> Result<Option<OutboxRow>, DbErr> {
     let Some(seq) = returned.get("seq")? else {
         return Ok(None);
     };
@@ -139,7 +139,7 @@ pub(super) async fn insert_copy(
     );
     let values = vec![record.id.into(), target.into(), name.as_str().into()];
     let found = tx.query_one_raw(store.sql(&sql, values)).await;
-    let id = found.and_then(|row| row.map_or(Ok(0), |row| Row(&row).get("id")));
+    let id = found.and_then(|row| row.map_or(Ok(0), |row| SqlRow(&row).get("id")));
     id.map_err(|error| failed(INSERT, &error))
 }
 

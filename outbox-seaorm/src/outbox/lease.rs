@@ -42,12 +42,20 @@ fn free(store: &SeaOrm) -> String {
     format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
 }
 
-/// Whether a lease has an owner, by a query that the standbys of this process [share](SeaOrm::fetch_shared).
-pub(crate) async fn is_taken(
+/// The result of [`read_status`].
+pub(crate) struct LeaseStatus {
+    pub(crate) is_taken: bool,
+    /// The time at which the query began. A caller that polls passes this time to its next call.
+    pub(crate) read_at: Instant,
+}
+
+/// Reads whether the lease `name` is taken, with a query that began after `after`. The standbys of this process
+/// [share](SeaOrm::fetch_shared) the query.
+pub(crate) async fn read_status(
     store: &SeaOrm,
     name: &str,
     after: Instant,
-) -> Result<(bool, Instant), StoreError> {
+) -> Result<LeaseStatus, StoreError> {
     let sql = format!(
         "SELECT name FROM {} WHERE NOT {}",
         store.tables().lease,
@@ -56,7 +64,10 @@ pub(crate) async fn is_taken(
     let owned = store
         .fetch_shared(ACQUIRE, &sql, name, after, |_| Ok(()))
         .await?;
-    Ok((owned.row.is_some(), owned.read_at))
+    Ok(LeaseStatus {
+        is_taken: owned.row.is_some(),
+        read_at: owned.read_at,
+    })
 }
 
 /// Tries to take the lease `target` for `owner`, and returns whether `owner` now has the lease.

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     db::{
+        dialect::ConnectionOwner,
         error::{self, failed, overdue, refused},
         guard,
     },
@@ -95,7 +96,7 @@ impl Store for SeaOrm {
         self.check_connection(guard::BEGIN)?;
         if pool != PoolKind::Consumer {
             let db = self.connections.user().clone();
-            let guard = self.dialect().guard(false);
+            let guard = self.dialect().guard(ConnectionOwner::Application);
             return self
                 .in_turn(move || guard::begin(db.clone(), Some(guard)))
                 .await;

@@ -6,7 +6,10 @@ use outbox_core::{
 };
 
 use super::rows;
-use crate::{SeaOrm, db::rows::Row};
+use crate::{
+    SeaOrm,
+    db::{dialect::OutboxKey, rows::SqlRow},
+};
 
 const READ: &str = "read the outbox";
 const SETTLE: &str = "delete published rows";
@@ -26,7 +29,7 @@ pub(crate) async fn select(
     let found = store
         .query(READ, store.dialect().read_outbox(table, query))
         .await?;
-    let mut rows: Vec<_> = found.iter().map(Row).map(rows::outbox).collect();
+    let mut rows: Vec<_> = found.iter().map(SqlRow).map(rows::outbox).collect();
     // The queries of MySQL and SQLite have no final `ORDER BY`, because the database would copy the payloads through
     // its sort.
     rows.sort_by_key(|row| row.seq);
@@ -40,7 +43,13 @@ pub(super) async fn settle(
     settled: &[Settled],
 ) -> Result<u64, StoreError> {
     let table = store.outbox(target, SETTLE)?;
-    let rows: Vec<_> = settled.iter().map(|row| (row.seq, row.id)).collect();
+    let rows: Vec<_> = settled
+        .iter()
+        .map(|row| OutboxKey {
+            seq: row.seq,
+            message_id: row.id,
+        })
+        .collect();
     let mut deleted = 0;
     for chunk in rows.chunks(store.dialect().max_rows_per_move()) {
         deleted += store

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Items, MESSAGE, binds, padded},
-        rows::Row,
+        dialect::{Fragment, Items, MESSAGE, binds, padded},
+        rows::SqlRow,
         system_transaction::SystemTransaction,
     },
 };
@@ -38,7 +38,7 @@ fn columns(store: &SeaOrm) -> String {
     )
 }
 
-fn summary(row: Row<'_>) -> Result<HeldSummary, DbErr> {
+fn summary(row: SqlRow<'_>) -> Result<HeldSummary, DbErr> {
     let blocks_key: bool = row.get("blocks_key")?;
     Ok(HeldSummary {
         id: row.get("id")?,
@@ -144,7 +144,7 @@ pub(super) async fn lowest_blocking(
     keys: &[&str],
 ) -> Result<Vec<(String, i64)>, StoreError> {
     let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
-    let (keys, values) = store.dialect().parameter_rows(&[keys]);
+    let Fragment { sql: keys, values } = store.dialect().parameter_rows(&[keys]);
     let sql = format!(
         "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} AS h WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
          ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",

@@ -6,10 +6,10 @@
 use outbox_core::store::{HeldReason, HeldRow, OutboxRow};
 use sea_orm::DbErr;
 
-use crate::db::{clock::moment, rows::Row};
+use crate::db::{clock::moment, rows::SqlRow};
 
 /// Reads the columns `seq`, [`MESSAGE`](crate::db::dialect::MESSAGE), `occurred_micros` and `attempts`.
-pub(crate) fn outbox(row: Row<'_>) -> OutboxRow {
+pub(crate) fn outbox(row: SqlRow<'_>) -> OutboxRow {
     let version: i64 = row.get("event_version").unwrap_or_default();
     OutboxRow {
         seq: row.get("seq").unwrap_or_default(),
@@ -30,7 +30,7 @@ pub(crate) fn outbox(row: Row<'_>) -> OutboxRow {
 }
 
 /// Reads an event, and the other columns that [`columns`](super::held::columns) lists.
-pub(crate) fn held(row: Row<'_>) -> Result<HeldRow, DbErr> {
+pub(crate) fn held(row: SqlRow<'_>) -> Result<HeldRow, DbErr> {
     let event = outbox(row);
     Ok(HeldRow {
         attempts: event.attempts,
@@ -53,7 +53,7 @@ pub(crate) fn held(row: Row<'_>) -> Result<HeldRow, DbErr> {
 
 /// Reads the column `reason`. An unknown reason comes from a newer build. Such a row counts as dead, because the relay
 /// does not move dead rows.
-pub(super) fn reason(row: Row<'_>) -> Result<HeldReason, DbErr> {
+pub(super) fn reason(row: SqlRow<'_>) -> Result<HeldReason, DbErr> {
     let reason: String = row.get("reason")?;
     Ok(reason.parse().unwrap_or(HeldReason::Dead))
 }

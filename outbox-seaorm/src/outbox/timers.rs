@@ -24,7 +24,7 @@ use crate::{
     SeaOrm,
     db::{
         error::{code, failed},
-        rows::{Row, read_all},
+        rows::{SqlRow, read_all},
         step,
         tables::DEFAULT_TARGET,
     },
@@ -201,7 +201,7 @@ impl<'a> Timers<'a> {
         let sql = format!("SELECT id, timer_name, {is_open} AS is_open {from}");
         self.check_open().await?;
         let statement = store.sql(&sql, vec![message_id.into()]);
-        let read = |row: Row<'_>| {
+        let read = |row: SqlRow<'_>| {
             Ok(TimerRow {
                 id: row.get("id")?,
                 name: row.get("timer_name")?,
@@ -291,7 +291,7 @@ impl<'a> Timers<'a> {
     async fn fetch<T>(
         &self,
         statement: Statement,
-        read: impl FnMut(Row<'_>) -> Result<T, DbErr>,
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<Vec<T>, StoreError> {
         let tagged = self.store.connections.always_tagged(statement);
         let rows = self.tx.query_all_raw(tagged).await;

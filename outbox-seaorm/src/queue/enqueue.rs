@@ -23,7 +23,10 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::{clock::moment, error::refused, system_transaction::SystemTransaction, tables::Table},
+    db::{
+        clock::moment, dialect::OutboxKey, error::refused, system_transaction::SystemTransaction,
+        tables::Table,
+    },
     state::{
         notifier::Notification,
         prefetch::{ClaimedFor, PrefetchBuffer},
@@ -115,7 +118,10 @@ pub(super) async fn move_rows(
     let LockedStream { tx, counter } = counter::lock(store, STORE).await?;
     let keys: Vec<_> = rows
         .iter()
-        .map(|row| (row.seq, row.message.id.unwrap_or_default()))
+        .map(|row| OutboxKey {
+            seq: row.seq,
+            message_id: row.message.id.unwrap_or_default(),
+        })
         .collect();
     for chunk in keys.chunks(store.dialect().max_rows_per_move()) {
         let deleted = tx

@@ -7,7 +7,7 @@ use outbox_core::{
 use sea_orm::DbErr;
 
 use crate::{
-    db::{Db, rows::Row},
+    db::{Db, rows::SqlRow},
     state::stored::StoredMessage,
 };
 
@@ -53,7 +53,7 @@ pub(crate) fn stream_columns(store: &Db) -> String {
     columns(store).replace("origin_stream, origin_seq", &origin)
 }
 
-pub(crate) fn read(row: Row<'_>) -> Result<StoredMessage, DbErr> {
+pub(crate) fn read(row: SqlRow<'_>) -> Result<StoredMessage, DbErr> {
     Ok(StoredMessage {
         message: WireMessage {
             id: row.get("message_id")?,
@@ -66,7 +66,7 @@ pub(crate) fn read(row: Row<'_>) -> Result<StoredMessage, DbErr> {
     })
 }
 
-pub(crate) fn origin(row: Row<'_>) -> Result<StreamPosition, DbErr> {
+pub(crate) fn origin(row: SqlRow<'_>) -> Result<StreamPosition, DbErr> {
     Ok(StreamPosition::new(
         row.get("origin_stream")?,
         row.get("origin_seq")?,

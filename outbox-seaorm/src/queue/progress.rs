@@ -16,7 +16,7 @@ use super::{
     queue_row::{self, QueueRow},
     watermark::{Watermark, low_seq},
 };
-use crate::{SeaOrm, db::rows::Row};
+use crate::{SeaOrm, db::rows::SqlRow};
 
 const COUNT: &str = "count the messages of a queue";
 
@@ -109,7 +109,7 @@ fn count_sql(store: &SeaOrm) -> String {
     )
 }
 
-fn read_counts(row: Row<'_>) -> Result<QueueProgress, DbErr> {
+fn read_counts(row: SqlRow<'_>) -> Result<QueueProgress, DbErr> {
     let queue = QueueRow::read(row)?;
     let first_message: Option<i64> = row.get("first_seq")?;
     let first_delivered = first_message.filter(|seq| *seq <= queue.delivered_seq);

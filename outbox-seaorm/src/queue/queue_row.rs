@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::db::{
     Db, SharedRow,
     dialect::{binds, padded},
-    rows::Row,
+    rows::SqlRow,
     system_transaction::SystemTransaction,
 };
 
@@ -61,7 +61,7 @@ pub(crate) struct QueueRow {
 }
 
 impl QueueRow {
-    pub(crate) fn read(row: Row<'_>) -> Result<Self, DbErr> {
+    pub(crate) fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
         let state_name: String = row.get("state")?;
         let state = [
             QueueState::Live,
@@ -172,7 +172,7 @@ pub(crate) async fn read_shared<T>(
     store: &Db,
     name: &str,
     after: Instant,
-    read: fn(Row<'_>) -> Result<T, DbErr>,
+    read: fn(SqlRow<'_>) -> Result<T, DbErr>,
 ) -> Result<SharedRow<T>, StoreError> {
     let sql = format!(
         "SELECT {COLUMNS}, {} AS read_at FROM {} WHERE {}",

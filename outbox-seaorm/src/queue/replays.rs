@@ -21,7 +21,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{binds, padded},
-        rows::{Row, signed},
+        rows::{SqlRow, signed},
         system_transaction::SystemTransaction,
     },
     state::stored::{ClaimedMessage, StoredMessage},
@@ -40,7 +40,7 @@ pub(crate) struct RequeuedLetter {
     pub(crate) blocking_seq: Option<i64>,
 }
 
-pub(crate) fn replayed(row: Row<'_>) -> Result<Replayed, DbErr> {
+pub(crate) fn replayed(row: SqlRow<'_>) -> Result<Replayed, DbErr> {
     let reason = DeadReason::from_name(&row.get::<String>("reason")?);
     Ok(Replayed {
         number: row.get("number")?,

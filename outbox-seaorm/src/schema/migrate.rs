@@ -21,7 +21,7 @@ use super::{
 use crate::{
     SeaOrm, SeaOrmBuilder,
     db::{
-        dialect::{self, Dialect, StepSql},
+        dialect::{self, Dialect, Durability, StepSql},
         error::{failed, refused},
         guard,
         pools::PoolRole,
@@ -131,7 +131,7 @@ impl SeaOrm {
             set_up.await.map_err(|error| failed(MIGRATE, &error))?;
         }
         // The idle limit is shorter than `TIMEOUT`, so a frozen process loses the lock before the other processes give up.
-        let settings = dialect.transaction_settings(TIMEOUT / 2, true);
+        let settings = dialect.transaction_settings(TIMEOUT / 2, Durability::Durable);
         let tx = guard::begin_plain(Arc::clone(pools), settings)
             .await
             .map_err(|error| failed(MIGRATE, &error))?;

@@ -15,7 +15,7 @@ use crate::{
     SeaOrm,
     admin::sql::handled,
     builder::SeaOrmBuilder,
-    db::{error::failed, pools::temporary::TemporaryTables, rows::Row},
+    db::{error::failed, pools::temporary::TemporaryTables, rows::SqlRow},
     outbox::held,
     queue,
 };
@@ -108,7 +108,7 @@ impl SeaOrm {
             .sum();
         let sql = self.unfinished_query(read_seq);
         let rows = self.query(FIND_UNFINISHED, self.sql(&sql, vec![])).await?;
-        let read_row = |row: Row<'_>| {
+        let read_row = |row: SqlRow<'_>| {
             let retries = broadcasts
                 .iter()
                 .filter_map(|broadcast| broadcast.next_due());
@@ -137,7 +137,7 @@ impl SeaOrm {
         };
         let row = rows
             .first()
-            .map(Row)
+            .map(SqlRow)
             .ok_or(DbErr::RecordNotFound(String::new()));
         row.and_then(read_row)
             .map_err(|error| failed(FIND_UNFINISHED, &error))

@@ -14,7 +14,7 @@ use crate::{
     db::{
         clock::Clock,
         dialect::{binds, padded},
-        rows::{Row, signed},
+        rows::{SqlRow, signed},
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -151,7 +151,7 @@ pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>,
     store.fetch(READ, statement, read_replay).await
 }
 
-fn read_replay(row: Row<'_>) -> Result<Replay, DbErr> {
+fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
     let entry = log::entry(row)?;
     let idle = row.get("idle")?;
     let planned: u64 = row.get("planned")?;

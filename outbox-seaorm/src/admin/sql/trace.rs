@@ -13,7 +13,7 @@ use crate::{
     SeaOrm,
     admin::AuditEntry,
     audit::log,
-    db::{dialect::binds, rows::Row, tables::Tables},
+    db::{dialect::binds, rows::SqlRow, tables::Tables},
     dead_letter::read,
     outbox::held,
 };
@@ -57,7 +57,7 @@ fn waiting_events(store: &SeaOrm, condition: &str, held: &str) -> UnionQuery {
     }
 }
 
-fn read_waiting(row: Row<'_>) -> Result<WaitingMessage, DbErr> {
+fn read_waiting(row: SqlRow<'_>) -> Result<WaitingMessage, DbErr> {
     let reason: Option<String> = row.get("reason")?;
     Ok(WaitingMessage {
         id: row.get("message_id")?,

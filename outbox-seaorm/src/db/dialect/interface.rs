@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use sea_orm::{DbBackend, Statement, Value};
-use uuid::Uuid;
+use sea_orm::{DbBackend, Statement};
 
 use super::{
     connections::ConnectionSql,
     diagnostics::DiagnosticSql,
     inbox::InboxSql,
     outbox::OutboxSql,
-    parameters::{Column, Items},
+    parameters::{Column, InboxKey, Items},
     query::{Query, Task},
     queues::QueueSql,
     schema::SchemaSql,
+    statement::Fragment,
     transactions::TransactionSql,
 };
 use crate::db::{
@@ -110,7 +110,7 @@ pub(crate) trait Dialect:
     /// Returns a derived table `r` whose rows come from parameters. Its columns are named `a`, `b`, `c` and so on.
     ///
     /// The SQL is the same for any number of rows, because drivers keep one prepared statement per text.
-    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>);
+    fn parameter_rows(&self, columns: &[Items]) -> Fragment;
 
     /// Returns the hint that follows a table's name, and makes the database read the table by its primary key.
     fn by_primary_key(&self) -> &'static str {
@@ -131,7 +131,7 @@ pub(crate) trait Dialect:
     /// Returns an INSERT of `rows` rows. Generated numbers follow the order of the rows.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement;
 
-    /// Returns a DELETE of the `found` rows of `table`, each given by its message id and consumer.
+    /// Returns a DELETE of the `found` rows of `table`, which is the inbox or the attempt log.
     ///
     /// The statement checks again that `column` is older than `age`. Since a row was found, another process can have
     /// pruned it, and a consumer can have written it anew.
@@ -141,7 +141,7 @@ pub(crate) trait Dialect:
         column: &str,
         now: &str,
         age: Duration,
-        found: &[(Uuid, String)],
+        found: &[InboxKey],
     ) -> Statement;
 
     // ===== Limits =====
@@ -157,30 +157,5 @@ pub(crate) trait Dialect:
     /// Asks the server how many bytes it accepts in one statement. `None` if the limit is far above outbox's statements.
     fn packet_limit<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Option<usize>> {
         Box::pin(async { Ok(None) })
-    }
-
-    // ===== Transactions =====
-
-    /// The statement that guards a transaction, right after its beginning.
-    fn guard(&self, own: bool) -> &'static str {
-        let _ = own;
-        "SAVEPOINT outbox_guard"
-    }
-
-    /// The settings of one of outbox's transactions, right after its beginning. The server ends it if its client sends
-    /// nothing for as long as `idle`. If it is not `durable`, the commit may return before it is on the disk.
-    ///
-    /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
-    fn transaction_settings(&self, idle: Duration, durable: bool) -> Option<String>;
-
-    /// The statement after which the server ends a handler's transaction if its client sends nothing for as long as `idle`.
-    /// A shorter limit of the session stays. The statement is cheaper if the caller knows that limit.
-    fn limit_idle(&self, _idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
-        None
-    }
-
-    /// Undoes those settings and that limit, if they outlast the transaction.
-    fn reset_settings(&self) -> Option<&'static str> {
-        None
     }
 }

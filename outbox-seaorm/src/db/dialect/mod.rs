@@ -35,13 +35,14 @@ use sea_orm::{
 
 pub(crate) use connections::NotificationMethod;
 pub(crate) use interface::Dialect;
-pub(crate) use outbox::{MESSAGE, OpenCheck};
-pub(crate) use parameters::{Column, Items, binds, padded};
+pub(crate) use outbox::{MESSAGE, OpenCheck, OutboxKey};
+pub(crate) use parameters::{Column, InboxKey, Items, binds, padded};
 pub(crate) use planner::SESSION_FITS;
 pub(crate) use query::{Query, Task};
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify};
 pub(crate) use statement::{Fragment, portable, together};
+pub(crate) use transactions::{ConnectionOwner, Durability};
 pub(crate) use types::Types;
 
 /// Returns the dialect of `backend`, if its feature is enabled.

@@ -16,7 +16,7 @@ pub(crate) trait OutboxSql {
     fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement;
 
     /// Returns the statement that deletes `rows` from the outbox `table`. A row must match in `seq` and in `message_id`.
-    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement;
+    fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement;
 
     /// Returns the expression after `RETURNING` for the `seq` of a single inserted row.
     ///
@@ -64,6 +64,13 @@ pub(crate) trait OutboxSql {
     fn has_logical_replication(&self) -> bool {
         false
     }
+}
+
+/// The identity of a row in an outbox. The `seq` alone is not enough, because a reset sequence generates it again.
+#[derive(Clone, Copy)]
+pub(crate) struct OutboxKey {
+    pub(crate) seq: i64,
+    pub(crate) message_id: Uuid,
 }
 
 /// The way to find out whether a transaction is still open.

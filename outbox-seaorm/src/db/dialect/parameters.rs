@@ -81,6 +81,12 @@ pub(crate) fn gaps(low_watermark: i64, runs: &SeqRuns) -> Gaps {
     }
 }
 
+/// The primary key of a row in the inbox or in the attempt log.
+pub(crate) struct InboxKey {
+    pub(crate) message_id: Uuid,
+    pub(crate) consumer: String,
+}
+
 /// The values of a column, one for each row.
 pub(crate) enum Items {
     Numbers(Vec<i64>),

@@ -1,5 +1,7 @@
 //! The ways in which transactions begin and end differently on each database.
 
+use std::time::Duration;
+
 use sea_orm::{IsolationLevel, SqliteTransactionMode};
 
 /// The part of a dialect that concerns transactions. The defaults describe a server that needs no special care.
@@ -49,4 +51,47 @@ pub(crate) trait TransactionSql {
     fn enable_autocommit(&self) -> Option<&'static str> {
         None
     }
+
+    /// Returns the statement that sets the [guard](crate::db::guard) of a transaction, right after `BEGIN`.
+    fn guard(&self, _owner: ConnectionOwner) -> &'static str {
+        "SAVEPOINT outbox_guard"
+    }
+
+    /// Returns the settings of a system transaction, which run right after `BEGIN`. With these settings, the server ends
+    /// the transaction if its client sends nothing for as long as `idle`.
+    ///
+    /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
+    fn transaction_settings(&self, idle: Duration, durability: Durability) -> Option<String>;
+
+    /// Returns the statement after which the server ends a handler's transaction if its client sends nothing for as long
+    /// as `idle`.
+    ///
+    /// If the session has a shorter limit, that limit stays. The statement is cheaper if the caller knows the session's
+    /// limit.
+    fn limit_idle(&self, _idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
+        None
+    }
+
+    /// Returns the statement that undoes [`transaction_settings`](Self::transaction_settings) and
+    /// [`limit_idle`](Self::limit_idle). `None` if the end of the transaction undoes them.
+    fn reset_settings(&self) -> Option<&'static str> {
+        None
+    }
+}
+
+/// The owner of the connection on which a transaction runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ConnectionOwner {
+    /// The connection is from the application's pool, so outbox leaves its `autocommit` as it is.
+    Application,
+    Outbox,
+}
+
+/// The promise that a successful commit makes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Durability {
+    /// The commit is as durable as the server's settings make it.
+    Durable,
+    /// The commit may return before it is on the disk, so a crash of the database can lose it.
+    Volatile,
 }

@@ -14,7 +14,7 @@ use crate::{
     db::{
         clock::{Clock, duration_micros},
         dialect::{binds, padded},
-        rows::{Row, signed},
+        rows::{SqlRow, signed},
     },
     dead_letter::copies,
 };
@@ -36,7 +36,7 @@ pub(super) async fn release(
     );
     let mut after_entry = 0_i64;
     let mut next_step_in = None;
-    let read = |row: Row<'_>| Ok((row.get("id")?, row.get::<u32>("per_second")?));
+    let read = |row: SqlRow<'_>| Ok((row.get("id")?, row.get::<u32>("per_second")?));
     while let Some((entry, rate)) = store
         .fetch_one(RELEASE, store.sql(&sql, vec![after_entry.into()]), read)
         .await?

@@ -13,7 +13,10 @@ use outbox_core::{broker::WireMessage, error::StoreError, foreign, wire};
 use sea_orm::Statement;
 
 use crate::{
-    db::{dialect::Items, system_transaction::SystemTransaction},
+    db::{
+        dialect::{Fragment, Items},
+        system_transaction::SystemTransaction,
+    },
     queue::{
         claims::{self, Claim, in_state},
         consumer_queue::{Queue, SeqFilter},
@@ -176,7 +179,10 @@ async fn chains_with_claims(
         return Ok(Vec::new());
     }
     let store = &queue.store;
-    let (chain_rows, mut values) = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
+    let Fragment {
+        sql: chain_rows,
+        mut values,
+    } = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
     values.push(queue.name.as_ref().into());
     let first_seq = of_first_claim(queue, "f.seq");
     let sql = format!("SELECT r.a AS chain FROM {chain_rows} WHERE {first_seq} IS NOT NULL");
@@ -194,7 +200,10 @@ pub(super) async fn releasable(
         return Ok(Vec::new());
     }
     let store = &queue.store;
-    let (chain_rows, mut values) = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
+    let Fragment {
+        sql: chain_rows,
+        mut values,
+    } = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
     values.insert(0, queue.name.as_ref().into());
     let blocked_seq = of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
     let sql = format!("SELECT {blocked_seq} AS seq FROM {chain_rows}");

@@ -17,7 +17,11 @@ use sea_orm::Statement;
 use super::{counter, summary::MessageSummary};
 use crate::{
     SeaOrm,
-    db::{Db, dialect::Items, system_transaction::SystemTransaction},
+    db::{
+        Db,
+        dialect::{Fragment, Items},
+        system_transaction::SystemTransaction,
+    },
     queue::{
         message::{CONTENT, LETTERS, STREAM},
         queue_row::{self, QueueRow, QueueState},
@@ -138,8 +142,10 @@ fn copy_statement(
     scanned: RangeInclusive<i64>,
 ) -> Statement {
     let dialect = store.dialect();
-    let (pairs, mut values) =
-        dialect.parameter_rows(&[Items::Numbers(stream_seqs), Items::Numbers(queue_seqs)]);
+    let Fragment {
+        sql: pairs,
+        mut values,
+    } = dialect.parameter_rows(&[Items::Numbers(stream_seqs), Items::Numbers(queue_seqs)]);
     // Without the range, PostgreSQL may read the whole stream if its statistics are those of an empty one.
     let sql = format!(
         "INSERT INTO {} (queue, seq, origin_stream, origin_seq, {CONTENT}) \

@@ -2,7 +2,7 @@
 
 use sea_orm::DbErr;
 
-use crate::db::{Db, rows::Row};
+use crate::db::{Db, rows::SqlRow};
 
 /// The columns from which a reader of the stream decides whether it wants a message, and where its page ends.
 pub(crate) struct MessageSummary {
@@ -23,7 +23,7 @@ impl MessageSummary {
         )
     }
 
-    pub(crate) fn read(row: Row<'_>) -> Result<Self, DbErr> {
+    pub(crate) fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
         Ok(Self {
             seq: row.get("seq")?,
             subject: row.get("subject")?,

@@ -14,13 +14,12 @@ mod transactions;
 use std::time::Duration;
 
 use sea_orm::{DbBackend, Statement, Value};
-use uuid::Uuid;
 
 use super::{
     interface::Dialect,
-    parameters::{self, Column, Items, insert_values, json, names, padded},
+    parameters::{self, Column, InboxKey, Items, insert_values, json, names, padded},
     query::{Query, Task},
-    statement::mysql as statement,
+    statement::{Fragment, mysql as statement},
 };
 use crate::db::{
     clock::{Clock, duration_micros},
@@ -106,7 +105,7 @@ impl Dialect for MySql {
         format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
     }
 
-    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+    fn parameter_rows(&self, columns: &[Items]) -> Fragment {
         let mut selected = Vec::new();
         let mut defined = Vec::new();
         for ((place, items), name) in columns.iter().enumerate().zip(names()) {
@@ -123,7 +122,10 @@ impl Dialect for MySql {
             selected.join(", "),
             defined.join(", ")
         );
-        (table, vec![json(columns).into()])
+        Fragment {
+            sql: table,
+            values: vec![json(columns).into()],
+        }
     }
 
     fn rows_first_join(&self) -> &'static str {
@@ -143,7 +145,7 @@ impl Dialect for MySql {
         column: &str,
         now: &str,
         age: Duration,
-        found: &[(Uuid, String)],
+        found: &[InboxKey],
     ) -> Statement {
         let rows = vec!["(t.message_id = ? AND t.consumer = ?)"; padded(found).count()];
         let sql = format!(
@@ -151,7 +153,7 @@ impl Dialect for MySql {
             rows.join(" OR ")
         );
         let mut values: Vec<Value> = padded(found)
-            .flat_map(|(id, consumer)| [(*id).into(), consumer.as_str().into()])
+            .flat_map(|key| [key.message_id.into(), key.consumer.as_str().into()])
             .collect();
         values.push(duration_micros(age).into());
         statement(sql, values)
@@ -168,39 +170,5 @@ impl Dialect for MySql {
             let bytes: Option<i64> = row.map(|row| row.try_get("", "bytes")).transpose()?;
             Ok(bytes.and_then(|bytes| usize::try_from(bytes).ok()))
         })
-    }
-
-    /// A deadlock ends the transaction. On our own connections what follows must not be committed
-    /// statement by statement then.
-    fn guard(&self, own: bool) -> &'static str {
-        if own {
-            "SET autocommit = 0; SAVEPOINT outbox_guard"
-        } else {
-            "SAVEPOINT outbox_guard"
-        }
-    }
-
-    /// MySQL has no limit for idle transactions, only one for idle sessions.
-    fn limit_idle(&self, idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
-        /// The largest `wait_timeout` on every system.
-        const LONGEST: u64 = 2_147_483;
-
-        // A variable that is not set is a text, and MySQL's `LEAST` would then compare texts.
-        let usual = "CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED)";
-        let seconds = idle.as_millis().div_ceil(1000).clamp(1, LONGEST.into());
-        Some(format!(
-            "SET @outbox_wait_timeout = {usual}, SESSION wait_timeout = CAST(LEAST({usual}, {seconds}) AS UNSIGNED)"
-        ))
-    }
-
-    fn transaction_settings(&self, idle: Duration, _durable: bool) -> Option<String> {
-        self.limit_idle(idle, None)
-    }
-
-    fn reset_settings(&self) -> Option<&'static str> {
-        Some(
-            "SET SESSION wait_timeout = CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED), \
-             @outbox_wait_timeout = NULL",
-        )
     }
 }

@@ -2,13 +2,12 @@
 
 use outbox_core::store::ReadQuery;
 use sea_orm::{Statement, Value};
-use uuid::Uuid;
 
 use super::{MySql, read};
 use crate::db::{
     dialect::{
         interface::Dialect,
-        outbox::{OpenCheck, OutboxSql},
+        outbox::{OpenCheck, OutboxKey, OutboxSql},
         parameters::{binds, padded, tuples},
         statement::mysql as statement,
     },
@@ -22,15 +21,15 @@ impl OutboxSql for MySql {
 
     /// The statement looks each row up by the primary key, because a scan would wait for rows that publishers are
     /// inserting. Only the form `DELETE t FROM` allows `FORCE INDEX`.
-    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+    fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement {
         let count = padded(rows).count();
         let sql = format!(
             "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE t.seq IN ({}) AND (t.seq, t.message_id) IN ({})",
             binds(count),
             tuples(count, 2)
         );
-        let mut values: Vec<Value> = padded(rows).map(|(number, _)| (*number).into()).collect();
-        values.extend(padded(rows).flat_map(|(number, id)| [(*number).into(), (*id).into()]));
+        let mut values: Vec<Value> = padded(rows).map(|row| row.seq.into()).collect();
+        values.extend(padded(rows).flat_map(|row| [row.seq.into(), row.message_id.into()]));
         statement(sql, values)
     }
 

@@ -1,8 +1,14 @@
 //! The rules of MySQL and MariaDB for transactions.
 
+use std::time::Duration;
+
 use sea_orm::IsolationLevel;
 
-use super::{super::transactions::TransactionSql, MySql, sessions::ENABLE_AUTOCOMMIT};
+use super::{
+    super::transactions::{ConnectionOwner, Durability, TransactionSql},
+    MySql,
+    sessions::ENABLE_AUTOCOMMIT,
+};
 
 impl TransactionSql for MySql {
     fn system_isolation(&self) -> Option<IsolationLevel> {
@@ -21,5 +27,38 @@ impl TransactionSql for MySql {
 
     fn enable_autocommit(&self) -> Option<&'static str> {
         Some(ENABLE_AUTOCOMMIT)
+    }
+
+    /// A deadlock ends the transaction. On outbox's own connections, `autocommit = 0` keeps a handler's later statements
+    /// from committing separately.
+    fn guard(&self, owner: ConnectionOwner) -> &'static str {
+        match owner {
+            ConnectionOwner::Outbox => "SET autocommit = 0; SAVEPOINT outbox_guard",
+            ConnectionOwner::Application => "SAVEPOINT outbox_guard",
+        }
+    }
+
+    fn transaction_settings(&self, idle: Duration, _durability: Durability) -> Option<String> {
+        self.limit_idle(idle, None)
+    }
+
+    /// MySQL has no limit for idle transactions, only one for idle sessions.
+    fn limit_idle(&self, idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
+        /// The largest `wait_timeout` on every system.
+        const LONGEST: u64 = 2_147_483;
+
+        // A variable that is not set is a text, and MySQL's `LEAST` would then compare texts.
+        let usual = "CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED)";
+        let seconds = idle.as_millis().div_ceil(1000).clamp(1, LONGEST.into());
+        Some(format!(
+            "SET @outbox_wait_timeout = {usual}, SESSION wait_timeout = CAST(LEAST({usual}, {seconds}) AS UNSIGNED)"
+        ))
+    }
+
+    fn reset_settings(&self) -> Option<&'static str> {
+        Some(
+            "SET SESSION wait_timeout = CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED), \
+             @outbox_wait_timeout = NULL",
+        )
     }
 }

@@ -16,14 +16,13 @@ mod transactions;
 
 use std::time::Duration;
 
-use sea_orm::{DbBackend, Statement, Value};
-use uuid::Uuid;
+use sea_orm::{DbBackend, Statement};
 
 use self::array::{array_of, array_placeholder};
 use super::{
     interface::Dialect,
-    parameters::{Column, Items, listed, names},
-    statement::portable,
+    parameters::{Column, InboxKey, Items, listed, names},
+    statement::{Fragment, portable},
 };
 use crate::db::{
     clock::{Clock, duration_micros},
@@ -75,12 +74,12 @@ impl Dialect for Postgres {
         }
     }
 
-    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+    fn parameter_rows(&self, columns: &[Items]) -> Fragment {
         let arrays: Vec<_> = columns.iter().map(array_placeholder).collect();
         let values = columns.iter().map(array_of).collect();
         let names: Vec<_> = names().take(columns.len()).map(String::from).collect();
         let table = format!("unnest({}) AS r({})", arrays.join(", "), names.join(", "));
-        (table, values)
+        Fragment { sql: table, values }
     }
 
     fn rows_first_join(&self) -> &'static str {
@@ -134,10 +133,14 @@ impl Dialect for Postgres {
         column: &str,
         now: &str,
         age: Duration,
-        found: &[(Uuid, String)],
+        found: &[InboxKey],
     ) -> Statement {
-        let (ids, consumers): (Vec<Uuid>, Vec<String>) = found.iter().cloned().unzip();
-        let (rows, mut values) = self.parameter_rows(&[Items::Ids(ids), Items::Texts(consumers)]);
+        let ids = found.iter().map(|key| key.message_id).collect();
+        let consumers = found.iter().map(|key| key.consumer.clone()).collect();
+        let Fragment {
+            sql: rows,
+            mut values,
+        } = self.parameter_rows(&[Items::Ids(ids), Items::Texts(consumers)]);
         let sql = format!(
             "DELETE FROM {table} WHERE ctid = ANY(ARRAY(\
                SELECT t.ctid FROM {table} AS t JOIN {rows} ON t.message_id = r.a AND t.consumer = r.b \
@@ -154,38 +157,5 @@ impl Dialect for Postgres {
 
     fn insert_chunk_size(&self, rows: usize) -> usize {
         rows.min(5000)
-    }
-
-    fn limit_idle(&self, idle: Duration, session_limit: Option<Duration>) -> Option<String> {
-        let millis = idle.as_millis().min(i32::MAX as u128);
-        if let Some(session_limit) = session_limit {
-            let millis = millis.min(session_limit.as_millis());
-            return Some(format!(
-                "SET LOCAL idle_in_transaction_session_timeout = {millis}"
-            ));
-        }
-        // The statement must return no row. It shares a round trip with the inbox's INSERT, whose caller counts the
-        // rows of both.
-        Some(format!(
-            "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN \
-             '1 ms' AND '{millis} ms' \
-             THEN set_config('idle_in_transaction_session_timeout', '{millis}', true) END = ''"
-        ))
-    }
-
-    fn transaction_settings(&self, idle: Duration, durable: bool) -> Option<String> {
-        let flush = if durable {
-            ""
-        } else {
-            ", set_config('synchronous_commit', 'off', true)"
-        };
-        // Sequential scans are off, because a plan that was made while a table was nearly empty would later read the
-        // whole table.
-        Some(format!(
-            "SELECT set_config('enable_seqscan', 'off', true), set_config('idle_in_transaction_session_timeout', \
-             '{}', true){flush} \
-             WHERE current_setting('transaction_isolation') = 'read committed'",
-            idle.as_millis()
-        ))
     }
 }

@@ -2,16 +2,15 @@
 
 use outbox_core::store::ReadQuery;
 use sea_orm::{DbBackend, Statement, Value};
-use uuid::Uuid;
 
 use super::{Postgres, read};
 use crate::db::{
     dialect::{
         interface::Dialect,
         literal,
-        outbox::{OpenCheck, OutboxSql, WatermarkQueries},
+        outbox::{OpenCheck, OutboxKey, OutboxSql, WatermarkQueries},
         parameters::Items,
-        statement::portable,
+        statement::{Fragment, portable},
     },
     tables::Table,
 };
@@ -41,12 +40,16 @@ impl OutboxSql for Postgres {
         read::read(table, query, &self.micros("occurred_at"))
     }
 
-    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
-        let (numbers, ids): (Vec<i64>, Vec<Uuid>) = rows.iter().copied().unzip();
+    fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement {
+        let numbers: Vec<i64> = rows.iter().map(|row| row.seq).collect();
+        let ids = rows.iter().map(|row| row.message_id).collect();
         // Without the range, PostgreSQL reads all deleted rows if its statistics say that the table is empty.
         let range =
             [numbers.iter().min(), numbers.iter().max()].map(|seq| Value::from(seq.copied()));
-        let (rows, mut values) = self.parameter_rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
+        let Fragment {
+            sql: rows,
+            mut values,
+        } = self.parameter_rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
         values.extend(range);
         let sql = format!(
             "DELETE FROM {table} AS t USING {rows} WHERE t.seq = r.a AND t.message_id = r.b AND t.seq BETWEEN ? AND ?"

@@ -9,7 +9,7 @@ use crate::db::{
         parameters::Items,
         query::{Query, Task},
         schema::{ColumnType, SchemaSql, StepSql, TableComment},
-        statement::portable,
+        statement::{Fragment, portable},
         types::Types,
     },
     tables::{NameRules, Table, Tables},
@@ -110,7 +110,8 @@ impl SchemaSql for Postgres {
 
     fn list_columns(&self, tables: &Tables) -> Statement {
         let quoted = tables.all().map(|(table, _)| table.to_string());
-        let (names, values) = self.parameter_rows(&[Items::Texts(quoted.collect())]);
+        let Fragment { sql: names, values } =
+            self.parameter_rows(&[Items::Texts(quoted.collect())]);
         let sql = format!(
             "SELECT c.relname::text AS table_name, a.attname::text AS column_name, \
              NULLIF(n.nspname, current_schema())::text AS other_schema FROM {names} \

@@ -1,6 +1,11 @@
 //! PostgreSQL's rules for transactions.
 
-use super::{super::transactions::TransactionSql, Postgres};
+use std::time::Duration;
+
+use super::{
+    super::transactions::{Durability, TransactionSql},
+    Postgres,
+};
 
 impl TransactionSql for Postgres {
     /// READ COMMITTED is PostgreSQL's default, so a system transaction does not spend a round trip to request it.
@@ -15,5 +20,37 @@ impl TransactionSql for Postgres {
     /// After an error, the transaction stays open, and refuses all statements until its rollback.
     fn errors_can_end_transaction(&self) -> bool {
         false
+    }
+
+    fn transaction_settings(&self, idle: Duration, durability: Durability) -> Option<String> {
+        let flush = match durability {
+            Durability::Durable => "",
+            Durability::Volatile => ", set_config('synchronous_commit', 'off', true)",
+        };
+        // Sequential scans are off, because a plan that was made while a table was nearly empty would later read the
+        // whole table.
+        Some(format!(
+            "SELECT set_config('enable_seqscan', 'off', true), set_config('idle_in_transaction_session_timeout', \
+             '{}', true){flush} \
+             WHERE current_setting('transaction_isolation') = 'read committed'",
+            idle.as_millis()
+        ))
+    }
+
+    fn limit_idle(&self, idle: Duration, session_limit: Option<Duration>) -> Option<String> {
+        let millis = idle.as_millis().min(i32::MAX as u128);
+        if let Some(session_limit) = session_limit {
+            let millis = millis.min(session_limit.as_millis());
+            return Some(format!(
+                "SET LOCAL idle_in_transaction_session_timeout = {millis}"
+            ));
+        }
+        // The statement must return no row. It shares a round trip with the inbox's INSERT, whose caller counts the
+        // rows of both.
+        Some(format!(
+            "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN \
+             '1 ms' AND '{millis} ms' \
+             THEN set_config('idle_in_transaction_session_timeout', '{millis}', true) END = ''"
+        ))
     }
 }

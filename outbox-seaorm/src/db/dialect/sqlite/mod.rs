@@ -12,12 +12,11 @@ mod transactions;
 use std::time::Duration;
 
 use sea_orm::{DbBackend, Statement, Value};
-use uuid::Uuid;
 
 use super::{
     interface::Dialect,
-    parameters::{self, Column, Items, insert_values, json, names, padded, tuples},
-    statement::sqlite as statement,
+    parameters::{self, Column, InboxKey, Items, insert_values, json, names, padded, tuples},
+    statement::{Fragment, sqlite as statement},
 };
 use crate::db::{
     clock::{Clock, duration_micros},
@@ -69,7 +68,7 @@ impl Dialect for Sqlite {
         "length(payload)"
     }
 
-    fn parameter_rows(&self, columns: &[Items]) -> (String, Vec<Value>) {
+    fn parameter_rows(&self, columns: &[Items]) -> Fragment {
         let mut selected = Vec::new();
         for ((place, items), name) in columns.iter().enumerate().zip(names()) {
             let value = format!("json_extract(value, '$[{place}]')");
@@ -79,7 +78,10 @@ impl Dialect for Sqlite {
             });
         }
         let table = format!("(SELECT {} FROM json_each(?)) AS r", selected.join(", "));
-        (table, vec![json(columns).into()])
+        Fragment {
+            sql: table,
+            values: vec![json(columns).into()],
+        }
     }
 
     fn rows_first_join(&self) -> &'static str {
@@ -97,14 +99,14 @@ impl Dialect for Sqlite {
         column: &str,
         now: &str,
         age: Duration,
-        found: &[(Uuid, String)],
+        found: &[InboxKey],
     ) -> Statement {
         let rows = tuples(padded(found).count(), 2);
         let sql = format!(
             "DELETE FROM {table} WHERE (message_id, consumer) IN (VALUES {rows}) AND {column} < {now} - ?"
         );
         let mut values: Vec<Value> = padded(found)
-            .flat_map(|(id, consumer)| [(*id).into(), consumer.as_str().into()])
+            .flat_map(|key| [key.message_id.into(), key.consumer.as_str().into()])
             .collect();
         values.push(duration_micros(age).into());
         statement(sql, values)
@@ -112,10 +114,5 @@ impl Dialect for Sqlite {
 
     fn insert_chunk_size(&self, rows: usize) -> usize {
         parameters::chunk(rows)
-    }
-
-    /// SQLite has no server that could end the transaction of a frozen process.
-    fn transaction_settings(&self, _idle: Duration, _durable: bool) -> Option<String> {
-        None
     }
 }

@@ -2,12 +2,11 @@
 
 use outbox_core::store::ReadQuery;
 use sea_orm::{Statement, Value};
-use uuid::Uuid;
 
 use super::{Sqlite, read};
 use crate::db::{
     dialect::{
-        outbox::{OpenCheck, OutboxSql},
+        outbox::{OpenCheck, OutboxKey, OutboxSql},
         parameters::{binds, padded, tuples},
         statement::sqlite as statement,
     },
@@ -19,15 +18,15 @@ impl OutboxSql for Sqlite {
         read::read(table, query)
     }
 
-    fn delete_outbox_rows(&self, table: &Table, rows: &[(i64, Uuid)]) -> Statement {
+    fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement {
         let count = padded(rows).count();
         let sql = format!(
             "DELETE FROM {table} WHERE seq IN ({}) AND (seq, message_id) IN (VALUES {})",
             binds(count),
             tuples(count, 2)
         );
-        let mut values: Vec<Value> = padded(rows).map(|(number, _)| (*number).into()).collect();
-        values.extend(padded(rows).flat_map(|(number, id)| [(*number).into(), (*id).into()]));
+        let mut values: Vec<Value> = padded(rows).map(|row| row.seq.into()).collect();
+        values.extend(padded(rows).flat_map(|row| [row.seq.into(), row.message_id.into()]));
         statement(sql, values)
     }
 

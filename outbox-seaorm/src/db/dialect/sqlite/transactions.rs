@@ -1,8 +1,13 @@
 //! SQLite's rules for transactions.
 
+use std::time::Duration;
+
 use sea_orm::SqliteTransactionMode;
 
-use super::{super::transactions::TransactionSql, Sqlite};
+use super::{
+    super::transactions::{Durability, TransactionSql},
+    Sqlite,
+};
 
 impl TransactionSql for Sqlite {
     fn has_single_writer(&self) -> bool {
@@ -22,5 +27,10 @@ impl TransactionSql for Sqlite {
     /// SQLite rolls back automatically after some errors, such as a full disk.
     fn can_roll_back_unnoticed(&self) -> bool {
         true
+    }
+
+    /// SQLite has no server that could end the transaction of a frozen process.
+    fn transaction_settings(&self, _idle: Duration, _durability: Durability) -> Option<String> {
+        None
     }
 }

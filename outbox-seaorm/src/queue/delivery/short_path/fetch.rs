@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
-    db::{clock::duration_micros, dialect::SESSION_FITS, rows::Row},
+    db::{clock::duration_micros, dialect::SESSION_FITS, rows::SqlRow},
     queue::{
         claims::first_due,
         consumer_queue::Queue,
@@ -42,7 +42,7 @@ struct ClaimedRange {
 }
 
 impl ClaimedRange {
-    fn read(row: Row<'_>) -> Result<Self, DbErr> {
+    fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
         Ok(Self {
             after_seq: row.get("after_seq")?,
             to_seq: row.get("to_seq")?,

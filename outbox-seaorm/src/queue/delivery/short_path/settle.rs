@@ -4,7 +4,7 @@ use outbox_core::error::StoreError;
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
-    db::dialect::{Items, SESSION_FITS},
+    db::dialect::{Fragment, Items, SESSION_FITS},
     queue::consumer_queue::{Queue, SETTLE},
 };
 
@@ -20,7 +20,10 @@ pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, St
     if !is_available(store) {
         return Ok(None);
     }
-    let (numbers, mut values) = store
+    let Fragment {
+        sql: numbers,
+        mut values,
+    } = store
         .dialect()
         .parameter_rows(&[Items::Numbers(seqs.to_vec())]);
     values.insert(0, queue.name.as_ref().into());

@@ -20,8 +20,8 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Items, SESSION_FITS},
-        rows::Row,
+        dialect::{Fragment, Items, SESSION_FITS},
+        rows::SqlRow,
         tables::Table,
     },
     queue::{
@@ -63,7 +63,7 @@ struct QueueShare {
 }
 
 impl StoreResult {
-    fn read(row: Row<'_>) -> Result<Self, DbErr> {
+    fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
         let queue = |name| {
             let claimed = row
                 .get::<Option<String>>("claimed_indexes")?
@@ -173,8 +173,14 @@ fn move_statement(
     pulls: &[WaitingPull],
 ) -> Statement {
     let dialect = store.dialect();
-    let (input_rows, mut values) = dialect.parameter_rows(&input_columns(rows));
-    let (pull_rows, pull_values) = dialect.parameter_rows(&pull_columns(pulls));
+    let Fragment {
+        sql: input_rows,
+        mut values,
+    } = dialect.parameter_rows(&input_columns(rows));
+    let Fragment {
+        sql: pull_rows,
+        values: pull_values,
+    } = dialect.parameter_rows(&pull_columns(pulls));
     values.extend(pull_values);
     let stream_ctes = stream_ctes(store, outbox, &input_rows, &pull_rows);
     statement(store, &with_queue_ctes(store, &stream_ctes), values)
