@@ -25,7 +25,7 @@ pub enum BrokerErrorKind {
     /// The broker refused this message, for example because it is too large. Trying again does not help.
     Refused,
     /// The broker has no position for the consumer. Either the consumer is new, or its position was lost. The caller
-    /// subscribes again with [`ConsumerSpec::history`](super::ConsumerSpec::history), which distinguishes the two
+    /// subscribes again with the consumer's history from its inbox, which distinguishes the two
     /// cases.
     PositionLost,
     /// The error has none of the other kinds.

@@ -109,6 +109,7 @@ impl ReconnectingPublisher {
     }
 }
 
+#[doc(hidden)]
 impl Publisher for ReconnectingPublisher {
     fn publish(
         &self,

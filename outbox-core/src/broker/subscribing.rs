@@ -299,7 +299,7 @@ pub struct ConsumerBacklog {
     pub blocked_keys: u64,
     /// The remaining time for which the consumer is paused at the broker. `None` if it is not paused.
     pub paused_for: Option<Duration>,
-    /// Whether older messages of an added subject are still to be [copied](Subscription::backfill) for the consumer.
+    /// Whether older messages of an added subject are still to be copied for the consumer.
     pub needs_backfill: bool,
 }
 

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{broker::BrokerError, error::StoreError, store::RelayStore};
 
-/// The result of [`Relay::dispatch_batch`].
+/// The result of [`Relay::dispatch_batch`](../relay/struct.Relay.html#method.dispatch_batch).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Dispatched {
@@ -24,7 +24,7 @@ pub struct Dispatched {
     pub dead: u64,
 }
 
-/// The error of [`Relay::dispatch_batch`].
+/// The error of [`Relay::dispatch_batch`](../relay/struct.Relay.html#method.dispatch_batch).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DispatchError {

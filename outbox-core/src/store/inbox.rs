@@ -65,12 +65,11 @@ pub struct Aborted {
     pub waited_for_lock: bool,
 }
 
-/// Records handled messages in the transactions of their handlers.
+/// A [`Store`] that also records handled messages, in the transactions of their handlers.
 ///
-/// Methods without a transaction run on connections outside the handlers' pool, so that hung
-/// handlers cannot starve them.
-///
-/// In the attempt log, `id` is [`MessageKey::id_in_source`].
+/// `SeaOrm` is the only implementation. Name this trait only as a bound: its methods are internal.
+// Methods without a transaction run on connections outside the handlers' pool, so that hung handlers cannot starve them.
+// In the methods of the attempt log, `id` is `MessageKey::id_in_source`.
 #[async_trait]
 pub trait InboxStore: Store {
     /// Inserts the inbox rows of `messages` in `tx`, and returns for each message whether it is new. If a message is in
@@ -82,6 +81,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`]; `Busy` if the wait ended in a deadlock, a time-out or a serialisation failure.
+    #[doc(hidden)]
     async fn record(
         &self,
         tx: &Self::Tx,
@@ -102,6 +102,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// As [`begin`](super::Store::begin) and [`record`](Self::record).
+    #[doc(hidden)]
     async fn begin_recorded(
         &self,
         writer: &InboxWriter,
@@ -113,6 +114,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// As [`commit`](super::Store::commit).
+    #[doc(hidden)]
     async fn commit_recorded(&self, tx: Self::Tx, writer: &InboxWriter) -> Result<(), StoreError>;
 
     /// Rolls back after a handler's call has failed.
@@ -120,6 +122,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// As [`rollback`](super::Store::rollback).
+    #[doc(hidden)]
     async fn abort(
         &self,
         tx: Self::Tx,
@@ -129,20 +132,25 @@ pub trait InboxStore: Store {
 
     /// Returns whether a handler's error shows that the database answers, but cannot do the work. Examples are a lock
     /// time-out, a full disk, and a lack of free connections.
+    #[doc(hidden)]
     fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
     /// Returns whether the `error` of a checkpoint or a commit shows that the handler has ended its transaction, so
     /// that its last statements have committed one by one.
+    #[doc(hidden)]
     fn is_autocommit(&self, error: &StoreError) -> bool;
 
     /// Tries to record handled messages without a transaction, and returns `true` if all were new and are recorded.
     /// After `false`, some messages may be recorded, and the caller uses [`begin_recorded`](Self::begin_recorded).
+    #[doc(hidden)]
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool;
 
     /// The maximum number of connections for handlers.
+    #[doc(hidden)]
     fn handler_connections(&self) -> usize;
 
     /// Returns whether the database lets only one transaction write at a time, as SQLite does.
+    #[doc(hidden)]
     fn has_single_writer(&self) -> bool;
 
     /// Returns a warning for the health report if the database can hide rows from this process, or would refuse
@@ -151,6 +159,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// The database is unavailable or refuses the statement.
+    #[doc(hidden)]
     async fn check_settings(&self) -> Result<Option<String>, StoreError>;
 
     /// Looks each of `messages` up in the inbox, outside the handler's transaction. Changes nothing.
@@ -158,6 +167,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
     async fn look_up(
         &self,
         consumer: &str,
@@ -173,6 +183,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
     async fn prune(
         &self,
         consumers: &[String],
@@ -187,6 +198,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
     async fn handled(&self, consumer: &str) -> Result<Option<HandledAges>, StoreError>;
 
     /// Begins a guarded transaction on the handlers' connections, and [records](super::InboxStore::record) the first
@@ -198,6 +210,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// As [`begin`](Store::begin) and [`record`](super::InboxStore::record).
+    #[doc(hidden)]
     async fn begin_shared(
         &self,
         writer: &InboxWriter,
@@ -212,6 +225,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// `TransactionLost` if the check fails. Otherwise as [`record`](super::InboxStore::record).
+    #[doc(hidden)]
     async fn checkpoint(
         &self,
         tx: &Self::Tx,
@@ -225,6 +239,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// As [`checkpoint`](Self::checkpoint).
+    #[doc(hidden)]
     async fn unrecord(
         &self,
         tx: &Self::Tx,
@@ -237,6 +252,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
     async fn attempt_log(&self, consumer: &str, id: Uuid) -> Result<AttemptLog, StoreError>;
 
     /// Records a start before the handler runs: adds one to `open_starts`, and to `isolated_starts` if it is isolated.
@@ -245,6 +261,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`]. Repeating the call is harmless.
+    #[doc(hidden)]
     async fn start_attempt(
         &self,
         consumer: &str,
@@ -257,6 +274,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
     async fn renew_attempt(
         &self,
         consumer: &str,
@@ -269,6 +287,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`]. Repeating the call is harmless.
+    #[doc(hidden)]
     async fn finish_attempt(
         &self,
         consumer: &str,
@@ -281,6 +300,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// The database is unavailable or refuses the statement.
+    #[doc(hidden)]
     async fn note_retry(
         &self,
         consumer: &str,
@@ -294,6 +314,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError>;
 
     /// Returns the last version of `entity` that `consumer` has applied, or 0 if there is none. Until `tx` ends, no
@@ -302,6 +323,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`]; `Busy` if the wait for another transaction ended in a deadlock or a time-out.
+    #[doc(hidden)]
     async fn version(&self, tx: &Self::Tx, consumer: &str, entity: &str)
     -> Result<u64, StoreError>;
 
@@ -311,6 +333,7 @@ pub trait InboxStore: Store {
     /// # Errors
     ///
     /// [`StoreError`]; `Busy` if another transaction has recorded the first version of `entity` meanwhile.
+    #[doc(hidden)]
     async fn set_version(
         &self,
         tx: &Self::Tx,

@@ -21,6 +21,8 @@ pub const DEFAULT_TARGET: &str = "default";
 /// A database that events can be written to.
 ///
 /// A store is cheap to clone, and its clones share their connections.
+///
+/// `SeaOrm` is the only implementation. Name this trait only as a bound: its methods are internal.
 #[async_trait]
 pub trait Store: Clone + Send + Sync + 'static {
     /// An open transaction.
@@ -33,6 +35,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// [`StoreError`]; nothing of the batch was written, and on PostgreSQL `tx` can only be
     /// rolled back.
+    #[doc(hidden)]
     async fn insert(
         &self,
         tx: &Self::Tx,
@@ -45,6 +48,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// As [`insert`](Self::insert).
+    #[doc(hidden)]
     async fn insert_returning(
         &self,
         tx: &Self::Tx,
@@ -61,6 +65,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`StoreError`]; roll `tx` back.
+    #[doc(hidden)]
     async fn set_timer(
         &self,
         tx: &Self::Tx,
@@ -73,6 +78,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`StoreError`]; roll `tx` back.
+    #[doc(hidden)]
     async fn cancel_timer(
         &self,
         tx: &Self::Tx,
@@ -88,6 +94,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// [`StoreErrorKind::Unavailable`] if no connection is available.
+    #[doc(hidden)]
     async fn begin(&self, pool: PoolKind) -> Result<Self::Tx, StoreError>;
 
     /// Commits a transaction that [`begin`](Self::begin) opened, after proving that it is still
@@ -102,6 +109,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// [`StoreErrorKind::TransactionLost`]: the transaction had already ended or was aborted, so this call has committed nothing.
     /// [`StoreErrorKind::CommitUnknown`]: the connection broke during the commit.
+    #[doc(hidden)]
     async fn commit(&self, tx: Self::Tx) -> Result<(), StoreError>;
 
     /// Rolls `tx` back and waits until its connection is free.
@@ -109,6 +117,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// The connection broke. The database then rolls the transaction back.
+    #[doc(hidden)]
     async fn rollback(&self, tx: Self::Tx) -> Result<(), StoreError>;
 
     /// Checks that the database responds, over a connection outside the handlers' pool. Returns
@@ -117,6 +126,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// The database has not responded within a few seconds.
+    #[doc(hidden)]
     async fn ping(&self) -> Result<u64, StoreError>;
 
     /// Returns a number that changes after each outage of the database. The store detects an outage when it has to replace a
@@ -124,14 +134,17 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// The number is zero before the first [`ping`](Self::ping), and in a store without such a connection. This method does not
     /// query the database.
+    #[doc(hidden)]
     fn epoch(&self) -> u64 {
         0
     }
 
     /// Notifies other processes that events were committed, if the store supports notifications. A notification can be lost.
+    #[doc(hidden)]
     fn notify(&self) {}
 
     /// Calls `wake` for each [notification](Self::notify) from another process. The default implementation never calls it.
+    #[doc(hidden)]
     async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
         let _ = wake;
         std::future::pending().await
@@ -140,10 +153,12 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Returns the kind of the database error in `error` or in one of its sources, or `None` if no error comes from this store.
     ///
     /// The consumer calls this method after each failed attempt, so the store can also notice that it has to replace connections.
+    #[doc(hidden)]
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<StoreErrorKind>;
 
     /// Returns the targets for which the store has an outbox, without querying the database. The list is empty if the store
     /// cannot list its targets.
+    #[doc(hidden)]
     fn targets(&self) -> Vec<String> {
         Vec::new()
     }
@@ -154,6 +169,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ///
     /// [`StoreErrorKind::Schema`] with what to run, or [`StoreErrorKind::Configuration`] with what to
     /// change.
+    #[doc(hidden)]
     async fn check_schema(&self) -> Result<(), StoreError>;
 }
 
