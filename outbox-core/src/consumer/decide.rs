@@ -213,6 +213,7 @@ mod tests {
     #[test]
     fn decisions() {
         let ms = Duration::from_millis;
+        let hour = Duration::from_hours(1);
         #[rustfmt::skip]
         let table = [
             // failure, [attempts, uncounted, waits, hours], alone, in a group
@@ -232,6 +233,10 @@ mod tests {
             (F::Unavailable(None),             [0, 0, 2, 0],   Backoff(ms(2000)),            Bisect),
             (F::Unavailable(None),             [0, 0, 99, 23], Backoff(ms(300_000)),         Bisect),
             (F::Unavailable(None),             [0, 0, 99, 24], DeadLetter(R::Unavailable),   Bisect),
+            (F::Unavailable(Some(ms(0))),      [0, 0, 2, 0],   Nak(ms(50)),                  Bisect),
+            (F::Unavailable(Some(hour)),       [0, 0, 2, 23],  Nak(hour),                    Bisect),
+            (F::Unavailable(Some(2 * hour)),   [0, 0, 2, 23],  DeadLetter(R::Unavailable),   Bisect),
+            (F::PartialOutage,                 [20, 0, 0, 99], Backoff(ms(400)),             Separate),
             (F::MissingVersions(5),            [0, 0, 2, 0],   Nak(ms(200)),                 Bisect),
             (F::MissingVersions(u64::MAX),     [0, 0, 99, 0],  Nak(ms(60_000)),              Bisect),
             (F::MissingVersions(1),            [0, 0, 1, 24],  DeadLetter(R::Unavailable),   Bisect),
@@ -267,6 +272,41 @@ mod tests {
             let charged = charge(failure, &log([0, uncounted, 7, 0]), error);
             assert_eq!(charged, expected, "{failure:?} {uncounted}");
         }
+    }
+
+    #[test]
+    fn only_a_requested_delay_or_a_missing_version_is_an_expected_wait() {
+        assert!(F::Unavailable(Some(Duration::ZERO)).is_wait());
+        assert!(F::MissingVersions(1).is_wait());
+        assert!(!F::Unavailable(None).is_wait());
+        assert!(!F::Failed(Some(Duration::ZERO)).is_wait());
+    }
+
+    #[test]
+    fn a_message_does_not_run_again_at_a_limit() {
+        let options = LIMITS.options;
+        let mut log = AttemptLog {
+            attempts: options.max_attempts - 1,
+            isolated_starts: options.max_crashes - 1,
+            ..AttemptLog::default()
+        };
+        assert_eq!(exhausted(&log, &options), None);
+        log.isolated_starts += 1;
+        assert_eq!(exhausted(&log, &options), Some(R::Crashed));
+        log.attempts += 1;
+        assert_eq!(exhausted(&log, &options), Some(R::OutOfAttempts));
+        log.transaction_ended = true;
+        assert_eq!(exhausted(&log, &options), Some(R::TransactionEnded));
+    }
+
+    #[test]
+    fn the_second_start_without_an_end_isolates_a_message() {
+        let after = |open_starts| AttemptLog {
+            open_starts,
+            ..AttemptLog::default()
+        };
+        assert!(!is_isolated(&after(1)));
+        assert!(is_isolated(&after(2)));
     }
 
     #[test]

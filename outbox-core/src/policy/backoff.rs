@@ -89,6 +89,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn delays_spread_over_the_upper_half_of_the_base() {
+        fastrand::seed(1);
+        let backoff = Backoff::fixed(Duration::from_secs(100));
+        let seconds: Vec<_> = (0..1000).map(|_| backoff.delay(1).as_secs()).collect();
+        assert_eq!(seconds.iter().min(), Some(&50));
+        assert_eq!(seconds.iter().max(), Some(&99));
+    }
+
+    #[test]
+    fn no_delay_exceeds_a_year() {
+        let year = Duration::from_hours(8760);
+        assert_eq!(Backoff::fixed(Duration::MAX).base(1), year);
+    }
+
+    #[test]
+    fn the_first_delay_must_not_exceed_the_longest() {
+        let second = Duration::from_secs(1);
+        let (is_valid, _) = Backoff::exponential(second, second).rule();
+        assert!(is_valid);
+        let (is_valid, error) = Backoff::exponential(2 * second, second).rule();
+        assert!(!is_valid);
+        assert!(error.contains("`backoff`"));
+    }
+
+    #[test]
     fn never_above_the_cap_nor_below_half_of_the_base() {
         let backoff = Backoff::exponential(Duration::from_hours(24), Duration::from_hours(48));
         for failures in [1, 2, 31, 32, 63, 64, 500, u32::MAX] {
