@@ -113,6 +113,8 @@ pub(super) async fn fetch(
 
     let limit = choose_limit(queue, &status.row, request).await?;
     let scope = choose_scope(&status, request, limit);
+    // Until each message has its token, the test kit would take a claimed message for one that waits for its retry.
+    let _in_flight = queue.store.inner.in_flight.clone();
     let claims = claim(queue, scope, limit).await?;
     // The messages can be large, so they are read after the commit has released the locks.
     let messages = read_claimed(queue, &claims.deliveries).await?;
@@ -226,7 +228,6 @@ async fn claim(queue: &Queue, scope: FetchScope, limit: i64) -> Result<NewClaims
     // The commit need not be durable. If a crash of the database loses a claim, the message is delivered twice, and
     // the inbox drops the copy.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
-    let _in_flight = store.inner.in_flight.clone();
     // Only new messages need the queue's lock. A fetch with due claims does not wait for that lock, because the
     // processes of an ordered consumer would otherwise wait for each other with each released message.
     let locked_row = match scope {
