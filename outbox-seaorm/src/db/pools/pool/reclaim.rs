@@ -37,9 +37,9 @@ impl ConnectionPool {
 
     /// Returns whether a returned connection is still open, and cannot be inside the transaction of work that has timed out.
     fn is_reusable(&self, connection: &PooledConnection) -> bool {
+        let is_open = sqlx_pool::state(&connection.db).open > 0;
         let timed_out_work_began = self.state.lock().timed_out_work_began;
-        sqlx_pool::state(&connection.db).open > 0
-            && timed_out_work_began.is_none_or(|began| began < connection.used_at)
+        is_open && timed_out_work_began.is_none_or(|began| began < connection.used_at)
     }
 
     /// Cancels the statement of a connection. Returns when the statement has ended, or when the connection has proved dead.
