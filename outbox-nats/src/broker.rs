@@ -34,8 +34,8 @@ use crate::{
     topology::Topology,
 };
 
-/// The longest name of a consumer's durable. NATS accepts a little more, which leaves room for the suffixes of
-/// stand-ins and instances.
+/// The longest name of a consumer's durable, in bytes. NATS accepts a little more. That leaves room for the suffixes
+/// that outbox appends: `-stand-in` for a temporary replacement, and a runtime's id for a consumer on every instance.
 const MAX_DURABLE: usize = 240;
 
 /// NATS JetStream as the broker of an outbox.
@@ -82,13 +82,15 @@ impl JetStream {
         Self::new(self.inner.clone(), scope)
     }
 
-    /// Returns whether the shared connection is up.
+    /// Returns whether the connection that all clones of this value share is up. The separate connections of publishers
+    /// do not count.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.inner.api.client.current().is_some()
     }
 
-    /// Returns the error of the last attempt to connect, if the shared connection is down.
+    /// Returns the error of the last attempt to connect, if that attempt has failed. Like `is_connected`, this method
+    /// describes the connection that all clones share.
     #[must_use]
     pub fn connection_error(&self) -> Option<BrokerError> {
         self.inner
@@ -131,7 +133,8 @@ impl JetStream {
                 let age = info.config.get("max_age").and_then(Value::as_u64);
                 Ok(age.filter(|age| *age > 0).map(Duration::from_nanos))
             }
-            // Without the permission to read the settings, the application's `StreamSpec` is the only source.
+            // Without the permission to read the stream's settings, the age comes from the `StreamSpec` that the
+            // application has configured.
             Err(error) if error.is_denied() => {
                 let streams = &self.inner.provision.streams;
                 Ok(streams
@@ -219,8 +222,9 @@ impl SubscribingBroker for JetStream {
 
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError> {
         self.check_consumer(&spec.name)?;
-        // The DLQ records which installation owns the service. Without this check, another installation could create
-        // the durable of a new consumer.
+        // The dead-letter stream records which installation (one set of outbox's tables) owns the service's name. A new
+        // consumer has no durable yet that could show the owner. So without this check, a service of the same name in
+        // another installation could create that durable.
         self.dlq.check_if_permitted().await?;
         self.inner.provision.ensure_once().await?;
         let subscription = JetStreamSubscription::open(self.reader(spec)).await?;
@@ -346,7 +350,8 @@ impl Inspect for JetStream {
     }
 
     async fn redeliver(&self, receipt: &str) -> Result<bool, BrokerError> {
-        // The receipt comes from the database, and must not make this connection publish elsewhere.
+        // The receipt is the subject to which the request for a redelivery is sent. The receipt comes from the
+        // database, so it is checked first. A forged one could make this connection publish to any subject.
         let is_subject = receipt.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_subject || AckSubject::parse(receipt).is_none() {
             return Ok(false);

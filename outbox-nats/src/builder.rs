@@ -134,7 +134,7 @@ impl JetStreamBuilder {
         self
     }
 
-    /// The seed of an NKey.
+    /// Authenticates with an NKey, a key pair of NATS. `seed` is the private key, which begins with `SU`.
     pub fn nkey(mut self, seed: impl Into<String>) -> Self {
         self.credentials = Some(Credentials::NKey(seed.into()));
         self
@@ -209,7 +209,8 @@ impl JetStreamBuilder {
         self
     }
 
-    /// The JetStream domain. Default: that of the server.
+    /// The JetStream domain: the name that selects one of several JetStream systems that are connected by leaf nodes.
+    /// Default: the JetStream of the server to which the client connects.
     pub fn domain(mut self, domain: impl Into<String>) -> Self {
         self.domain = Some(domain.into());
         self
@@ -278,7 +279,8 @@ impl JetStreamBuilder {
     /// [`BrokerError`] if the server refuses the credentials, is older than 2.10.25 or has no JetStream, if a stream
     /// cannot be created, or if the namespace is not allowed.
     pub async fn connect(self, url: impl Into<String>) -> Result<JetStream, BrokerError> {
-        // Without an installed provider, rustls panics if another crate enables a second one. An installed provider stays.
+        // rustls needs a cryptography provider. If none is installed and the crates' features enable two, rustls
+        // panics. So ring is installed here. If the application has installed a provider, this call changes nothing.
         #[cfg(feature = "ring")]
         #[allow(deprecated, reason = "this feature asks for ring")]
         let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
@@ -291,7 +293,8 @@ impl JetStreamBuilder {
             credentials: self.credentials,
             inbox_prefix: self.inbox_prefix,
             name: self.name,
-            // Otherwise the certificates would be ignored if the server has no TLS.
+            // A configured certificate makes TLS mandatory. Otherwise the client would ignore the certificate, and
+            // connect without encryption to a server that has no TLS.
             require_tls: self.require_tls
                 || !self.root_certificates.is_empty()
                 || self.client_certificate.is_some(),

@@ -105,8 +105,8 @@ impl Namespace {
         let Some(fields) = transform.as_object_mut() else {
             return;
         };
-        // A missing `src` means all subjects. It becomes `<namespace>.>`, or the destination's `>` would repeat the
-        // namespace.
+        // A missing `src` means `>`, all subjects. It becomes `<namespace>.>`. Otherwise the wildcard would capture the
+        // namespace too, and the destination, which gets the prefix below, would contain the namespace twice.
         let given = fields.get("src").and_then(Value::as_str);
         let source = self.subject(given.filter(|source| !source.is_empty()).unwrap_or(">"));
         fields.insert("src".to_owned(), source.into());

@@ -1,4 +1,5 @@
-//! Implements two commands of operators: taking over a service from another installation, and removing a consumer.
+//! Implements two commands of operators: taking over a service from another installation, and removing a consumer. An
+//! installation is one set of outbox's tables, so a takeover is needed when a service gets a new database.
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 
@@ -17,7 +18,8 @@ struct Candidate {
     info: ConsumerInfo,
 }
 
-/// Records the scope's owner in the service's durables and dead-letter stream. Returns the names of those that changed.
+/// Records the installation of `scope` as the owner of the service's durables and of its dead-letter stream. Returns
+/// the names of the durables and of the stream whose owner has changed.
 pub(crate) async fn take_over(
     api: &Api,
     scope: &NatsScope,
@@ -27,7 +29,8 @@ pub(crate) async fn take_over(
     if let Some(settings) = &dlq_settings
         && scope.ownership(settings, None) == Ownership::OtherName
     {
-        // This check fails, with an error that names both owners.
+        // The stream belongs to another service or namespace, so this call always fails. It is made for its error,
+        // which names both owners.
         dlq.check(settings, MissingOwner::Accept)?;
     }
     let candidates = candidates(api, scope, dlq).await?;
@@ -86,8 +89,8 @@ async fn candidates(
 ) -> Result<Vec<Candidate>, BrokerError> {
     let streams = streams(api, scope).await?;
     let prefix = scope.durable("");
-    // Names are ambiguous: an unowned durable `shop_eu_mails` could belong to service `shop` or `shop_eu`. It is left
-    // to `shop_eu` if that service has a dead-letter stream.
+    // Names are ambiguous: an unowned durable `shop_eu_mails` could belong to service `shop` or `shop_eu`. A takeover
+    // for `shop` skips that durable if a dead-letter stream of `shop_eu` shows that this service exists.
     let is_of_other_service = |consumer: &str| {
         let longer = streams
             .iter()
@@ -139,7 +142,7 @@ pub(crate) async fn remove_consumer(
 ) -> Result<bool, BrokerError> {
     let name = scope.durable(consumer);
     let describe = |stream: &str| format!("consumer `{name}` of stream `{stream}`");
-    // All owners are checked before the first deletion, so that a refusal leaves the consumer complete.
+    // All owners are checked before the first deletion, so that no durable is deleted if one of them has a wrong owner.
     let mut own = Vec::new();
     for stream in streams(api, scope).await? {
         let what = describe(&stream);

@@ -49,7 +49,8 @@ impl Provision {
         }
     }
 
-    /// Creates, compares or changes all configured streams, unless that has been done.
+    /// Creates the configured streams that are missing, and compares the others with their configuration. The topology
+    /// decides what happens with a difference. After one success, further calls do nothing.
     pub(crate) async fn ensure_once(&self) -> Result<(), BrokerError> {
         if self.is_ensured.load(Ordering::Acquire) {
             return Ok(());

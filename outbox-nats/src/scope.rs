@@ -24,15 +24,17 @@ pub(crate) struct NatsScope {
     pub(crate) owner: Option<Arc<Owner>>,
 }
 
-/// The owner that a durable or a dead-letter stream records, compared with a [`NatsScope`].
+/// The result of comparing the owner in the metadata of a durable or a dead-letter stream with the owner in a
+/// [`NatsScope`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
     Own,
     Unrecorded,
     /// The owner is the same service with another database.
     OtherInstallation,
-    /// The owner is another namespace, service or consumer with the same joined name, such as `shop_eu` + `mails` and
-    /// `shop` + `eu_mails`.
+    /// The owner is another namespace, service or consumer whose names result in the same name on the server. For
+    /// example, the consumer `mails` of the service `shop_eu` and the consumer `eu_mails` of `shop` both get
+    /// `shop_eu_mails`.
     OtherName,
 }
 
@@ -44,7 +46,8 @@ pub(crate) enum MissingOwner {
 }
 
 impl MissingOwner {
-    /// Returns `Refuse` for [`Topology::Verify`], which may not record the owner afterwards.
+    /// Returns `Refuse` for [`Topology::Verify`], which forbids changes on the server, so a missing owner cannot be
+    /// added. The other topologies accept a missing owner, and then record one.
     pub(crate) const fn under(topology: Topology) -> Self {
         match topology {
             Topology::Verify => Self::Refuse,
@@ -168,7 +171,8 @@ impl NatsScope {
     }
 }
 
-/// Returns whether a stream holds the dead letters of a service. No other stream records a service.
+/// Returns whether a stream holds the dead letters of a service. Only a dead-letter stream has a service's name in its
+/// metadata.
 pub(crate) fn holds_dead_letters(settings: &JsonSettings) -> bool {
     metadata::get(settings, SERVICE).is_some()
 }

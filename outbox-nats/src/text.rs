@@ -1,4 +1,4 @@
-//! Formats errors and foreign text for headers, log lines and protocol messages.
+//! Formats errors and text from other programs for headers, log lines and protocol messages.
 
 /// Returns the text of an error, followed by the texts of its sources.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {

@@ -13,7 +13,8 @@ pub(crate) struct Version {
 impl Version {
     /// The oldest server that the adapter works with.
     pub(crate) const OLDEST: Self = Self::new(2, 10, 25);
-    /// From this version on, a consumer can have any filters that do not overlap.
+    /// From this version on, a durable works with any filters that do not overlap. Older servers skip messages with
+    /// certain pairs of filters.
     pub(crate) const ANY_FILTERS: Self = Self::new(2, 13, 0);
 
     const fn new(major: u32, minor: u32, patch: u32) -> Self {

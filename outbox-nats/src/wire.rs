@@ -88,7 +88,8 @@ pub(crate) fn to_nats(headers: Headers) -> Result<HeaderMap, String> {
     Ok(map)
 }
 
-/// Returns whether a header name may occur twice. With many headers it returns `true`, to avoid the quadratic search.
+/// Returns whether a header name may occur twice. With many headers it returns `true` without a check, because
+/// comparing all pairs would be slow.
 fn may_repeat(headers: &Headers) -> bool {
     const MAX_COMPARED: usize = 32;
     headers.len() > MAX_COMPARED
@@ -115,7 +116,7 @@ fn checked_name(name: Cow<'static, str>) -> Result<HeaderName, String> {
     }
     let allowed = |byte: u8| byte.is_ascii_graphic() && byte != b':';
     match name {
-        // `from_static` saves a copy, but does not validate the name. The guard does that.
+        // `from_static` saves a copy, but does not validate the name. So the `if` of this arm validates it.
         Cow::Borrowed(known) if known.bytes().all(allowed) => Ok(HeaderName::from_static(known)),
         other => HeaderName::from_str(&other)
             .map_err(|_| header_error(&other, "its name is not allowed")),

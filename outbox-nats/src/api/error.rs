@@ -45,8 +45,8 @@ impl Refusal {
         self.err_code == code::STORE_FAILED && self.description.contains("per subject")
     }
 
-    /// Returns whether too few servers of a cluster are up, as while the cluster starts. The same code also reports
-    /// lasting causes, such as missing tags or storage, so the description decides.
+    /// Returns whether too few servers of a cluster are up, as while the cluster starts. The code `NO_PEERS` also
+    /// reports lasting causes, such as missing tags or storage, so the description decides.
     fn lacks_servers(&self) -> bool {
         let text = &self.description;
         self.err_code == code::NO_PEERS && (text.ends_with("placement") || text.contains("offline"))
@@ -69,7 +69,7 @@ pub(crate) enum ApiError {
     Request {
         error: NatsRequestError,
         subject: String,
-        /// The server runs with JetStream, or the client cannot tell.
+        /// `false` if the connected server has announced that it runs without JetStream. `true` in all other cases.
         jetstream: bool,
     },
     /// JetStream has responded with an error.

@@ -22,7 +22,7 @@ pub(crate) fn set(settings: &mut Map<String, Value>, key: &str, value: Option<&s
     settings.insert("metadata".to_owned(), entries.into());
 }
 
-/// Copies the entries that outbox has written.
+/// Copies the metadata entries whose keys begin with [`PREFIX`], which are those that outbox has written.
 pub(crate) fn copy(from: &Map<String, Value>, to: &mut Map<String, Value>) {
     let entries = from.get("metadata").and_then(Value::as_object);
     for (key, value) in entries.into_iter().flatten() {

@@ -40,7 +40,8 @@ struct ApiResponse<T> {
     body: Option<T>,
 }
 
-/// What a request to `CONSUMER.CREATE` may do.
+/// The effect that a request to `CONSUMER.CREATE` may have. JetStream uses that one request both to create and to
+/// update a consumer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ConsumerAction {
     Create,
@@ -72,7 +73,8 @@ pub(crate) struct StreamInfo {
     pub(crate) config: JsonSettings,
     #[serde(default)]
     pub(crate) state: StreamState,
-    /// The state of the stream's cluster. During an election it has no `leader`, and `state` can be out of date.
+    /// The state of the servers that replicate the stream. While they elect a leader, this object has no `leader`
+    /// field, and `state` can be out of date.
     #[serde(default)]
     pub(crate) cluster: Option<JsonSettings>,
     /// The time at which the stream was created. It changes when the stream is deleted and created again.
@@ -111,7 +113,7 @@ pub(crate) struct ConsumerInfo {
     pub(crate) num_redelivered: u64,
     #[serde(default)]
     pub(crate) delivered: SequenceInfo,
-    /// The position up to which all messages are settled.
+    /// The position up to which the consumer has acknowledged all messages.
     #[serde(default)]
     pub(crate) ack_floor: SequenceInfo,
     /// The number of open pull requests.
@@ -174,7 +176,8 @@ impl Api {
         body: &Value,
     ) -> Result<T, ApiError> {
         let subject = self.subject(suffix);
-        // A request to a recently denied subject is not sent, because the server logs an error each time.
+        // If the server has recently denied the permission for this subject, the request is not sent. The server would
+        // log another error for each attempt.
         let connection = self.client.current();
         if let Some(text) = connection.and_then(|connection| connection.denial(&subject)) {
             return Err(ApiError::Request {
@@ -388,7 +391,7 @@ impl Api {
         stream: &str,
         sequence: u64,
     ) -> Result<bool, ApiError> {
-        // By default the server overwrites the message's bytes on disk. That is only needed for secrets.
+        // Without `no_erase`, the server would also overwrite the message's bytes on disk. Only secrets need that.
         let body = json!({ "seq": sequence, "no_erase": true });
         match self
             .request::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &body)
@@ -440,7 +443,8 @@ impl Api {
             .map_err(|_| ApiError::Unreadable("something other than a stream answered".to_owned()))
     }
 
-    /// Sends an acknowledgement of any kind as a request, so that the server confirms its arrival.
+    /// Sends `payload`, such as `+ACK` or `-NAK`, to the reply subject of a delivered message. Waits until the server
+    /// confirms that it has received the payload.
     pub(crate) async fn settle(
         &self,
         reply: &Subject,

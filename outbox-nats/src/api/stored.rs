@@ -1,7 +1,7 @@
 //! Decodes the messages that `STREAM.MSG.GET` returns.
 //!
-//! The API sends the header block in base64. So it can return a message whose headers would make async-nats end the
-//! connection in a normal delivery.
+//! In a normal delivery, async-nats ends its connection if it cannot parse a message's headers. This API sends the
+//! header block in base64, so it can return such a message safely.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -73,8 +73,8 @@ pub(crate) fn origin(stream: String, sequence: u64, stored_at: OffsetDateTime) -
     StreamPosition::new(stream, sequence, truncated.unwrap_or(stored_at).into())
 }
 
-/// Parses a header block by the rules of async-nats. Returns `None` for a block on which async-nats would end its
-/// connection.
+/// Parses a header block by the rules of async-nats. Returns `None` for an invalid block. If a delivery had such a
+/// block, async-nats would end its connection.
 pub(crate) fn parse_headers(block: &[u8]) -> Option<Headers> {
     let mut headers = Headers::new();
     if block.is_empty() {

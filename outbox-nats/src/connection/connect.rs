@@ -64,7 +64,8 @@ impl From<&DialError> for BrokerError {
     }
 }
 
-/// An error of async-nats that is displayed as its source, because the source has the details.
+/// A wrapper for an error of async-nats. The wrapper displays the text of the error's `source()`, because that text has
+/// the details.
 #[derive(Debug)]
 struct ConnectCause(ConnectError);
 
@@ -96,7 +97,7 @@ pub(crate) struct Dialer {
     settings: Arc<ConnectSettings>,
     /// The cluster's other servers, which the server announced on the last connection.
     discovered: Vec<ServerAddr>,
-    /// The number of connections so far, which is also the number of the latest connection.
+    /// The count of connections that this dialer has opened. Each new connection takes the count as its id.
     connection_count: u64,
 }
 

@@ -100,7 +100,8 @@ impl ReconnectingClient {
                 .await
             {
                 Err(NatsRequestError::Disconnected) if Instant::now() < deadline => {
-                    // The state can still show the lost connection. The pause prevents a busy loop until it changes.
+                    // `self.state` can still contain the lost connection. The pause prevents a busy loop until the
+                    // background task has noticed the loss.
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 reply => return reply,

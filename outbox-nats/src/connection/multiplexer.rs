@@ -70,8 +70,8 @@ struct RequestTable {
 
 #[derive(Debug, Default)]
 struct RequestSlot {
-    /// The number of requests that have used this slot. A late reply has an old generation, so it cannot reach the
-    /// slot's next request.
+    /// The count of requests that have used this slot. Each reply subject contains the generation of its request. So a
+    /// late reply to an earlier request is recognised, and does not reach the slot's current request.
     generation: u32,
     request: Option<OpenRequest>,
 }

@@ -120,7 +120,8 @@ fn log_failure(error: &DialError, logged: &mut Option<LoggedFailure>) {
     }
 }
 
-/// Passes a connection's replies to their requests, and expires requests, until the connection ends or is unused.
+/// Passes a connection's replies to their requests, and fails the requests whose deadline has passed. Returns when the
+/// connection ends, or when the last handle of the client is dropped.
 async fn serve(connected: Connected, state: &watch::Sender<ClientState>) -> ServeEnd {
     let Connected {
         connection,
@@ -154,8 +155,8 @@ async fn serve(connected: Connected, state: &watch::Sender<ClientState>) -> Serv
     connection
         .multiplexer
         .close(&NatsRequestError::Disconnected);
-    // This closes the socket even if subscriptions still hold the connection. async-nats cannot reconnect, because
-    // `Dialer::dial` has removed its servers.
+    // `force_reconnect` closes the socket, even if subscriptions still refer to the connection. No new connection
+    // follows, because `Dialer::dial` has removed the addresses of the servers from async-nats.
     let _ = connection.nats.force_reconnect().now_or_never();
     end
 }

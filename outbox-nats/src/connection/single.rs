@@ -19,7 +19,8 @@ use super::multiplexer::{NatsRequestError, PendingRequest, Reply, ReplyMultiplex
 
 /// The largest number of denied subjects that a connection remembers.
 const MAX_DENIALS: usize = 256;
-/// The time for which a denied publish is remembered. It is limited because an operator can grant the permission.
+/// The time for which a connection remembers that the server has denied publishing to a subject. The time is limited,
+/// because an operator can grant the permission later.
 const DENIAL_TTL: Duration = Duration::from_secs(60);
 
 /// One connection to a server, from its handshake until it breaks.
@@ -39,7 +40,8 @@ pub(crate) struct NatsConnection {
 struct DeniedSubject {
     text: Arc<str>,
     at: Instant,
-    /// The server has denied a subscription. Such a denial does not expire, because the subscription is not made again.
+    /// `true` if the server has denied subscribing to the subject, and `false` for publishing. A denied subscription is
+    /// remembered without a time limit, because the client never repeats that subscription.
     is_subscription: bool,
 }
 
@@ -60,8 +62,8 @@ impl NatsConnection {
         }
     }
 
-    /// Returns a future that puts a request into the connection's send queue, beginning at its first poll. The future's
-    /// result waits for the reply.
+    /// Returns a future that puts a request into the connection's send queue. Nothing is queued before the future's
+    /// first poll. The future yields a [`PendingRequest`], with which the caller waits for the reply.
     pub(crate) fn send(
         &self,
         subject: Subject,
@@ -81,7 +83,8 @@ impl NatsConnection {
         };
         Ok(SendRequest {
             request: Some(request),
-            // Otherwise tokio's cooperative budget could delay this message, and let a later message overtake it.
+            // tokio makes a busy task yield when the task has used up its budget. `unconstrained` switches that off.
+            // Otherwise this message could be delayed, and a later message could enter the queue first.
             enqueue: unconstrained(enqueue),
             point,
         })

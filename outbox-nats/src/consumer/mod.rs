@@ -1,8 +1,9 @@
-//! Subscribes a consumer to all its streams. The consumer has one durable in each stream.
+//! Subscribes a consumer to all its streams. The consumer has one durable in each stream. A durable is the server's
+//! record of the consumer's filters and position.
 //!
-//! `plan` chooses the streams, and `reader` opens their durables. A stream that cannot be opened is reported as a
-//! problem, while the other streams are read. When `watch` finds that the plan is out of date, the next pull fails, and
-//! the caller subscribes again.
+//! The module `plan` chooses the streams, and `reader` opens their durables. A stream that cannot be opened is reported
+//! as a problem, while the other streams are read. When `watch` finds that the plan is out of date, the next pull
+//! fails, and the caller subscribes again.
 
 mod new_streams;
 mod plan;
@@ -38,7 +39,8 @@ pub(crate) use self::reader::ConsumerReader;
 
 /// The time that `pull_waiting` gives several streams to deliver the messages that they already hold.
 const ROUND_TRIP: Duration = Duration::from_millis(3);
-/// The longest time that `close` waits for the last position of an instance's durables.
+/// The longest time that `close` waits to read the final positions from the server. Only a consumer on every instance
+/// needs them.
 const LAST_POSITION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The deliveries of one consumer, from all its streams.
@@ -52,21 +54,24 @@ pub(crate) struct JetStreamSubscription {
     /// The tasks that pull from several streams at once. A single stream is pulled directly.
     pulls: Pulls,
     problems: StreamProblems,
-    /// The task of the [`PlanWatch`]. It is aborted when the last subscription that shares it is dropped.
+    /// The background task that checks whether the consumer's streams have changed: see [`PlanWatch`]. The task is
+    /// aborted when the last subscription that refers to it is dropped.
     watch: Arc<JoinSet<()>>,
     /// The error of a stream that could not be opened, and is therefore missing from `streams`.
     open_error: Option<BrokerError>,
     new_streams: Option<Arc<NewStreams>>,
-    /// This subscription comes from `take_streams`, so an ordered consumer merges its messages with those of other
-    /// streams.
+    /// `true` if `take_streams` has split this subscription off, for a single stream. An ordered consumer then merges
+    /// its messages with those of the other streams, and `pending` also checks for new streams.
     is_merged: bool,
 }
 
 impl JetStreamSubscription {
-    /// Plans the consumer's streams, opens their durables, and starts the watch.
+    /// Chooses the streams that the consumer reads, and opens the consumer's durable in each. Starts a background task
+    /// that notices when these streams change.
     ///
-    /// Fails if no durable can be opened, or if a position is lost. At the consumer's first subscription in this
-    /// process, each error other than an outage fails too, so that a wrong setting stops the start.
+    /// Fails if no durable can be opened, or with `PositionLost` if it is unknown where a durable has to continue. At
+    /// the consumer's first subscription in this process, it also fails if any one stream has an error other than an
+    /// outage. A wrong setting thus keeps the service from starting.
     pub(crate) async fn open(reader: ConsumerReader) -> Result<Box<dyn Subscription>, BrokerError> {
         let is_running = !reader.positions.streams_of(&reader.name()).is_empty();
         let mut plan = Box::pin(reader.plan()).await?;
@@ -193,7 +198,8 @@ impl Subscription for JetStreamSubscription {
         self.collect(demand, demand, ROUND_TRIP).await
     }
 
-    /// Returns the next page of the first stream that still has a backfill.
+    /// Returns the next page of a backfill: older messages of a subject that was added to the consumer. The page comes
+    /// from the first stream that still has such messages.
     async fn backfill(
         &mut self,
         max: usize,
@@ -215,8 +221,9 @@ impl Subscription for JetStreamSubscription {
         let closed = join_all(closing).await;
         let mut rest = self.pulls.take(usize::MAX);
         rest.extend(closed.into_iter().flatten());
-        // The server deletes an instance's durable during a long pause. The query records the durable's position, at
-        // which its replacement starts.
+        // For a consumer on every instance, the server deletes the durable when no pull arrives for an ack wait, as
+        // during a long pause. The backlog query stores the durable's position in this process, so that a new durable
+        // can continue there.
         let of_instances = self
             .queries
             .iter()

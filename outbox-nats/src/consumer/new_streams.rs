@@ -1,7 +1,7 @@
 //! Checks for new streams each time an ordered consumer asks for its backlog.
 //!
-//! The periodic watch would notice a new stream only after some seconds. Meanwhile, later messages of the known streams
-//! would overtake the messages of the new stream.
+//! The periodic check in the module `watch` would notice a new stream only after some seconds. Meanwhile, later
+//! messages of the known streams would overtake the messages of the new stream.
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind},
@@ -22,8 +22,9 @@ pub(super) struct NewStreams {
 }
 
 impl NewStreams {
-    /// Returns `None` if there is nothing to check: the permission to list streams is missing, or the opened streams
-    /// cover each subject completely. A new stream cannot take a covered subject, because streams cannot overlap.
+    /// Creates the check for new streams. Returns `None` if there is nothing to check: the permission to list streams
+    /// is missing, or the opened streams cover each subject completely. A new stream cannot take a covered subject,
+    /// because streams cannot overlap.
     pub(super) fn of(
         reader: &ConsumerReader,
         known: &LocatedStreams,
@@ -53,7 +54,8 @@ impl NewStreams {
         })
     }
 
-    /// Asks the server for the streams. If there is a new one, this call fails, and so does the next pull.
+    /// Asks the server which streams carry the subjects. If there is a new stream, this call fails, and so does the
+    /// next pull. The consumer then subscribes again, and reads the new stream too.
     pub(super) async fn check(&self) -> Result<(), BrokerError> {
         let Some(why) = self.reader.locate().await?.added_to(&self.known) else {
             return Ok(());

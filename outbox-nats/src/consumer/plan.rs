@@ -1,8 +1,8 @@
 //! Decides which streams a consumer reads.
 //!
 //! A consumer reads the streams that carry its subjects. It also reads each other stream in which it has a durable.
-//! Such a stream has the remaining messages of a subject that has moved, or the subject of a handler that this build
-//! lacks.
+//! Such a stream has the remaining messages of a subject that has moved, or a subject that only another version of the
+//! service handles, as during a deploy.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,15 +29,16 @@ use crate::{
 /// not block the start.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The streams that a consumer reads, and those that need attention later.
+/// The streams that a consumer reads now, and the streams that have to be checked again or cleaned up later.
 #[derive(Debug, Default)]
 pub(super) struct StreamPlan {
     pub(super) located: LocatedStreams,
     pub(super) to_open: Vec<PlannedStream>,
-    /// The moved subjects whose old streams are still being read. Their new streams are read only afterwards, to keep
-    /// the order.
+    /// The subjects that have moved to another stream, and whose old streams still have messages for the consumer. The
+    /// new streams are read only afterwards, so that newer messages do not overtake older ones.
     pub(super) draining: Vec<MovedSubject>,
-    /// The streams whose durable is deleted once all streams of `to_open` are open.
+    /// The streams in which the consumer no longer needs its durable. These durables are deleted once all streams of
+    /// `to_open` are open.
     pub(super) obsolete: Vec<String>,
     /// The streams that have not answered whether they have a durable of the consumer.
     pub(super) unresponsive: Vec<String>,
@@ -66,8 +67,10 @@ pub(super) struct ExistingDurable {
 }
 
 impl StreamPlan {
-    /// Plans the existing durables in streams that are not planned yet. Such a durable is obsolete if its stream is
-    /// one of the `former` streams of moved subjects, and has nothing left to deliver. All others are read.
+    /// Decides about each `existing` durable whose stream is not in `to_open` yet.
+    ///
+    /// `former` lists the streams from which subjects have moved away. A durable in such a stream goes to `obsolete` if
+    /// it has nothing left to deliver. All other durables go to `to_open`.
     fn add_remaining_durables(
         &mut self,
         existing: BTreeMap<String, ExistingDurable>,
@@ -101,7 +104,7 @@ impl ConsumerReader {
         let provision = &self.provision;
         let mut located = self.locate().await?;
         if !located.missing.is_empty() {
-            // The server may have restarted without its data.
+            // A configured stream can be missing because the server has restarted without its data.
             provision.create_missing().await?;
             located = self.locate().await?;
         }
@@ -141,8 +144,8 @@ impl ConsumerReader {
         &self,
         located: &LocatedStreams,
     ) -> Result<Vec<String>, BrokerError> {
-        // If the consumer reads a mirror, a durable of the same name in the original stream can belong to another
-        // consumer.
+        // No stream is searched if the consumer reads a copy of another stream, such as a mirror. A durable of the same
+        // name in the original stream could belong to another consumer.
         let reads_copy = located
             .streams
             .keys()
@@ -175,7 +178,8 @@ impl ConsumerReader {
             let carries_subjects = plan.located.streams.contains_key(&stream);
             match found {
                 DurableLookup::Found(durable) => drop(existing.insert(stream, *durable)),
-                // This stream is opened anyway, and a failure is reported then.
+                // This stream carries subjects of the consumer, so it is opened whatever the lookup has found. If the
+                // stream does not answer, opening it reports the failure.
                 _ if carries_subjects => {}
                 DurableLookup::Absent => self.positions.forget(&stream, &self.name()),
                 DurableLookup::NoAnswer => plan.unresponsive.push(stream),
@@ -184,7 +188,8 @@ impl ConsumerReader {
         Ok(existing)
     }
 
-    /// Asks a stream for the consumer's durable. A durable in a stream that copies other streams does not count.
+    /// Asks a stream for the consumer's durable. The result is `Absent` if the durable has another owner, or if the
+    /// stream copies other streams, as a mirror does.
     pub(super) async fn find_durable(&self, stream: &str) -> DurableLookup {
         let name = &self.name();
         let lookup = async {
@@ -207,8 +212,9 @@ impl ConsumerReader {
         }
     }
 
-    /// Finds the subjects of `planned` that have moved there from other streams, and adds the old streams to `former`.
-    /// While an old stream has unsettled messages, the moved subjects are removed from `planned`.
+    /// Finds the subjects that have moved from other streams to the stream `planned`, and adds the old streams to
+    /// `former`. While an old stream has unacknowledged messages of such a subject, the moved subjects are removed from
+    /// `planned`, so that their newer messages wait.
     async fn follow_moves(
         &self,
         planned: &mut PlannedStream,
@@ -252,7 +258,8 @@ impl ConsumerReader {
         if waits {
             planned.subjects.retain(|subject| !moved.contains(subject));
         } else {
-            // Subjects can move at different times. The durable starts at the earliest, so that it misses nothing.
+            // Subjects can move at different times. The new durable starts at the earliest of these times, so that it
+            // misses nothing.
             planned.since = since.into_iter().min();
         }
         Ok(())
@@ -261,8 +268,9 @@ impl ConsumerReader {
     /// Chooses where a new durable starts if its consumer has [`StartAt::Now`] and already has durables in other
     /// streams.
     ///
-    /// If a deploy has added the handlers, they get only new messages. Otherwise, a stream that is younger than the
-    /// consumer is read from its beginning, because all its messages are new to the consumer.
+    /// If the subjects of `planned` are new to the consumer, because a deploy has added their handlers, the durable
+    /// delivers only new messages. Otherwise, a stream that was created after the consumer's first durable is read from
+    /// its beginning, because all its messages were published while the consumer existed.
     async fn choose_start(
         &self,
         planned: &mut PlannedStream,

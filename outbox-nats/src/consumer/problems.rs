@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-/// The topic of a problem.
+/// The part of a subscription that a problem concerns. Each topic has at most one problem at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProblemTopic {
     /// The consumer has subjects that no stream carries.

@@ -1,7 +1,8 @@
 //! Pulls from several streams at the same time.
 //!
-//! Each stream's pull runs in a task until it has messages. Inside the caller's future, a pull would be cancelled
-//! whenever another stream delivers. A stream that needs several requests to recover would then never finish them.
+//! Each stream's pull runs in a separate task until the stream delivers messages. If the pulls ran inside the caller's
+//! future, a delivery from one stream would cancel the pulls of all others. A stream that needs several requests to
+//! recover from a failure might then never finish them.
 
 use std::{
     collections::VecDeque,
@@ -33,7 +34,8 @@ struct FinishedPull {
 #[derive(Debug)]
 struct BufferedDelivery {
     delivered: Delivered,
-    /// The time of the arrival or of the last heartbeat, from which the ack wait runs.
+    /// The time at which the message arrived, or at which its last heartbeat was sent. The server redelivers the
+    /// message one ack wait after this time.
     renewed_at: Instant,
 }
 
@@ -56,8 +58,8 @@ impl Pulls {
         }
     }
 
-    /// Waits until `min_count` messages are buffered. `demand` is divided among the streams, so that few messages wait
-    /// here for a handler. This method is cancel safe.
+    /// Waits until `min_count` messages are buffered. `demand` is divided among the streams, so that not many more
+    /// messages are fetched than the handlers can take. This method is cancel safe.
     pub(super) async fn fill(
         &mut self,
         streams: &[SharedSubscription],
@@ -128,7 +130,8 @@ impl Pulls {
             .collect()
     }
 
-    /// Aborts the tasks. Messages that a task has not returned yet stay in the buffer of its stream's subscription.
+    /// Aborts the tasks that pull. No message is lost: messages that a task has received and not returned stay in the
+    /// buffer of that stream's subscription. `streams` is the number of streams.
     pub(super) async fn stop(&mut self, streams: usize) {
         self.tasks.abort_all();
         while let Some(pulled) = self.tasks.join_next().await {

@@ -48,9 +48,11 @@ pub(super) struct PlannedStream {
     pub(super) subjects: Vec<String>,
     /// The filters of the existing durable, if the stream carries none of the consumer's subjects.
     pub(super) filters: Vec<String>,
-    /// The time from which a new durable has to deliver, if the consumer is older than its durable in this stream.
+    /// If the durable has to be created, it delivers the messages that were stored since this time. The time is set
+    /// when the consumer is older than its durable here, for example because a subject has moved to this stream.
     pub(super) since: Option<OffsetDateTime>,
-    /// A deploy has added all of `subjects` to the consumer.
+    /// `true` if all of `subjects` are new to the consumer, because a deploy has added their handlers. With
+    /// `StartAt::Now`, a new durable then delivers only new messages.
     pub(super) is_added: bool,
 }
 
@@ -100,13 +102,14 @@ impl ConsumerReader {
     }
 
     fn topology(&self) -> Topology {
-        // An instance's durable has a random name, so no operator can create it beforehand.
+        // A consumer on every instance has one durable per runtime, with a random name. No operator can create that
+        // durable beforehand, so outbox creates it even with `Topology::Verify`.
         self.instance
             .map_or(self.provision.topology, |_| Topology::Ensure)
     }
 
-    /// Returns whether the server is so old that it skips messages with certain filters. An unknown version counts as
-    /// old, which is safe.
+    /// Returns whether the server is older than 2.13, and so skips messages if a durable has certain pairs of filters.
+    /// An unknown version counts as old, because the workaround does no harm on a newer server.
     fn has_old_server(&self) -> bool {
         let connection = self.api.client.current();
         let version = connection
@@ -136,10 +139,13 @@ impl ConsumerReader {
                 BrokerError::new(BrokerErrorKind::Configuration, message)
             })
         });
-        // The recorded subjects show later whether a deploy has added a subject. Only `StartAt::Now` needs to know
-        // that.
+        // The durable's metadata can list the consumer's subjects. A later version of the service compares that list
+        // with its own subjects, to find the added ones. Only `StartAt::Now` needs the list, because it skips the older
+        // messages of added subjects.
         let records_subjects = spec.start == StartAt::Now && self.instance.is_none();
-        // In a work queue, a widened filter would consume messages that belong to other consumers.
+        // For an old server, filters are normally replaced by wider ones, and the extra messages are acknowledged
+        // without a handler. A work-queue stream deletes acknowledged messages, so other consumers would lose them.
+        // Filters are therefore not widened there.
         let is_work_queue = settings
             .get("retention")
             .is_some_and(|retention| retention == "workqueue");
@@ -163,8 +169,9 @@ impl ConsumerReader {
         })
     }
 
-    /// Creates the durable in a planned stream or compares it with the code, and subscribes to it. Returns `None` for a
-    /// stream that is not meant for this consumer.
+    /// Subscribes to the consumer's durable in one stream. A missing durable is created first, and an existing one is
+    /// compared with the consumer's settings. Returns `None` for a stream that a wildcard matches only by accident: see
+    /// [`is_foreign`](Self::is_foreign).
     pub(super) async fn open(
         &self,
         planned: &PlannedStream,
@@ -218,8 +225,9 @@ impl ConsumerReader {
         }
     }
 
-    /// Returns whether only wildcards match the stream, and the stream holds dead letters, another namespace, or data
-    /// of NATS itself.
+    /// Returns whether the consumer should skip a stream that its subjects match only by accident. That is so if only
+    /// subjects with wildcards match the stream, and the stream contains dead letters, messages of another namespace,
+    /// or data of NATS itself.
     async fn is_foreign(&self, planned: &PlannedStream) -> Result<bool, BrokerError> {
         let has_wildcard = |subject: &String| subject.contains(['*', '>']);
         if planned.subjects.is_empty() || !planned.subjects.iter().all(has_wildcard) {

@@ -11,8 +11,11 @@ use super::{plan::DurableLookup, reader::ConsumerReader};
 use crate::{durable::spec::FilterRemoval, scope::MissingOwner};
 
 impl ConsumerReader {
-    /// Removes all filters that the reader's subjects do not need, and returns `true`. If one of these subjects covers
-    /// `removed`, changes nothing and returns `false`.
+    /// Stops the delivery of the subject `removed`. `self.spec.subjects` are the subjects that the consumer keeps, and
+    /// all other filters are removed from its durables.
+    ///
+    /// Returns `true` when that is done. Returns `false` and changes nothing if a kept subject also matches `removed`,
+    /// as a wildcard can.
     pub(crate) async fn unsubscribe(&self, removed: &str) -> Result<bool, BrokerError> {
         let Self {
             api,
@@ -62,7 +65,8 @@ impl ConsumerReader {
         Ok(true)
     }
 
-    /// Returns the streams of the remaining subjects, and the streams of `removed` in which the consumer has a durable.
+    /// Returns the streams of the subjects that the consumer keeps. Also returns each stream that can store the subject
+    /// `removed` and has a durable of the consumer.
     async fn streams_to_change(&self, removed: &str) -> Result<Vec<String>, BrokerError> {
         let mut streams = self.streams().await?;
         let subject = self.scope.namespace.subject(removed);
@@ -71,7 +75,8 @@ impl ConsumerReader {
             Err(error) if error.is_denied() => Vec::new(),
             Err(error) => return Err(error.while_doing("find the stream of a removed handler")),
         };
-        // No stream lists a subject that results from a subject transform, so such a subject can be in any stream.
+        // A stream's `subject_transform` stores messages under other subjects, which the stream's settings do not list.
+        // So a subject for which the server finds no stream can be in any stream.
         let is_transformed = located.is_empty();
         if !is_transformed && located.iter().all(|stream| streams.contains(stream)) {
             return Ok(streams);

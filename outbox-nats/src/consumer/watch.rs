@@ -15,15 +15,19 @@ use crate::{
     text::chain,
 };
 
-/// The interval of the checks while a stream is missing, cannot be opened, or is being drained.
+/// The interval of the checks while a stream is missing, cannot be opened, or still has messages of a subject that has
+/// moved to another stream.
 const INCOMPLETE_PLAN_INTERVAL: Duration = Duration::from_secs(2);
-/// The longest time between two searches for durables in all streams. A search takes one request per stream. The first
-/// searches come sooner, because the processes of a deploy start one after the other.
+/// The longest time between two searches of all streams for durables of the consumer. A search takes one request per
+/// stream. The first searches come sooner, because during a deploy, a process that starts later can create such a
+/// durable.
 const MAX_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The background task that compares a subscription's plan with the server.
+/// The background task that checks whether the streams that a subscription has chosen, its plan, are still the right
+/// ones.
 pub(super) struct PlanWatch {
-    /// The streams that the plan reads or has found obsolete. The search for durables skips them.
+    /// The streams that the consumer reads, and those in which its durable is no longer needed. The search for further
+    /// durables of the consumer skips these streams.
     pub(super) known: Vec<String>,
     pub(super) reader: ConsumerReader,
     pub(super) plan: StreamPlan,
@@ -34,10 +38,12 @@ pub(super) struct PlanWatch {
 }
 
 impl PlanWatch {
-    /// Runs the checks until the task is aborted. The checks continue after a change, because the standby of an ordered
-    /// consumer does not subscribe again, and still has to report current problems.
+    /// Runs the checks until the task is aborted. The checks continue even after they have asked for a new
+    /// subscription. A process that is only the standby for an ordered consumer keeps its old subscription, and still
+    /// has to report current problems.
     pub(super) async fn run(mut self) {
-        // A durable that is created from now on also has to deliver the messages since the instance's start.
+        // For a consumer on every instance, a durable normally starts with new messages. A durable that is created from
+        // now on is late, so it also has to deliver the messages that were stored since the runtime started.
         if let Some(instance) = &mut self.reader.instance {
             instance.is_late = true;
         }
@@ -131,7 +137,8 @@ impl PlanWatch {
                 || self.plan.located.streams.contains_key(&planned.stream);
             let error = if is_wanted {
                 let opened = self.reader.open(&planned, &self.resubscribe).await;
-                // A lost position needs the inbox's history, which only the caller can provide when it subscribes again.
+                // `PositionLost` means that the durable's start has to be computed from the inbox table. Only the
+                // caller can read that table. So the error is dropped here, which makes the caller subscribe again.
                 opened
                     .err()
                     .filter(|error| error.kind() != BrokerErrorKind::PositionLost)
@@ -151,8 +158,9 @@ impl PlanWatch {
         }
     }
 
-    /// Marks all unknown streams for a search. Another build can have created a durable in one of them, and after that
-    /// build's rollback no process would read the durable.
+    /// Puts all streams that the consumer does not read into `plan.unresponsive`, so that they are asked for a durable
+    /// of the consumer. A newer version of the service can have created a durable there. If that version is rolled
+    /// back, no process would read the durable otherwise.
     async fn list_other_streams(&mut self) {
         let located = &self.plan.located;
         if let Ok(mut streams) = self.reader.streams_to_search(located).await {

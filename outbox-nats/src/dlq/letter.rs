@@ -17,10 +17,12 @@ pub(crate) const STREAM: &str = "outbox-stream";
 pub(crate) const SEQUENCE: &str = "outbox-sequence";
 pub(crate) const STORED_AT: &str = "outbox-stored-at";
 pub(crate) const SUBJECT: &str = "outbox-subject";
-/// The subject in base64, if [`SUBJECT`] does not have it exactly.
+/// The header with the original subject in base64. It is added if the subject had to be escaped or trimmed for the
+/// header [`SUBJECT`].
 const RAW_SUBJECT: &str = "outbox-raw-subject";
 pub(crate) const MESSAGE_ID: &str = "outbox-message-id";
-/// The `Nats-Msg-Id` of an original that has no other id.
+/// The header that preserves the original message's `Nats-Msg-Id`. It is added only if the original is no CloudEvent,
+/// and so has no other id.
 const NATS_MSG_ID: &str = "outbox-nats-msg-id";
 pub(crate) const REASON: &str = "outbox-reason";
 pub(crate) const ERROR: &str = "outbox-error";
@@ -30,7 +32,8 @@ pub(crate) const DELIVERIES: &str = "outbox-deliveries";
 pub(crate) const REPLAYS: &str = "outbox-replays";
 pub(crate) const FIRST_FAILED_AT: &str = "outbox-first-failed-at";
 pub(crate) const DEAD_AT: &str = "outbox-dead-at";
-/// The sequence of the second message, if the original's headers and body are stored separately.
+/// The header that points to the original's headers and body, if the dead letter is too large for one message. Its
+/// value is the sequence of the separate message that contains them.
 pub(crate) const BODY: &str = "outbox-body";
 
 /// The longest error text, in bytes.

@@ -1,5 +1,5 @@
-//! Maintains the DLQ: one stream per service, with a copy of each dead letter for other NATS clients. The row in the
-//! database is the truth.
+//! Maintains the DLQ: one stream per service, with a copy of each dead letter for other NATS clients. The dead letter
+//! itself is a row in the database, and the copy only follows that row.
 //!
 //! In the subjects, `<prefix>` contains the namespace and the service.
 //!

@@ -8,18 +8,20 @@ use crate::{
     scope::{MissingOwner, Ownership},
 };
 
-/// The settings of the dead-letter stream, after its owner was accepted.
+/// The settings of a dead-letter stream that records no other owner than this service and installation.
 pub(crate) struct CheckedDlq {
     ownership: Ownership,
     settings: JsonSettings,
 }
 
 impl Dlq {
-    /// Creates or compares the stream, and records its owner if it has none.
+    /// Creates the dead-letter stream, or compares the existing stream with the desired settings. Records this service
+    /// and installation as the stream's owner, if the stream has no owner.
     pub(crate) async fn ensure(&self) -> Result<(), BrokerError> {
         self.check_if_permitted().await?;
         self.spec.ensure(&self.api, self.topology).await?;
-        // Another installation may have created the stream at the same time.
+        // The owner is checked again, because a service of the same name with another database may have created the
+        // stream at the same time.
         match self.check_if_permitted().await? {
             Some(CheckedDlq {
                 ownership: Ownership::Unrecorded,
@@ -29,8 +31,9 @@ impl Dlq {
         }
     }
 
-    /// Fails if the stream has another owner. Returns `None` if the check is impossible, for example without the
-    /// permission to read the stream's settings. That is acceptable, because a consumer's durables are checked too.
+    /// Fails if the dead-letter stream belongs to another service or installation. Returns `None` if the check is
+    /// impossible, for example without the permission to read the stream's settings. That is acceptable, because each
+    /// durable of a consumer also records its owner, and is checked too.
     pub(crate) async fn check_if_permitted(&self) -> Result<Option<CheckedDlq>, BrokerError> {
         if self.scope.owner.is_none() {
             return Ok(None);

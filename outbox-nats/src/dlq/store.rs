@@ -77,7 +77,8 @@ impl Dlq {
             Err(error) if error.is(code::STORE_FAILED) => error,
             other => return other,
         };
-        // The server uses the same code for a subject that already has a message and for a full stream.
+        // The server returns `STORE_FAILED` both if the subject already has a message and if the stream is full. If the
+        // subject has no message, the error has another cause, and is returned.
         let Some(stored) = self.api.last_message(&self.stream, subject).await? else {
             return Err(refused);
         };
@@ -94,7 +95,8 @@ impl Dlq {
         self.api.publish(subject, headers, payload).await
     }
 
-    /// Deletes a copy. Its subject identifies it, because a stream that was created again reuses the sequences.
+    /// Deletes the copy of a dead letter. The copy is looked up by its subject. A remembered sequence could point to
+    /// another message, because a stream that was created again reuses the sequences.
     pub(crate) async fn delete(
         &self,
         consumer: &str,

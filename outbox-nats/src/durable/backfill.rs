@@ -1,5 +1,5 @@
-//! Reads the older messages of a subject that was added to a durable. The durable has already passed these messages,
-//! and the server does not go back to them.
+//! Performs a backfill: reads the older messages of a subject that was added to an existing durable. The durable's
+//! position is already beyond these messages, so the server will never deliver them.
 
 use outbox_core::{
     broker::{BrokerError, StreamPosition, WireMessage},
@@ -22,7 +22,8 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The reader of one subscription's backfill. The progress itself is stored in the durable's metadata.
 #[derive(Debug, Default)]
 pub(crate) struct BackfillReader {
-    /// The page that the last call returned. The next call confirms it.
+    /// The page that the last call of `next_page` returned. The next call records that page as done in the durable's
+    /// metadata.
     unconfirmed: Option<ReturnedPage>,
 }
 
@@ -35,7 +36,7 @@ struct ReturnedPage {
 /// The messages that the pages of a backfill contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PageContent {
-    /// Only the passed messages of the added subjects.
+    /// Only the older messages of the added subjects, which the durable will not deliver.
     AddedSubjects,
     /// Also the unsettled messages of the other subjects, so that an ordered consumer gets all in the stream's order.
     AllSubjects,
@@ -54,7 +55,7 @@ struct FilterCursor<'a> {
 }
 
 impl BackfillReader {
-    /// Confirms the previous page, and returns the next one. An empty page ends the backfill.
+    /// Records the previous page as done, and returns the next page of older messages. An empty page ends the backfill.
     pub(crate) async fn next_page(
         &mut self,
         api: &Api,
@@ -103,11 +104,13 @@ impl BackfillReader {
 }
 
 impl Durable {
-    /// Returns an upper bound for the sequences that the durable has passed. The backfill ends there.
+    /// Returns a sequence that is at or after the durable's position in the stream. The backfill reads up to this
+    /// sequence, and the durable delivers the later messages itself.
     ///
-    /// `delivered.stream_seq` is not enough. Server 2.10 includes skipped messages in that field. Server 2.15 reports
-    /// the last delivery, and still does not go back to the messages that it has skipped since. On both servers, all
-    /// pending messages lie between the durable's real position and the end of the stream.
+    /// `delivered.stream_seq` alone can be too low. On server 2.10 that field also advances over messages that no
+    /// filter matches. On server 2.15 it stays at the last delivery, although the server never returns to the messages
+    /// that it has skipped since. On both servers, all `num_pending` messages lie after the real position. So the
+    /// stream's last sequence minus `num_pending` is an upper bound.
     async fn passed(&self, api: &Api, info: &ConsumerInfo) -> Result<u64, BrokerError> {
         let stream = api
             .stream(&self.stream)
@@ -117,7 +120,8 @@ impl Durable {
         Ok(passed.max(info.delivered.stream_seq))
     }
 
-    /// Ends a backfill that has not begun, if the durable has passed no message of its filters.
+    /// Ends a backfill that has not begun and has nothing to read, because the added subjects have no message before
+    /// the durable's position. Returns the durable's current state.
     pub(crate) async fn skip_empty_backfill(
         &self,
         api: &Api,
@@ -171,7 +175,8 @@ impl Durable {
             other_filters = filters(&info.config);
             other_filters.retain(|filter| !state.filters.contains(filter));
         }
-        // The other filters need only their unsettled messages.
+        // The filters that the durable already had are read only after the ack floor, because all their earlier
+        // messages are acknowledged.
         let others_after = state.after.max(ack_floor(info));
         let added = state.filters.iter().map(|filter| (filter, state.after));
         let others = other_filters.iter().map(|filter| (filter, others_after));
@@ -216,7 +221,8 @@ impl Durable {
     }
 
     /// Converts a message for a page. Returns `None` if the durable delivers or has delivered the message itself, if
-    /// the message belongs to another namespace, or if it is a delete marker.
+    /// the message belongs to another namespace, or if it is a marker that the server has stored in place of a deleted
+    /// message.
     fn page_entry(
         &self,
         stored: RawStreamMessage,

@@ -9,17 +9,20 @@ use crate::api::{JsonSettings, metadata};
 
 const KEY: &str = "outbox.backfill";
 
-/// The filters whose older messages the durable has passed, and how far these messages have been read.
+/// The state of a backfill: the added filters whose older messages the durable will not deliver, and how far these
+/// messages have been read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BackfillState {
-    /// The id of this run. A restart changes it, so that a page of the earlier run cannot confirm progress.
+    /// The id of this run of the backfill. The id changes when the backfill starts again from the first message, so
+    /// that a page of the earlier run does not count as progress.
     pub(super) id: Uuid,
     /// The filters whose older messages are to be read. The list is empty if no backfill is pending.
     pub(super) filters: Vec<String>,
-    /// The filters that the durable had before. Their messages were delivered, even if a wider filter matches them now.
+    /// The filters that the durable had before the new ones were added. The durable delivers their messages itself, so
+    /// the backfill skips these messages even if an added filter matches them too.
     #[serde(default)]
     pub(super) delivered: Vec<String>,
-    /// The last sequence that is confirmed.
+    /// The stream sequence up to which the backfill is done. The next page begins after it.
     pub(super) after: u64,
     /// The last sequence to read. The first page sets it.
     pub(super) until: Option<u64>,
@@ -60,8 +63,8 @@ impl BackfillState {
         }
     }
 
-    /// Returns the state after the durable's filters have changed from `old` to `new`. A filter that needs a backfill
-    /// restarts the run.
+    /// Returns the state after the durable's filters have changed from `old` to `new`. If an added filter needs a
+    /// backfill, the backfill starts again from the first message.
     pub(crate) fn with_filters(self, old: &[String], new: &[String], older: OlderMessages) -> Self {
         let mut filters = Vec::new();
         let mut added = false;

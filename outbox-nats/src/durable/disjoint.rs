@@ -3,7 +3,8 @@
 use outbox_core::subject::{overlaps, union};
 
 /// Returns filters that do not overlap, and match every subject that `filters` match. They match additional subjects
-/// only if two of `filters` overlap in part, as the filters of two builds can during a deploy.
+/// only if two of `filters` overlap in part, as `a.*` and `*.b` do. That can happen during a deploy, when a durable has
+/// the filters of two versions of the service.
 pub(super) fn disjoint<'a>(filters: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let mut done: Vec<String> = Vec::new();
     for filter in filters {

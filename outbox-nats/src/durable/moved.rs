@@ -14,8 +14,8 @@ use crate::{
     stream::ensure::subjects,
 };
 
-/// Returns the filter of `subject` in a stream if the subject has left that stream: the durable still has a filter for
-/// the subject, but the stream no longer carries it.
+/// Detects whether `subject` has left a stream: the durable still has a filter for the subject, but the stream no
+/// longer accepts it. If so, returns the filter that matches the subject's remaining messages in that stream.
 pub(crate) fn moved_filter(
     stream_info: &StreamInfo,
     info: &ConsumerInfo,

@@ -1,7 +1,9 @@
 //! Widens filters to work around a bug of servers before 2.13.
 //!
-//! With several filters, these servers skip messages unless the first difference between each two filters is a pair of
-//! literal tokens. They skip `a.b` beside `a.*.c` or `a.b.c` (nats-server issues 6824, 7336 and 7713).
+//! If a durable has several filters, these servers can skip messages. Two filters are safe only if both have a literal
+//! token, not a wildcard, at the first position where they differ. For example, the servers skip messages of `a.b` if
+//! the durable also has `a.*.c` or `a.b.c` (nats-server issues 6824, 7336 and 7713). A widened filter, here `a.>`,
+//! avoids the bug, but also matches subjects that no handler wants.
 
 use super::disjoint::disjoint;
 
@@ -9,7 +11,7 @@ use super::disjoint::disjoint;
 pub(crate) struct FilterConflict<'a> {
     /// The filter whose messages the server can skip.
     pub(crate) skipped: &'a str,
-    /// The filter beside which that happens.
+    /// The other filter of the durable, whose presence makes the server skip those messages.
     pub(crate) cause: &'a str,
     /// A wider replacement for `skipped` that avoids the conflict.
     wider: String,
@@ -40,7 +42,8 @@ pub(crate) fn conflict(filters: &[String]) -> Option<FilterConflict<'_>> {
     None
 }
 
-/// Returns a wider form of the filter `one`, or `None` if an older server delivers its messages beside `other`.
+/// Returns a replacement for the filter `one` that matches more subjects, and avoids the bug of older servers. Returns
+/// `None` if these servers deliver all messages of `one` although the durable also has the filter `other`.
 fn widen(one: &str, other: &str) -> Option<String> {
     let mut tokens: Vec<_> = one.split('.').collect();
     let other: Vec<_> = other.split('.').collect();

@@ -1,4 +1,5 @@
-//! Remembers the position of each durable in this process, so that a replacement continues at the right message.
+//! Remembers the position of each durable in this process, so that a durable that has to be created again continues at
+//! the right message.
 //!
 //! A durable needs a replacement if it was deleted, or if it is ahead of its stream. The latter happens when a power
 //! cut loses the stream's last messages, while the durable's position survives. New messages then get the sequences of
@@ -25,8 +26,8 @@ use crate::api::{Api, ConsumerInfo, JsonSettings, StreamInfo, code};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DurablePositions {
     durables: Arc<Mutex<HashMap<DurableKey, DurablePosition>>>,
-    /// The permission to read messages from the streams is missing. No further read is tried, because each one would
-    /// log an error on the server and in this process.
+    /// `true` once the server has denied the permission to read stored messages through the API. No further read is
+    /// tried, because each one would log an error on the server and in this process.
     pub(crate) denied: Arc<AtomicBool>,
 }
 
@@ -46,7 +47,8 @@ impl DurableKey {
 }
 
 impl DurablePositions {
-    /// Returns the shared position of a durable. The position is empty until a subscription opens the durable.
+    /// Returns a handle to this process's record of a durable's position. All handles of one durable see the same
+    /// record. The record is empty until a subscription opens the durable.
     pub(crate) fn of(&self, stream: &str, name: &str) -> DurablePosition {
         let mut positions = self.durables.lock();
         let key = DurableKey::new(stream, name);
@@ -153,20 +155,22 @@ pub(super) struct KnownPosition {
     pub(super) durable_created: OffsetDateTime,
     /// The sequence up to which all messages are settled.
     pub(super) ack_floor: u64,
-    /// The server's time at which the durable was last found not to be ahead of its stream.
+    /// The server's time at which a check last found that the stream has lost no message before the durable's position.
     pub(super) checked_at: OffsetDateTime,
     /// The message with the highest sequence that this process has received.
     pub(super) last_delivery: Option<LastDelivery>,
-    /// A check for lost messages is under way. Until it ends, `last_delivery` stays fixed, because a newer delivery
-    /// would hide the loss.
+    /// `true` while a check for lost messages is under way. The check tests whether the stream still has the message
+    /// `last_delivery`. So that field stays fixed until the check ends: a message that arrived after the loss would
+    /// pass the test.
     pub(super) awaits_check: bool,
-    /// The latest settings, with the filters and a pending backfill.
+    /// The durable's settings when they were last read. They include its filters and the state of a backfill.
     settings: Arc<JsonSettings>,
     /// The stream's settings when the durable was opened. Empty without the permission to read them.
     stream_settings: Arc<JsonSettings>,
 }
 
-/// A delivered message. If the stream later has another time at this sequence, the stream has lost the message.
+/// The sequence and the time of a delivered message. If the stream later has a message with another time at this
+/// sequence, the stream has lost the delivered message and reused its sequence.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LastDelivery {
     pub(super) sequence: u64,
@@ -229,7 +233,8 @@ impl DurablePosition {
         self.lock().as_ref().map(|known| (*known.settings).clone())
     }
 
-    /// Records that a check has found the durable consistent with its stream.
+    /// Records that a check has ended, and has found that the stream has lost none of the messages that the durable has
+    /// delivered.
     pub(crate) fn check_passed(&self, info: &ConsumerInfo) {
         self.update(info);
         if let Some(known) = self.lock().as_mut() {
@@ -247,7 +252,8 @@ impl DurablePosition {
         }
     }
 
-    /// Records a delivery, as evidence for later checks for lost messages.
+    /// Remembers the delivered message with the highest sequence. A later check for lost messages tests whether the
+    /// stream still has this message.
     pub(crate) fn delivered(&self, sequence: u64, stored_at: OffsetDateTime) {
         if let Some(known) = self.lock().as_mut()
             && !known.awaits_check
@@ -269,7 +275,8 @@ impl DurablePosition {
 }
 
 impl KnownPosition {
-    /// Returns the latest time at which the stream is known to have been complete.
+    /// Returns the latest time at which the stream is known not to have lost messages: the time of the last successful
+    /// check, or the time at which the last delivered message was stored.
     pub(super) fn complete_at(&self) -> OffsetDateTime {
         self.last_delivery
             .map_or(self.checked_at, |last| last.stored_at.max(self.checked_at))

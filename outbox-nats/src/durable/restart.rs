@@ -1,5 +1,5 @@
 //! Chooses the message at which a durable starts when it is created: for the first time, after a deletion, or because
-//! it is ahead of its stream.
+//! its position is beyond the end of a stream that has lost its last messages.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use crate::api::{Api, ApiError, ConsumerInfo, StreamInfo};
 
 /// The time by which a durable starts earlier than computed, because the clocks of servers and database differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(300);
-/// The number of times that a stream's state is read before its last messages count as lost. In a cluster, another
-/// server can know of a message before the stream's leader does.
+/// The number of times that a stream's last sequence must be found too low before its last messages count as lost. One
+/// read is not enough, because in a cluster, another server can know of a message before the stream's leader does.
 const STREAM_READS: u32 = 10;
 const STREAM_READ_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -33,7 +33,7 @@ enum StreamEnd {
 }
 
 impl Durable {
-    /// Chooses the start of a durable that does not exist on the server.
+    /// Chooses the first message of a durable that is about to be created, because it does not exist on the server.
     pub(crate) async fn start_of_missing(
         &self,
         api: &Api,
@@ -111,7 +111,8 @@ impl Durable {
         Ok(Start::Sequence(ack_floor + 1))
     }
 
-    /// Chooses the start of a durable that this process has never opened, from the consumer's settings and the inbox.
+    /// Chooses the start of a durable that this process has never opened, from the consumer's `StartAt` and from
+    /// `history`, which says what the inbox table remembers of the consumer.
     fn start_from_history(
         &self,
         stream: Option<&StreamInfo>,
@@ -147,8 +148,8 @@ impl Durable {
         }
     }
 
-    /// Chooses the start for the replacement of a durable that is ahead of its stream. Returns `None` if the durable is
-    /// not ahead.
+    /// Checks whether the durable is ahead of its stream, which means that its position includes messages that the
+    /// stream has lost. If so, returns the start for the durable that replaces it. Otherwise returns `None`.
     pub(crate) async fn start_if_ahead(
         &self,
         api: &Api,
@@ -166,7 +167,8 @@ impl Durable {
         let latest = match (position.of(info), history) {
             (Some(known), _) => known.complete_at(),
             (None, History::Handled { latest, .. }) => server_time(&info.ts) - latest,
-            // The consumer has handled nothing, so the replacement starts when the old durable was created.
+            // The consumer has handled nothing, so the start of the replacement is computed from the time at which the
+            // old durable was created.
             (None, History::Empty) => server_time(&info.created),
             (None, History::Unknown) => return Err(self.position_lost()),
         };
@@ -184,7 +186,8 @@ impl Durable {
         info: &ConsumerInfo,
     ) -> Result<bool, BrokerError> {
         let reached = info.delivered.stream_seq;
-        // A position below the last delivery means that the server has already moved the durable back.
+        // If the durable's position is below the last delivered message, the server has already moved the durable back
+        // after a loss. That message is then not compared.
         let last_delivery = position
             .of(info)
             .and_then(|known| known.last_delivery)
@@ -257,8 +260,8 @@ impl Durable {
         Ok(time)
     }
 
-    /// Returns whether the stream deletes each message when it is settled. All that such a stream holds is still to be
-    /// handled.
+    /// Returns whether the stream deletes each message when it is settled. So each message in such a stream still has
+    /// to be handled.
     fn is_work_queue(stream: Option<&StreamInfo>) -> bool {
         let retention = stream.and_then(|stream| stream.config.get("retention"));
         retention.and_then(Value::as_str) == Some("workqueue")

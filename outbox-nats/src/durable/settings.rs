@@ -45,21 +45,24 @@ pub(crate) fn filters(settings: &JsonSettings) -> Vec<String> {
     }
 }
 
-/// Returns the filters that handlers have asked for. The server can have a wider filter in place of two that conflict.
-/// Messages that only the wider filter matches are acknowledged unhandled, so a handler that is added for them needs a
-/// backfill.
+/// Returns the filters that the consumer's handlers have asked for, in any version of the service.
+///
+/// The filters on the server can be wider, because filters that overlap or trigger a bug of older servers are replaced.
+/// Messages that only such a wider filter matches are acknowledged without a handler. So if a handler is added for them
+/// later, they must be read again in a backfill.
 pub(crate) fn subscribed(settings: &JsonSettings) -> Vec<String> {
     let present = filters(settings);
     let recorded = metadata::get(settings, FILTERS).map(|text| union(text.split(' ')));
-    // The record is ignored if another program has changed the server's filters since it was written.
+    // The list in the metadata is ignored if it does not lead to the filters that the server has now. Another program
+    // has then changed these filters.
     let is_current = |recorded: &Vec<String>| {
         [disjoint(recorded), for_old_server(recorded)].contains(&disjoint(&present))
     };
     recorded.filter(is_current).unwrap_or(present)
 }
 
-/// Sets the server's filters to `wide`. If they differ from the handlers' `filters`, also records those for
-/// [`subscribed`].
+/// Writes `wide` into the settings, as the filters that the server applies. `filters` are the exact filters that the
+/// handlers need. If the two differ, `filters` are stored in the metadata, where [`subscribed`] reads them.
 pub(crate) fn subscribe(settings: &mut JsonSettings, filters: &[String], wide: &[String]) {
     let exact = union(filters.iter().map(String::as_str));
     let text = (exact != wide).then(|| exact.join(" "));

@@ -27,14 +27,15 @@ use crate::{
     },
 };
 
-/// The time after which the server deletes the stand-in that [`Durable::delete_ahead`] creates.
+/// The time after which the server deletes a stand-in. That is a temporary consumer, which keeps a stream from dropping
+/// messages while a durable is replaced: see [`Durable::delete_ahead`].
 const STAND_IN_EXPIRY: Duration = Duration::from_secs(60);
 
 /// The description of the durable that a subscription needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Durable {
     pub(crate) stream: String,
-    /// The name on the server.
+    /// The durable's name on the server. It contains the namespace, the service and the consumer's name.
     pub(crate) name: String,
     /// The name of the consumer in the application.
     pub(crate) consumer: String,
@@ -43,14 +44,16 @@ pub(crate) struct Durable {
     pub(crate) all_subjects: Vec<String>,
     /// The filters that match the consumer's events, as this stream stores them.
     pub(crate) filters: Vec<String>,
-    /// The server is older than 2.13, so filters with which it would skip messages are widened.
+    /// `true` if certain pairs of filters are replaced by filters that match more subjects. Servers before 2.13 would
+    /// skip messages with such pairs: see [`for_old_server`].
     pub(crate) widens: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
     /// The runtime that owns the durable, for a consumer on every instance. The server deletes such a durable after an
     /// ack wait without a pull or a heartbeat.
     pub(crate) instance: Option<Instance>,
-    /// The time from which a new durable has to deliver, for example because its subjects moved to this stream then.
+    /// If the durable has to be created, it delivers the messages that were stored since this time. For example, its
+    /// subjects have moved to this stream at that time.
     pub(crate) since: Option<OffsetDateTime>,
 }
 
@@ -63,7 +66,7 @@ pub(crate) enum FilterRemoval {
     NoFilterLeft,
 }
 
-/// The result of deleting a durable that is ahead of its stream.
+/// The result of deleting a durable whose position includes messages that its stream has lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DurableDeletion {
     Deleted,
@@ -109,7 +112,8 @@ impl Durable {
         start.write(&mut settings);
         settings.insert("name".to_owned(), json!(self.name));
         settings.insert("durable_name".to_owned(), json!(self.name));
-        // Messages that wait for a retry count as pending. With a limit, they could block all other messages.
+        // The number of unacknowledged messages has no limit. Messages that wait for a retry are unacknowledged, so
+        // they could use up a limit, and the server would then deliver no other message.
         settings.insert("max_ack_pending".to_owned(), json!(-1));
         settings.insert("replay_policy".to_owned(), json!("instant"));
         subscribe(&mut settings, &self.filters, &self.on_server(&self.filters));
@@ -127,7 +131,8 @@ impl Durable {
     }
 
     fn stamp(&self, settings: &mut JsonSettings) {
-        // Operators' tools list only marked durables, and should not list the temporary durable of an instance.
+        // outbox's tools for operators list only durables that have the mark. A consumer on every instance has a
+        // temporary durable per runtime, which should not be listed.
         if self.instance.is_none() {
             mark(settings);
         }
@@ -184,10 +189,12 @@ impl Durable {
         updated.map_err(|error| self.api_error(&error, "change"))
     }
 
-    /// Writes `new` filters into `settings`, with the backfill that they need. One update stores both, so a crash cannot
-    /// separate them.
+    /// Writes the filters `new` into `settings`. If the older messages of an added filter have to be read, that
+    /// backfill is recorded there too. `old` has the durable's previous settings. One update stores filters and
+    /// backfill, so a crash cannot separate them.
     fn set_filters(&self, settings: &mut JsonSettings, old: &JsonSettings, new: &[String]) {
-        // A subject that has moved here is not new to the consumer, so it needs a backfill even with `StartAt::Now`.
+        // `since` is set if a subject has moved to this stream. The consumer already handled that subject, so it needs
+        // the older messages even with `StartAt::Now`.
         let older = if self.start == StartAt::Beginning || self.since.is_some() {
             OlderMessages::Backfill
         } else {
@@ -244,7 +251,8 @@ impl Durable {
         self.update(api, &settings).await.map(drop)
     }
 
-    /// Makes sure that the durable exists with the right settings. Replaces a durable that is ahead of its stream.
+    /// Makes sure that the durable exists with the right settings. Replaces a durable whose position includes messages
+    /// that the stream has lost.
     pub(crate) async fn ensure(
         &self,
         api: &Api,
@@ -311,7 +319,7 @@ impl Durable {
         ))
     }
 
-    /// Keeps an existing durable, and corrects its settings if the topology allows that.
+    /// Keeps an existing durable, and corrects its settings unless `topology` is [`Topology::Verify`].
     async fn reuse(
         &self,
         api: &Api,
@@ -320,7 +328,8 @@ impl Durable {
         position: &DurablePosition,
         found: ConsumerInfo,
     ) -> Result<ConsumerInfo, BrokerError> {
-        // An update cannot remove a threshold that the stream imposes, so that case is reported before the update.
+        // A stream can force an `inactive_threshold` on its consumers, after which the server deletes an idle durable.
+        // An update of the durable cannot remove that setting, so the error is reported before the update.
         if inactivity_limit(stream_info).is_some() {
             self.check_never_expires(stream_info, &found)?;
         }
@@ -331,7 +340,8 @@ impl Durable {
         Ok(info)
     }
 
-    /// Fails if the topology forbids creating the durable, or if the stream would make the durable expire.
+    /// Fails if [`Topology::Verify`] forbids creating the durable, or if the stream's settings would make the server
+    /// delete the durable when it is idle.
     fn check_creatable(
         &self,
         topology: Topology,
@@ -353,7 +363,8 @@ impl Durable {
     /// Returns the settings of a new durable. `old` has the settings of the durable that it replaces, if there is one.
     fn for_replacement(&self, start: Start, old: Option<JsonSettings>) -> JsonSettings {
         let mut settings = self.for_creation(start);
-        // The new durable starts after messages that the old one's backfill has not read, so it inherits the backfill.
+        // The old durable can have an unfinished backfill of older messages. The new durable starts after these
+        // messages, and would never deliver them. So the backfill is copied to the new durable, and starts again.
         if let Some(mut old) = old
             && start != Start::All
         {
@@ -376,7 +387,8 @@ impl Durable {
         }
     }
 
-    /// Deletes a durable that is ahead of its stream, so that the caller can create it again at `start`.
+    /// Deletes a durable whose position includes messages that the stream has lost, so that the caller can create it
+    /// again at `start`.
     async fn delete_ahead(
         &self,
         api: &Api,
@@ -404,7 +416,7 @@ impl Durable {
             "{what}; it is created again and starts earlier ({start}), and the inbox drops messages that were handled"
         );
         // A stream with interest retention drops messages that no consumer waits for. Until the durable is created
-        // again, a stand-in waits for them.
+        // again, a temporary consumer with the same filters, the stand-in, makes the stream keep them.
         let interest = stream_info.and_then(|stream_info| stream_info.config.get("retention"))
             == Some(&json!("interest"));
         let stand_in = format!("{name}-stand-in");
@@ -535,8 +547,8 @@ impl Durable {
         }
     }
 
-    /// Returns the filters that the durable should have. Existing filters are kept, because another build may handle
-    /// them.
+    /// Returns the filters that the durable should have. Except with [`Topology::Verify`], the existing filters
+    /// `actual` are kept. During a deploy, another version of the service may have handlers for them.
     fn wanted_filters(&self, topology: Topology, actual: &[String]) -> Vec<String> {
         let desired = union(self.filters.iter().map(String::as_str));
         if topology == Topology::Verify {

@@ -1,4 +1,5 @@
-//! Notices when a stream has lost its last messages, so that the durable is ahead of it.
+//! Notices when a stream has lost its last messages, as after a power cut. The durable is then ahead of the stream: its
+//! position includes sequences that new messages will get, and it could skip these messages.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::{api::Api, text::chain};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The background task that compares a durable with its stream.
+/// The background task that checks whether a stream still has the last messages that a durable has delivered.
 #[derive(Debug, Default)]
 pub(crate) struct TruncationCheck(JoinSet<CheckOutcome>);
 
@@ -23,8 +24,9 @@ enum CheckOutcome {
 }
 
 impl TruncationCheck {
-    /// Starts comparing the durable with its stream, which may have lost messages together with the connection or the
-    /// leader. The check runs in a task, so that deliveries do not wait for it if the connection breaks often.
+    /// Starts checking whether the stream has lost its last messages. A lost connection or a new leader can mean that a
+    /// server has crashed and lost them. The check runs in a task, so that deliveries do not wait for it if the
+    /// connection breaks often.
     pub(crate) fn start(&mut self, api: &Api, durable: &Durable, position: &DurablePosition) {
         position.begin_check();
         let api = api.clone();
@@ -54,7 +56,8 @@ impl TruncationCheck {
         });
     }
 
-    /// Fails if the check has finished and found the durable ahead of its stream. Does not wait for a running check.
+    /// Fails if the check has finished and found that the stream has lost messages before the durable's position. Does
+    /// not wait for a running check.
     pub(crate) fn check(&mut self, durable: &Durable) -> Result<(), BrokerError> {
         match self.0.try_join_next() {
             Some(Ok(CheckOutcome::DurableAhead)) => Err(BrokerError::new(

@@ -14,13 +14,15 @@ use crate::{
     scope::NatsScope,
 };
 
-/// The wait for a probe's reply. The server does not answer an accepted acknowledgement, but reports a denial at once.
+/// The longest wait for the reply to a message that tests a permission. The server does not answer a permitted test
+/// acknowledgement, so that test always takes this long. The server reports a denial at once.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The kind of message that tests whether the server accepts a subject. No probe has an effect.
 #[derive(Debug, Clone, Copy)]
 enum PermissionProbe {
-    /// The message expects a stream that does not exist, so no stream stores it.
+    /// A published message whose header `Nats-Expected-Stream` names a stream that does not exist, so no stream stores
+    /// it.
     Message,
     /// The API request has invalid JSON, so the server does not execute it.
     Request,
@@ -52,7 +54,8 @@ impl PermissionProbe {
             .await
     }
 
-    /// Describes what the answer to this probe shows to be missing. Fails if the answer proves nothing.
+    /// Returns a sentence if the answer shows that a permission or a stream is missing, and `None` if nothing is
+    /// missing. Fails if the server could not be reached, because the test then proves nothing.
     fn interpret(
         self,
         subject: &str,

@@ -21,7 +21,7 @@ use crate::{
     stream::ensure::subjects,
 };
 
-/// Returns the progress of each consumer of the scope, summed over its streams.
+/// Returns the progress of each consumer of the service that `scope` names, summed over its streams.
 pub(crate) async fn progress(
     api: &Api,
     scope: &NatsScope,
@@ -79,7 +79,8 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
     progress
 }
 
-/// Returns the progress of one durable. This needs only the permissions of its consumer.
+/// Returns the progress of one durable. This function needs no other NATS permissions than those for running the
+/// consumer.
 pub(crate) async fn of_durable(
     api: &Api,
     scope: &NatsScope,

@@ -33,7 +33,7 @@ const USUAL_RELAY_DELAY: Duration = Duration::from_secs(3);
 
 /// A message that matches the query.
 struct SearchHit {
-    /// The subject on the server, which the durables' filters are compared with.
+    /// The message's subject on the server, with the namespace. The durables' filters are compared with this subject.
     subject: String,
     message: FoundMessage,
 }
@@ -152,7 +152,8 @@ fn matching(
         subject: stored.subject,
         payload: stored.payload,
     };
-    // Other programs publish without the namespace header, so the subject decides for their messages.
+    // Other programs than outbox publish without the namespace header. For their messages, the subject's prefix decides
+    // whether they are in the namespace.
     let is_inside = match message.headers.get(namespace::HEADER) {
         Some(recorded) => Some(recorded) == namespace.get(),
         None => namespace.strip(&message.subject).is_some(),
@@ -161,7 +162,8 @@ fn matching(
         return None;
     }
     let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
-    // The message is normalised as for a consumer, so that a foreign message has the id that its consumer sees.
+    // A message from another program may have no id, and a consumer then derives one. The same conversion runs here, so
+    // that the search compares the id that the consumer sees.
     let subject = message.subject;
     message.subject = namespace.plain(&subject);
     outbox_core::foreign::normalize(&mut message, &origin);
@@ -187,8 +189,8 @@ fn matching(
     })
 }
 
-/// Returns whether a durable may still have to settle a message. Above the ack floor, the server does not tell which
-/// messages are settled.
+/// Returns whether a durable may still have to settle a message. The server reports only the ack floor, the sequence up
+/// to which all messages are acknowledged. So each later message that matches a filter counts as unsettled.
 fn may_be_unsettled(info: &ConsumerInfo, subject: &str, sequence: u64) -> bool {
     let mut filters = filters(&info.config).into_iter();
     sequence > ack_floor(info) && filters.any(|filter| subject::matches(&filter, subject))

@@ -1,4 +1,5 @@
-//! Finds out whether a stream has come back empty or shorter.
+//! Finds out whether a stream has lost messages since an earlier observation, because it was deleted, was created
+//! again, or has lost its last messages.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -12,7 +13,8 @@ use crate::{
 
 /// The amount by which a restart of the server can move a stream's time of creation.
 const MAX_DRIFT_MICROS: i64 = 100_000;
-/// The wait before a short stream is read again. A new leader can need a moment to apply the last messages.
+/// The wait before a second read of a stream whose last sequence is lower than before. A new leader can need a moment
+/// to apply the last messages.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// Converts a time of the server to microseconds since 1970. Returns 0 if the time is missing.
@@ -84,7 +86,8 @@ pub(crate) async fn stream_change(
         {
             Ok(StreamChange::Continued)
         }
-        // The stream is long enough, but new messages can have taken the sequences of lost ones.
+        // The stream's last sequence is not lower than before. But new messages can have taken the sequences of lost
+        // ones, so the time of the earlier last message is compared too.
         Ok(_) => match api.message_at(name, earlier.last_sequence).await {
             Ok(Some(message)) if unix_micros(message.stored_at) > earlier.last_stored => {
                 Ok(StreamChange::Truncated)

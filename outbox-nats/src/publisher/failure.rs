@@ -1,5 +1,5 @@
-//! Classifies the failures of a publish. The kind tells the relay whether the event is to blame. The crate's
-//! documentation has these rules as a table.
+//! Classifies the failures of a publish. The `FailureKind` tells the relay whether the event itself has caused the
+//! failure, or the broker. The crate's documentation has these rules as a table.
 
 use outbox_core::broker::{FailureKind, PublishFailure};
 

@@ -1,7 +1,7 @@
 //! Finds out whether a stream has lost a message that it had confirmed.
 //!
-//! Messages are read with `STREAM.MSG.GET`, which only the stream's leader answers. A replica that is behind would seem
-//! to have lost messages.
+//! Messages are read with `STREAM.MSG.GET`, which only the stream's leader answers. A direct get is not used, because a
+//! replica could answer it. A replica that is behind would seem to have lost messages.
 
 use outbox_core::broker::{BrokerError, Confirmed};
 

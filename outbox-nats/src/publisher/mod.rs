@@ -1,6 +1,7 @@
 //! Publishes the relay's messages, and waits for the stream's confirmation of each one.
 //!
-//! The atomic batches of NATS are not used, because the server refuses a whole batch if one message is a duplicate.
+//! Each message is published separately. The atomic batches of NATS are not used, because the server refuses a whole
+//! batch if one message is a duplicate.
 
 mod failure;
 mod lost;
@@ -150,8 +151,8 @@ struct NatsMessage {
     payload: Bytes,
 }
 
-/// Adds the namespace and the deduplication id, and converts the headers. Rejects a subject or a header that would end
-/// the connection.
+/// Adds the namespace and the deduplication id, and converts the headers. Rejects an invalid subject or header, because
+/// sending it would break the connection.
 fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<NatsMessage, PublishFailure> {
     let reject = |why: String| PublishFailure::new(FailureKind::Rejected, why);
     subject::validate(&message.subject).map_err(|error| reject(error.to_string()))?;
@@ -172,8 +173,12 @@ fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<NatsMessag
     })
 }
 
-/// Returns the value of `Nats-Msg-Id`. A stream drops a second message with the same value. So the value also contains
-/// source and type: two services may use the same id, and so may two events of an order.
+/// Returns the value of the header `Nats-Msg-Id`, or `None` for a message without an id. A stream drops a second
+/// message with the same value as a duplicate.
+///
+/// The message's id alone is not unique, because an application can choose it. Two services may use the same id, and
+/// one service may give `OrderPlaced` and `OrderPaid` the id of their purchase. So the value also contains the event's
+/// source and type.
 fn deduplication_id(message: &WireMessage) -> Option<String> {
     let id = message.id?;
     let headers = &message.headers;
@@ -218,7 +223,8 @@ impl StreamNames {
             return known.clone();
         }
         let new: Arc<str> = Arc::from(name);
-        // A foreign responder could reply with a new name each time, and must not fill the memory.
+        // A program that is no stream could answer the publishes, with a new name each time. The list is limited, so
+        // that such answers cannot fill the memory.
         if stream_names.len() >= 64 {
             stream_names.clear();
         }

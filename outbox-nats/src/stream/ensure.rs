@@ -16,7 +16,8 @@ use crate::{
 };
 
 impl StreamSpec {
-    /// Creates, compares or changes the stream.
+    /// Creates the stream if it is missing, or compares the existing stream with this specification. `topology` decides
+    /// whether the server may be changed.
     pub(crate) async fn ensure(&self, api: &Api, topology: Topology) -> Result<(), BrokerError> {
         let name = &self.name;
         let actual = match api.stream(name).await {
@@ -177,7 +178,8 @@ impl StreamSpec {
     /// Returns the settings that an existing stream should have, given its `actual` settings.
     fn desired_settings(&self, topology: Topology, actual: &JsonSettings) -> JsonSettings {
         let mut desired = self.settings.clone();
-        // The duplicate window must not exceed `max_age`. The server shortens it too, but only when it creates a stream.
+        // The duplicate window must not exceed `max_age`. The server shortens its default window only when it creates a
+        // stream. So for an existing stream, the window is shortened here.
         if let Some(age) = self.settings.get("max_age").and_then(Value::as_u64)
             && (1..duplicate_window(actual)).contains(&age)
         {
@@ -190,7 +192,8 @@ impl StreamSpec {
         desired
     }
 
-    /// Returns the subjects that an existing stream should have. Only [`Topology::Apply`] removes a `carried` subject.
+    /// Returns the subjects that an existing stream should have. `carried` has the stream's current subjects, and only
+    /// [`Topology::Apply`] removes one of them from the server.
     fn desired_subjects(&self, topology: Topology, carried: Vec<String>) -> Vec<String> {
         let is_carried = |subject: &String| carried.iter().any(|other| covers(other, subject));
         match topology {

@@ -22,7 +22,8 @@ pub(crate) struct LocatedStreams {
 }
 
 impl LocatedStreams {
-    /// Describes a stream that carries a subject which it did not carry `before`.
+    /// Compares this result with the earlier result `before`. If a stream has gained a subject, returns a sentence that
+    /// names both.
     pub(crate) fn added_to(&self, before: &Self) -> Option<String> {
         self.streams.iter().find_map(|(stream, subjects)| {
             let known = before.streams.get(stream).map_or(&[][..], Vec::as_slice);
@@ -32,8 +33,9 @@ impl LocatedStreams {
     }
 }
 
-/// Finds the streams of each subject. A mirror or another copy that the application has configured takes precedence.
-/// Otherwise the server is asked. Without the permission to ask, the configured streams decide.
+/// Finds the streams of each subject. If `specs`, the application's configured streams, include a mirror or another
+/// copy for the subject, only that copy is used. Otherwise the server is asked. Without the permission to ask, the
+/// subject is looked up in `specs`.
 pub(crate) async fn locate(
     api: &Api,
     specs: &[StreamSpec],

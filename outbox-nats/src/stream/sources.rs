@@ -1,7 +1,7 @@
 //! Narrows filters for a stream that has its own subjects, and also copies other streams.
 //!
-//! A wildcard that overlaps such a stream can match the copies, too. The consumer also reads the original streams, so
-//! it would get those messages twice.
+//! A filter with a wildcard can match both the stream's own messages and the copied ones. The consumer also reads the
+//! original streams, so without the narrowing it would get the copied messages twice.
 
 use outbox_core::subject::{intersection, overlaps};
 use serde_json::Value;

@@ -32,7 +32,8 @@ pub struct StreamSpec {
     pub(crate) subjects: Vec<String>,
     pub(super) settings: JsonSettings,
     pub(super) namespace: Namespace,
-    /// Settings with the metadata that outbox adds to a new stream. They are not compared.
+    /// The metadata that outbox writes into a new stream, such as its namespace and its owner. Unlike `settings`, this
+    /// metadata is not compared with an existing stream.
     stamp: JsonSettings,
 }
 

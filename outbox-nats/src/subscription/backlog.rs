@@ -21,8 +21,8 @@ pub(crate) struct BacklogQuery {
 }
 
 impl BacklogQuery {
-    /// Reads the backlog from the server, and updates the known position. Raises the signal to subscribe again if
-    /// the durable has lost its owner or a filter.
+    /// Reads the backlog from the server, and updates the known position. If this installation no longer owns the
+    /// durable, or a needed filter is gone, the next pull is made to fail, so that the consumer subscribes again.
     pub(crate) async fn run(self) -> Result<ConsumerBacklog, BrokerError> {
         let Self {
             api,

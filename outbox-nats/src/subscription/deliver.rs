@@ -28,7 +28,7 @@ impl StreamSubscription {
                 && (self.is_skipped(message)
                     || is_unsubscribed(&self.api, &self.durable, &message.subject).await)
             {
-                // If the acknowledgement is lost, the message is redelivered.
+                // A failure is ignored. The server then redelivers the message, and it is checked again.
                 let _ = self.api.settle(&reply, Bytes::from_static(b"+ACK")).await;
                 self.arrived.pop_front();
                 continue;
@@ -47,9 +47,11 @@ impl StreamSubscription {
 
     /// Returns whether no handler should get the message. That is so in three cases:
     ///
-    /// - The message is a delete marker of the server.
+    /// - The message is a marker that the server has stored in place of a deleted message.
     /// - The message belongs to another namespace.
-    /// - Only a widened filter of an instance's durable matches the message. No other build shares such a durable.
+    /// - The consumer runs on every instance, and none of its handlers wants the subject. The server can deliver such a
+    ///   message, because the durable's filters can match more subjects than the handlers need. Such a consumer has one
+    ///   durable per runtime, so no other process can be waiting for the message.
     fn is_skipped(&self, message: &Message) -> bool {
         let mut filters = self.durable.filters.iter();
         if self.durable.instance.is_some()
@@ -99,10 +101,17 @@ fn to_delivery(api: &Api, namespace: &Namespace, message: &Message) -> Option<De
     })
 }
 
-/// Returns whether only a widened filter matches the subject, so that no build of the consumer has a handler for it.
+/// Returns whether the server has delivered `subject` although no handler of the consumer has asked for it. The caller
+/// then acknowledges the message without a handler.
 ///
-/// The durable's filters are read after the delivery. So if a build adds the subject later, its backfill includes this
-/// message.
+/// The durable's filters on the server can match more subjects than the handlers need: see [`subscribed`]. During a
+/// deploy, another version of the service can have more handlers than this process. So the subjects of all versions are
+/// read from the durable's metadata.
+///
+/// If the request fails, the result is `false`, so that no message is dropped by mistake.
+///
+/// The metadata is read after the message was delivered. So a version that adds the subject later finds this message
+/// among the older messages that it reads in its backfill.
 async fn is_unsubscribed(api: &Api, durable: &Durable, subject: &str) -> bool {
     let any_matches = |filters: &[String]| filters.iter().any(|filter| matches(filter, subject));
     if any_matches(&durable.filters) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The number of messages that the server may still send for the pull requests of one inbox.
+/// The number of messages that the server may still send for the open pull requests of one subscription.
 ///
 /// A message does not show which request it answers, so only the total is known. The total is exact: each message
 /// lowers it by one, and the status that ends a request has the number of its undelivered messages.
@@ -15,8 +15,9 @@ pub(super) struct PullDemand {
 }
 
 impl PullDemand {
-    /// Returns how many messages to request so that `wanted` messages are outstanding. While some are outstanding, it
-    /// returns `None` for less than a quarter of `wanted`, which avoids one request per message.
+    /// Returns how many more messages to request, so that `wanted` messages are requested and have not arrived. Returns
+    /// `None` if no request should be sent. While messages are outstanding, a request must be for at least a quarter of
+    /// `wanted`. Otherwise each arriving message would cause a new request.
     pub(super) fn shortfall(&self, wanted: usize) -> Option<usize> {
         let missing = wanted.saturating_sub(self.outstanding);
         let min_batch = if self.outstanding == 0 {
@@ -55,7 +56,8 @@ impl PullDemand {
         self.outstanding = self
             .outstanding
             .saturating_sub(left.unwrap_or(0).min(batch));
-        // A status can lack the number of undelivered messages. This bound keeps the count from staying too high.
+        // A status can lack the number of undelivered messages. `outstanding` would then stay too high, so it is
+        // limited to the total size of the requests that are still open.
         self.outstanding = self.outstanding.min(self.requests.values().sum());
     }
 

@@ -72,8 +72,9 @@ pub(crate) use self::{
     resubscribe::ResubscribeSignal,
 };
 
-/// The time after which the server ends a pull request. It is short, because a request can outlive a broken network. A
-/// message that the server sends for such a request returns only after the ack wait.
+/// The time after which the server ends a pull request. The time is short, because the server can keep a request open
+/// after the network has broken. A message that the server sends for such a request is lost on the way, and is
+/// redelivered only after the ack wait.
 const REQUEST_EXPIRY: Duration = Duration::from_secs(8);
 /// The interval at which the server confirms that an idle pull request is still open.
 const HEARTBEAT: Duration = Duration::from_secs(3);
@@ -101,7 +102,8 @@ pub(crate) struct StreamSubscription {
     last_polled: Instant,
     /// The time before which no pull request is sent.
     paused_until: Option<Instant>,
-    /// An inbox has been open before, so the next inbox follows a lost connection.
+    /// `true` after the first [`PullInbox`] was opened. Each later one replaces a lost connection, so the stream is
+    /// then checked for lost messages.
     has_connected: bool,
     truncation_check: TruncationCheck,
     backfill: BackfillReader,
@@ -195,7 +197,7 @@ impl StreamSubscription {
     }
 
     /// Waits until no pull request is open, so that no message arrives while the caller is not pulling. If the server
-    /// does not confirm that in time, the inbox is dropped.
+    /// does not end the requests in time, the NATS subscription that receives their messages is dropped.
     async fn finish_requests(&mut self) -> Result<(), BrokerError> {
         match tokio::time::timeout(END_TIMEOUT, self.receive_outstanding()).await {
             Ok(expired) => expired,
@@ -243,8 +245,8 @@ impl Subscription for StreamSubscription {
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         self.resubscribe.check()?;
-        // While an ordered consumer is missing messages, it calls no other kind of pull. So this method also has to
-        // replace the inbox of a lost connection.
+        // An ordered consumer that knows of undelivered messages calls only this kind of pull until it has them. So
+        // after a lost connection, this method also has to open a new NATS subscription for the deliveries.
         if self.api.client.current().is_some() {
             self.ensure_inbox().await?;
         }

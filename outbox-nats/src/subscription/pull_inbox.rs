@@ -93,7 +93,8 @@ pub(super) struct PullInbox {
     /// The prefix of the reply subjects of requests, with its dot.
     prefix: String,
     pub(super) demand: PullDemand,
-    /// The time of the last message or status, or of the request that ended an idle period.
+    /// The time of the last message or status, from which the server's silence is measured. A request that is sent
+    /// while no message is outstanding also resets this time.
     last_arrival: Instant,
     /// The number of messages and statuses that were read from the subscription.
     received_count: u64,
@@ -165,8 +166,8 @@ impl PullInbox {
                 Duration::from_secs(5),
             )
             .await?;
-        // The request is counted after it is sent. Otherwise a cancelled call would leave a demand that no request
-        // covers.
+        // The request is counted only after it is sent. If it were counted first and this call were cancelled, the
+        // subscription would wait for messages that it has never requested.
         self.demand.requested(number, batch);
         Ok(())
     }
@@ -192,8 +193,9 @@ impl PullInbox {
         };
         self.last_arrival = Instant::now();
         self.received_count += 1;
-        // A publisher can store a message with any status line. So only the reply subject tells a delivery from a
-        // status.
+        // A status message of the server has a status code in its headers. But a publisher can put such a code into a
+        // stored message, too. So a delivery is recognised by its reply subject, which is the subject for
+        // acknowledgements.
         let is_delivery = message
             .reply
             .as_ref()
@@ -234,10 +236,11 @@ impl PullInbox {
 
     /// Ends the subscription. Messages in flight still arrive, followed by [`Arrival::Closed`].
     ///
-    /// The `drain` of async-nats forgets a subscription too early, and drops messages that the server has already sent.
-    /// So server and client are both told to end the subscription after a number of messages that exceeds all that can
-    /// be in flight. Invalid pull requests then fill up that number, since the server answers each one with a status.
-    /// Server and client count the same messages, so the client receives everything that the server sends.
+    /// The `drain` of async-nats is not used, because it forgets a subscription too early, and drops messages that the
+    /// server has already sent. Instead, `unsubscribe_after` tells server and client to end the subscription after a
+    /// total count of messages. That count is higher than all that can be in flight. This method then sends invalid
+    /// pull requests until the count is reached, since the server answers each one with a status message. Server and
+    /// client count the same messages, so the client receives everything that the server sends.
     pub(super) async fn unsubscribe(&mut self, subject: &Subject) -> Result<(), NatsRequestError> {
         if self.demand.outstanding() == 0 {
             let ended = self.subscriber.unsubscribe().await;

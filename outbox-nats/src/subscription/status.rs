@@ -24,7 +24,8 @@ pub(super) enum PullStatus {
 impl PullStatus {
     pub(super) fn of(message: &Message) -> Option<Self> {
         let code = message.status?.as_u16();
-        // Any client that knows the inbox can send a description, so it is escaped and shortened for the logs.
+        // Any NATS client that knows the reply subject can send a status with any description. So the text is escaped
+        // and shortened for the logs.
         let why = one_line(message.description.as_deref().unwrap_or_default(), 200);
         let left = message.headers.as_ref().and_then(pending);
         let lower = why.to_ascii_lowercase();
@@ -35,7 +36,8 @@ impl PullStatus {
             409 if lower.contains("consumer deleted") => Self::Deleted,
             409 if lower.contains("push based") => Self::Unusable { why },
             409 if lower.contains("batch completed") => Self::Ended { left },
-            // The other causes include a new leader, the server's shutdown, and a limit of the durable.
+            // The remaining statuses with these codes have causes such as a new leader, the server's shutdown, or a
+            // limit of the durable.
             409 | 423 => Self::Paused { left, why },
             503 => Self::NoResponders,
             400 => Self::Unusable { why },

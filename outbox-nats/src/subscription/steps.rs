@@ -31,7 +31,8 @@ impl StreamSubscription {
             Arrival::Status(PullStatus::Heartbeat | PullStatus::Ended { .. }) => {}
             Arrival::Status(PullStatus::Paused { why, .. }) => {
                 tracing::info!("{self}: the server ended a pull request: {why}");
-                // A new leader may have fewer messages than the last one.
+                // The cluster has elected another server as the leader. That server may lack the stream's last
+                // messages, so a check for lost messages starts.
                 if why.to_ascii_lowercase().contains("leader") {
                     self.start_truncation_check();
                 }
@@ -85,7 +86,8 @@ impl StreamSubscription {
         Ok(())
     }
 
-    /// Opens an inbox if there is none, and waits for a connection if necessary.
+    /// Opens the [`PullInbox`], the NATS subscription that receives the deliveries, if none is open. Waits for a
+    /// connection if necessary.
     pub(super) async fn ensure_inbox(&mut self) -> Result<(), BrokerError> {
         if self.inbox.is_some() {
             return Ok(());
@@ -112,8 +114,8 @@ impl StreamSubscription {
 
     /// Checks that the durable still exists, and clears `needs_lookup` unless the server fails to answer.
     ///
-    /// No pull request is sent before that. The server might send its messages over a dead route, and they would
-    /// return only after the ack wait.
+    /// No pull request is sent until the server has answered this lookup. If requests reach the server and its answers
+    /// do not arrive, the delivered messages would be lost on the way, and redelivered only after the ack wait.
     async fn look_up_durable(&mut self) -> Result<(), BrokerError> {
         match self
             .api
@@ -127,7 +129,7 @@ impl StreamSubscription {
                 tracing::warn!("{self} cannot be looked up: {error}");
                 self.paused_until = Some(Instant::now() + LONG_PAUSE);
             }
-            // Without the permission for the lookup, only the next pull request can tell.
+            // Without the permission for the lookup, only the next pull request can show whether the durable exists.
             Ok(_) | Err(_) => {
                 self.needs_lookup = false;
                 self.start_truncation_check();
@@ -194,8 +196,8 @@ impl StreamSubscription {
         if self.needs_lookup && self.paused_until.is_none() {
             return Ok(());
         }
-        // The limit stays below half of the ack wait, so that `drop_stale` does not take this wait for an absent
-        // caller.
+        // The wait stays below half of the ack wait. After a longer wait, `drop_stale` would assume that the caller had
+        // stopped pulling, and would drop the buffered messages.
         let mut max_wait = Duration::from_secs(1).min(self.durable.ack_wait / 4);
         if let Some(until) = self.paused_until {
             max_wait = max_wait.min(until.saturating_duration_since(Instant::now()));

@@ -21,18 +21,19 @@ use crate::{
     wire,
 };
 
-/// The largest number of sequences that one search covers.
+/// The largest number of stream sequences that one search for messages with unreadable headers covers.
 const MAX_SEARCHED: u64 = 1_000;
 /// The number of sequences that are searched after a single lost connection. The usual cause is the network or the
 /// server, so the search must not delay the next pull for long.
 const MAX_SEARCHED_RECENT: u64 = 200;
 const RECENT_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time without searches after a search that has found nothing.
+/// The shortest time between a search that has found no unreadable message and the next search.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The time within which a second lost connection counts as a repetition, and causes a full search.
 const REPEAT_WINDOW: Duration = Duration::from_secs(600);
 
-/// The history of connections that broke while messages were expected, which decides when to search.
+/// The history of connections that broke while messages were expected, which decides when the stream is searched for a
+/// message whose headers break the connection.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionLosses {
     last_loss: Option<Instant>,
@@ -40,11 +41,12 @@ pub(super) struct ConnectionLosses {
     resume_at: u64,
     due_search: Option<SearchRange>,
     last_futile_search: Option<Instant>,
-    /// The permission to search is missing. A single loss then causes no search, since each attempt logs errors.
+    /// `true` if the server has denied the requests of a search. A search then runs only after repeated losses of the
+    /// connection, since each denied attempt logs errors.
     denied: bool,
 }
 
-/// The range to search.
+/// The messages that are searched for unreadable headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SearchRange {
     /// The latest unsettled deliveries.
@@ -197,8 +199,9 @@ fn delivery(
     stored: RawStreamMessage,
     last_delivery: u64,
 ) -> Delivered {
-    // The real reply subject never arrived, so it is rebuilt. The server identifies the delivery by the stream
-    // sequence. The consumer sequence only has to be recent.
+    // The delivery broke the connection, so its subject for acknowledgements never arrived, and is rebuilt here. The
+    // server identifies the message by the stream sequence in that subject. The consumer sequence, `last_delivery`,
+    // only has to be recent.
     let reply = format!(
         "$JS.ACK.{}.{}.2.{}.{last_delivery}.{}.0",
         durable.stream,
