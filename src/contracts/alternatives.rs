@@ -12,8 +12,9 @@ const MAX_ALTERNATIVES: usize = 2_000;
 /// The longest chain of references and nested choices. This limit ends a cycle of references.
 const MAX_DEPTH: usize = 16;
 
-/// The keyword that marks an alternative in which two rules could not be merged. The comparison does not know this
-/// keyword, so it reports "cannot tell" if the consumer's schema has the marker.
+/// The keyword that marks an alternative in which two values of one keyword could not be merged, such as two different
+/// `maxLength`s. The comparison of schemas treats the marker as an unknown keyword, so it reports "cannot tell" if the
+/// consumer's schema has the marker.
 pub(super) const CONFLICT: &str = "allOf";
 
 /// The keywords that only document a schema or hold definitions, and do not restrict its values.
@@ -57,7 +58,8 @@ fn split(schema: &Value, root: &Value, depth: usize) -> Option<Vec<Alternative>>
     })
 }
 
-/// Removes the references and the choices from `keywords`, and returns the alternatives of each of them.
+/// Removes `$ref`, `allOf` and the keywords that offer a choice, such as `oneOf` and `enum`, from `keywords`. Returns
+/// one list of alternatives per removed rule. A valid value matches one alternative of each list.
 fn take_choices(
     keywords: &mut Alternative,
     root: &Value,
@@ -197,8 +199,8 @@ pub(super) fn format_range(format: &str) -> Option<RangeInclusive<i128>> {
         "uint16" => 0..=u16::MAX.into(),
         "uint32" => 0..=u32::MAX.into(),
         "uint64" | "uint" => 0..=u64::MAX.into(),
-        // `i128` cannot hold the maximum of `u128`. The maximum of `int128` is lowered by one, so that the comparison
-        // still finds that a `u128` can be too large for an `i128`.
+        // `i128` cannot hold the maximum of `u128`, so `i128::MAX` stands for it. The maximum of `int128` is lowered by
+        // one, so that the comparison still finds that a `u128` can be too large for an `i128`.
         "int128" => i128::MIN..=i128::MAX - 1,
         "uint128" => 0..=i128::MAX,
         _ => return None,

@@ -10,7 +10,7 @@ use super::{
     schemas::{self, cannot_tell},
 };
 
-/// One version of an event in one operation.
+/// One version of an event that a service publishes or handles, as its AsyncAPI document describes it.
 struct DocumentedMessage<'a> {
     /// The type of the event. `None` if a handler takes any message of its subject.
     name: Option<&'a str>,
@@ -34,7 +34,8 @@ pub fn misfits(publisher: &Value, consumer: &Value) -> Vec<String> {
 }
 
 /// Compares the document of a consumer with the documents of all services that publish its events. Returns a sentence
-/// for each reason why the consumer could not read an event. The check fails closed, as [`misfits`] does.
+/// for each reason why the consumer could not read an event. Like [`misfits`], it also returns a sentence if it cannot
+/// prove that an event is readable.
 #[must_use]
 pub fn misfits_among<'a>(
     publishers: impl IntoIterator<Item = &'a Value>,
@@ -105,7 +106,8 @@ fn check_subject(
 ) -> Option<String> {
     let wanted = readable.first()?;
     let filter = |message: &DocumentedMessage<'_>| address::fill(message.address, "*");
-    // An overlap is enough, because a consumer may read only a part of the events, such as those of one tenant.
+    // The two subjects need only overlap, and need not be equal. A consumer may read only a part of the events, such as
+    // those of one tenant.
     if !sent.address.is_empty() && subject::overlaps(&filter(sent), &filter(wanted)) {
         return None;
     }

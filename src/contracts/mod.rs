@@ -2,7 +2,8 @@
 //! [AsyncAPI](https://www.asyncapi.com) 3 document.
 //!
 //! Derive [`schemars::JsonSchema`](https://docs.rs/schemars) for the events. An event whose codec is not JSON is
-//! described by its content type, without a schema. The fields of a subject are the parameters of its channel.
+//! described by its content type, without a schema. If a subject contains fields of the event, as
+//! `shop.{tenant}.orders` does, they become the parameters of the AsyncAPI channel.
 //!
 //! ```
 //! use outbox::{IntegrationEvent, contracts::Contract};
@@ -124,7 +125,8 @@ impl Contract {
             {
                 format.schema = schema::<E>(SchemaSettings::draft07());
             }
-            // The runtime knows only the subject with wildcards. The template also names the parameters.
+            // The runtime knows only the subject with wildcards, such as `shop.*.orders`. The event's template also has
+            // the names of the parameters, as in `shop.{tenant}.orders`.
             if operation.subject == E::SUBJECT {
                 operation.subject = E::SUBJECT_TEMPLATE;
             }
@@ -137,7 +139,8 @@ impl Contract {
         self.sends::<E>(schema::<E>(SchemaSettings::draft07().for_serialize()))
     }
 
-    /// Declares that `consumer` handles the event `E`. Prefer [`of`](Self::of), which cannot forget a handler.
+    /// Declares that `consumer` handles the event `E`. Prefer [`of`](Self::of), which takes all handlers from a
+    /// runtime, so that none is forgotten.
     pub fn handles<E: IntegrationEvent + JsonSchema>(self, consumer: &str) -> Self {
         self.receives::<E>(consumer, schema::<E>(SchemaSettings::draft07()))
     }
@@ -248,7 +251,8 @@ impl Contract {
 }
 
 impl Operation {
-    /// Adds versions without a schema, each with its content type. A version that the operation has stays unchanged.
+    /// Adds versions without a schema, each with its content type. A version that the operation already has stays
+    /// unchanged.
     fn add_versions(&mut self, versions: Vec<(u16, &'static str)>) {
         for (version, content_type) in versions {
             let format = VersionFormat {
@@ -312,7 +316,8 @@ fn identifier(name: &str) -> String {
     )
 }
 
-/// Generates the JSON Schema of an event, with the samples that the schema allows and the type refuses.
+/// Generates the JSON Schema of an event, and lists in it the sample values that the schema allows but the Rust type
+/// `E` cannot decode.
 ///
 /// Returns `None` if the event's content type is not JSON, because the schema would not describe the payload.
 fn schema<E: IntegrationEvent + JsonSchema>(settings: SchemaSettings) -> Option<Value> {

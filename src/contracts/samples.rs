@@ -12,7 +12,7 @@ use crate::{IntegrationEvent, codec::Codec};
 /// The keyword under which a schema lists the samples that its type refuses.
 pub(super) const REFUSED: &str = "x-refused-samples";
 
-/// The most samples of one schema.
+/// The largest number of sample values that are generated from one schema.
 const MAX_SAMPLES: usize = 1024;
 /// The deepest nesting of a sample. This limit ends the samples of a recursive type.
 const MAX_DEPTH: usize = 8;
@@ -22,8 +22,9 @@ const MAX_LENGTH: u64 = 256;
 /// A part of serde's error for an untagged enum. That error does not say which value was refused.
 const UNTAGGED: &str = "untagged enum";
 
-/// Valid strings for the formats and the patterns that schemars writes. The two patterns describe the integer keys of
-/// a map. Their strings include values outside the ranges of the 8-bit, 16-bit and 32-bit types.
+/// Valid strings for the formats and the patterns that schemars writes. The two patterns describe the integer keys of a
+/// map. Their strings include values outside the ranges of the 8-bit, 16-bit and 32-bit types, so that a map with such
+/// a key type refuses one of them.
 const TEXTS: [(&str, &[&str]); 11] = [
     ("date", &["2024-01-31"]),
     ("date-time", &["2024-01-31T12:00:00Z"]),
@@ -43,10 +44,12 @@ const TEXTS: [(&str, &[&str]); 11] = [
 enum SampleFields {
     /// The sample has every field for which a valid value is known.
     All,
-    /// The sample has one field, and the tags of its enum variant.
+    /// The sample has only one field. If the object is a variant of an enum, it also has the tag that names the
+    /// variant.
     ///
-    /// serde stops at the first value that it refuses, so one refused field would hide the others. serde reports a
-    /// missing field last, so the absent fields do not hide the refusal of the single field.
+    /// In a sample with all fields, one refused field would hide the others, because serde stops at the first value
+    /// that it refuses. A sample with a single field avoids that. serde reports missing fields last, so their absence
+    /// does not hide a refusal of the single field.
     Single,
 }
 
@@ -64,7 +67,8 @@ pub(super) fn refused<E: IntegrationEvent>(schema: &Value) -> Vec<Value> {
                 .next()
                 .unwrap_or_default();
             let is_expected = match fields {
-                // An untagged enum also reports this error for a sample that only lacks fields.
+                // The error of an untagged enum proves nothing here, because serde also reports it for a sample that
+                // only lacks fields.
                 SampleFields::Single => error.contains(UNTAGGED),
                 // An earlier sample has already shown this error.
                 SampleFields::All => refused.iter().any(|entry| entry["error"] == error),
@@ -80,7 +84,8 @@ pub(super) fn refused<E: IntegrationEvent>(schema: &Value) -> Vec<Value> {
 /// Returns whether an entry of [`refused`] shows which value was refused. If the publisher has an equal entry, the
 /// comparison assumes that both services have the same type for that value.
 ///
-/// The error of an untagged enum names no value, and a refused item of a tuple hides the items after it.
+/// The result is `false` in two cases. The error of an untagged enum names no value. And in a tuple, serde stops at the
+/// first refused item, so the later items are not tested.
 pub(super) fn is_about_one_value(entry: &Value) -> bool {
     let names_a_value = entry["error"]
         .as_str()

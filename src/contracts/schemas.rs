@@ -60,8 +60,9 @@ pub(super) fn compare(event: &str, sent: &Value, wanted: &Value) -> Vec<String> 
     found
 }
 
-/// Returns a sentence if the consumer's type refuses a sample that its schema allows. The comparison of the schemas
-/// then proves nothing. A value that the publisher's type refuses with the same error does not count.
+/// Returns a sentence if the consumer's Rust type cannot decode a sample value that the consumer's schema allows. That
+/// schema is then too wide, so comparing the schemas proves nothing. A sample does not count if the publisher's type
+/// refuses it with the same error, because the publisher then cannot send it either.
 fn refused_samples(event: &str, sent: &Value, wanted: &Value) -> Option<String> {
     let is_refused_by_publisher = |entry: &Value| {
         samples::is_about_one_value(entry)
@@ -129,8 +130,9 @@ impl Comparison<'_> {
         ))]
     }
 
-    /// Searches `accepted` for an alternative that allows all values of `sent`. If there is none, returns the findings
-    /// for the alternative that describes the same variant of an enum, because those findings help the user most.
+    /// Searches the consumer's alternatives `accepted` for one that allows all values of `sent`, and returns an empty
+    /// list if there is one. Otherwise returns the differences from the alternative that describes the same variant of
+    /// an enum, because these differences help the user most.
     fn best_match(
         &mut self,
         place: &str,
@@ -274,7 +276,8 @@ impl Comparison<'_> {
         let with_any_key = sent.additional_values().map(|schema| (None, schema));
         for (pattern, schema) in with_pattern.chain(with_any_key) {
             match pattern.and_then(|pattern| wanted.patterns.get(pattern)) {
-                // If the consumer had several patterns, a key could also match a pattern with another schema.
+                // The consumer has the same key pattern, so the schemas of the values are compared. That is enough only
+                // if the consumer has no second pattern, which the same key could also match.
                 Some(values) if wanted.patterns.len() == 1 => {
                     found.extend(self.schemas(&value_place, schema, values))
                 }
@@ -399,8 +402,9 @@ fn constants(place: &str, sent: &Alternative, wanted: &Value) -> Option<String> 
 
 /// Returns a sentence for each keyword of the consumer that the comparison does not understand.
 fn unknown_keywords(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
-    // The publisher obeys an unknown rule if its own schema has an equal rule. Equality proves nothing for the marker
-    // of a failed merge, or for a rule with a `$ref`, whose target can differ between the two schemas.
+    // An unknown keyword is harmless if the publisher's schema has it with an equal value, because the publisher then
+    // obeys the same rule. There are two exceptions. `CONFLICT` only marks rules that could not be merged. And the
+    // target of a `$ref` can differ between the two schemas.
     let is_obeyed = |keyword: &str, rule: &Value| {
         keyword != alternatives::CONFLICT
             && sent.get(keyword) == Some(rule)
@@ -453,8 +457,8 @@ fn numbers(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
     found
 }
 
-/// Returns whether the consumer's bounds are integers and its format is known. A decimal bound or an unknown format
-/// is comparable only if the publisher has an equal one.
+/// Returns whether two schemas of numbers can be compared. The consumer's `minimum` and `maximum` must be integers, and
+/// its `format` must be known. A decimal bound or an unknown format is accepted only if the publisher has an equal one.
 fn are_numbers_comparable(sent: &Alternative, wanted: &Alternative) -> bool {
     let is_comparable_bound = |keyword| {
         wanted.get(keyword).is_none_or(|bound| {
@@ -539,7 +543,8 @@ fn tuple_length(array: &Alternative) -> usize {
 fn item(array: &Alternative, index: usize) -> &Value {
     match array.get("items") {
         Some(Value::Array(items)) => items.get(index).unwrap_or(ANY),
-        // Beside `prefixItems`, the keyword `items` does not apply to the first items, so any item is assumed.
+        // If the schema has `prefixItems`, the keyword `items` does not apply to the first items. So the item is
+        // assumed to have any value.
         _ if array.contains_key("prefixItems") => ANY,
         item => item.unwrap_or(ANY),
     }
