@@ -57,7 +57,8 @@ pub trait Scenario {
     fn check(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
 }
 
-/// The check has failed after some crashes.
+/// The error of `crash_everywhere`. It lists each step at which a crash made the scenario's check fail, or says why the
+/// scenario could not run.
 #[derive(thiserror::Error)]
 #[error("{}", .0.join("\n"))]
 pub struct CrashError(Vec<String>);
@@ -71,8 +72,8 @@ impl fmt::Debug for CrashError {
 
 /// Runs a scenario again and again. Each run kills the process at a different step: after each write of outbox, after
 /// each begin and commit of its transactions, and after each handler has returned. Then another process continues the
-/// work, and your check runs. Returns the number of runs. It grows with the number of messages, so keep the scenario
-/// small.
+/// work, and your check runs. Returns the number of runs. That number grows with the number of messages, so keep the
+/// scenario small.
 ///
 /// Each run has a new database file. Memory does not survive a crash, so a fake of another system must store its calls:
 /// in the database if the handler has no transaction, or else in a file beside the database. `PRAGMA database_list`
@@ -126,7 +127,8 @@ pub async fn crash_everywhere(scenario: &impl Scenario) -> Result<usize, CrashEr
     let failed = |error: BoxError| CrashError(vec![with_causes(error.as_ref())]);
     let test = CallingTest::current();
     if let Some(file) = env::var_os(FILE) {
-        // This process is a child. The test can call this function several times, and only one call is meant.
+        // This process is a child. The test can call this function several times, and the child runs only the call
+        // whose number the parent has passed in `CALL`. The other calls return at once.
         if env::var(CALL).ok().and_then(|call| call.parse().ok()) != Some(test.call) {
             return Ok(usize::MAX);
         }
@@ -161,7 +163,7 @@ static CALLS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 /// The call of [`crash_everywhere`] that a child process must repeat.
 struct CallingTest {
     name: String,
-    /// The number of the call within the test, from 1.
+    /// The position of this call among the test's calls of `crash_everywhere`, counted from 1.
     call: usize,
 }
 
@@ -195,7 +197,8 @@ struct CrashReport {
 #[derive(PartialEq, Eq)]
 enum ChildExit {
     Crashed,
-    /// The child has not reached its crash point. Some points are passed only when a step takes long.
+    /// The child has not reached its crash point. That is no error, because some crash points depend on timing, and do
+    /// not occur in each run.
     Completed,
 }
 
@@ -318,8 +321,8 @@ fn run_child(test: &CallingTest, file: &Path, point: &str) -> Result<ChildExit, 
     }
 }
 
-/// Runs the whole scenario in a child process. If the child reaches no crash point, it lists the points that it has
-/// passed.
+/// Runs the whole scenario in a child process. The process aborts if it reaches the crash point in [`CRASH_POINT`].
+/// Otherwise it ends by writing all points that it has passed to a file.
 async fn run_until_crash(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
     let db = open(file).await?;
     failpoint::observe(abort_at_crash_point);
@@ -370,7 +373,8 @@ async fn run_check(scenario: &impl Scenario, db: &DatabaseConnection) -> Result<
 struct PassedSteps {
     /// The number of times that the process has passed each step.
     counts: BTreeMap<String, usize>,
-    /// The crash points so far, in their order. A crash point is a step with the number of its repetition.
+    /// The crash points so far, in their order. A crash point is the name of a step, with a suffix such as `(time 2)`
+    /// if the step is repeated.
     points: Vec<String>,
 }
 

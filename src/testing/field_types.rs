@@ -13,7 +13,8 @@ const ITEMS: usize = 16;
 /// Sample keys for maps. The keys that a map accepts reveal its key type, such as `String`, `i32` or `u8`.
 const KEYS: [&str; 6] = ["?", "-1", "1", "256", "65536", "4294967296"];
 
-/// A description for each [JSON pointer](https://www.rfc-editor.org/rfc/rfc6901) into the example.
+/// The description of each field's type. The key is the field's [JSON pointer](https://www.rfc-editor.org/rfc/rfc6901)
+/// in the example payload.
 pub(super) type FieldTypes = BTreeMap<String, String>;
 
 pub(super) fn describe<E: IntegrationEvent>(example: &Value) -> FieldTypes {
@@ -65,7 +66,7 @@ fn visit(example: &Value, pointer: &str, decode: PayloadDecoder<'_>, types: &mut
     {
         accepted.push("absent".to_owned());
     }
-    // The error for an unexpected text names the type that the decoder expects.
+    // The field is set to the string `?`. If the decoder refuses that, its error names the type that it expects.
     let error = decode_with(pointer, json!("?")).err();
     let expected = error.as_deref().map_or("any text", without_names);
     types.insert(
@@ -117,7 +118,8 @@ fn probes(value: &Value) -> Vec<TypeProbe> {
         .map(|constant| TypeProbe::new(constant.to_string(), constant.clone()))
         .collect();
     match value {
-        // A list accepts a further item, and a tuple or an array of a fixed size does not.
+        // One more item tells the kinds of arrays apart: a `Vec` accepts it, and a tuple or an array of a fixed size
+        // does not.
         Value::Array(items) => {
             if let Some(last) = items.last() {
                 let longer = items.iter().chain([last]).cloned().collect();

@@ -15,7 +15,8 @@ use crate::{IntegrationEvent, codec::Codec, hex};
 
 /// The folder of the examples, relative to the user's crate.
 const FOLDER: &str = "tests/golden";
-/// The environment variable that accepts changes.
+/// If this environment variable is set, a new or changed payload is written to the example files, and does not fail the
+/// test.
 const ACCEPT: &str = "OUTBOX_ACCEPT";
 const NEW_VERSION: &str = "Add a new version of the event, and deploy its consumers first";
 
@@ -207,7 +208,7 @@ fn difference<E: IntegrationEvent>(latest: Option<&Value>, new: &Value) -> Optio
             E::TYPE
         ));
     }
-    // A part is new if the comparison in the other direction misses it.
+    // With its arguments swapped, `missing_part` finds a part that the new payload has and the latest example lacks.
     let added = missing_part(new, latest, "the payload")?.replace("is gone", "is new");
     Some(format!("{added}. Older consumers ignore it"))
 }

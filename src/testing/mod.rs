@@ -87,7 +87,7 @@ pub enum TestError {
     /// The broker did not store a message.
     #[error("the message could not be sent: {0}")]
     Send(String),
-    /// Some events or messages still wait.
+    /// `Test::settle` has given up, because events or messages still wait to be processed. The text says which.
     #[error("{0}")]
     Unsettled(String),
 }
@@ -162,11 +162,11 @@ impl Test {
         let mut ids = HashSet::new();
         let mut events = Vec::new();
         for message in self.bus.store().published().await? {
-            // A test can send invalid messages on purpose.
+            // A message that is no valid event is skipped, because a test can send such a message on purpose.
             let Ok(envelope) = outbox_core::wire::incoming(&message, SystemTime::now()) else {
                 continue;
             };
-            // The relay can publish an event twice.
+            // The relay can publish an event twice, so only the first message with each id counts.
             if envelope.event_type == E::TYPE && ids.insert(envelope.id) {
                 let event = outbox_core::wire::decode_event(&envelope)?;
                 events.push(event);
@@ -240,8 +240,8 @@ impl Test {
         faults.repeat.store(on, Ordering::Relaxed);
     }
 
-    /// Delivers the messages that wait together in reverse order. An [ordered](crate::Consumer::ordered) consumer keeps
-    /// the order of each key.
+    /// Reverses the order of delivery among the messages that are waiting at the same time. An
+    /// [ordered](crate::Consumer::ordered) consumer keeps the order of each key.
     ///
     /// Publish the events first, and then call [`settle`](Self::settle). Each message is delayed by up to a second of
     /// the test's clock.

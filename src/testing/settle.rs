@@ -13,10 +13,12 @@ const SHORTEST_POLL: Duration = Duration::from_millis(3);
 const LONGEST_POLL: Duration = Duration::from_millis(30);
 /// The interval at which the consumers are woken. They do not notice that the test's clock has made a message due.
 const WAKE_EVERY: Duration = Duration::from_millis(50);
-/// The longest time of work between two jumps of the clock. This limit ends a test whose events multiply.
+/// The longest real time that a test may work before its clock jumps to the next delayed event or retry. This limit
+/// ends a test whose handlers keep publishing more events.
 const LONGEST_WITHOUT_JUMP: Duration = Duration::from_mins(5);
 
-/// Detects a test that makes no progress, in real time.
+/// Detects a test whose events and messages do not get fewer. It measures real time, and not the time of the test's
+/// clock.
 struct SettleWatchdog {
     /// The highest count of unfinished work so far.
     highest: i64,
@@ -36,8 +38,9 @@ impl SettleWatchdog {
         }
     }
 
-    /// Records the current count of unfinished work. Only a new lowest count after the highest one is progress, so an
-    /// endless chain of events makes no progress.
+    /// Records the current count of unfinished events and messages. The test makes progress only if the count falls
+    /// below its lowest value since its peak. So an endless chain, in which each event causes another, makes no
+    /// progress.
     fn observe(&mut self, count: i64) {
         if count > self.highest {
             self.highest = count;
@@ -64,7 +67,8 @@ enum IdleStep {
     Jump(Duration),
 }
 
-/// Chooses the next step of an idle test. `remaining` is the clock's time until the end, if the test has set an end.
+/// Chooses the next step of an idle test. `remaining` is the time that the test's clock may still advance in
+/// `settle_within`. It is `None` for `settle`, which has no such limit.
 fn idle_step(left: &Unfinished, remaining: Option<Duration>) -> IdleStep {
     // A schedule never ends, so its periods count only if the test's time is limited.
     let period = left.next_period.filter(|_| remaining.is_some());
@@ -102,11 +106,11 @@ impl Test {
         self.settle_within(Duration::MAX).await
     }
 
-    /// Lets exactly `time` pass, and processes all that is due until then. Later events and retries are left. Use it if
-    /// a handler publishes its next event with a delay, because `settle` would never end.
+    /// Lets exactly `time` pass, and processes all that is due until then. Events and retries that are due later keep
+    /// waiting. Use it if a handler publishes its next event with a delay, because `settle` would never end.
     ///
-    /// The clock stops at each period of a schedule. Each period or delayed event takes up to a second, the relay's
-    /// [`idle_poll`](crate::RelayOptions::idle_poll).
+    /// The clock stops at each period of a schedule. Each period or delayed event takes up to a second of real time,
+    /// which is the relay's [`idle_poll`](crate::RelayOptions::idle_poll).
     ///
     /// # Errors
     ///
@@ -134,7 +138,8 @@ impl Test {
                         self.clock.advance(jump.max(Duration::from_micros(1)));
                         store.wake_consumers();
                         watchdog.jumped_at = Instant::now();
-                        // With an end, each jump is progress towards that end, even if the count does not fall.
+                        // If the caller has limited the time, each jump of the clock brings that limit nearer. So the
+                        // jump counts as progress, even if no fewer messages wait.
                         if end.is_some() {
                             watchdog.progress_at = watchdog.jumped_at;
                         }
