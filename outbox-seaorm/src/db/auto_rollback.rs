@@ -30,7 +30,7 @@ pub(super) async fn rollback(tx: DatabaseTransaction) -> Result<(), DbErr> {
     tx.rollback().await
 }
 
-/// Returns whether the database of `tx` can roll back automatically.
+/// Returns whether the database of `tx` can roll a transaction back without the driver noticing. Only SQLite can.
 pub(super) fn is_possible(tx: &DatabaseTransaction) -> bool {
     dialect::of_usable(tx).can_roll_back_unnoticed()
 }

@@ -17,8 +17,8 @@ struct BatchRequest<T, R> {
 #[derive(Clone, Copy)]
 enum BatchPause {
     Fixed(Duration),
-    /// The function returns the interval between the starts of two batches, given the size of the first one. The pause is
-    /// what remains of that interval.
+    /// The function gets the size of the batch that has just run. It returns the least time from the start of that
+    /// batch to the start of the next one. The pause is what remains of that time.
     Paced(fn(usize) -> Duration),
 }
 
@@ -77,7 +77,8 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
                     .unzip();
                 let began = Instant::now();
                 let count = items.len();
-                // If the driver panics, this batch gets no answers. The task survives, so that later batches do.
+                // If the database driver panics, this batch gets no answers. The task survives, so that later batches
+                // get theirs.
                 let Ok(results) = AssertUnwindSafe(answer(items)).catch_unwind().await else {
                     continue;
                 };

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// The clock of a store.
+/// The clock from which outbox takes the current time, for example for leases and due times.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub enum Clock {

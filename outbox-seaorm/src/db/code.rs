@@ -37,8 +37,8 @@ impl Code {
         #[cfg(feature = "postgres")]
         if let Some(error) = error.try_downcast_ref::<sqlx::postgres::PgDatabaseError>() {
             let code = error.code().to_owned();
-            // The code of an outdated statement only means "not supported". The server's routine identifies the case in
-            // any language.
+            // For an outdated prepared statement, PostgreSQL sends only the general code for "not supported". The name
+            // of the server's function that has raised the error identifies the case, and is never translated.
             return match error.routine() {
                 Some("RevalidateCachedQuery") => Self::PostgresOutdated(code),
                 _ => Self::Postgres(code),
@@ -73,7 +73,7 @@ impl Code {
         }
     }
 
-    /// Returns why the statement can only succeed on another connection.
+    /// Returns why the statement can only succeed on another connection. `None` if the code does not call for one.
     pub(crate) fn staleness(&self) -> Option<Staleness> {
         match self {
             Self::PostgresOutdated(_) | Self::MySql(1615) => Some(Staleness::Statement),
@@ -86,8 +86,8 @@ impl Code {
     /// Returns whether the database answers but cannot do the work, through no fault of the statement: a lock time-out,
     /// a full disk, or no free connection.
     ///
-    /// A read-only connection does not count, because a handler can write to a replica by mistake. After a failover,
-    /// the inbox row fails before the handler starts.
+    /// A read-only connection does not count, because the cause can be a bug: a handler that writes to a replica. A
+    /// failover is noticed anyway, because the INSERT of the inbox row then fails before the handler starts.
     pub(crate) fn is_partial_outage(&self) -> bool {
         match self {
             Self::Postgres(code) => ["55P03", "53100", "53300"].contains(&code.as_str()),
@@ -154,7 +154,7 @@ impl Code {
         }
     }
 
-    /// Returns the text that replaces a message that can quote data.
+    /// Returns the text that outbox shows instead of the database's message, if that message can quote data.
     pub(crate) const fn description(&self) -> &'static str {
         match self {
             Self::MySql(1064 | 1149) => "the statement has a syntax error",

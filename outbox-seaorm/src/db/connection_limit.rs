@@ -22,7 +22,8 @@ struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// Returns the problem if this process's maximum does not fit beside the open connections of others.
+    /// Returns the text of a health problem if the limit is too low for the open connections of other clients plus the
+    /// most connections that this process can need.
     fn problem(&self, own: &ConnectionUsage) -> Option<String> {
         let Self {
             name,
@@ -40,10 +41,11 @@ impl ConnectionLimit {
     }
 }
 
-/// Returns the problem if this process's maximum does not fit beside the connections that are open now.
+/// Returns the text of a health problem if one of the database's limits is too low for the open connections of other
+/// clients plus the most connections that this process can need.
 ///
-/// The first call also logs a warning if the maxima of all processes together do not fit. The health report does not show
-/// that case, because processes rarely reach their maxima at the same time.
+/// The first call also logs a warning if a limit is too low for all processes at their maximum. The health report does
+/// not show that case, because processes rarely reach their maxima at the same time.
 pub(crate) async fn check(db: &Db, warning: &Once) -> Result<Option<String>, StoreError> {
     let limits = read_limits(db).await?;
     if !warning.is_completed()
@@ -57,7 +59,7 @@ pub(crate) async fn check(db: &Db, warning: &Once) -> Result<Option<String>, Sto
     Ok(limits.iter().rev().find_map(|limit| limit.problem(&own)))
 }
 
-/// Reads the limits that are set.
+/// Reads the database's limits on connections, without those that are turned off.
 async fn read_limits(db: &Db) -> Result<Vec<ConnectionLimit>, StoreError> {
     let Some(sessions) = db.dialect().sessions() else {
         return Ok(Vec::new());
@@ -87,7 +89,7 @@ fn warn_if_exceeded(limit: &ConnectionLimit, maxima: &[i64]) {
     }
 }
 
-/// Reads the maximum of connections of each running process that uses no pooler.
+/// Reads, for each running process that uses no pooler, the most connections that the process can need.
 async fn maxima(db: &Db) -> Result<Vec<i64>, StoreError> {
     let dialect = db.dialect();
     let sql = format!(

@@ -157,12 +157,12 @@ pub(crate) fn cause(error: &StoreError) -> Option<&DatabaseError> {
 
 /// Returns the kind of the first database error among `error` and its sources.
 ///
-/// Consumers classify a handler's error while the database is known to answer. So a pool that had no free connection in
-/// time counts as busy, and not as unavailable.
+/// A pool that had no free connection in time counts as busy, and not as unavailable. Consumers call this function for
+/// a handler's error when they already know that the database answers, so the time-out is no outage.
 ///
-/// Some wrappers return the source of the error that they wrap, so that error itself is missing in the chain: `Box<E>`,
-/// `Arc<E>`, thiserror's `transparent`, `anyhow::Error` without context. So each error is also recognised by its
-/// source.
+/// Some wrappers hide the error that they wrap, because their `source()` skips it and returns its source: `Box<E>`,
+/// `Arc<E>`, thiserror's `transparent`, and `anyhow::Error` without context. So this function also recognises the types
+/// that SeaORM's and sqlx's errors have as their sources.
 pub(crate) fn classify(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
     chain(error).find_map(own_kind)
 }
@@ -236,7 +236,8 @@ fn server_error<'e>(
 
 /// Returns whether a pool had no free connection in time.
 ///
-/// Such an error has no code, and that of sqlx has no source. So behind a wrapper, only its text identifies it.
+/// Such an error has no code, and sqlx's `PoolTimedOut` has no source. So if a wrapper hides the error's type, only the
+/// error's text identifies it.
 fn is_exhausted(error: &(dyn Error + 'static)) -> bool {
     const SEAORM: DbErr = DbErr::ConnectionAcquire(ConnAcquireErr::Timeout);
     if let Some(DbErr::ConnectionAcquire(error)) = error.downcast_ref() {

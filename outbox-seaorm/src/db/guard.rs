@@ -48,14 +48,15 @@ pub(crate) const SAVEPOINT: &str = "SAVEPOINT outbox_guard";
 /// The statement that removes the guard. It fails if the guarded transaction has ended.
 pub(crate) const RELEASE: &str = "RELEASE SAVEPOINT outbox_guard";
 
-/// A transaction that has just begun on one of the store's connections.
+/// A transaction that has just begun on the handlers' pool or on the system's pool.
 pub(crate) struct BegunTransaction {
     pub(crate) tx: DatabaseTransaction,
     /// The transaction's session on the server. It is `None` if the session also serves other clients, and on SQLite.
     pub(crate) session: Option<SessionFilter>,
 }
 
-/// Begins a transaction on the user's pool `db`, and runs the statement `guard` in it.
+/// Begins a transaction on the user's pool `db`. `guard` is the statement that sets the guard savepoint, if the
+/// transaction needs one now.
 pub(crate) async fn begin(
     db: DatabaseConnection,
     guard: Option<&'static str>,
@@ -71,7 +72,8 @@ pub(crate) async fn begin(
     panic_as_error(begun.await).map_err(|error| failed(BEGIN, &error))
 }
 
-/// Begins a transaction on the handlers' pool. The caller sets the guard, and can send more statements along with it.
+/// Begins a transaction on the handlers' pool, without the guard savepoint. The caller must set the guard, and can send
+/// more statements in the same round trip.
 pub(crate) async fn begin_unguarded(
     pools: Arc<Pools>,
     isolation: Option<IsolationLevel>,
@@ -97,7 +99,8 @@ async fn begin_on_live_connection(
         let begin = async move { db.begin_with_options(options(&db, isolation)).await };
         match uncancelled(pools.bounded_detached(None, begin)).await {
             Ok(tx) => {
-                // `db` has been dropped, so only the transaction keeps the connection from returning to the pool.
+                // `db` has been dropped, so only the transaction keeps the connection from returning to the pool. This
+                // relies on undocumented behaviour of SeaORM, which `check` verifies.
                 if let Some(attachment) = &acquired.attachment {
                     attachment.check()?;
                 }
@@ -112,7 +115,7 @@ async fn begin_on_live_connection(
     }
 }
 
-/// Sets the guard of a transaction that has just begun.
+/// Runs the statement `guard`, which sets the guard savepoint of a transaction that has just begun.
 pub(crate) async fn set(
     tx: DatabaseTransaction,
     guard: &str,
@@ -147,7 +150,7 @@ pub(crate) async fn begin_plain(
     };
     let sql = pools.lock_timeout().unwrap_or_default() + &settings;
     let rows = tx.execute_unprepared(&sql).await?.rows_affected();
-    // On PostgreSQL, the settings return no row if the server has another default isolation level.
+    // On PostgreSQL, the statement `settings` returns no row if the transaction has not begun at READ COMMITTED.
     if rows == 0
         && let Some(restart) = dialect.restart_at_read_committed()
     {
@@ -238,8 +241,8 @@ async fn release(
     Err(error)
 }
 
-/// Converts the error of a check before the COMMIT. Unless the connection has failed, the check has found that the
-/// transaction is lost.
+/// Converts the error of the check that precedes a COMMIT, such as the release of the guard. A broken connection stays
+/// `Unavailable`. Any other error means that the transaction cannot be committed, and becomes `TransactionLost`.
 pub(super) fn not_released(error: &DbErr) -> StoreError {
     match kind(error) {
         Some(StoreErrorKind::Unavailable) => failed(COMMIT, error),
@@ -254,8 +257,8 @@ pub(super) fn not_released(error: &DbErr) -> StoreError {
 /// Returns whether a nested transaction is alive. The guard must have been released, which has removed the savepoints of
 /// all nested transactions.
 ///
-/// sqlx names a savepoint by its depth. So the probe's savepoint has the outermost name only if sqlx counts no other
-/// nested transaction.
+/// The function begins one more nested transaction, `probe`, whose savepoint sqlx names by its depth. The rollback to
+/// the savepoint of depth 1 therefore succeeds only if sqlx counts no other nested transaction.
 async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     let probe = tx.begin().await?;
     let probe_is_outermost = tx
@@ -267,8 +270,8 @@ async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
 }
 
 async fn send_commit(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), DbErr> {
-    // The reset removes the idle limit, so it goes in one message with the COMMIT. Otherwise a process that froze between
-    // the two would keep its locks without a limit.
+    // The reset removes the time-out for idle transactions, so it goes in one round trip with the COMMIT. Otherwise a
+    // process that froze between the two would keep its locks forever.
     if let Some(reset) = reset {
         tx.execute_unprepared(&format!("{reset}; COMMIT")).await?;
     }

@@ -68,7 +68,7 @@ impl Db {
         self.dialect.statement_time(&self.clock)
     }
 
-    /// Returns the expression for the present time plus a parameter, which gives microseconds.
+    /// Returns the expression for the present time plus a delay. The delay is a `?` parameter, in microseconds.
     pub(crate) fn later(&self) -> String {
         self.dialect().add_micros(&self.now(), "?")
     }
@@ -191,10 +191,12 @@ impl Db {
         Ok(self.fetch(operation, statement, read).await?.pop())
     }
 
-    /// Reads the row with this `name` from a query that all callers of `operation` in this service share.
+    /// Runs the query `sql`, or reuses a run of it, and reads the row whose column `name` equals `name`. All callers
+    /// with the same `operation` and service can use the same run, and each takes its own row.
     ///
-    /// The query has begun later than `after`. A caller that polls passes the result's `read_at` to its next call, and
-    /// counts its pause from that time. All callers then poll in step, and need one query together.
+    /// Only a run that began later than `after` is reused. A caller that polls passes the result's `read_at` as the
+    /// next `after`, and counts its pause from that time. All callers then poll at the same moments, and one query
+    /// serves all.
     pub(crate) async fn fetch_shared<T>(
         &self,
         operation: &'static str,
@@ -249,7 +251,8 @@ impl Db {
         }
         match self.execute(operation, insert).await {
             Ok(done) => Ok(done.rows_affected() > 0),
-            // A database without the clause never generates a number that a row has, so its duplicate is one of `key`.
+            // Without a skip clause, a duplicate is an error. It is a duplicate of `key`, because MySQL and SQLite
+            // never generate an id that a row already has.
             Err(error)
                 if skip_clause.is_none()
                     && cause(&error).is_some_and(DatabaseError::is_duplicate) =>
@@ -260,7 +263,8 @@ impl Db {
         }
     }
 
-    /// Updates a row, or inserts it if it is missing. Returns `false` if the row exists and the UPDATE's condition excludes it.
+    /// Updates a row, or inserts it if it is missing. Returns whether a row was written. The result is `false` if the
+    /// row exists and the UPDATE's condition excludes it.
     pub(crate) async fn upsert(
         &self,
         operation: &'static str,

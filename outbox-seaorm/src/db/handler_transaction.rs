@@ -18,8 +18,8 @@ use super::{
 };
 use crate::db::dialect::ConnectionOwner;
 
-/// A transaction that has not reached its handler yet. If it is dropped, it also removes its idle limit, which would
-/// otherwise stay on a connection of the user's pool.
+/// A transaction that has not reached its handler yet. Dropping it rolls it back, and removes the idle time-out that
+/// outbox has set. On MySQL, that time-out would otherwise stay on a connection of the user's pool.
 pub(crate) struct ResetOnDrop<'a> {
     db: &'a Db,
     tx: Option<DatabaseTransaction>,
@@ -80,8 +80,8 @@ impl Db {
         begun.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
     }
 
-    /// Runs `begin`. On SQLite, the writers of this process first queue in the order of their arrival. They wait for the
-    /// write lock for as long as they would wait for a connection.
+    /// Runs `begin`, which begins a transaction. SQLite has only one write lock, so there the writers of this process
+    /// first queue in the order of their arrival. Their wait is limited by the time-out for getting a connection.
     pub(crate) async fn in_turn<T: Send + 'static, F>(
         &self,
         begin: impl Fn() -> F + Send + 'static,
@@ -111,10 +111,11 @@ impl Db {
         self.dialect().guard(owner)
     }
 
-    /// Returns the statement that removes a handler's idle limit from a connection of the user's pool.
+    /// Returns the statement that removes the idle time-out of a handler's transaction from its connection. Only a
+    /// connection of the user's pool to MySQL needs one, because there the time-out would outlast the transaction.
     ///
-    /// Outbox's own connections need no reset. The next transaction replaces the limit, and if the limit ends an idle
-    /// connection first, the pool opens another one.
+    /// Outbox's own connections need no reset. The next transaction replaces the time-out. If the server closes an idle
+    /// connection before that, the pool opens another one.
     pub(crate) fn handling_reset(&self) -> Option<&'static str> {
         self.dialect()
             .reset_settings()
@@ -147,8 +148,8 @@ async fn queue_and_begin<T, F>(pools: Arc<Pools>, begin: impl Fn() -> F) -> Resu
 where
     F: Future<Output = Result<T, StoreError>>,
 {
-    /// A writer gives up its turn after this time, and continues to begin. It may be waiting for a connection whose holder
-    /// waits for the next turn.
+    /// After this time, a writer lets the next one in the queue go ahead, while its own `begin` continues. This
+    /// prevents a deadlock: `begin` may be waiting for a connection that a writer further back in the queue holds.
     const TURN: Duration = Duration::from_secs(1);
     const RETRY_PAUSE: Duration = Duration::from_millis(5);
     /// This cap keeps the deadline from overflowing.

@@ -6,10 +6,11 @@ use crate::db::{Db, dialect::Query};
 
 /// One statement carries at most this many bytes, or one row.
 const MAX_BYTES: usize = 4 << 20;
-/// Up to this many bytes are written without asking for the server's limit.
+/// Rows of up to this many bytes in total are written without a query for the server's `max_allowed_packet`.
 pub(crate) const SMALL: usize = 256 << 10;
 
-/// The server's limit in bytes. `None` if it has none, or the rows are small.
+/// The most bytes that the server accepts in one statement. `None` if the server has no relevant limit, or if the rows
+/// are so small that the server was not asked.
 #[derive(Clone, Copy)]
 pub(crate) struct PacketLimit(pub(crate) Option<usize>);
 

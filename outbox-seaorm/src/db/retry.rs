@@ -11,7 +11,7 @@ use crate::db::{
     pools::{PoolRole, Pools},
 };
 
-/// A statement that finds the database busy gives up at this try.
+/// The most tries of a statement that keeps finding the database busy, including the first try.
 const TRIES: u32 = 4;
 
 /// Runs a statement on the system's pool. Runs it again after a deadlock, if the database was busy, if the statement has to

@@ -19,7 +19,8 @@ use crate::db::{
 /// The most errors that can arrive late, as the results of later statements. One comes from a cancelled statement, and one
 /// from the rollback of a dropped nested transaction.
 const LATE_ERRORS: usize = 2;
-/// The placeholder has the savepoints of nested transactions up to this depth.
+/// The empty transaction that replaces a rolled-back one (the *placeholder*) gets the savepoints of sqlx's nested
+/// transactions up to this depth. sqlx can then still end the nested transactions that it counts as open.
 const DEEPEST_SAVEPOINT: NestedSavepoint = NestedSavepoint { depth: 8 };
 
 /// The state in which a rollback has found its transaction.
@@ -42,7 +43,8 @@ enum Placeholder {
     Ended,
 }
 
-/// Rolls a guarded transaction back. `reset` undoes the settings that would outlast the transaction.
+/// Rolls back a transaction that has the guard savepoint, and returns whether the transaction was still open. `reset`
+/// is the statement that undoes the settings that would outlast the transaction.
 pub(crate) async fn end(
     tx: DatabaseTransaction,
     reset: Option<&str>,
@@ -55,7 +57,8 @@ pub(crate) async fn end(
     Ok(state)
 }
 
-/// Ends a guarded transaction on the server, and begins the placeholder.
+/// Rolls a guarded transaction back on the server. Then begins the placeholder: an empty transaction for the driver to
+/// end.
 async fn replace_guarded(tx: &DatabaseTransaction) -> Result<StateAtRollback, DbErr> {
     // The first statement fails if the guard is gone, and the server then skips the others.
     let replace_if_open = format!(
@@ -78,10 +81,12 @@ async fn replace_guarded(tx: &DatabaseTransaction) -> Result<StateAtRollback, Db
     }
 }
 
-/// Ends a transaction without a guard on the server, and begins the placeholder.
+/// Rolls a transaction without a guard back on the server. Then begins the placeholder: an empty transaction for the
+/// driver to end.
 pub(super) async fn replace_unguarded(tx: &DatabaseTransaction) -> Result<(), DbErr> {
     skip_unread_answers(tx).await?;
-    // This loop consumes the late errors, which would otherwise hit the statements of `force_placeholder`.
+    // The errors of cancelled statements can arrive late, as the results of later statements. This loop consumes them,
+    // so that they do not fail the statements of `force_placeholder`.
     for _ in 0..LATE_ERRORS {
         if try_execute(tx, "ROLLBACK; BEGIN").await?.is_none() {
             break;
@@ -90,7 +95,8 @@ pub(super) async fn replace_unguarded(tx: &DatabaseTransaction) -> Result<(), Db
     force_placeholder(tx).await.map(drop)
 }
 
-/// Begins the placeholder, whether a transaction is open or not. Ends the placeholder again if the driver would not end it.
+/// Rolls back any open transaction, and begins the empty placeholder transaction. If the driver no longer counts `tx`
+/// as open, it would never end the placeholder, so this function ends it.
 async fn force_placeholder(tx: &DatabaseTransaction) -> Result<Placeholder, DbErr> {
     // The ROLLBACK goes separately, because SQLite refuses it outside a transaction.
     try_execute(tx, "ROLLBACK").await?;
@@ -129,8 +135,9 @@ async fn try_execute(tx: &DatabaseTransaction, sql: &str) -> Result<Option<DbErr
 
 /// Returns whether the driver still counts `tx` as open. The placeholder must be open.
 ///
-/// If the driver counts no transaction, it begins and rolls back the nested one with `BEGIN` and `ROLLBACK`. The database
-/// either refuses that `BEGIN`, or ends the placeholder with all its savepoints.
+/// The function begins a nested transaction and rolls it back. If the driver counts `tx` as open, it uses a savepoint,
+/// and the placeholder survives. Otherwise it sends `BEGIN` and `ROLLBACK`. The database then either refuses that
+/// `BEGIN`, or ends the placeholder with all its savepoints.
 async fn driver_counts_as_open(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     let Ok(nested) = tx.begin().await else {
         return Ok(false);

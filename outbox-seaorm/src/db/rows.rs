@@ -54,8 +54,8 @@ impl FromColumn for i64 {
     }
 }
 
-/// Reads a count, clamped to this type. `i32` is tried first, as most counts have that type, and a failed attempt
-/// builds an error.
+/// Reads a count, clamped to the range of `u32`. The column is first read as `i32`, which most counts are, because a
+/// read with the wrong type spends time on creating an error.
 impl FromColumn for u32 {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         let narrow = nullable::<i32>(row, column).map(|count| count.map(i64::from));

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-/// The service of a store. It qualifies the names of consumers, and selects the service's rows.
+/// The service to which a `SeaOrm` value belongs. The scope prefixes the names of consumers with the service's name,
+/// and builds the SQL conditions that select the service's rows.
 ///
-/// A store outside a bus has no service. It uses plain names, and sees all rows.
+/// A `SeaOrm` value that belongs to no `Bus` has no service. It uses names without a prefix, and sees all rows.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServiceScope(Option<Arc<str>>);
 
@@ -23,7 +24,7 @@ impl ServiceScope {
         self.0.as_deref()
     }
 
-    /// Returns the SQL literal for a column `service`.
+    /// Returns the service's name as an SQL literal, or `NULL` if there is no service.
     pub(crate) fn literal(&self) -> String {
         self.name()
             .map_or_else(|| "NULL".to_owned(), |name| format!("'{name}'"))

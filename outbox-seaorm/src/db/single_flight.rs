@@ -18,7 +18,8 @@ pub(crate) type NamedRows = HashMap<String, QueryResult>;
 
 type PendingQuery = BoxFuture<'static, Result<NamedRows, StoreError>>;
 
-/// The latest run of each shared query. At most one run of a query is in flight.
+/// Lets several callers use the result of one query. The map holds the latest run of each such query. At most one run
+/// of a query is in flight.
 #[derive(Default)]
 pub(crate) struct SingleFlight(Mutex<HashMap<SharedQueryKey, QueryRun>>);
 
@@ -50,9 +51,10 @@ struct QueryRun {
 
 /// The run for which a caller waits.
 enum JoinedRun {
-    /// The run has begun late enough, so the caller uses its result.
+    /// The run began after the caller's time `after`, so the caller uses its result.
     Recent(QueryRun),
-    /// The run has begun too early, and is still in flight. The caller waits for its end before it starts another run.
+    /// The run began too early, so its result may be outdated for the caller. The run is still in flight, so the caller
+    /// waits for its end before it starts another run.
     Outdated(QueryRun),
 }
 

@@ -162,9 +162,9 @@ impl ResettingTransaction {
     }
 
     async fn commit(mut self) -> Result<(), DbErr> {
-        // The reset removes the idle limit, so it goes in one message with the COMMIT. Otherwise a process that froze between
-        // the two would keep its locks without a limit. COMMIT comes last, because a server can answer a failed COMMIT with
-        // the success of a later statement. After an error, `drop` rolls back and resets.
+        // The reset removes the time-out for idle transactions, so it goes in one round trip with the COMMIT. Otherwise
+        // a process that froze between the two would keep its locks forever. COMMIT comes last, because a server can
+        // answer a failed COMMIT with the success of a later statement. After an error, `drop` rolls back and resets.
         if let Some(reset) = self.reset {
             self.tx()?
                 .execute_unprepared(&format!("{reset}; COMMIT"))
@@ -180,7 +180,8 @@ impl ResettingTransaction {
 
 impl Drop for ResettingTransaction {
     fn drop(&mut self) {
-        // If neither a reset nor an automatic rollback needs care, SeaORM's own rollback on drop is enough.
+        // SeaORM rolls a dropped transaction back. That is enough unless settings must be reset, or SQLite may already
+        // have rolled the transaction back.
         if let Some(tx) = self.tx.take()
             && let Ok(runtime) = Handle::try_current()
             && (self.reset.is_some() || auto_rollback::is_possible(&tx))

@@ -52,7 +52,7 @@ fn check(name: &str) -> Result<(), NameError> {
 pub(crate) struct Table {
     /// The name without quotes and schema.
     pub(crate) name: String,
-    /// The name without prefix and target.
+    /// The name without the user's prefix and without the suffix of a target, such as `outbox_event`.
     pub(crate) kind: &'static str,
     /// The quoted name, after the quoted schema if the store has one.
     quoted: String,

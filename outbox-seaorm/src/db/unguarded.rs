@@ -18,7 +18,7 @@ use super::{
 /// What has happened in a transaction without a guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionHistory {
-    /// Each statement [was plain](is_plain), and has succeeded.
+    /// Each statement [was plain](is_plain), which means a single query or change of rows, and has succeeded.
     Intact,
     /// A plain statement has failed or was cancelled. The server may have ended the transaction.
     Interrupted,
@@ -70,9 +70,10 @@ async fn probe(tx: &DatabaseTransaction, history: TransactionHistory) -> Result<
 
 /// Fails if the transaction has ended, or if a nested transaction is open.
 ///
-/// sqlx names a savepoint by its depth. This function sets a decoy with the outermost name, and begins `nested`. If no other
-/// nested transaction is open, `nested` gets that name too, and the rollback goes back only to `nested`. Otherwise the
-/// rollback goes back to the decoy and removes `nested`, whose commit then fails.
+/// sqlx names the savepoint of a nested transaction by its depth. This function sets a decoy savepoint with the name
+/// for depth 1, begins `nested`, and rolls back to that name. If no other nested transaction is open, `nested` has that
+/// name too, and the rollback goes back only to `nested`. Otherwise the rollback goes back to the decoy and removes the
+/// savepoint of `nested`, whose commit then fails.
 async fn probe_with_nested(tx: &DatabaseTransaction) -> Result<(), DbErr> {
     let decoy = NestedSavepoint::OUTERMOST;
     tx.execute_unprepared(&format!("SAVEPOINT {decoy}; {SAVEPOINT}"))

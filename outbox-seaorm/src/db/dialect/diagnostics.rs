@@ -4,7 +4,7 @@ use sea_orm::Statement;
 
 use crate::db::tables::{Table, Tables};
 
-/// A session that has waited for a lock for this many seconds is reported.
+/// The health report shows a wait for a lock only after this many seconds.
 pub(super) const WAIT_SECONDS: u32 = 5;
 
 /// The SQL of health checks and warnings.
@@ -20,11 +20,15 @@ pub(crate) trait DiagnosticSql {
         true
     }
 
-    /// Returns the query for the read-only mode and for the longest wait. `None` if the database has no view of its locks.
+    /// Returns the query for two things that can stop outbox's statements: a read-only server, and a long wait for a
+    /// lock. `None` if the database has no view of its locks.
     ///
-    /// The only row has `is_read_only` and `waited`, in microseconds. Unless `waited` is NULL, the row also has
-    /// `description`, `blocks_reads` and `in_application`. The query reads only the server's own views, so that no lock on
-    /// a table delays it.
+    /// The only row has `is_read_only`, and `waited`, which is the length of the wait in microseconds. If no session
+    /// has waited long, `waited` is NULL. Otherwise the row also has a `description` of the wait and two flags.
+    /// `blocks_reads` is set if the lock can delay reads of outbox's tables. `in_application` is set if neither the
+    /// waiting session nor the locked table is outbox's.
+    ///
+    /// The query reads only the server's own views, so that no lock on a table delays it.
     fn obstacles_query(&self, _tables: &Tables) -> Option<String> {
         None
     }

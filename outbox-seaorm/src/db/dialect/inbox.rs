@@ -11,8 +11,8 @@ pub(crate) trait InboxSql {
         Some("ON CONFLICT DO NOTHING")
     }
 
-    /// Returns the clause with which an INSERT skips a row whose `key` exists, if an error is not good enough to report
-    /// that duplicate. `key` lists the columns of a unique index.
+    /// Returns the clause with which an INSERT skips a row whose `key` exists. `key` lists the columns of a unique
+    /// index. With `None`, the INSERT of a duplicate fails, and the caller recognises the duplicate by that error.
     fn skip_duplicate_key(&self, _key: &str) -> Option<String> {
         None
     }
@@ -22,12 +22,14 @@ pub(crate) trait InboxSql {
         None
     }
 
-    /// Returns the hint after the table of the UPDATE that marks inbox rows as finished.
+    /// Returns the index hint for the UPDATE that clears `unfinished` in inbox rows after their handler has returned.
+    /// The hint follows the table's name.
     fn finish_rows_hint(&self) -> &'static str {
         ""
     }
 
-    /// Returns the isolation level of a transaction that several handlers share, if the server's default does not fit.
+    /// Returns the isolation level of a transaction in which several handlers run one after another. `None` keeps the
+    /// server's default.
     fn shared_transaction_isolation(&self) -> Option<IsolationLevel> {
         None
     }
@@ -39,7 +41,7 @@ pub(crate) trait InboxSql {
     }
 }
 
-/// A pair of statements. A `COMMIT` between them fails.
+/// Two statements that enclose a handler's work. A `COMMIT` fails after `block`, until `unblock` has run.
 pub(crate) struct CommitBlocker {
     pub(crate) block: &'static str,
     pub(crate) unblock: &'static str,

@@ -87,7 +87,8 @@ pub(crate) trait Dialect:
     /// Returns a DELETE of the rows whose `id` is in `list`. It uses the primary key, because a scan would wait for
     /// other locked rows.
     ///
-    /// `always` is a true condition on another column. Without one, MySQL scans a small table even if the index is forced.
+    /// `always` is a condition on a column other than `id` that is true for all these rows. Without such a condition,
+    /// MySQL would scan a small table even if the index is forced.
     fn delete_by_ids(&self, table: &Table, list: &str, _always: &str) -> String {
         format!("DELETE FROM {table} WHERE id IN ({list})")
     }
@@ -107,7 +108,8 @@ pub(crate) trait Dialect:
         number.to_owned()
     }
 
-    /// Returns a derived table `r` whose rows come from parameters. Its columns are named `a`, `b`, `c` and so on.
+    /// Returns a derived table `r` for a `FROM` clause, whose rows are sent as bound parameters. Each item of `columns`
+    /// becomes one column. The columns are named `a`, `b`, `c` and so on.
     ///
     /// The SQL is the same for any number of rows, because drivers keep one prepared statement per text.
     fn parameter_rows(&self, columns: &[Items]) -> Fragment;
@@ -128,13 +130,15 @@ pub(crate) trait Dialect:
 
     // ===== Whole statements =====
 
-    /// Returns an INSERT of `rows` rows. Generated numbers follow the order of the rows.
+    /// Returns an INSERT of `rows` rows. If the table generates a key, such as `seq`, the keys ascend in the order of
+    /// the rows.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement;
 
-    /// Returns a DELETE of the `found` rows of `table`, which is the inbox or the attempt log.
+    /// Returns a DELETE of old rows of `table`, which is the inbox or the attempt log. `found` has the keys of the rows
+    /// that an earlier query has found to be old.
     ///
-    /// The statement checks again that `column` is older than `age`. Since a row was found, another process can have
-    /// pruned it, and a consumer can have written it anew.
+    /// The statement checks again that the time in `column` is older than `age`. After the earlier query, another
+    /// process may have deleted a row, and a consumer may have written a new row with the same key.
     fn prune(
         &self,
         table: &Table,
@@ -151,7 +155,7 @@ pub(crate) trait Dialect:
         512
     }
 
-    /// Returns how many of `rows` the next INSERT takes.
+    /// Returns how many rows the next INSERT writes, if `rows` rows remain to be written.
     fn insert_chunk_size(&self, rows: usize) -> usize;
 
     /// Asks the server how many bytes it accepts in one statement. `None` if the limit is far above outbox's statements.

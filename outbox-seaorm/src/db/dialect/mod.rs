@@ -81,13 +81,14 @@ pub(crate) fn of_connection(db: &DatabaseConnection) -> Option<&'static dyn Dial
     }
 }
 
-/// Returns the dialect of a connection or transaction of a store. The store has already refused a connection whose
-/// database is not enabled.
+/// Returns the dialect of a connection or transaction that outbox already uses. The lookup cannot fail, because a
+/// connection to a database without an enabled Cargo feature was refused earlier.
 pub(crate) fn of_usable(connection: &impl ConnectionTrait) -> &'static dyn Dialect {
     of(connection.get_database_backend()).unwrap_or_else(any)
 }
 
-/// Returns any enabled dialect. A store without a usable connection needs one, although all its methods return errors.
+/// Returns any enabled dialect, as a stand-in. A `Db` must have a dialect even if the user's connection cannot be used.
+/// The choice does not matter, because all statements on such a connection fail.
 pub(crate) fn any() -> &'static dyn Dialect {
     #[cfg(feature = "sqlite")]
     return &sqlite::Sqlite;

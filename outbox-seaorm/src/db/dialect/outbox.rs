@@ -43,19 +43,20 @@ pub(crate) trait OutboxSql {
         false
     }
 
-    /// Returns whether a query in the application's transaction can, by default, miss rows that were committed before
-    /// the query.
+    /// Returns whether the default isolation level keeps one snapshot for a whole transaction. A query in the
+    /// application's transaction then misses rows that others have committed since that snapshot.
     fn reads_old_snapshot(&self) -> bool {
         false
     }
 
-    /// Returns the queries that prove a low watermark. `None` if the database does not show its running transactions.
+    /// Returns the queries that prove a *low watermark*: a `seq` at or below which no new row can be committed, so that
+    /// the relay's reads can start above it. `None` if the database does not show its running transactions.
     fn watermark_queries(&self) -> Option<&'static WatermarkQueries> {
         None
     }
 
-    /// Returns a comment for the end of a statement, which makes the database plan anew when a table has grown to
-    /// `rows` rows.
+    /// Returns an SQL comment for the end of a statement on a table that has about `rows` rows. The comment changes as
+    /// the table grows. The database then sees a new statement, and makes a new plan that fits the table's size.
     fn replan_comment(&self, _rows: u64) -> String {
         String::new()
     }
@@ -80,7 +81,8 @@ pub(crate) enum OpenCheck {
     InsertFails,
     /// The statement fails inside a transaction, and succeeds outside.
     FailsInside(&'static str),
-    /// The statement `probe` fails with error 1305 outside a transaction. MariaDB needs no probe, because its INSERT fails.
+    /// The statement `probe` fails with error 1305 outside a transaction. MariaDB needs no probe, because
+    /// `Dialect::fail_outside_transaction` makes the event's INSERT fail there.
     FailsOutside {
         probe: &'static str,
         /// A query that returns a row only on MariaDB.
@@ -92,7 +94,7 @@ pub(crate) enum OpenCheck {
 pub(crate) struct WatermarkQueries {
     /// The query for the last `seq` that was generated. Its parameter is the table's quoted name.
     pub(crate) last_seq: &'static str,
-    /// The query that takes a new transaction id, as `marker`.
+    /// The query that makes the server assign a new transaction id, and returns it as the column `marker`.
     pub(crate) new_transaction_id: &'static str,
     /// The query for the id of the `oldest` running transaction.
     pub(crate) oldest_transaction_id: &'static str,

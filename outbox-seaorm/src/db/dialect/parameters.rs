@@ -41,9 +41,10 @@ pub(crate) fn padded<T>(items: &[T]) -> impl Iterator<Item = &T> + Clone {
         .chain(iter::repeat_n(items.last(), length - items.len()).flatten())
 }
 
-/// Returns how many of `rows` the next INSERT with `VALUES` takes: all up to eight, and otherwise a power of two up to 256.
+/// Returns how many rows the next INSERT with `VALUES` writes, if `rows` rows remain: all of them if they are at most
+/// eight, and otherwise a power of two up to 256.
 ///
-/// Each number of rows is another prepared statement on the application's connection.
+/// The sizes are few, because each size needs another prepared statement on the application's connection.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) fn chunk(rows: usize) -> usize {
     match rows {
@@ -57,13 +58,14 @@ pub(crate) fn chunk(rows: usize) -> usize {
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Gaps {
-    /// The gaps between the excluded runs, as a JSON array of pairs of exclusive bounds. `None` if there is no gap.
+    /// The gaps between the excluded ranges of `seq`, as a JSON array of pairs of exclusive bounds. `None` if there is
+    /// no gap.
     pub(crate) json: Option<String>,
-    /// The number above which no row is excluded.
+    /// The `seq` above which no row is excluded.
     pub(crate) last_excluded: i64,
 }
 
-/// Returns the numbers above `low_watermark` that are in none of the excluded `runs`.
+/// Returns the ranges of `seq` above `low_watermark` that lie outside `runs`, the ranges that the read excludes.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) fn gaps(low_watermark: i64, runs: &SeqRuns) -> Gaps {
     let mut low = low_watermark;

@@ -4,8 +4,11 @@
 //! read the whole table. A transaction can forbid such plans with a local setting, but a statement outside a
 //! transaction needs a setting of its session.
 
-/// Turns sequential scans off. It also turns JIT off, because an unavoidable scan now has so high a cost that it would
-/// start the compiler. The statement saves the earlier values, because a hook of the user may have set them.
+/// Turns sequential scans off for the session.
+///
+/// PostgreSQL then gives an unavoidable scan a huge estimated cost, which would start the slow JIT compiler. So the
+/// statement turns JIT off too. It saves the earlier values for [`RESTORE`], because the user's `after_connect` hook
+/// may have set them.
 pub(super) const SET: &str = "SELECT set_config('outbox.' || name, current_setting(name), false), set_config(name, 'off', false) \
     FROM unnest(ARRAY['enable_seqscan', 'jit']) AS name";
 
@@ -13,9 +16,10 @@ pub(super) const SET: &str = "SELECT set_config('outbox.' || name, current_setti
 pub(super) const RESTORE: &str = "SELECT set_config(name, saved, false) \
     FROM unnest(ARRAY['enable_seqscan', 'jit']) AS name, current_setting('outbox.' || name, true) AS saved WHERE saved <> ''";
 
-/// The condition that the session has the settings of a system transaction: no sequential scans, and READ COMMITTED.
+/// The condition that the session has the settings that outbox gives its own transactions: no sequential scans, and
+/// READ COMMITTED.
 ///
-/// A statement outside a transaction must check the settings. A hook of the user can reset the session, and the server
-/// can have another default isolation level.
+/// A statement outside a transaction relies on the session's settings, and so must check them. A hook of the user's
+/// pool can reset the session, and the server can have another default isolation level.
 pub(crate) const SESSION_FITS: &str = "current_setting('enable_seqscan') = 'off' \
     AND current_setting('transaction_isolation') = 'read committed'";

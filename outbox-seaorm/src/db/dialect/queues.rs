@@ -13,15 +13,16 @@ pub(crate) trait QueueSql {
     /// Returns the statement that locks the only row of the table `stream`, and returns its `columns`.
     fn lock_stream(&self, stream: &Table, columns: &str) -> String;
 
-    /// Returns the condition for the queues that may want one of some subjects. `None` if the caller must compare the
-    /// subjects.
+    /// Returns the condition for the queues whose filters may match at least one of the subjects in the parameter. With
+    /// `None`, the database cannot narrow the queues down, and the caller compares the subjects for each queue.
     ///
     /// The parameter has one subject per line. The condition can match too many queues, but never too few.
     fn may_want_subjects(&self) -> Option<&'static str> {
         None
     }
 
-    /// Returns the columns of the index that finds the claims of a queue by their state and their due time.
+    /// Returns the columns of the index that finds the claims of a queue by their state and their due time. A *claim*
+    /// records a message that a consumer has read from its queue and has not settled.
     fn due_claims_index(&self) -> &'static str {
         "queue, state, due_at"
     }

@@ -129,13 +129,14 @@ pub(crate) struct ColumnType {
     pub(crate) sqlite: &'static str,
 }
 
-/// The statements of one step of a migration. A step can be repeated after a crash at any point.
+/// The statements of one step of a migration. A step must be safe to repeat after a crash at any point.
 #[derive(Default)]
 pub(crate) struct StepSql {
     /// A query that returns a row if the step is done. MySQL and SQLite lack `IF NOT EXISTS` in many statements.
     pub(crate) is_done: Option<String>,
     pub(crate) statements: Vec<String>,
-    /// An alternative to `statements` that does not block writers, and cannot run in a transaction. It can be empty.
+    /// An alternative to `statements` that does not block writers, and cannot run in a transaction. It is empty if the
+    /// step has no such alternative.
     pub(crate) concurrent: Vec<String>,
 }
 

@@ -11,8 +11,8 @@ use crate::db::{error::is_refusal, pool_role::PoolRole, rows::read_all};
 
 /// The SQL for the sessions of one kind of server.
 pub(crate) trait SessionSql: Sync {
-    /// Returns the condition for the session of the only connection of `db`. Returns `None` behind a pooler, where a
-    /// session also serves other clients.
+    /// Returns the SQL condition that finds the session of `db` in the server's list of sessions. `db` must be a pool
+    /// of one connection. Returns `None` behind a pooler, where a session also serves other clients.
     fn find_own_session<'a>(
         &self,
         db: &'a DatabaseConnection,
@@ -30,7 +30,7 @@ pub(crate) trait SessionSql: Sync {
         self.older_than("", age)
     }
 
-    /// Returns the condition for a session that waits for its client.
+    /// Returns the condition for an idle session: one that waits for its client instead of running a statement.
     fn idle(&self) -> &'static str;
 
     /// Returns the conditions for a session that waits for a lock. Each condition gets a separate query, because the
@@ -46,7 +46,7 @@ pub(crate) trait SessionSql: Sync {
     /// although the standby does not have it.
     fn cancel(&self, sessions: &str, role: PoolRole) -> SessionSignal;
 
-    /// Returns the signal that ends the idle ones of `sessions`.
+    /// Returns the signal that ends each of the `sessions` that is idle.
     fn terminate(&self, sessions: &str) -> SessionSignal;
 
     /// Returns the query for the server's limits on connections, with the most specific limit last. Its columns are
@@ -59,22 +59,23 @@ pub(crate) trait SessionSql: Sync {
         None
     }
 
-    /// Returns the statement that prepares a new session of the system's pool.
+    /// Returns the statement that configures a new session of the system's pool, which runs outbox's own statements.
     fn system_settings(&self) -> Option<&'static str> {
         None
     }
 
-    /// Returns the query for the session's limit for idle transactions, as the column `micros`. Zero means no limit.
+    /// Returns the query for the time after which the server ends an idle transaction of this session, as the column
+    /// `micros`. Zero means no limit.
     fn idle_limit_query(&self) -> Option<&'static str> {
         None
     }
 
-    /// Returns the statement that prepares a connection of the other pool for the pool of `role`. `session` is `None`
-    /// behind a pooler.
+    /// Returns the statement that reconfigures a connection when it moves between the handlers' pool and the system's
+    /// pool. `role` is that of the receiving pool. `session` is `None` behind a pooler.
     fn change_role(&self, role: PoolRole, session: Option<&str>) -> String;
 
     /// Returns whether this database's pooler keeps counting a client that has closed its socket while it waited for a
-    /// session.
+    /// session. Closing such a connection frees no place in the pooler.
     fn pooler_counts_closed_clients(&self) -> bool {
         false
     }
@@ -87,7 +88,8 @@ pub(crate) enum TransactionSession {
         statement: String,
         condition: String,
     },
-    /// The transaction runs `query` with [`identify`], and `condition` turns the result into a condition.
+    /// The transaction runs `query` with [`identify`]. The function `condition` turns the result into the SQL condition
+    /// that matches the session.
     Queried {
         query: String,
         condition: fn(SessionIdentity) -> Option<String>,

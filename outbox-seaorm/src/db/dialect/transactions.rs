@@ -16,13 +16,16 @@ pub(crate) trait TransactionSql {
         None
     }
 
-    /// Returns the isolation level that a system transaction requests, if the server's default is not READ COMMITTED.
+    /// Returns the isolation level that outbox's own transactions request when they begin. They need READ COMMITTED.
+    /// `None` if that level is the database's usual default, or the database has no such level.
     fn system_isolation(&self) -> Option<IsolationLevel> {
         None
     }
 
-    /// Returns the statements that begin a system transaction again at READ COMMITTED. They run if the transaction's
-    /// settings have returned no row, which shows that the server has another default.
+    /// Returns the statements that roll back one of outbox's own transactions, and begin it again at READ COMMITTED.
+    ///
+    /// They run if the server is configured with another default isolation level. The caller detects that right after
+    /// `BEGIN`: the statement from [`transaction_settings`](Self::transaction_settings) then returns no row.
     fn restart_at_read_committed(&self) -> Option<&'static str> {
         None
     }
@@ -46,19 +49,21 @@ pub(crate) trait TransactionSql {
         None
     }
 
-    /// Returns the statement that turns autocommit on, if the guard of a handler's transaction turns autocommit off on
-    /// outbox's own connections.
+    /// Returns the statement that turns autocommit on again. `None` unless the statement from [`guard`](Self::guard)
+    /// turns autocommit off on outbox's own connections.
     fn enable_autocommit(&self) -> Option<&'static str> {
         None
     }
 
-    /// Returns the statement that sets the [guard](crate::db::guard) of a transaction, right after `BEGIN`.
+    /// Returns the statement that sets the [guard](crate::db::guard) of a transaction, right after `BEGIN`. The guard
+    /// is a savepoint. Its release before `COMMIT` fails if the transaction has ended early.
     fn guard(&self, _owner: ConnectionOwner) -> &'static str {
         "SAVEPOINT outbox_guard"
     }
 
-    /// Returns the settings of a system transaction, which run right after `BEGIN`. With these settings, the server ends
-    /// the transaction if its client sends nothing for as long as `idle`.
+    /// Returns the statement that configures one of outbox's own transactions, right after `BEGIN`. The server then
+    /// ends the transaction if its client sends nothing for as long as `idle`, so that a frozen process loses its
+    /// locks.
     ///
     /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
     fn transaction_settings(&self, idle: Duration, durability: Durability) -> Option<String>;
@@ -66,8 +71,8 @@ pub(crate) trait TransactionSql {
     /// Returns the statement after which the server ends a handler's transaction if its client sends nothing for as long
     /// as `idle`.
     ///
-    /// If the session has a shorter limit, that limit stays. The statement is cheaper if the caller knows the session's
-    /// limit.
+    /// If the session already has a shorter idle time-out, that time-out stays. `session_limit` is the session's
+    /// time-out, if the caller knows it. The statement is then cheaper, because the server need not compare the two.
     fn limit_idle(&self, _idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
         None
     }

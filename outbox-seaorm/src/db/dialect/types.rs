@@ -13,7 +13,7 @@ pub(crate) struct Types {
     pub(crate) name: &'static str,
     /// A name of up to 255 characters, compared by bytes.
     pub(crate) long_name: &'static str,
-    /// A state or a reason: up to 32 ASCII characters.
+    /// A short keyword, such as the state of a row or the reason for a failure: up to 32 ASCII characters.
     pub(crate) state: &'static str,
     pub(crate) message_id: &'static str,
     pub(crate) event_type: &'static str,

@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const WINDOW: Duration = Duration::from_secs(1);
-/// Demand is lasting when callers have waited for this much of one window.
+/// Demand is lasting when callers have waited for a connection for this much time within one [`WINDOW`].
 const LASTING: Duration = Duration::from_millis(100);
-/// Each wait counts for at least this time, because many short waits raise the latency of a steady flow.
+/// Each wait counts for at least this time. Many very short waits then also make the pool grow, because they raise the
+/// latency under a steady load.
 const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 
 /// Measures for how long at least one caller has waited for a connection.

@@ -1,7 +1,8 @@
 //! Reads the limit for idle transactions that a session has before outbox sets one.
 //!
-//! A handler's transaction sets a limit, and must not raise the session's. If outbox knows the session's limit, the
-//! transaction needs no query that compares the two. The server would plan that query anew for each message.
+//! The limit is the time after which the server ends an idle transaction. A handler's transaction sets its own limit,
+//! but must keep the session's if that is shorter. If outbox knows the session's limit, it can compare the two itself.
+//! Otherwise a query must compare them, which the server would plan anew for each message.
 
 use std::time::Duration;
 

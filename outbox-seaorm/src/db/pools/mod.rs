@@ -8,7 +8,7 @@
 //! | the system's pool | outbox's own statements |
 //! | the [monitor] | the detection of outages, the cancellation of statements, and notifications |
 //!
-//! In the mode *shared*, the user's pool does all of this work.
+//! In the mode *shared*, which `share_connections` in the builder turns on, the user's pool does all of this work.
 
 mod demand;
 mod idle_limit;
@@ -54,13 +54,14 @@ use super::{code::Staleness, dialect::Dialect, error::find_code, upstream::sqlx_
 
 /// The user's connections, the monitor, and one pool per [`PoolRole`].
 pub(crate) struct Pools {
-    /// Several runtimes can share the pools. This id keeps their connections from being counted twice.
+    /// The id of these pools in the table `outbox_process`. Several runtimes can use the same pools, and each has a row
+    /// there. The id keeps the check of connection limits from counting the pools once per runtime.
     pub(crate) id: Uuid,
     user: DatabaseConnection,
     limits: PoolLimits,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) watchdog: Arc<Watchdog>,
-    /// The monitor's epoch at the last [`ping`](Self::ping), or zero before the first one.
+    /// How often the monitor had connected at the last [`ping`](Self::ping), or zero before the first one.
     epoch: AtomicU64,
     /// The pools for a database server, by role. They start at their first use, because they need a tokio runtime.
     pools: OnceLock<[Arc<ConnectionPool>; 2]>,
@@ -70,7 +71,7 @@ pub(crate) struct Pools {
     writer: Option<tokio::sync::Mutex<()>>,
     /// The time at which a handler last queued for `writer`.
     handlers_queued_at: Mutex<Option<Instant>>,
-    /// In the mode *shared*, this flag makes the next `acquire` close the idle connections of the user's pool.
+    /// If all statements run on the user's pool, this flag makes the next `acquire` close that pool's idle connections.
     user_pool_is_stale: AtomicBool,
     /// The time at which the connections were last replaced because they could not write.
     failed_over_at: Mutex<Option<Instant>>,
@@ -112,7 +113,7 @@ impl Pools {
         dialect: &'static dyn Dialect,
         mut limits: PoolLimits,
     ) -> Self {
-        // A connection of ours would not see the user's private database.
+        // A private SQLite database in memory is visible only to the user's connection, so outbox must use that one.
         limits.shared |= sqlx_pool::is_private_memory(&user);
         let writer = sqlx_pool::is_sqlite(&user).then(tokio::sync::Mutex::default);
         let monitor = Arc::new(Monitor::new(user.clone(), dialect, &limits));
@@ -142,7 +143,11 @@ impl Pools {
         self.monitor.dialect
     }
 
-    /// Returns whether all statements run on the user's pool.
+    /// Returns whether outbox runs all statements on the user's pool, and opens no connections. This is the mode
+    /// *shared*.
+    ///
+    /// [`shares_sessions`](Self::shares_sessions) is a different test: it is also `true` if outbox's own connections
+    /// lead to a pooler.
     pub(crate) const fn shared(&self) -> bool {
         self.limits.shared
     }
@@ -200,7 +205,11 @@ impl Pools {
         self.monitor.is_pooled()
     }
 
-    /// Returns whether outbox's sessions on the server also serve other clients.
+    /// Returns whether the server sessions that run outbox's statements also serve other clients. Outbox then cannot
+    /// give a session lasting settings, or rely on a session's id to cancel a statement.
+    ///
+    /// That is the case if outbox uses the user's pool ([`shared`](Self::shared)), and also if its own connections lead
+    /// to a pooler such as PgBouncer. It is never the case on SQLite, which has no sessions.
     pub(crate) fn shares_sessions(&self) -> bool {
         !self.is_embedded() && (self.limits.shared || self.is_pooled())
     }
@@ -213,10 +222,11 @@ impl Pools {
         self.pool(PoolRole::Handlers)?.session_idle_limit()
     }
 
-    /// Returns the statement with which a transaction on a shared session limits its own waits for locks.
+    /// Returns the statement with which a transaction limits its own waits for locks. `None` unless outbox's sessions
+    /// [also serve other clients](Self::shares_sessions), and the database has such a statement.
     ///
-    /// The monitor cannot be relied on there. If waiting transactions held all sessions, the monitor would get no session
-    /// from which to cancel them.
+    /// Usually the monitor's connection cancels a statement that waits too long. But the monitor then needs a session
+    /// from the same pool or pooler, and would get none if waiting transactions held them all.
     pub(crate) fn lock_timeout(&self) -> Option<String> {
         if !self.shares_sessions() {
             return None;
@@ -226,8 +236,9 @@ impl Pools {
             .default_lock_timeout(self.limits.statement_timeout)
     }
 
-    /// Returns the [tag](watchdog) for a statement on outbox's connections. The tag is empty if outbox has its own
-    /// sessions, because the pools then know which session to cancel.
+    /// Returns the [tag](watchdog) for a statement on outbox's connections: an SQL comment by which the watchdog finds
+    /// an overdue statement. The tag is empty if outbox has its own sessions, because the pools then know which to
+    /// cancel.
     pub(crate) fn tag(&self) -> &str {
         if self.shares_sessions() {
             &self.watchdog.tag
@@ -251,8 +262,8 @@ impl Pools {
         statement
     }
 
-    /// Returns a connection of the handlers for a statement of the system, if the system's pool is exhausted and handlers
-    /// use less than half of their pool.
+    /// Borrows a connection from the handlers' pool for one of outbox's own statements. Returns `None` unless all
+    /// connections of the system's pool are in use, and handlers use less than half of theirs.
     ///
     /// On MySQL, the connection may have autocommit off.
     pub(crate) async fn overflow(&self) -> Option<DatabaseConnection> {
@@ -266,8 +277,11 @@ impl Pools {
         self.acquire(PoolRole::Handlers).await.ok()
     }
 
-    /// Checks that the database responds to the monitor, and returns the monitor's epoch. If the server has no room for the
-    /// monitor's connection, a response to the system's pool is enough.
+    /// Checks that the database responds on the monitor's connection. If the server has no room for that connection, a
+    /// response to the system's pool is enough.
+    ///
+    /// Returns the monitor's *epoch*, which counts its connects. If the epoch differs between two calls, the database
+    /// may have been unavailable in between.
     pub(crate) async fn ping(&self, limit: Duration) -> Result<u64, DbErr> {
         if let Err(error) = self.monitor.query(limit, "SELECT 1 LIMIT 0").await {
             // A full PostgreSQL server shows only as a time-out, because sqlx keeps trying to connect.
@@ -293,7 +307,8 @@ impl Pools {
         matches!(timeout(limit, Box::pin(ping)).await, Ok(Ok(())))
     }
 
-    /// Returns how many connections handlers can have at the same time. In the mode *shared*, they get half of the user's pool.
+    /// Returns how many connections handlers can have at the same time. If outbox runs all statements on the user's
+    /// pool, handlers get half of that pool.
     pub(crate) fn handler_budget(&self) -> u32 {
         if self.limits.shared {
             (sqlx_pool::state(&self.user).max / 2).max(1)
@@ -340,9 +355,10 @@ impl Pools {
         }
     }
 
-    /// Returns whether the next handler must queue behind SQLite's other writers, and starts a new time slice if so.
+    /// Returns whether the next handler must wait in the queue for SQLite's write lock, [`writer`](Self::writer()).
     ///
-    /// A change of the writer takes a millisecond or more, so handlers skip the queue for the rest of a time slice.
+    /// Passing the lock to another writer takes a millisecond or more. So only one handler per `TIME_SLICE` queues,
+    /// which gives the other writers their turn. The remaining handlers skip the queue.
     pub(crate) fn handlers_must_queue(&self) -> bool {
         const TIME_SLICE: Duration = Duration::from_millis(100);
         let mut queued_at = self.handlers_queued_at.lock();
@@ -353,7 +369,10 @@ impl Pools {
         slice_is_over
     }
 
-    /// Waits for `work` for the statement time-out plus `extra_time`, and returns `None` after that time.
+    /// Waits for `work`, and returns its output. Returns `None` if `work` has not ended within the time limit.
+    ///
+    /// The limit is the configured statement time-out plus `extra_time`. So `Duration::ZERO` allows exactly the
+    /// statement time-out. A caller passes more if `work` also waits for something else, such as a free connection.
     ///
     /// On SQLite, the wait has no limit, because there is no network that could lose an answer.
     pub(crate) async fn bounded<T>(
@@ -368,7 +387,8 @@ impl Pools {
         self.within(limit, pin!(work)).await
     }
 
-    /// Limits work that will outlive a cancelled caller to `limit`, or by default to the statement time-out.
+    /// Adds a time limit to `work` that keeps running after its caller is cancelled, such as a COMMIT. `limit` is the
+    /// whole limit. With `None`, the statement time-out applies.
     ///
     /// After that time the work is dropped, which lets the pool end its statement. The pools for SQLite and the user's pool
     /// cannot end a statement, so there the work has no limit.
@@ -392,14 +412,18 @@ impl Pools {
         })
     }
 
-    /// Returns a guard that alerts the watchdog if the caller is cancelled during a tagged statement. Only the mode
-    /// *shared* needs the guard, because outbox's own pools notice an abandoned statement when its connection returns.
+    /// Returns a drop guard for the time in which a statement runs. If the caller is cancelled meanwhile, the guard
+    /// tells the [watchdog](Watchdog) to look for the abandoned statement.
+    ///
+    /// The guard is active only if outbox runs its statements on the user's pool. Outbox's own pools notice an
+    /// abandoned statement when its connection returns.
     pub(crate) fn watch_on_drop(&self) -> WatchOnDrop<'_> {
         let is_needed = self.limits.shared && !self.is_embedded();
         WatchOnDrop(is_needed.then_some(&self.watchdog))
     }
 
-    /// Waits for `work` for at most `limit`. After a time-out, tells the watchdog and the pools.
+    /// Waits for `work` for at most `limit`. After a time-out, it makes the watchdog look for the abandoned statement,
+    /// and keeps the pools from reusing the connections that the work may have used.
     async fn within<T>(
         &self,
         limit: Duration,

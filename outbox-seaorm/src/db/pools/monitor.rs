@@ -40,7 +40,8 @@ pub(crate) struct Monitor {
     shared: bool,
     /// This is `true` if the newest connection of the pools leads to a pooler.
     pub(super) pooled: AtomicBool,
-    /// The time of the failure after which no query has got an answer. The lock also lets only one query run at a time.
+    /// The time at which a query failed without an answer. It is `None` if a later query got an answer. The lock also
+    /// lets only one query run at a time.
     silent_since: tokio::sync::Mutex<Option<Instant>>,
     /// A pool with the monitor's one connection. It is created when a query needs it.
     pool: Mutex<Option<DatabaseConnection>>,
@@ -58,7 +59,7 @@ pub(crate) struct Monitor {
 pub(crate) struct MonitorListener {
     /// This is `None` after the connection has failed.
     pub(crate) connection: tokio::sync::Mutex<Option<sqlx::postgres::PgListener>>,
-    /// A query uses this signal to make `receive` unlock the connection.
+    /// A query uses this signal to make `receive` unlock `connection`, so that the query can run on it.
     wanted: tokio::sync::Notify,
 }
 
@@ -136,7 +137,8 @@ impl Monitor {
         let mut silent_since = tokio::time::timeout(timeout, self.silent_since.lock())
             .await
             .or(Err(TIMED_OUT))?;
-        // The future outlives its time-out, so that `disconnect` closes the pool before the connection returns to it.
+        // The future is pinned here, so that a time-out does not drop it. `disconnect` below then closes the pool
+        // before the connection returns to it. An open pool would keep the socket until the answer arrives.
         let mut querying = pin!(self.run_query(timeout, sql));
         let answer = tokio::time::timeout(timeout, &mut querying)
             .await
@@ -184,7 +186,8 @@ impl Monitor {
         self.pooled.load(Ordering::Relaxed)
     }
 
-    /// Advances the epoch, and returns the new one. While the monitor has no connection, an outage can pass unseen.
+    /// Advances the [`epoch`](Self::epoch) as a reconnect would, and returns the new value. Call this while the monitor
+    /// has no connection: it would not see an outage then, so its callers must assume one.
     pub(super) fn assume_outage(&self) -> u64 {
         self.connects.fetch_add(1, Ordering::AcqRel) + 1
     }
@@ -269,8 +272,8 @@ impl Monitor {
     }
 }
 
-/// Returns the options of a pool that counts its connects. Its connection has no time limit, so that the count rises only
-/// after a failure.
+/// Returns the options of a pool that counts its connects in `connects`. The pool never closes its connection for being
+/// old or idle, so that the count rises only after a failure.
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 fn pool_options<DB: sqlx::Database>(
     timeout: Duration,

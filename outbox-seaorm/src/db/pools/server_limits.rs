@@ -9,7 +9,7 @@ use crate::db::error::{Code, code};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns whether nine tenths of a limit are in use.
+/// Returns whether nine tenths of the connections that one of the server's limits allows are open.
 ///
 /// Returns `false` behind a pooler, whose size is unknown. Also returns `false` if the monitor has never connected, so
 /// that this check opens no further connection.

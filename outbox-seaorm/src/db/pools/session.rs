@@ -84,7 +84,8 @@ impl SessionFilter {
         Ok(false)
     }
 
-    /// Cancels the statements of the sessions, except those that may be committing. `role` says whose work they run.
+    /// Cancels the statements of the sessions, except those that may be committing. `role` says whether the sessions
+    /// run handlers or outbox's own statements.
     pub(super) async fn cancel(&self, monitor: &Monitor, role: PoolRole) -> Result<(), DbErr> {
         let signal = monitor.session_sql()?.cancel(&self.0, role);
         self.send(monitor, &signal).await

@@ -78,7 +78,8 @@ impl Watchdog {
 
     async fn cancel_overdue(&self) -> Result<(), DbErr> {
         let overdue = SessionFilter::older_than(&self.monitor, &self.tag, self.statement_timeout)?;
-        // A tagged statement is outbox's own, so it can be a write outside a transaction, as on the system's connections.
+        // A tagged statement is outbox's own, so it can be a write outside a transaction, which commits as it ends. The
+        // role `System` selects the cautious rule that does not interrupt such a commit.
         overdue.cancel(&self.monitor, PoolRole::System).await
     }
 }

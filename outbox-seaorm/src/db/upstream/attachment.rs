@@ -34,7 +34,8 @@ impl Attachment {
         });
     }
 
-    /// Fails if the value was dropped. Call this method while a transaction is open, after its connection was dropped.
+    /// Fails if the value was dropped. Call this method while a transaction is open, after the `DatabaseConnection`
+    /// that began it was dropped. The value must then still be alive.
     ///
     /// Without this check, a SeaORM that drops the callback early would make the pools take a running transaction for an
     /// abandoned one, and cancel its statements.

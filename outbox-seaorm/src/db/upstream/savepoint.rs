@@ -15,8 +15,8 @@ pub(crate) struct NestedSavepoint {
 impl NestedSavepoint {
     /// The savepoint of a nested transaction that lies inside no other nested one.
     pub(crate) const OUTERMOST: Self = Self { depth: 1 };
-    /// The statement that goes back to [`OUTERMOST`](Self::OUTERMOST). It is a constant, because each commit on SQLite
-    /// runs it.
+    /// The statement that goes back to [`OUTERMOST`](Self::OUTERMOST). Each commit on SQLite runs the statement, so it
+    /// is a constant instead of being formatted each time.
     pub(crate) const ROLL_BACK_TO_OUTERMOST: &str = "ROLLBACK TO SAVEPOINT _sqlx_savepoint_1";
 }
 

@@ -75,8 +75,11 @@ pub(crate) fn returned(db: &DatabaseConnection) -> BoxFuture<'_, ()> {
     with_pool!(db, pool => wait_until_returned(pool).boxed(), async {}.boxed())
 }
 
-/// sqlx has no event for a connection that returns. But it wakes a task that waits in `acquire`, so this function queues
-/// such a request. It drops the request when it is woken, because taking and returning the connection costs a round trip.
+/// Waits until the only connection of `pool` is idle or closed.
+///
+/// sqlx has no event for a connection that returns, but it wakes a task that waits in `acquire`. So this function
+/// starts an `acquire`, and drops it unfinished when the task is woken. Taking and returning the connection would cost
+/// a round trip.
 async fn wait_until_returned<DB: sqlx::Database>(pool: &sqlx::Pool<DB>) {
     while pool.size() > 0 && pool.num_idle() == 0 && !pool.is_closed() {
         let mut request = pin!(pool.acquire());
@@ -141,8 +144,8 @@ fn options<DB: sqlx::Database>(
         .clone()
         .max_connections(size)
         .min_connections(0)
-        // Either time-out starts a task in sqlx. In sqlx 0.9.0, that task can loop forever on a busy pool, and block a
-        // thread of tokio.
+        // The next two time-outs are off, because either one would start a background task in sqlx. In sqlx 0.9.0, that
+        // task can loop forever on a busy pool, and block a thread of tokio.
         .idle_timeout(None)
         .max_lifetime(None)
         .test_before_acquire(false);

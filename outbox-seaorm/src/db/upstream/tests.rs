@@ -20,7 +20,8 @@ use tokio::{sync::Notify, time::timeout};
 
 use super::{Attachment, NestedSavepoint, sqlx_pool};
 
-/// This is shorter than sqlx's `acquire_timeout`, whose timer would also wake a waiter.
+/// How long a test waits to be woken. It must be shorter than sqlx's `acquire_timeout`, whose timer would also wake the
+/// waiter, and so hide a missing wake-up.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn shared_memory() -> SqliteConnectOptions {

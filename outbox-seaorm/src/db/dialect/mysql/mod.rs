@@ -83,12 +83,13 @@ impl Dialect for MySql {
         schema.map_or_else(|| "DATABASE()".to_owned(), |schema| format!("'{schema}'"))
     }
 
-    /// If the statistics say that a table is empty, MySQL would scan the table, and so read all its deleted rows.
+    /// Without the hint, MySQL would scan a table that its statistics show as empty. Such a scan is slow, because it
+    /// visits all deleted rows that InnoDB has not purged yet.
     fn by_primary_key(&self) -> &'static str {
         " FORCE INDEX (PRIMARY)"
     }
 
-    /// The planner can prefer a scan when the statistics say that the table is empty, or that its rows have few values.
+    /// Without the hint, MySQL can scan the table if its statistics show no rows, or few distinct values in the index.
     fn by_index(&self, table: &Table, suffix: &str) -> String {
         format!(" FORCE INDEX (`{}_{suffix}`)", table.name)
     }
@@ -97,10 +98,11 @@ impl Dialect for MySql {
         "SIGNED"
     }
 
-    /// MariaDB ends a transaction at a deadlock, and then commits each statement separately. An event would be published
-    /// although its transaction was rolled back. So outside a transaction, the expression overflows, which is error 1690.
+    /// MariaDB rolls a transaction back at a deadlock, and then commits each later statement separately. A later INSERT
+    /// would thus publish an event of a transaction that was rolled back. To prevent that, the expression computes
+    /// `~0 + 1` outside a transaction. The overflow fails the statement with error 1690.
     ///
-    /// MySQL lacks `@@in_transaction`, and takes the text in `/*M! */` for a comment.
+    /// Only MariaDB runs the text in `/*M! */`. MySQL, which lacks `@@in_transaction`, sees only `number`.
     fn fail_outside_transaction(&self, number: &str) -> String {
         format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
     }
@@ -132,7 +134,9 @@ impl Dialect for MySql {
         "STRAIGHT_JOIN"
     }
 
-    /// With `VALUES`, the server knows the number of rows, and gives them consecutive numbers in their order.
+    /// The statement lists the rows with `VALUES`, instead of selecting them from a JSON parameter. The server then
+    /// knows in advance how many rows there are, and gives them consecutive `AUTO_INCREMENT` keys in the order of the
+    /// list. With `INSERT .. SELECT`, the keys could have gaps.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
         let insert = insert_values(table, columns, rows);
         statement(insert.sql, insert.values)

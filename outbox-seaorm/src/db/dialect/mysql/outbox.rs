@@ -33,7 +33,7 @@ impl OutboxSql for MySql {
         statement(sql, values)
     }
 
-    /// A deadlock ends the transaction, and each later statement commits separately.
+    /// A check is needed, because a deadlock ends the transaction, and each later statement would commit separately.
     fn open_check(&self) -> OpenCheck {
         OpenCheck::FailsOutside {
             // Outside a transaction, a savepoint ends with its statement, so the `RELEASE` does not find it.

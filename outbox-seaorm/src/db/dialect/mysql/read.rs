@@ -6,13 +6,14 @@ use sea_orm::{Statement, Value};
 use super::super::{outbox::MESSAGE, parameters::gaps, statement::mysql as statement};
 use crate::db::tables::Table;
 
-/// Returns the query for the rows in the gaps between the excluded runs, and after the last run.
+/// Returns the query for the next rows that `query` does not exclude. `query.exclude` consists of *runs*: ranges of
+/// consecutive `seq`. The query reads the gaps between the runs, and the rows after the last run.
 ///
-/// The gaps are one JSON parameter, and are looked up one by one. With one condition per run, the time would grow with the
-/// square of their number: on MariaDB 10.11, 2,000 runs took 1.6 s instead of 50 ms.
+/// The gaps are one JSON parameter, and are looked up one by one. With one `WHERE` condition per run, the time would
+/// grow with the square of the number of runs: on MariaDB 10.11, 2,000 runs took 1.6 s instead of 50 ms.
 ///
-/// The running sum for `max_bytes` reads only numbers and sizes. The payloads are joined afterwards, so they are never
-/// sorted.
+/// The running sum for `max_bytes` reads only each row's `seq` and `payload_size`. The payloads are joined afterwards,
+/// so they are never sorted.
 pub(super) fn read(table: &Table, query: &ReadQuery, occurred_at: &str) -> Statement {
     let gaps = gaps(query.low_watermark, &query.exclude);
     let limit = i64::from(query.limit);

@@ -30,7 +30,8 @@ const TYPES: Types = Types {
     message_id: "BINARY(16) NOT NULL",
     event_type: "VARCHAR(255)",
     subject: "VARCHAR(1024) CHARACTER SET ascii COLLATE ascii_bin",
-    // A key is binary, because the text collations that MySQL and MariaDB share ignore trailing blanks.
+    // An ordering key is binary, because the text collations that both MySQL and MariaDB have ignore trailing blanks.
+    // The keys "a" and "a " would be equal.
     key: "VARBINARY(255)",
     headers: "MEDIUMTEXT",
     // The size has its own column, because InnoDB keeps long payloads on separate pages, and would read those pages for
@@ -50,7 +51,7 @@ impl SchemaSql for MySql {
         }
     }
 
-    /// MySQL has no `CREATE INDEX IF NOT EXISTS`, so a separate statement could not be repeated.
+    /// MySQL has no `CREATE INDEX IF NOT EXISTS`. A separate `CREATE INDEX` would fail when a migration is repeated.
     fn index_placement(&self) -> IndexPlacement {
         IndexPlacement::InCreateTable
     }

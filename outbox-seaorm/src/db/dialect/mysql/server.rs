@@ -7,13 +7,15 @@ use crate::db::tables::Tables;
 
 /// How long to wait for another process's migration.
 const LOCK_SECONDS: i64 = 60;
-/// The statement that saves the session's limit for the wait for a table's lock, and sets MySQL's shortest one.
+/// The statement that saves the session's `lock_wait_timeout`, and lowers it to MySQL's minimum of one second. A
+/// migration that waits for a table's lock blocks the table's writers, so the wait must be short.
 const LIMIT_WAIT: &str =
     "SET @outbox_lock_wait = @@SESSION.lock_wait_timeout, SESSION lock_wait_timeout = 1";
 const RESET_WAIT: &str =
     "SET SESSION lock_wait_timeout = CAST(@outbox_lock_wait AS UNSIGNED), @outbox_lock_wait = NULL";
 
-/// Takes the lock of migrations. The lock belongs to the session, because each DDL statement commits the transaction.
+/// Takes the lock that lets only one migration run at a time. The lock belongs to the session. A lock of the
+/// transaction would end too early, because each DDL statement commits the transaction.
 pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
     let sql = "SELECT COALESCE(GET_LOCK(LEFT(CONCAT('outbox ', COALESCE(?, DATABASE()), ' ', ?), 64), ?), 0) AS locked";
     let values = vec![

@@ -32,7 +32,8 @@ impl SessionSql for MySqlSessions {
         db: &'a DatabaseConnection,
     ) -> BoxFuture<'a, Result<Option<String>, DbErr>> {
         Box::pin(async move {
-            // The session takes a named lock, because a proxy gives a session with such a lock to no other client.
+            // The session takes a named lock, because a proxy gives a session with such a lock to no other client. The
+            // lock's random name also identifies the session. Here, `stamp` is 1 if the session has got the lock.
             let lock = format!("'outbox {}'", Uuid::new_v4().as_u64_pair().0);
             let sql = format!("SELECT {ID} AS id, CAST(GET_LOCK({lock}, 0) AS SIGNED) AS stamp");
             Ok(match identify(db, sql).await? {
@@ -64,7 +65,8 @@ impl SessionSql for MySqlSessions {
         IDLE
     }
 
-    /// The server shows a wait for a row only to users with the privilege `PROCESS`.
+    /// The first condition finds waits for tables, and the second finds waits for rows. The server allows the second
+    /// only to users with the privilege `PROCESS`.
     fn lock_waits(&self) -> &'static [&'static str] {
         &[
             "(state LIKE 'Waiting for%lock' OR state LIKE 'Waiting for table%')",
@@ -97,7 +99,8 @@ impl SessionSql for MySqlSessions {
         CONNECTION_LIMITS
     }
 
-    /// The guard of a handler's transaction has turned autocommit off, and the system's statements need it.
+    /// A connection from the handlers' pool can have autocommit off, because `TransactionSql::guard` turns it off.
+    /// Outbox's own statements outside a transaction would then never be committed.
     fn change_role(&self, _role: PoolRole, _session: Option<&str>) -> String {
         ENABLE_AUTOCOMMIT.to_owned()
     }

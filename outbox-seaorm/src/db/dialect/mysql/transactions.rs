@@ -20,7 +20,8 @@ impl TransactionSql for MySql {
     }
 
     /// If a statement is cancelled while it is prepared, sqlx 0.9 takes the description of its parameters for the next
-    /// result, and waits forever for the end of that result. An error ends any result.
+    /// result, and waits forever for the end of that result. An error packet ends any result, so this statement fails
+    /// on purpose: its savepoint does not exist.
     fn resynchronizing_statement(&self) -> Option<&'static str> {
         Some("RELEASE SAVEPOINT outbox_none")
     }
@@ -42,12 +43,14 @@ impl TransactionSql for MySql {
         self.limit_idle(idle, None)
     }
 
-    /// MySQL has no limit for idle transactions, only one for idle sessions.
+    /// MySQL has no time-out for idle transactions, so the statement lowers `wait_timeout`, the time-out for idle
+    /// sessions. It saves the earlier value in `@outbox_wait_timeout`, from which `reset_settings` restores it.
     fn limit_idle(&self, idle: Duration, _session_limit: Option<Duration>) -> Option<String> {
         /// The largest `wait_timeout` on every system.
         const LONGEST: u64 = 2_147_483;
 
-        // A variable that is not set is a text, and MySQL's `LEAST` would then compare texts.
+        // The cast is needed, because a user variable that is not set has a text type. `LEAST` would then compare texts
+        // instead of numbers.
         let usual = "CAST(COALESCE(@outbox_wait_timeout, @@SESSION.wait_timeout) AS UNSIGNED)";
         let seconds = idle.as_millis().div_ceil(1000).clamp(1, LONGEST.into());
         Some(format!(

@@ -44,7 +44,8 @@ impl DiagnosticSql for Postgres {
         vec![REACHED_LIMIT.to_owned(), missing_privilege(tables)]
     }
 
-    /// The UPDATE skips a row that the process has locked for its heartbeat, and its commit does not wait for a standby.
+    /// The probe must not wait. So the UPDATE skips the row if the process has locked it to write a heartbeat, and the
+    /// commit does not wait for a standby server.
     fn write_probe(&self, table: &Table) -> String {
         format!(
             "UPDATE {table} SET status = status WHERE id IN (SELECT id FROM {table} WHERE id = ? FOR UPDATE SKIP LOCKED) \

@@ -8,7 +8,7 @@ use super::{
 };
 
 impl InboxSql for Postgres {
-    /// PostgreSQL would write the error of each duplicate to its log.
+    /// Without the clause, each duplicate would be an error, which PostgreSQL writes to its log.
     fn skip_duplicate_key(&self, key: &str) -> Option<String> {
         Some(format!("ON CONFLICT ({key}) DO NOTHING"))
     }

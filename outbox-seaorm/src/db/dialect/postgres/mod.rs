@@ -1,6 +1,6 @@
 //! Implements the dialect of PostgreSQL 14 or newer.
 //!
-//! Rows of parameters are arrays, which keep a statement's text the same for any number of rows.
+//! A statement for several rows gets one array parameter per column. Its text is then the same for any number of rows.
 
 mod array;
 mod connections;
@@ -86,8 +86,9 @@ impl Dialect for Postgres {
         "JOIN"
     }
 
-    /// The statement calls `pg_current_xact_id()` before it takes the first number from the sequence. So each
-    /// transaction that has a number also has an id. The proof of a low watermark relies on that order.
+    /// The statement calls `pg_current_xact_id()`, which gives the transaction an id, before it generates the first
+    /// `seq`. So a transaction that has taken a `seq` always has an id. `outbox::low_watermark` relies on this: it uses
+    /// the ids to tell when all transactions that could still commit a low `seq` have ended.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
         let mut unused_letters = names();
         let mut expressions = Vec::new();
@@ -126,7 +127,7 @@ impl Dialect for Postgres {
         portable(DbBackend::Postgres, &sql, values)
     }
 
-    /// Several processes prune side by side, so rows that another one has locked are skipped.
+    /// Several processes can prune at the same time, so the statement skips rows that another transaction has locked.
     fn prune(
         &self,
         table: &Table,

@@ -22,8 +22,8 @@ const WATERMARK_QUERIES: WatermarkQueries = WatermarkQueries {
 };
 
 impl OutboxSql for Postgres {
-    /// `RETURNING seq` would fail for a role that may only insert. Applications with row-level security switch to such
-    /// roles.
+    /// The expression reads the sequence instead of the row. A plain `RETURNING seq` needs the privilege `SELECT`, and
+    /// would fail for a role that may only insert. Applications with row-level security switch to such roles.
     fn inserted_seq(&self, table: &Table) -> Option<String> {
         let table = literal::text(DbBackend::Postgres, &table.to_string());
         Some(format!(
@@ -43,7 +43,8 @@ impl OutboxSql for Postgres {
     fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement {
         let numbers: Vec<i64> = rows.iter().map(|row| row.seq).collect();
         let ids = rows.iter().map(|row| row.message_id).collect();
-        // Without the range, PostgreSQL reads all deleted rows if its statistics say that the table is empty.
+        // The range of `seq` lets PostgreSQL use the index. Without the range, it would scan a table that its
+        // statistics show as empty, and visit all deleted rows that vacuum has not removed yet.
         let range =
             [numbers.iter().min(), numbers.iter().max()].map(|seq| Value::from(seq.copied()));
         let Fragment {
@@ -70,8 +71,8 @@ impl OutboxSql for Postgres {
         Some(&WATERMARK_QUERIES)
     }
 
-    /// PostgreSQL keeps one plan per text, and a plan for an almost empty table reads the whole table. The comment changes
-    /// each time that the table grows eightfold.
+    /// PostgreSQL keeps one plan per statement text. A plan that was made for an almost empty table would still scan
+    /// the whole table after it has grown. So the comment changes the text each time that the table grows eightfold.
     fn replan_comment(&self, rows: u64) -> String {
         format!(" /* {} */", rows.checked_ilog(8).unwrap_or_default())
     }

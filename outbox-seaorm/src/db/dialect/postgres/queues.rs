@@ -8,13 +8,18 @@ impl QueueSql for Postgres {
         true
     }
 
-    /// The UPDATE writes a new version of the row. By that version, the short path sees that its snapshot is too old.
+    /// The UPDATE changes no value, but unlike `SELECT .. FOR UPDATE`, it writes a new version of the row. The single
+    /// statement that stores messages (`short_path/store.rs`) checks that version. A version newer than its snapshot
+    /// tells the statement that the queues may have changed.
     fn lock_stream(&self, stream: &Table, columns: &str) -> String {
         format!("UPDATE {stream} SET last_seq = last_seq WHERE singleton = 1 RETURNING {columns}")
     }
 
-    /// As a pattern of LIKE, a queue's filter matches all its subjects and few others. The subquery hides the number of
-    /// subjects from the planner, which would otherwise plan each run anew.
+    /// The condition turns the wildcards in a queue's subject filters into `%`, and compares with `LIKE`. That finds
+    /// each matching subject, and a few too many.
+    ///
+    /// The parameter is in a subquery, which hides the number of subjects from the planner. PostgreSQL would otherwise
+    /// plan each execution anew.
     fn may_want_subjects(&self) -> Option<&'static str> {
         Some(
             "EXISTS (SELECT 1 FROM unnest(string_to_array((SELECT ?), chr(10))) AS s, \
@@ -22,9 +27,13 @@ impl QueueSql for Postgres {
         )
     }
 
-    /// A queue without a backlog has no claims. When the statistics say so, all indexes seem equally cheap, and the planner
-    /// can choose one that matches only `queue`. The statement then reads all deleted claims. With this expression, each
-    /// statement can use either this index or the primary key, and the planner has no choice between the two.
+    /// The index begins with an expression instead of the column `queue`, so that the planner cannot confuse it with
+    /// the primary key. A statement that uses the expression can use only this index. Any other can use only the
+    /// primary key.
+    ///
+    /// The table of claims is often empty. When the statistics say so, all indexes seem equally cheap. The planner
+    /// could then choose an index that matches only `queue`, and the statement would visit all deleted claims of that
+    /// queue.
     fn due_claims_index(&self) -> &'static str {
         "(queue || ' ' || state), due_at"
     }

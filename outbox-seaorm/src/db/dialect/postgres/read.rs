@@ -9,9 +9,11 @@ use super::{
 };
 use crate::db::tables::Table;
 
-/// The length above which a run of excluded numbers is skipped in the index, instead of being filtered row by row.
+/// The read skips an excluded range of `seq` in the index if the range is longer than this. For a shorter range, the
+/// read visits the rows and filters them out.
 ///
-/// Deleted rows stay in the index while an older transaction is open, so a filter would visit them in each read.
+/// Long ranges are skipped because most excluded rows are deleted ones. These stay in the index while an older
+/// transaction is open, so a filter would visit them in each read.
 const LONG_RUN: i64 = 32;
 
 /// The ranges of `seq` that a read scans. Each range lies between the exclusive bounds `lows[i]` and `highs[i]`.
@@ -59,7 +61,8 @@ pub(super) fn read(table: &Table, query: &ReadQuery, occurred_at: &str) -> State
     statement(sql, values)
 }
 
-/// Returns the ranges above the low watermark that lie between the long runs of excluded numbers.
+/// Returns the ranges of `seq` to scan: everything above the low watermark, without the excluded ranges that are longer
+/// than [`LONG_RUN`].
 fn scan_ranges(query: &ReadQuery) -> ScanRanges {
     let mut low = query.low_watermark;
     let mut lows = Vec::new();

@@ -32,7 +32,7 @@ const TYPES: Types = Types {
     payload: "BYTEA NOT NULL",
     table: "",
     keyed_table: "",
-    // Deleted rows slow reads down, so vacuum removes them after 10,000, at full speed.
+    // Deleted rows slow reads down. So autovacuum starts at 10,000 deleted rows, and runs without pauses.
     queue: " WITH (
     autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, autovacuum_vacuum_cost_delay = 0,
     toast.autovacuum_vacuum_scale_factor = 0, toast.autovacuum_vacuum_threshold = 10000,

@@ -8,13 +8,14 @@ use crate::db::tables::Tables;
 /// The first version with multiranges, which the relay's read uses.
 const MIN_VERSION: i32 = 140_000;
 
-/// Takes the lock of migrations. The end of the transaction releases the lock, so it also works behind a pooler.
+/// Takes the lock that lets only one migration run at a time. The end of the transaction releases the lock, so it also
+/// works behind a pooler.
 pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> Result<(), DbErr> {
     let sql = "SELECT 1 FROM (SELECT pg_advisory_xact_lock(hashtextextended($1, 0))) AS locked";
     let name = format!("outbox migration {}", tables.migration);
-    // The limit exceeds the default `deadlock_timeout`, after which PostgreSQL cancels an autovacuum that holds a
-    // needed lock. It also ends the wait for another migration, whose `CREATE INDEX CONCURRENTLY` would wait for this
-    // statement's snapshot.
+    // The time-out of 1.2 s exceeds the default `deadlock_timeout` of 1 s, after which PostgreSQL cancels an autovacuum
+    // that holds a needed lock. The time-out also ends the wait for another migration. Without it, both could be stuck,
+    // because the other's `CREATE INDEX CONCURRENTLY` waits for this statement's snapshot.
     connection
         .execute_unprepared("SET LOCAL lock_timeout = 1200")
         .await?;

@@ -16,7 +16,8 @@ use crate::db::{error::was_answered, pool_role::PoolRole};
 const STAMP: &str = "(extract(epoch FROM backend_start) * 1000000)::bigint";
 const IDLE: &str = "(state LIKE 'idle%' OR COALESCE(wait_event_type, '') = 'Client')";
 
-/// The query returns no rows unless outbox has opened the session. Behind a pooler, the pooler's size is the limit.
+/// The query for the limits on connections of the server, the role and the database. It returns no rows unless outbox
+/// has opened the session directly. Behind a pooler, the pooler's size limits outbox's connections instead.
 const CONNECTION_LIMITS: &str = "WITH open AS (SELECT usename, datname FROM pg_stat_activity \
       WHERE datname IS NOT NULL AND usename IS NOT NULL) \
     SELECT * FROM (SELECT 'the server''s `max_connections`', current_setting('max_connections')::bigint \
@@ -37,7 +38,8 @@ impl SessionSql for PostgresSessions {
         db: &'a DatabaseConnection,
     ) -> BoxFuture<'a, Result<Option<String>, DbErr>> {
         Box::pin(async move {
-            // `reset_val` is the name in the session's startup message. A pooler writes that message without our name.
+            // `reset_val` is the `application_name` with which the session was opened. A pooler opens its sessions
+            // without outbox's name, so the query returns no row behind a pooler.
             let sql = format!(
                 "SELECT pid::bigint AS id, {STAMP} AS stamp FROM pg_stat_get_activity(pg_backend_pid()) \
                  WHERE (SELECT reset_val FROM pg_settings WHERE name = 'application_name') LIKE 'outbox %'"
@@ -92,8 +94,9 @@ impl SessionSql for PostgresSessions {
         format!("SELECT pid::bigint AS id FROM pg_stat_activity WHERE {sessions} AND {condition}")
     }
 
-    /// A write outside a transaction may be about to commit, so it is cancelled only while it waits for a lock. On the
-    /// handlers' connections, only statements on outbox's tables can run outside a transaction.
+    /// A cancellation must not hit a commit, and a write outside a transaction commits as it ends. So a statement is
+    /// cancelled only if it is a SELECT, waits for a lock, or is known to run in a transaction. The last case holds on
+    /// the handlers' connections, for each statement that names no table of outbox.
     fn cancel(&self, sessions: &str, role: PoolRole) -> SessionSignal {
         let of_handlers = role == PoolRole::Handlers;
         let condition = format!(

@@ -8,7 +8,8 @@ use super::{
 };
 
 impl TransactionSql for Postgres {
-    /// READ COMMITTED is PostgreSQL's default, so a system transaction does not spend a round trip to request it.
+    /// READ COMMITTED is PostgreSQL's usual default, so outbox's own transactions do not spend a round trip to request
+    /// it. They begin again with these statements if the server turns out to have another default.
     fn restart_at_read_committed(&self) -> Option<&'static str> {
         Some("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED")
     }
@@ -45,8 +46,8 @@ impl TransactionSql for Postgres {
                 "SET LOCAL idle_in_transaction_session_timeout = {millis}"
             ));
         }
-        // The statement must return no row. It shares a round trip with the inbox's INSERT, whose caller counts the
-        // rows of both.
+        // The statement must return no row. It shares a round trip with the inbox's INSERT, and the driver adds up the
+        // rows of both. A row from here would make a duplicate message look new.
         Some(format!(
             "SELECT 1 WHERE CASE WHEN current_setting('idle_in_transaction_session_timeout')::interval NOT BETWEEN \
              '1 ms' AND '{millis} ms' \

@@ -30,7 +30,7 @@ impl OutboxSql for Sqlite {
         statement(sql, values)
     }
 
-    /// A full disk ends the transaction, and each later statement commits separately.
+    /// A check is needed, because a full disk ends the transaction, and each later statement would commit separately.
     fn open_check(&self) -> OpenCheck {
         // Inside a transaction, `BEGIN` fails, so `ROLLBACK` does not run.
         OpenCheck::FailsInside("BEGIN; ROLLBACK")

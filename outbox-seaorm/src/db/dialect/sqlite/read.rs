@@ -6,7 +6,8 @@ use sea_orm::Statement;
 use super::super::{outbox::MESSAGE, parameters::gaps, statement::sqlite as statement};
 use crate::db::tables::Table;
 
-/// Returns the query for the rows in the gaps between the excluded runs, and after the last run.
+/// Returns the query for the next rows that `query` does not exclude. `query.exclude` consists of ranges of `seq`. The
+/// query reads the gaps between these ranges, and the rows after the last range.
 ///
 /// The gaps are one JSON parameter, so SQLite's limit on parameters does not apply to them. The running sum for `max_bytes`
 /// reads no payload, because SQLite stores the size of a blob in the row's header.

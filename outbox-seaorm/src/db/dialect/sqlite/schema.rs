@@ -17,7 +17,7 @@ use crate::db::{
 
 /// The tables are strict, so that a row edited by hand keeps its columns' types.
 const TYPES: Types = Types {
-    // Without AUTOINCREMENT, SQLite would reuse the number of a deleted last row.
+    // Without AUTOINCREMENT, SQLite would use the highest key again after its row is deleted.
     serial: "INTEGER PRIMARY KEY AUTOINCREMENT",
     number: "INTEGER",
     count: "INTEGER",

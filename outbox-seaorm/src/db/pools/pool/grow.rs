@@ -42,15 +42,15 @@ impl Drop for ConnectAttempt {
 enum ConnectOutcome {
     /// The server has accepted the new connection, which has this session.
     Opened(Option<SessionFilter>),
-    /// The server has not accepted a new connection, and the other pool has given up this one.
+    /// The server has not accepted a new connection, so this idle one was taken from the pool of the other role.
     Taken(PooledConnection),
     TimedOut,
     Failed(DbErr),
 }
 
 impl ConnectionPool {
-    /// Opens a connection in the background, if the pool has none or the demand is lasting. The caller has been waiting
-    /// for a connection since `since`.
+    /// Opens a connection in the background, if the pool has none or callers have had to wait for a while (see
+    /// `ConnectionDemand`). The caller has been waiting for a connection since `since`.
     ///
     /// Fails if the pool has no connection, and an attempt to connect has failed during the caller's wait.
     pub(super) fn grow(self: &Arc<Self>, since: Instant) -> Result<(), DbErr> {
@@ -87,7 +87,7 @@ impl ConnectionPool {
         let is_only_attempt = state.connecting == 0;
         let is_due = state.next_attempt_at.is_none_or(|at| at <= now);
         if self.is_empty(state) {
-            // No connection can return, so the caller does not wait for lasting demand.
+            // The pool has no connection that could become free, so it connects even if the demand is not lasting.
             is_only_attempt || is_due
         } else if state.is_refused {
             // The server is probably full, so it gets one attempt at a time, with pauses.
@@ -116,7 +116,8 @@ impl ConnectionPool {
                 connection.capacity = Some(capacity);
                 self.adopt(connection).await;
             }
-            // A time-out fails no caller, because a caller that began to wait later has time for another attempt.
+            // A time-out is not recorded as a failure. That would fail all waiting callers, although those that arrived
+            // later still have time for another attempt.
             ConnectOutcome::TimedOut => self.state.lock().connect_time += TICK,
             ConnectOutcome::Failed(error) => {
                 let at = Instant::now();
@@ -162,8 +163,8 @@ impl ConnectionPool {
         if self.established() == 0 {
             return self.acquire_timeout();
         }
-        // A short attempt soon makes way for a new one. Within one attempt, sqlx pauses longer after each refusal, and
-        // would be late to find that the server has room again.
+        // Several short attempts are better than a long one. Within one attempt, sqlx pauses longer after each refusal,
+        // and would be late to find that a full server has room again.
         let connect_time = self.state.lock().connect_time;
         self.acquire_timeout()
             .min(RECONNECT_PAUSE + 4 * connect_time)
@@ -211,7 +212,7 @@ impl ConnectionPool {
         self.add_idle(connection);
     }
 
-    /// Takes an idle connection from the other pool, if that pool can spare one.
+    /// Takes an idle connection from the pool of the other role (handlers or system), if that pool can spare one.
     async fn take_from_other(&self) -> Option<PooledConnection> {
         let other = self.other.get()?.upgrade()?;
         let other_keeps = match self.role {
@@ -251,7 +252,8 @@ impl ConnectionPool {
         Arc::clone(self).add_after(connection, sql).await;
     }
 
-    /// Adds a connection to the idle ones if it runs `sql` in time, and closes it otherwise.
+    /// Runs `sql` on a connection, and then adds the connection to the idle ones. Closes the connection instead if the
+    /// statement fails or takes too long.
     pub(super) async fn add_after(self: Arc<Self>, mut connection: PooledConnection, sql: String) {
         connection.used_at = Instant::now();
         let db = &connection.db;

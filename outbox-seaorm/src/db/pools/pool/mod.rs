@@ -46,7 +46,7 @@ use crate::db::{
 
 /// The interval at which a waiting caller checks whether the pool should grow.
 const TICK: Duration = Duration::from_millis(25);
-/// On a nearly full server, a connection is spare after it has been idle for this time.
+/// If the server is near its limit on connections, the pool may close a connection that has been idle for this time.
 const SPARE_AFTER: Duration = Duration::from_millis(250);
 /// The time for which the server may still count a connection that the client has closed.
 const CLOSE_GRACE: Duration = Duration::from_millis(50);
@@ -69,10 +69,11 @@ pub(super) struct ConnectionPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// The idle connections, with the most recently used one last. Callers take the last one, so that the others become spare.
+    /// The idle connections, with the most recently used one last. Callers take the last one, so that the others stay
+    /// idle long enough to be closed.
     idle: Vec<PooledConnection>,
     demand: ConnectionDemand,
-    /// The total time for which connections were taken since the last search for spare connections.
+    /// The total time for which callers have held connections since `close_spare` last ran.
     busy_time: Duration,
     /// The number of attempts to connect that are running.
     connecting: usize,
@@ -129,7 +130,8 @@ struct PooledConnection {
     used_at: Instant,
     /// This permit counts the connection towards its pool's size. It is `None` while the connection moves to the other pool.
     capacity: Option<OwnedSemaphorePermit>,
-    /// This ties a [`Checkout`] to each handle that a caller gets.
+    /// This ties a [`Checkout`] to the `DatabaseConnection` that a caller gets. The connection so returns to the pool
+    /// when the caller has dropped that value and all its transactions.
     attachment: Attachment,
 }
 
@@ -238,7 +240,7 @@ impl ConnectionPool {
             .saturating_sub(self.available.available_permits())
     }
 
-    /// Returns the number of connections without those that are being opened.
+    /// Returns the number of connections, not counting those that are still being opened.
     fn established(&self) -> usize {
         let connecting = self.state.lock().connecting;
         self.open().saturating_sub(connecting)
@@ -248,7 +250,8 @@ impl ConnectionPool {
     pub(super) fn size(&self) -> usize {
         let mut size = self.limits.size(self.role) as usize;
         if self.role == PoolRole::System && self.monitor().is_pooled() {
-            // A pooler can keep counting a connection that the monitor has closed, so the system leaves room for one.
+            // A pooler can keep counting a connection that the monitor has closed, while the monitor opens a new one.
+            // The system's pool gives up one place, so that the process stays within its total.
             size -= 1;
         }
         size.max(1)
@@ -268,7 +271,8 @@ impl ConnectionPool {
         let mut state = self.state.lock();
         state.timed_out_work_began = state.timed_out_work_began.max(Some(began));
         // The network may have lost the idle connections too, and the operating system can take a quarter of an hour to
-        // notice. They are tested and not simply closed, because a full server would not replace those that still work.
+        // notice. So each idle connection runs a test query. Closing them all would be simpler, but a full server would
+        // refuse the replacements.
         while began.elapsed() >= self.limits.statement_timeout
             && let Ok(permit) = self.available.try_acquire()
             && let Some(connection) = state.idle.pop()

@@ -51,7 +51,8 @@ impl ConnectionPool {
                 // Behind a pooler, the session is unknown. The watchdog finds the statement by its tag.
                 self.watchdog.watch();
             }
-            // A pooler serves its clients in order. So the statement began before the monitor got its first answer.
+            // A pooler serves its clients in order, and the statement was sent before the monitor's first check. So the
+            // statement is at least as old as the answer to that check, and younger statements can be ignored.
             let least_age = first_answer_at.map(|at| at.elapsed()).unwrap_or_default();
             let is_running = self.is_running(connection, least_age).await;
             if is_running.is_ok() {

@@ -36,8 +36,9 @@ impl ConnectionPool {
             sleep(period).await;
             let Some(pool) = pool.upgrade() else { return };
             let mut state = pool.state.lock();
-            // The system's periodic statements begin together, and so keep all open connections from becoming spare. If the
-            // connections were rarely busy, one of them is enough.
+            // Outbox's periodic statements begin at the same moment, and so use every open connection briefly. No
+            // connection would ever reach `idle_timeout`. So if the connections were rarely busy, the system's pool
+            // keeps only one idle.
             let busy_time = std::mem::take(&mut state.busy_time);
             let one_is_enough = pool.role == PoolRole::System && busy_time < period / 5;
             pool.close_idle_while(&mut state, |state| {
