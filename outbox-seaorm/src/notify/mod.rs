@@ -52,7 +52,8 @@ impl SeaOrm {
         runtime.spawn(async move {
             let outgoing = store.inner.notifier.outgoing(notification);
             let _in_flight = outgoing.in_flight.lock().await;
-            // From here on, a new commit may come too late for this notification, and must be able to queue the next one.
+            // A commit after this point may be too late for this notification. Releasing the permit lets that commit
+            // queue the next notification.
             drop(waiting);
             let interval = sleep(MIN_INTERVAL);
             #[cfg(feature = "postgres")]
@@ -74,8 +75,9 @@ impl SeaOrm {
         }
     }
 
-    /// Returns the task that receives notifications, and starts it if necessary. The task runs while any caller keeps the
-    /// result. In the mode *shared*, there is no task, because it would need a separate connection.
+    /// Returns the task that receives notifications, and starts it if necessary. The task runs while any caller keeps
+    /// the result. Returns `None` if outbox may use only the user's pool, because the task would need a separate
+    /// connection.
     pub(crate) fn listener(&self) -> Option<Arc<ListenerTask>> {
         if self.connections.shared() {
             return None;

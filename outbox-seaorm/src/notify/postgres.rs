@@ -52,7 +52,8 @@ pub(super) async fn listen(store: SeaOrm) {
     loop {
         let ended = listen_until_failure(&store).await;
         store.set_receiving(ListenerState::NotReceiving);
-        // The subscriptions are in the long sleep of a process that gets notifications. They must now poll more often.
+        // While notifications arrive, the subscriptions sleep long between two polls. They are woken, so that they
+        // change to the shorter interval.
         store.wake_for(Notification::Messages);
         match ended {
             Err(error) => tracing::debug!(%error, "no notifications of other processes for now"),
@@ -72,9 +73,12 @@ pub(super) async fn listen(store: SeaOrm) {
 /// Returns whether the listener is connected to PostgreSQL without a pooler. `name` is the unique part of the connection's
 /// `application_name`.
 ///
-/// A pooler's session would keep listening for its next client, whose driver takes a notification for a protocol error.
-/// `RESET` returns to the value of the session's startup message. A pooler writes that message itself, and passes the
-/// name of each client on with `SET`. So `RESET` also removes our name from a pooled session.
+/// Outbox must not listen through a pooler. The session would keep listening for its next client, whose driver takes a
+/// notification for a protocol error.
+///
+/// The check resets `application_name` to the value with which the session was opened. A direct session was opened with
+/// `name`, and keeps it. A pooler opens its sessions itself and passes each client's name on with `SET`, so there the
+/// reset removes `name`.
 async fn is_direct(listener: &mut PgListener, name: &str) -> Result<bool, sqlx::Error> {
     // The statements go in one message, so that a pooler runs both in the same session.
     let query = sqlx::raw_sql("RESET application_name; SHOW application_name");
@@ -98,14 +102,16 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
         timeout(ANSWER_TIMEOUT, connection.listen_all(channels)).await??;
     }
     loop {
-        // A connection that the network has lost reports no error. So the listener sends a notification, and waits for it.
+        // A connection that the network has lost reports no error. So the listener tests the connection: it sends a
+        // notification, and waits for it.
         send(store, Notification::Messages).await?;
         let Ok(Some(_)) = timeout(ANSWER_TIMEOUT, listener.receive()).await else {
             monitor.disconnect();
             return Ok(ListenerEnd::Disconnected);
         };
         store.set_receiving(ListenerState::Receiving);
-        // Notifications may have been missed before the test, and the test may have consumed one of another process.
+        // All waiting tasks are woken, because notifications may have been lost before the test above succeeded. The
+        // test may also have received another process's notification instead of its own.
         store.wake_for(Notification::Events);
         store.wake_for(Notification::Messages);
         while let Ok(received) = timeout(TEST_AFTER, listener.receive()).await {
