@@ -43,13 +43,15 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(1);
 pub(crate) struct BroadcastSubscription {
     store: SeaOrm,
     buffer: Arc<BroadcastBuffer>,
-    /// This signal also fires when a test has moved its clock, which can make a retry due.
+    /// The signal that wakes all subscriptions. It is needed here because a test fires it after moving its manual
+    /// clock, which can make a retry due.
     changes: watch::Receiver<Option<Instant>>,
     _reading: AbortOnDropHandle<()>,
 }
 
 impl BroadcastSubscription {
-    /// Starts to read at the end of the stream. A late subscription goes back to the start of its instance.
+    /// Starts to read at the end of the stream. A subscription that opens later than its runtime (`instance.is_late`)
+    /// starts earlier, so that it gets the messages that were stored since the runtime's start.
     pub(crate) async fn open(
         store: &SeaOrm,
         spec: &ConsumerSpec,
@@ -113,7 +115,7 @@ impl Subscription for BroadcastSubscription {
 
 /// The result of one attempt to read the stream.
 enum StreamRead {
-    /// A page was read. So many of its messages were for the consumer.
+    /// A page was read. `messages` is the number of its messages that match the consumer's subjects.
     Page { messages: usize },
     /// The stream has no new message, or the buffer has no room.
     Nothing,
@@ -130,8 +132,9 @@ async fn follow_stream(store: SeaOrm, spec: ConsumerSpec, buffer: Arc<BroadcastB
         match read {
             Ok(StreamRead::Page { messages }) => {
                 last_page_at = Instant::now();
-                // Only the messages of other processes raise the poll rate. If a wake is pending, the poll has just
-                // been faster than the relay of this process.
+                // Only messages that other processes have stored make this reader poll faster, because the relay of
+                // this process wakes the reader. If such a wake is pending, the poll has probably found that relay's
+                // messages.
                 if messages > 0 && is_poll && buffer.wake_reader.notified().now_or_never().is_none()
                 {
                     store.inner.poll_rate.found(Poller::Stream);
@@ -139,7 +142,7 @@ async fn follow_stream(store: SeaOrm, spec: ConsumerSpec, buffer: Arc<BroadcastB
             }
             Ok(StreamRead::Nothing) => {
                 let interval = poll_interval(&store, last_page_at);
-                // The shortest pause also follows a query that took longer than the interval.
+                // The reader pauses for at least `MIN_POLL`, even if the query took longer than the interval.
                 let poll_at = (read_at + interval).max(Instant::now() + MIN_POLL);
                 is_poll = timeout_at(poll_at, buffer.wake_reader.notified())
                     .await
@@ -310,8 +313,8 @@ async fn last_seq_older_than(store: &SeaOrm, age: Duration) -> Result<i64, Store
         store.tables().stream_message,
         store.age("stored_at")
     );
-    // The margin covers the time for which the statement waits for a connection. Starting too early is harmless,
-    // because it only repeats changes that the application has already loaded.
+    // The margin covers the time for which the statement waits for a connection. Starting too early is harmless: the
+    // instance then only gets some messages from before its start, about changes that it has already loaded.
     let values = vec![duration_micros(age + Duration::from_secs(10)).into()];
     let last_seq = store.fetch_one(READ, store.sql(&sql, values), |row| row.get("seq"));
     Ok(last_seq.await?.unwrap_or(bounds.pruned_seq))

@@ -2,7 +2,7 @@
 //!
 //! | state | the message |
 //! |---|---|
-//! | `active` | is delivered at `due_at`, unless it is settled before that time |
+//! | `active` | is delivered (again) at `due_at`, unless it is settled before that time |
 //! | `blocked` | waits for an earlier message of its key |
 //! | `dead` | is a dead letter, and the later messages of its key wait for it |
 
@@ -71,7 +71,7 @@ impl<'a> Claim<'a> {
 /// Returns the statements that insert `claims`.
 pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
-    // A column of numbers cannot carry NULL, so -1 stands for "no due time", and 0 for "no chain".
+    // `Items::Numbers` cannot carry NULL, so -1 stands for "no due time", and 0 for "no chain".
     let due_at = dialect.add_micros(&store.now(), "NULLIF(?, -1)");
     let has_chains = claims.iter().any(|claim| claim.chain != 0);
     let mut rest = claims;
@@ -115,8 +115,8 @@ pub(crate) fn in_state(store: &Db, state: &str) -> String {
 ///
 /// Both parameters of the subquery are the queue's name.
 pub(crate) fn first_due(store: &Db) -> String {
-    // The subquery uses `MIN`. With `ORDER BY due_at LIMIT 1`, MySQL ignores the watermark when its statistics say that
-    // the table is empty.
+    // `low_due_at` lets the search skip the index entries of deleted claims. The subquery uses `MIN` instead of
+    // `ORDER BY due_at LIMIT 1`, with which MySQL ignores that bound when its statistics say that the table is empty.
     format!(
         "(SELECT {} FROM {} AND due_at >= {})",
         store.micros("MIN(due_at)"),

@@ -21,14 +21,16 @@ pub(super) const SETTLE: &str = "delete settled messages";
 pub(crate) struct Queue {
     pub(crate) store: SeaOrm,
     pub(crate) name: Arc<str>,
-    /// The subjects that this process needs. The queue's row can have more, which other builds have added.
+    /// The subjects that this process needs. The queue's row can have more, which other versions of the service have
+    /// added.
     pub(crate) subjects: Arc<[String]>,
     pub(crate) ack_wait: Duration,
     /// The policy of an ordered consumer for dead messages. It is `None` if the consumer is not ordered.
     pub(crate) order: Option<DeadKeyPolicy>,
     /// The `key` functions of an ordered consumer, if it has any.
     pub(crate) keys: Option<Arc<KeyFunctions>>,
-    /// The function that an acknowledged replay calls. Only the queue of a subscription has it.
+    /// The function that deletes a dead letter when its replay is acknowledged. It is `None` in a handle from
+    /// [`Queue::named`].
     pub(crate) resolve_replay: Option<ResolveReplay>,
 }
 
@@ -40,7 +42,8 @@ pub(crate) struct SeqFilter {
 
 /// A function that deletes the dead letter of a replay that was handled.
 ///
-/// The queue gets a pointer, because `dead_letter` imports this module and the reverse import would be a cycle.
+/// The queue calls it through a function pointer, because `dead_letter` imports this module and the reverse import
+/// would be a cycle.
 pub(crate) type ResolveReplay = fn(&Queue, Replayed) -> BoxFuture<'_, Result<(), StoreError>>;
 
 impl Queue {
@@ -85,13 +88,14 @@ impl Queue {
 
     /// Returns the condition for the messages with the numbers `seqs`.
     pub(crate) fn seq_filter(&self, seqs: &[i64]) -> SeqFilter {
-        // A number occurs twice if two deliveries of one message are settled together. That could hide a gap below.
+        // A number occurs twice if two deliveries of one message are settled together. Duplicates are removed, because
+        // `without_gaps` below relies on the length of the list.
         let mut seqs = seqs.to_vec();
         seqs.sort_unstable();
         seqs.dedup();
         let first = seqs.first().copied().unwrap_or_default();
         let last = seqs.last().copied().unwrap_or_default();
-        // Without the range, PostgreSQL may read the whole queue if its statistics are those of an empty one.
+        // Without `BETWEEN`, PostgreSQL may read the whole queue if its statistics are those of an empty one.
         let mut condition = "queue = ? AND seq BETWEEN ? AND ?".to_owned();
         let mut values = vec![self.name.as_ref().into(), first.into(), last.into()];
         let without_gaps = usize::try_from(last - first).is_ok_and(|span| span < seqs.len());

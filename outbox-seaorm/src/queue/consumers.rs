@@ -23,7 +23,8 @@ const UNSUBSCRIBE: &str = "remove a subject from a consumer";
 const REMOVE: &str = "remove a consumer";
 const PAGE: u32 = 1000;
 
-/// Creates the queue of a consumer, or adds subjects to it. Other subjects stay, since another build may need them.
+/// Creates the queue of a consumer, or adds subjects to it. Other subjects stay, since another deployed version of the
+/// service may need them.
 pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), StoreError> {
     let name = store.service.qualify(&spec.name);
     let existing = queue_row::get(store, &name).await?;
@@ -54,8 +55,8 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
 fn add_subjects(queue: &mut QueueRow, spec: &ConsumerSpec, counter: StreamCounter, start_seq: i64) {
     let mut added = spec.subjects.clone();
     added.retain(|subject| !queue.subjects.contains(subject));
-    // If an existing filter covers an added one, the added one continues at its position. The queue has already got
-    // the earlier messages through the existing filter.
+    // An added subject can be covered by an existing one, as `a.b` is by `a.*`. The added subject then starts at the
+    // stream's number that the existing subject has reached, because the queue already got the earlier messages.
     let position = |added: &String| {
         let covering = queue
             .subjects
@@ -92,7 +93,8 @@ fn add_subjects(queue: &mut QueueRow, spec: &ConsumerSpec, counter: StreamCounte
 
 /// Returns the stream's number after which a consumer with [`StartAt::Now`] continues if its queue was deleted.
 ///
-/// The consumer goes back as far as its inbox remembers. The result is `None` for a new consumer, whose inbox is empty.
+/// The consumer continues at the time of its oldest inbox row. The inbox drops the messages since then that were
+/// already handled. The result is `None` for a new consumer, whose inbox is empty.
 async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, StoreError> {
     let Some(oldest) = store.handled(consumer).await?.map(|ages| ages.oldest) else {
         return Ok(None);
@@ -111,7 +113,8 @@ async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, St
         .await
 }
 
-/// Inserts the row of a queue, without subjects. If an earlier row was deleted by hand, its messages become unread.
+/// Inserts the row of a queue, without subjects. If an earlier row of this queue was deleted by hand, the messages that
+/// it has left behind become unread messages of the new queue.
 async fn create(
     tx: &SystemTransaction<'_>,
     counter: StreamCounter,

@@ -36,7 +36,8 @@ use crate::{
     store::Renewal,
 };
 
-/// The news that the subscriptions must get after new messages are committed.
+/// The result of storing messages in the queues. After the commit, [`Enqueued::announce`] passes it to the
+/// subscriptions.
 #[must_use]
 pub(super) struct Enqueued {
     pub(super) hand_overs: Vec<HandOver>,
@@ -52,7 +53,8 @@ pub(super) struct HandOver {
 }
 
 impl Enqueued {
-    /// Creates an empty result. `claimed_at` must not be later than the claims, or a buffer could keep an expired claim.
+    /// Creates an empty result. `claimed_at` must be a time before the claims are written. A buffer computes from that
+    /// time when the claims expire, so with a later time it could deliver a message whose claim has expired.
     pub(super) const fn new(claimed_at: Instant) -> Self {
         Self {
             hand_overs: Vec::new(),
@@ -129,7 +131,8 @@ pub(super) async fn move_rows(
             .await?;
         if deleted < chunk.len() as u64 {
             tx.rollback().await;
-            // An earlier commit whose answer was lost can have moved the row. No consumer was notified of that commit.
+            // An earlier call can have moved the row with a commit that succeeded, although the connection failed
+            // before the answer. That call has notified no consumer, so all consumers are notified now.
             store.inner.subscriptions.wake_all();
             store.send_notification(Notification::Messages, &[]);
             return Ok(WriteOutcome::RowMissing);

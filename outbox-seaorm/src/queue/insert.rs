@@ -115,7 +115,8 @@ fn insert_statement(store: &Db, rows: &[NewMessageRow<'_>]) -> Statement {
 
 /// Inserts no row, and fails if the table of the queues' messages is missing, locked or forbidden.
 ///
-/// A transfer checks this before it opens its source, because each opening uses up one delivery of the first messages.
+/// A transfer checks this before it starts to read from RabbitMQ or Kafka. A broker can limit the deliveries of a
+/// message, and each start would use up one delivery of messages that then cannot be stored.
 pub(crate) async fn check_insert(store: &Db) -> Result<(), StoreError> {
     let columns = "queue, seq, subject, headers, payload, stored_at, origin_stream, origin_seq";
     let sql = format!(

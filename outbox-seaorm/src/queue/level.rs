@@ -22,7 +22,8 @@ pub(crate) struct Level {
     pub(crate) read_at: SystemTime,
 }
 
-/// Reads the level with a shared query that has begun after `after`. Returns `None` if the queue does not exist.
+/// Reads how full `queue` is. The queues of this process share the query, and a result is reused if its query began
+/// later than `after`. Returns `None` if the queue does not exist.
 pub(crate) async fn level(
     store: &SeaOrm,
     queue: &str,

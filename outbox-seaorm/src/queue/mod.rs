@@ -8,7 +8,9 @@
 //! | `outbox_queue_message` | a message in one queue. Each queue numbers its messages without gaps |
 //! | `outbox_queue_claim` | a message that was read and is not settled: its state, and when it is delivered again |
 //!
-//! A message enters through `publisher`, is copied into the queues by `enqueue`, and leaves through `delivery`.
+//! The relay passes events to `publisher`, by default to its `RowWriter`. On PostgreSQL, one statement in
+//! `delivery/short_path` then usually copies them into the stream and the queues. Otherwise a transaction in `enqueue`
+//! does. Consumers fetch and settle the messages through `delivery`.
 //!
 //! A message gets its number under a lock on the queue's row. So the numbers become visible in order, and a consumer
 //! that continues after the last claimed number misses nothing.

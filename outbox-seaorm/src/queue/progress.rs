@@ -33,23 +33,26 @@ pub(crate) struct QueueProgress {
     pub(crate) oldest: Option<Duration>,
     /// The age of the oldest message that is not dead.
     oldest_not_dead: Option<Duration>,
-    /// The number of the first message, if that message was claimed and its claim was deleted by hand.
+    /// The `seq` of the queue's first message, if that message was delivered but has no claim, as after a manual
+    /// `DELETE`. Without a repair, the message would never be delivered again.
     pub(crate) unclaimed_seq: Option<i64>,
     /// The stream's number after which the queue's backfill continues, if the queue has a backfill.
     copied_seq: Option<i64>,
     watermark_move: Option<WatermarkMove>,
 }
 
-/// An update of the queue's watermarks that the counts justify.
+/// A change of the queue's low watermarks, the bounds below which queries skip deleted rows. A count computes the
+/// change, and [`track`] writes it.
 #[derive(Debug, Clone, Copy)]
 struct WatermarkMove {
     from: Watermark,
     to: Watermark,
 }
 
-/// Returns the counts of some time after `after`. All counts are zero if the queue does not exist.
+/// Returns the counts of a queue, as read later than the time `after`. All counts are zero if the queue does not exist.
 ///
-/// A drained queue needs only the query that all queues share.
+/// The queue's row is read first, with one query for all queues of the service. If the row proves that the queue is
+/// empty, no further statement runs.
 pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<QueueProgress, StoreError> {
     let shared = queue_row::read_shared(&queue.store, &queue.name, after, QueueRow::read).await?;
     match shared.row {
@@ -116,7 +119,8 @@ fn read_counts(row: SqlRow<'_>) -> Result<QueueProgress, DbErr> {
     let first_seq = first_delivered.unwrap_or(queue.delivered_seq + 1);
     let first_claim: Option<i64> = row.get("first_claim")?;
 
-    // `next_due` begins at the watermark. `first_due` also finds a claim below it, which was committed very late.
+    // `next_due` searches only from the watermark `low_due_at` on. `first_due` ignores that watermark, so it also finds
+    // a claim that was committed after the watermark had passed its due time.
     let due_times: [Option<i64>; 2] = [row.get("first_due")?, row.get("next_due")?];
     let first_due = due_times.into_iter().flatten().min();
     let watermark = Watermark {

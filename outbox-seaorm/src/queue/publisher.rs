@@ -1,7 +1,8 @@
 //! The publishing side of the broker in the database. It collects messages into batches, so that many share one commit.
 //!
-//! A relay whose outbox belongs to the same store uses a [`RowWriter`], which also deletes the outbox rows in that
-//! commit. Any other caller uses the [`DatabasePublisher`].
+//! By default, a relay uses a [`RowWriter`], which also deletes the outbox rows in that commit. That requires that the
+//! outbox and the broker come from the same [`SeaOrm`] value or its clones, and that `keep_confirmed` is not set. Any
+//! other caller uses the [`DatabasePublisher`].
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -23,11 +24,13 @@ use crate::{
 /// The largest number of requests that share one commit.
 const MAX_BATCH: usize = 1000;
 
-/// Returns the time from the start of a commit with so many `requests` to the start of the next commit.
+/// Returns the shortest time from the start of one batch to the start of the next. `requests` is the size of the first
+/// of those batches.
 ///
-/// A commit costs the server as much as dozens of messages. Above 500 requests per second, the interval therefore grows
-/// to 20 ms, and the batches grow with it. Below that rate, the interval shrinks to zero. A backlog fills its batches
-/// without a pause.
+/// A commit costs the server as much as dozens of messages, so under load a pause lets more requests share the next
+/// commit. From 10 requests per batch on, the interval is 20 ms, which corresponds to 500 requests per second. Smaller
+/// batches get a shorter interval, and a single request gets none, which keeps the latency low. A batch of 256 or more
+/// indicates a backlog, which fills the next batch without a pause.
 const fn commit_interval(requests: usize) -> Duration {
     Duration::from_millis(match requests {
         0..2 | 256.. => 0,
@@ -36,7 +39,8 @@ const fn commit_interval(requests: usize) -> Duration {
     })
 }
 
-/// Stores messages. The caller deletes their outbox rows after the confirmation, as with any other broker.
+/// Stores messages in the stream and the queues. The caller deletes their outbox rows after the confirmation, as with
+/// any other broker.
 #[derive(Debug)]
 pub(super) struct DatabasePublisher {
     store: SeaOrm,
@@ -163,7 +167,8 @@ async fn publish_batch(
     messages.iter().map(confirm).collect()
 }
 
-/// Moves the runs in which `gate` holds back no row. Returns one result per run.
+/// Moves `runs` from the outbox into the queues, with one commit. A run is a list of rows that must move together, so a
+/// whole run fails if `gate` holds back one of its rows. Returns one result per run.
 async fn write_batch(
     store: &SeaOrm,
     gate: &mut SourceGate,
@@ -189,7 +194,8 @@ async fn write_batch(
         .collect()
 }
 
-/// Fails if the message has to wait until an ordered consumer has got the earlier events from its other broker.
+/// Fails if the message has to wait, because the service has switched to the broker in the database, and an ordered
+/// consumer of the subject may still have earlier events in its previous broker.
 fn check_gate(gate: &SourceGate, message: &WireMessage) -> Result<(), PublishFailure> {
     let Some(consumer) = gate.holder_of(&message.subject) else {
         return Ok(());

@@ -27,7 +27,7 @@ pub(crate) const COLUMNS: &str =
 /// The way on which a queue gets its messages. The module [`backfill`](super::stream::backfill) has the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueState {
-    /// The publisher adds each new message.
+    /// Each new message is added to the queue when it is stored in the stream.
     Live,
     /// Unread messages are removed, to be copied again together with those of an added subject.
     Rewinding,
@@ -218,7 +218,8 @@ pub(crate) async fn lock_live(
     tx: &SystemTransaction<'_>,
     subjects: &BTreeSet<&str>,
 ) -> Result<Vec<QueueRow>, StoreError> {
-    /// Up to this number of subjects, a database that can match subjects does so itself, which saves a round trip.
+    /// Up to this number of subjects, one statement finds and locks the queues, if the database can match subjects in
+    /// SQL. Otherwise one statement reads all queues, and a second one locks those that match.
     const FEW: usize = 8;
     let store = tx.db;
     let dialect = store.dialect();

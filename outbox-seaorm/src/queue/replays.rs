@@ -1,6 +1,6 @@
 //! Puts replayed dead letters into the queue of an ordered consumer, where they wait for their key like new messages.
 //!
-//! The row of such a message has the stream [`LETTERS`] as its origin, and the letter's number as its position.
+//! In the queue's row for such a message, `origin_stream` is [`LETTERS`], and `origin_seq` is the dead letter's number.
 
 use std::{collections::HashMap, time::SystemTime};
 
@@ -131,7 +131,8 @@ async fn revive(
     Ok(dead)
 }
 
-/// Looks up the dead letter of each replay among `messages`, and restores the replay's original position.
+/// Finds the replays among `messages`, and looks up their dead letters. Sets the field `replay` of each, and sets
+/// `origin` back to the position at which a broker first stored the message.
 ///
 /// A replay whose letter no longer exists is delivered as a plain message.
 pub(super) async fn identify(

@@ -1,10 +1,12 @@
 //! Keeps the order of keys when a service changes from another broker to the database.
 //!
 //! The other broker can still have earlier events of an ordered consumer. So a new leader of the relay holds back that
-//! consumer's subjects until the transfer has moved those events into the queue.
+//! consumer's subjects until the consumer's transfer, the task that reads the other broker, has moved those events into
+//! the queue.
 //!
 //! Each time that the transfer finds the other broker empty, it increments a counter in its lease. The first increment
-//! after the takeover can stem from a check before the takeover. So the gate waits for the second increment.
+//! after the new leader's takeover can stem from a check before the takeover, when the old leader could still publish
+//! to the other broker. So the gate waits for the second increment.
 
 use std::collections::HashMap;
 
@@ -46,7 +48,8 @@ pub(crate) async fn times_caught_up(
         .await
 }
 
-/// The subjects that one leader of the relay still holds back.
+/// The subjects that the relay must not yet publish into the database, because ordered consumers may have earlier
+/// events of those subjects in the service's previous broker.
 #[derive(Debug, Default)]
 pub(crate) struct SourceGate {
     /// All transfers have caught up. An open gate never closes again.

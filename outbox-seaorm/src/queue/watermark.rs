@@ -1,7 +1,8 @@
-//! Maintains the low watermarks of a queue. Below the watermarks, the queue's indexes have only deleted rows.
+//! Maintains the low watermarks of a queue. They are a message number and a due time, below which the queue's indexes
+//! have only deleted rows. Queries start at the watermarks, and so skip those rows.
 //!
-//! While an old snapshot needs deleted rows, PostgreSQL and MySQL keep them in their indexes. A recurring statement that
-//! began at the start of an index would read more of them each time.
+//! While a long transaction can still see deleted rows, PostgreSQL and MySQL keep them in their indexes. A recurring
+//! statement that began at the start of an index would read more of them each time.
 //!
 //! The watermarks are in the queue's row. So a crash that brings deleted rows back also lowers the watermarks.
 
@@ -13,7 +14,8 @@ use super::consumer_queue::Queue;
 use crate::db::{Db, clock::duration_micros};
 
 const MOVE: &str = "move the low watermark of a queue";
-/// While an old message keeps `seq` from moving, `due_at` moves only after so many later messages were claimed.
+/// The watermarks are normally written when [`Watermark::seq`] can rise, which an unsettled old message prevents. Once
+/// this many messages from `seq` on have been claimed, [`Watermark::due_at`] is raised even though `seq` stays.
 const PINNED_AFTER: i64 = 1000;
 /// The longest time from the due time of a claim to its commit. The watermark `due_at` lags by this margin, so that it
 /// does not pass a claim that is not yet visible.
@@ -46,7 +48,8 @@ pub(crate) fn low_due_at(store: &Db) -> String {
 impl Watermark {
     /// Returns the watermark that should replace this one, or `None` if an update is not worth its write.
     ///
-    /// The arguments are what one query has found at the database's time `now`.
+    /// The arguments come from one query at the database's time `now`: the number of the queue's first message, the
+    /// number of its last claimed message, and the earliest due time of a claim. Times are in microseconds since 1970.
     pub(crate) fn next(
         self,
         first_seq: i64,
@@ -59,7 +62,8 @@ impl Watermark {
             seq: first_seq,
             due_at: first_due.unwrap_or(i64::MAX).min(now - margin),
         };
-        // A message that stays for long pins `seq`. `due_at` must still move, or each fetch would scan more deleted claims.
+        // A message that stays unsettled for long keeps `seq` from rising. `due_at` must still move, or each fetch
+        // would scan more deleted claims.
         let is_pinned =
             delivered_seq - self.seq >= PINNED_AFTER && next.due_at - self.due_at > 4 * margin;
         (next.seq > self.seq || is_pinned || next.due_at < self.due_at).then_some(next)

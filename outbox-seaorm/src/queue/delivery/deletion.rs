@@ -1,4 +1,7 @@
-//! Deletes settled messages in batches, and releases the next message of each chain.
+//! Deletes the messages that a consumer has finished with, in batches.
+//!
+//! For an ordered consumer, a deletion also unblocks the next message of the same *chain*: the claimed messages with
+//! one ordering key. [`ordering`] explains chains.
 
 use std::{
     sync::{
@@ -38,7 +41,7 @@ pub(super) struct QueueEntry {
 /// The task that deletes the settled messages of one queue. It answers `false` if a deletion has failed.
 pub(super) type Deletions = Batches<QueueEntry, bool>;
 
-/// The next message of each chain after a deletion, and the way on which those messages reach a handler.
+/// The messages that a deletion unblocks, at most one per ordering key, and how those messages reach a handler.
 enum Successors {
     /// No chain had a blocked message.
     None,
@@ -75,7 +78,8 @@ impl Queue {
         })
     }
 
-    /// Deletes one batch, and passes the next message of each chain on.
+    /// Deletes one batch of messages. The messages that this unblocks go to a pull that waits in this process, or
+    /// become due for all processes.
     async fn delete_settled(
         &self,
         settled: &[QueueEntry],
@@ -111,9 +115,10 @@ impl Queue {
 
     /// Deletes messages, and unblocks the next message of each chain in the same transaction.
     ///
-    /// The queue's lock is needed only if a chain ends. `chains_continued` remembers whether all chains of the last
-    /// batch had a next message. If they had, this batch tries without the lock, and is repeated with the lock if one
-    /// of its chains ends.
+    /// The queue's row must be locked only if a chain ends, which means that the last claimed message of a key is
+    /// deleted. Without the lock, a concurrent fetch could block a new message behind the deleted one.
+    /// `chains_continued` remembers whether all chains of the last batch had a next message. If they had, this batch
+    /// tries without the lock, and is repeated with the lock if one of its chains ends.
     async fn delete_from_chains(
         &self,
         seqs: &[i64],
@@ -147,7 +152,8 @@ impl Queue {
         }
     }
 
-    /// Decides who gets the `releasable` messages. A waiting pull with room for all of them gets them without a fetch.
+    /// Decides how the unblocked messages `releasable` reach a handler. If a pull waits in this process and has room
+    /// for all of them, that pull gets them without a fetch. Otherwise any process can fetch them.
     fn choose_successors(&self, releasable: Vec<i64>) -> Successors {
         if releasable.is_empty() {
             return Successors::None;
@@ -162,9 +168,11 @@ impl Queue {
         }
     }
 
-    /// Deletes messages, and returns the next message of each chain. The caller must release those messages.
+    /// Deletes the messages `seqs`, and returns the numbers of the blocked messages that are now first in `chains`. The
+    /// caller must unblock those messages, for example with [`Queue::release`].
     ///
-    /// If a chain ends, the caller may commit only if it has locked the queue's row.
+    /// If one of the chains has no next message, the caller may commit only if it has locked the queue's row. Otherwise
+    /// a concurrent fetch could block a new message behind a deleted one.
     pub(crate) async fn delete_and_find_next(
         &self,
         tx: &SystemTransaction<'_>,

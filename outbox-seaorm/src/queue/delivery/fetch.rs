@@ -48,7 +48,8 @@ pub(super) struct FetchRequest {
 #[derive(Debug)]
 pub(super) struct FetchOutcome {
     pub(super) messages: Vec<ClaimedMessage>,
-    /// A time that is not later than the claims, so that the subscription never overestimates their ack wait.
+    /// A time just before the claims were written. A claim expires after the ack wait, and a subscription that counts
+    /// from this time never takes an expired claim for a valid one.
     pub(super) claimed_at: Instant,
     /// The queue has further unread messages, or its backfill is unfinished.
     pub(super) has_more: bool,
@@ -56,7 +57,8 @@ pub(super) struct FetchOutcome {
     pub(super) starved_new: bool,
     /// The time until the first claim is due, as read before this fetch added its claims.
     pub(super) due_in: Option<Duration>,
-    /// The queue's last number, if no message is unread and no message can be redelivered.
+    /// The queue's `last_seq`, if no message is unread and no message can be redelivered. Otherwise `None`. While
+    /// `last_seq` keeps this value, a poll knows that there is nothing to fetch.
     pub(super) settled_seq: Option<i64>,
 }
 
@@ -91,7 +93,7 @@ enum FetchScope {
 
 /// The result of the transaction of a fetch.
 struct NewClaims {
-    /// The number of deliveries of each claimed message, by the message's number.
+    /// A map from the `seq` of each claimed message to its count of deliveries, including this one.
     deliveries: HashMap<i64, i64>,
     claimed_at: Instant,
 }
@@ -113,7 +115,8 @@ pub(super) async fn fetch(
 
     let limit = choose_limit(queue, &status.row, request).await?;
     let scope = choose_scope(&status, request, limit);
-    // Until each message has its token, the test kit would take a claimed message for one that waits for its retry.
+    // This token tells the test kit that work is in flight, until each message has a token too. Without it, the test
+    // kit would see only the claim, and conclude that the message waits for a retry.
     let _in_flight = queue.store.inner.in_flight.clone();
     let claims = claim(queue, scope, limit).await?;
     // The messages can be large, so they are read after the commit has released the locks.
@@ -205,7 +208,8 @@ fn choose_scope(status: &QueueStatus, request: FetchRequest, limit: i64) -> Fetc
 /// Returns whether all of the `count` messages after `delivered_seq` are small enough to be prefetched.
 async fn are_small(queue: &Queue, delivered_seq: i64, count: i64) -> Result<bool, StoreError> {
     let store = &queue.store;
-    // The range is passed as two numbers. With a join to the queue's row, PostgreSQL could read the whole queue.
+    // The bounds of `seq` are parameters. If the query took them from a join with the queue's row instead, PostgreSQL
+    // could read the whole queue.
     let sql = format!(
         "SELECT COUNT(*) AS large FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? \
          AND LENGTH(payload) > {MAX_PREFETCH_PAYLOAD}",
@@ -255,7 +259,8 @@ async fn claim(queue: &Queue, scope: FetchScope, limit: i64) -> Result<NewClaims
     })
 }
 
-/// Renews up to `limit` claims that are due. Returns the number of deliveries of each message, by its number.
+/// Claims up to `limit` messages whose claims are due, by making those claims due again after the ack wait. Returns a
+/// map from each message's `seq` to its count of deliveries, including this one.
 async fn claim_due(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -263,7 +268,8 @@ async fn claim_due(
 ) -> Result<HashMap<i64, i64>, StoreError> {
     let store = &queue.store;
     let name = queue.name.as_ref();
-    // Another transaction is settling or renewing each claim that is locked, so waiting for the lock gains nothing.
+    // Locked claims are skipped. Another transaction is deleting or postponing such a claim, so it would no longer be
+    // due after a wait for the lock.
     let skip_locked = store.dialect().skip_locked();
     let select = format!(
         "SELECT seq, deliveries FROM {} AND due_at >= {} AND due_at <= {} \
@@ -330,7 +336,7 @@ fn advance_unordered(queue: &Queue, row: &QueueRow, room: i64) -> Advance {
     }
 }
 
-/// Reads claimed messages. `deliveries` has the number of deliveries of each message, by the message's number.
+/// Reads claimed messages. `deliveries` maps the `seq` of each message to its count of deliveries.
 ///
 /// A claim can outlive its message, if the message was settled meanwhile. Such a claim is deleted.
 pub(super) async fn read_claimed(

@@ -17,7 +17,7 @@ use crate::{
     state::poll_rate::{IDLE, Poller},
 };
 
-/// The time between two polls while notifications arrive. The poll only covers a notification that was lost.
+/// The time between two polls while notifications arrive. Such a poll is needed only if a notification was lost.
 const POLL_WITH_NOTIFICATIONS: Duration = Duration::from_secs(15);
 
 /// Returns the time between two polls of a queue.
@@ -43,7 +43,10 @@ pub(super) struct IdleQueue {
 }
 
 impl IdleQueue {
-    /// Returns the idle state after a fetch that has left no message, or `None` if each poll would need a fetch anyway.
+    /// Returns the idle state after a fetch that has left no message to claim.
+    ///
+    /// Returns `None` if the process gets notifications and the queue can still have claims. Polls are then rare, and
+    /// each must be a fetch, because only a fetch finds a claim that has become due.
     pub(super) fn after(queue: &Queue, fetched: &FetchOutcome, began: Instant) -> Option<Self> {
         let has_notifications = queue.store.inner.notifier.is_receiving();
         if has_notifications && fetched.settled_seq.is_none() {
@@ -62,7 +65,8 @@ impl IdleQueue {
         })
     }
 
-    /// Reads the queue's row with a shared query that has begun after `changed_at`.
+    /// Reads the queue's row with the query that all idle queues of this process share. A result is used only if its
+    /// query began after `changed_at`, and after the previous poll.
     ///
     /// Returns the new idle state, or `None` if the queue needs a fetch.
     pub(super) async fn poll(
@@ -89,7 +93,8 @@ impl IdleQueue {
         if row.state != QueueState::Live || row.unread() > 0 {
             return false;
         }
-        // A queue that was settled and has no new message can get claims only from a repair, so it rarely fetches.
+        // If the last fetch found no claims and no message has arrived since, only `repair` can make a message
+        // deliverable. So such a queue fetches rarely.
         let fetch_interval = if self.settled_seq == Some(row.last_seq) {
             POLL_WITH_NOTIFICATIONS
         } else {

@@ -1,7 +1,8 @@
 //! Keeps the order of keys: an ordered consumer gets one message of each ordering key at a time.
 //!
-//! The claimed messages of a key form a *chain*, whose number is in each claim. The first message of a chain is
-//! delivered, and the later ones are blocked. Settling a message releases the next message of its chain.
+//! The claimed messages of a key form a *chain*, and each claim stores the hash that identifies its chain. The first
+//! message of a chain is delivered, and the later ones are blocked. Settling a message releases the next message of its
+//! chain.
 //!
 //! A transaction that blocks a message locks the queue's row. So does one that settles the last message of a chain.
 //! Therefore no message is blocked behind a message that has just been deleted. Settling any other message needs no
@@ -33,15 +34,18 @@ const MAX_SCAN: i64 = 500;
 /// The number of messages that one statement of a scan reads, if `key` functions need the payloads.
 const PAGE_WITH_PAYLOADS: i64 = 32;
 
-/// Returns the number of a message's chain, or `None` if the message has no ordering key.
+/// Returns the id of a message's chain, which groups the consumer's messages with one ordering key. Returns `None` if
+/// the message has no ordering key.
 ///
-/// The number is a hash. If two keys collide, their messages wait for each other, and each key still keeps its order.
+/// The id is a hash of the consumer and the key. If two keys collide, their messages wait for each other, and each key
+/// still keeps its order.
 pub(crate) fn chain(consumer: &str, message: &WireMessage) -> Option<i64> {
     let key = wire::ordering_key(message).ok().flatten()?;
     Some(hash(&[consumer, &key]).cast_signed())
 }
 
-/// Computes FNV-1a. The hash is stored in claims, so it must not differ between builds as the hasher of `std` can.
+/// Computes FNV-1a. The hash is stored in claims, so all versions of a program must compute the same value. The hasher
+/// of `std` does not guarantee that.
 fn hash(texts: &[&str]) -> u64 {
     let bytes = texts.iter().flat_map(|text| text.bytes().chain([0]));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -67,7 +71,7 @@ struct ScannedMessage {
 
 /// Scans the unread messages of a locked queue until `room` of them can be delivered.
 ///
-/// A scanned message gets a blocked claim if its chain already has a claim.
+/// A scanned message gets a blocked claim if an earlier message with its ordering key still has a claim.
 pub(super) async fn advance(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -156,10 +160,11 @@ async fn scan_page(
     page.await
 }
 
-/// Returns a subquery that evaluates `value` for the first claim `f` of the chain `r.a`. Its parameter is the queue's name.
+/// Returns a subquery that evaluates the SQL expression `value` for the first claim of a chain. In `value`, that claim
+/// is called `f`. The outer query supplies the chain as the column `r.a`. The parameter is the queue's name.
 ///
-/// The subquery reads one index entry per chain. PostgreSQL would turn `EXISTS` into a join, which can read the whole
-/// index.
+/// With `LIMIT 1`, the subquery reads one index entry per chain. `EXISTS` is not used, because PostgreSQL would turn it
+/// into a join, which can read the whole index.
 fn of_first_claim(queue: &Queue, value: &str) -> String {
     let claims = &queue.store.tables().queue_claim;
     format!(

@@ -1,4 +1,6 @@
-//! Chooses how the three steps of a message run: the store, the fetch and the deletion. No other file makes this choice.
+//! Chooses between two implementations for each of the three frequent steps of the broker in the database: moving
+//! events from the outbox into the queues, fetching messages, and deleting settled messages. No other file makes this
+//! choice.
 //!
 //! The [short path](super::short_path) is one statement of PostgreSQL. It either does the whole step, or changes
 //! nothing and returns `None`. The step then takes the general path, which is a transaction and works everywhere.

@@ -55,7 +55,7 @@ impl Queue {
         });
     }
 
-    /// Makes claimed messages due now, and takes back the delivery that their claim has counted.
+    /// Makes claimed messages due now, and subtracts 1 from their `deliveries`, because no handler has got them.
     ///
     /// The statement can run twice after a lost connection. Its condition on `due_at` prevents a second subtraction.
     async fn unclaim(&self, seqs: &[i64]) -> Result<(), StoreError> {

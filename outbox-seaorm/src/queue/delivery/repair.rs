@@ -14,8 +14,9 @@ use crate::{
 };
 
 const REPAIR: &str = "deliver messages whose claims are missing";
-/// The time between two searches for stranded messages, while a running or dead message can explain the blocked ones.
-/// The search reads all blocked claims, so it is rare.
+/// The time between two searches for blocked messages that no longer have an earlier message to wait for. The search
+/// reads all blocked claims, so it is rare. But if the queue has no running or dead message that could block others,
+/// each check searches.
 const SEARCH_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Checks the queue at the start, and then about once per minute.
@@ -27,7 +28,8 @@ pub(super) async fn run(queue: Queue) {
             tracing::debug!(queue = %queue.name, %error, "the queue could not be checked");
         }
         let period = Periods::current().queue_repair;
-        // The next check accepts a slightly older read. So queues whose checks are close together share one query.
+        // The next check accepts a read of the queue's row from the last twentieth of the pause. So the queues of this
+        // process share one query if their checks are close together.
         read_after = Instant::now() + period * 19 / 20;
         sleep(period).await;
     }
@@ -53,8 +55,8 @@ async fn check(
     Ok(())
 }
 
-/// Deletes all claims, and marks the messages from `first_seq` on as unread. The inbox drops the resulting copies of
-/// messages that are being handled.
+/// Deletes all claims, and marks the messages from `first_seq` on as unread. Messages that are being handled are then
+/// delivered a second time, and the inbox drops those copies.
 async fn deliver_from(queue: &Queue, first_seq: i64) -> Result<(), StoreError> {
     let store = &queue.store;
     let claims = &store.tables().queue_claim;

@@ -26,7 +26,8 @@ use crate::{
 };
 
 const BLOCK: &str = "let a dead message block its key";
-/// The beginning of a receipt. The queue's name and the message's number follow.
+/// The beginning of a [receipt](DeliveryHandle::receipt), the text by which [`redeliver`] finds a delivery again. The
+/// queue's name and the message's number follow.
 const RECEIPT_PREFIX: &str = "queue ";
 
 /// One delivery of a message from a queue.
@@ -98,7 +99,8 @@ impl QueueDelivery {
         Err(BrokerError::new(BrokerErrorKind::Unavailable, message))
     }
 
-    /// Returns the chain that this message should block after it has become a dead letter for `reason`.
+    /// Returns the chain of this message's ordering key, if the later messages of that key must wait now that this
+    /// message is a dead letter for `reason`. Returns `None` if they may continue.
     async fn chain_to_block(&self, reason: &str) -> Result<Option<i64>, StoreError> {
         if self.entry.chain.is_none() || self.queue.order != Some(DeadKeyPolicy::Block) {
             return Ok(None);
@@ -141,8 +143,9 @@ impl QueueDelivery {
         queue_row::lock(&tx, &self.queue.name).await?;
 
         let from_message = format!("FROM {} WHERE queue = ? AND seq = ?", tables.queue_message);
-        // If the letter was replayed meanwhile, it is at the end of the queue and has no due time. The new due time
-        // makes the consumer move the letter into the queue again, now at the place of this message.
+        // If the letter was replayed meanwhile, its replay can be at the end of the queue, blocked by this message. The
+        // letter then has no `replay_at`. Setting `replay_at` makes the consumer move the letter into the queue again,
+        // now at the place of this message.
         let link_letter = format!(
             "UPDATE {} SET blocking_seq = ?, replay_at = COALESCE(replay_at, {}) \
              WHERE chain = ? AND state IN ('dead', 'replaying') \

@@ -45,8 +45,8 @@ use crate::{
 const STALE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest pause after a fetch without messages. It prevents a busy loop while other processes win the messages.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
-/// After so many fetches in a row that had room only for redeliveries, one fetch claims only new messages. Otherwise
-/// failing messages could starve the new ones.
+/// Redeliveries come before new messages. After this number of fetches in a row that had room only for redeliveries,
+/// one fetch claims only new messages. Otherwise failing messages could starve the new ones.
 const MAX_STARVED_FETCHES: u8 = 2;
 /// The time for which `close` waits for a running fetch.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,7 +70,8 @@ pub(crate) struct QueueSubscription {
     changes: watch::Receiver<Option<Instant>>,
     /// The signal that a notification has named this queue.
     wakes: watch::Receiver<()>,
-    /// While this field is set, a shared poll decides whether the queue needs a fetch.
+    /// This field is set while the queue is idle. A cheap poll, which all idle queues of the process share, then
+    /// decides whether the queue needs a fetch.
     idle: Option<IdleQueue>,
     _unclaiming: AbortOnDropHandle<()>,
     _repairing: AbortOnDropHandle<()>,
@@ -138,7 +139,8 @@ struct FetchTask {
     claimed_for: ClaimedFor,
     /// If this field is set, the task polls first, and fetches only if the poll finds a reason.
     idle: Option<IdleQueue>,
-    /// The poll must begin after this time, at which the queues may have changed.
+    /// The latest time at which any queue may have changed. The poll does not reuse the result of a query that began
+    /// earlier.
     changed_at: Option<Instant>,
     wakes: watch::Receiver<()>,
 }
@@ -168,8 +170,9 @@ impl FetchTask {
 
     /// Returns whether a poll has found new messages that another process has stored.
     ///
-    /// A poll can also find a message of this process, just before the wake for that message. Such a message must not
-    /// raise the poll rate.
+    /// Only such messages are a reason to poll faster. A message that this process has stored wakes the subscription
+    /// without a poll. So if a wake is pending, the poll has only been faster than that wake, and the result is
+    /// `false`.
     fn poll_found_remote_messages(&self, fetched: &FetchOutcome) -> bool {
         let has_new = fetched
             .messages
@@ -227,7 +230,9 @@ impl QueueSubscription {
                 self.start_fetch(demand);
             }
             let is_fetching = self.fetching.is_some();
-            // A pull outlasts the fetch that runs for it. Otherwise the buffer would refuse the fetched messages.
+            // While a fetch runs for this very pull, the pull does not return, even if the buffer has messages. After
+            // the return, the buffer would refuse the fetched messages, and they would have to go back to the queue. A
+            // prefetch need not be awaited, because the buffer keeps its messages for later pulls.
             if !is_fetching || self.fetching_for == ClaimedFor::Prefetch {
                 let messages = self.buffer.take(demand);
                 if !messages.is_empty() {
@@ -389,7 +394,8 @@ impl Subscription for QueueSubscription {
     }
 
     async fn pull_waiting(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
-        // The fetch begins here, because `pull_until` starts none after its deadline.
+        // This pull must not wait, so its deadline is now. `pull_until` starts no fetch after the deadline, so the
+        // fetch is started here.
         if self.fetching.is_none() && self.buffer.is_empty() {
             self.buffer.begin_pull(demand);
             self.idle = None;

@@ -1,8 +1,8 @@
 //! Copies the stream's older messages into the queue of a new consumer, or of a consumer with an added subject.
 //!
-//! The consumer copies a page whenever its queue runs low. The publisher leaves this queue out meanwhile, so other
-//! consumers wait for one page at most. The last page is copied under the lock of the stream, so no message is missed
-//! or copied twice.
+//! The consumer copies a page whenever its queue runs low. Meanwhile, the relay adds no new messages to this queue and
+//! does not lock it. So the backfill delays other consumers by one page at most. The last page is copied under the lock
+//! of the stream, so no message is missed or copied twice.
 //!
 //! | state of the queue | one step | next state |
 //! |---|---|---|
@@ -41,7 +41,8 @@ enum PageEnd {
     EndOfStream,
 }
 
-/// Rewinds or copies one page. Makes the queue live if the copy reaches the end of the stream.
+/// Runs one step of a backfill. A rewinding queue removes a page of its unread messages, and a backfilling queue copies
+/// a page from the stream. Makes the queue live if the copy reaches the end of the stream.
 pub(crate) async fn step(store: &SeaOrm, queue: &str) -> Result<(), StoreError> {
     let tx = SystemTransaction::begin(store, BACKFILL).await?;
     let mut page_end = PageEnd::MoreMayFollow;
@@ -146,7 +147,8 @@ fn copy_statement(
         sql: pairs,
         mut values,
     } = dialect.parameter_rows(&[Items::Numbers(stream_seqs), Items::Numbers(queue_seqs)]);
-    // Without the range, PostgreSQL may read the whole stream if its statistics are those of an empty one.
+    // Without the two bounds on `m.seq`, PostgreSQL may read the whole stream if its statistics are those of an empty
+    // one.
     let sql = format!(
         "INSERT INTO {} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
          SELECT ?, r.b, '{STREAM}', m.seq, {CONTENT} FROM {pairs} {} {} AS m \
@@ -168,7 +170,8 @@ fn lacks(queue: &QueueRow, message: &MessageSummary) -> bool {
     })
 }
 
-/// An unread message that can be removed from its queue, because it will come back.
+/// An unread message that can be removed from its queue, because the backfill will copy it again, or because it is a
+/// replay that will become due again.
 struct RemovableMessage {
     queue_seq: i64,
     /// The number under which the backfill finds the message again. It is `None` for a replayed dead letter.
@@ -177,8 +180,8 @@ struct RemovableMessage {
 
 /// Removes a page of unread messages from the end of the queue, so that the backfill copies them again.
 ///
-/// An ordered consumer then gets them after the earlier messages of an added subject. The replays among them become due
-/// again.
+/// The backfill copies them together with the messages of an added subject, so an ordered consumer gets both in the
+/// stream's order. A removed replay is not in the stream, so its dead letter becomes due again instead.
 async fn rewind_page(tx: &SystemTransaction<'_>, queue: &mut QueueRow) -> Result<(), StoreError> {
     let store = tx.db;
     let tables = store.tables();
@@ -224,7 +227,7 @@ async fn rewind_page(tx: &SystemTransaction<'_>, queue: &mut QueueRow) -> Result
 }
 
 /// Lists the messages after `after_seq` from the end of the queue backwards, and stops before the first message that
-/// could not come back. Such a message is no replay, and the stream does not have it.
+/// must not be removed. Such a message is neither a replay nor in the stream, so nothing could restore it.
 async fn find_removable(
     tx: &SystemTransaction<'_>,
     queue: &str,

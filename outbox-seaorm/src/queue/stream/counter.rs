@@ -61,7 +61,8 @@ pub(crate) async fn lock<'a>(
 /// Creates the stream's row. Its counter begins after the highest number that a message or a backfill still has.
 async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreError> {
     let tables = store.tables();
-    // The query is separate from the insert. On MySQL, `INSERT .. SELECT` would lock messages before the stream.
+    // The query is separate from the insert. On MySQL, `INSERT .. SELECT` would lock messages before the stream's row.
+    // Other transactions lock the stream's row first, so that could deadlock.
     let sql = format!(
         "SELECT COALESCE(MAX(seq), 0) AS last_seq FROM {}",
         tables.stream_message

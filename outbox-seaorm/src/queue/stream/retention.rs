@@ -15,12 +15,14 @@ const PAGE: i64 = 1000;
 
 /// Deletes the messages that are older than the retention, one page per transaction.
 pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
-    // A test can move its clock by days, and still wants to see what was published.
+    // Nothing is deleted under a test's manual clock. A test can move that clock by days, and then still look at the
+    // published messages.
     if matches!(store.clock, Clock::Manual(_)) {
         return Ok(());
     }
     let tables = store.tables();
-    // Deleted rows stay in the index while an old snapshot needs them. The query skips them by starting at `pruned_seq`.
+    // Deleted rows stay in the index while a long transaction can still see them. The query skips them by starting at
+    // `pruned_seq`.
     let select = format!(
         "SELECT seq, {} AS age FROM {} WHERE seq > COALESCE((SELECT pruned_seq FROM {} WHERE singleton = 1), 0) \
          ORDER BY seq LIMIT ?",

@@ -1,8 +1,9 @@
 //! Claims and reads the next messages of an unordered queue with one statement.
 //!
-//! Locking the queue's row returns the row's latest version. So the statement can claim messages that are newer than
-//! its snapshot, and cannot read those messages. A second statement reads them, and also the messages that did not fit
-//! into [`RESULT_BYTES`].
+//! The statement sees the messages as they were when it began, in its snapshot. But when it locks the queue's row,
+//! PostgreSQL returns the row's latest version, whose `last_seq` can include messages that were committed later. The
+//! statement can then claim such messages by their numbers, but cannot read them. A second statement reads them, and
+//! also the messages that did not fit into [`RESULT_BYTES`].
 
 use std::{collections::HashMap, time::Duration};
 
@@ -24,8 +25,9 @@ use crate::{
     state::stored::ClaimedMessage,
 };
 
-/// The largest result of the statement. The server sends the result before it commits. This size fits into the buffers
-/// of the sockets, so a frozen client cannot make the server wait while the server holds the queue's lock.
+/// The largest size of the statement's result, in bytes. The server sends the result before it commits. This size fits
+/// into the buffers of the sockets, so a frozen client cannot make the server wait while the server holds the queue's
+/// lock.
 const RESULT_BYTES: usize = 48 << 10;
 /// The bytes of a row in the result, without its subject, headers and payload.
 const ROW_BYTES: usize = 200;
@@ -56,7 +58,7 @@ impl ClaimedRange {
 /// Claims and reads the messages for `request`.
 ///
 /// Returns `None` and changes nothing if the fetch needs the general path: the consumer is ordered, the queue has a
-/// backfill or lacks a subject, a redelivery is due, or the session lacks the planner settings.
+/// backfill or lacks a subject, a redelivery is due, or the session lacks the settings that [`SESSION_FITS`] checks.
 pub(crate) async fn fetch(
     queue: &Queue,
     request: FetchRequest,
@@ -113,7 +115,7 @@ pub(crate) async fn fetch(
 ///
 /// | CTE | purpose |
 /// |---|---|
-/// | `queue` | reads the queue's row without a lock, if the queue is live, has all subjects, and the session is right |
+/// | `queue` | reads the queue's row without a lock, if it is live, has all subjects, and [`SESSION_FITS`] holds |
 /// | `seen` | drops that row if a redelivery should come first, and adds the demand and the limit for prefetching |
 /// | `demand` | chooses the number of messages: the prefetch limit if all those messages are small, or else the demand |
 /// | `head` | locks the queue's row if it has unread messages, and computes the range to claim from its latest version |

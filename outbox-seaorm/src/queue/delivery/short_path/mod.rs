@@ -1,4 +1,5 @@
-//! Runs the store, the fetch and the deletion as one statement each, on PostgreSQL.
+//! Runs three steps as one statement each, on PostgreSQL: moving events from the outbox into the queues (`store`),
+//! claiming and reading messages (`fetch`), and deleting settled messages (`settle`).
 //!
 //! A statement outside a transaction takes one round trip, and holds no lock while it waits for its client. The price
 //! is that the whole statement has one snapshot, which is older than the locks that the statement takes. `store` and

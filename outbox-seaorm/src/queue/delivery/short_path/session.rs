@@ -7,8 +7,9 @@ use crate::db::Db;
 /// An expression that lets the statement's commit return before the commit is on the disk.
 pub(super) const NO_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
 
-/// Returns whether the database has the short path, and outbox has sessions of its own that can keep the planner
-/// settings. A session can still lose those settings, so each statement checks them again.
+/// Returns whether the single statements can be tried: the database is PostgreSQL, and outbox does not share its
+/// sessions with other clients, as it does behind a pooler. Only then can a session keep the planner settings that the
+/// statements need. A session can still lose those settings, so each statement also checks them.
 pub(super) fn is_available(db: &Db) -> bool {
     db.dialect().has_short_path() && !db.connections.shares_sessions()
 }

@@ -8,12 +8,17 @@ use crate::{
     queue::consumer_queue::{Queue, SETTLE},
 };
 
-/// Deletes the messages `seqs`. Returns `None` and changes nothing if the session lacks the planner settings.
+/// Deletes the messages `seqs` and their claims. Returns `None` and changes nothing if the statement cannot be used:
+/// the database is not PostgreSQL, or the session lacks the settings that [`SESSION_FITS`] checks.
+///
+/// All transactions must lock messages before claims, to prevent deadlocks. PostgreSQL runs a CTE that nothing reads
+/// only after the main query. So the main query counts the rows of `messages`, which makes that CTE run before
+/// `claims`.
 ///
 /// | CTE | purpose |
 /// |---|---|
-/// | `settled` | collects the numbers and their range. It has no row in a wrong session, so nothing is deleted |
-/// | `messages` | deletes the messages. The result counts them, so they are locked before the claims, as everywhere |
+/// | `settled` | collects `seqs` and their range. It has no row if [`SESSION_FITS`] fails, so nothing is deleted |
+/// | `messages` | deletes the messages |
 /// | `claims` | deletes the claims |
 pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, StoreError> {
     let store = &queue.store;
@@ -27,7 +32,7 @@ pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, St
         .dialect()
         .parameter_rows(&[Items::Numbers(seqs.to_vec())]);
     values.insert(0, queue.name.as_ref().into());
-    // Without the range, PostgreSQL may read the whole queue if its statistics are those of an empty one.
+    // Without `BETWEEN`, PostgreSQL may read the whole queue if its statistics are those of an empty one.
     let is_settled = "queue = (SELECT queue FROM settled) \
         AND seq = ANY(CAST((SELECT seqs FROM settled) AS bigint[])) \
         AND seq BETWEEN (SELECT first_seq FROM settled) AND (SELECT last_seq FROM settled)";

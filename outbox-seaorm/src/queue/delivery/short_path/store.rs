@@ -1,13 +1,21 @@
 //! Moves rows from the outbox into the stream and the queues, and claims messages for the subscriptions of this process.
 //!
-//! The statement reads the queues' subjects from its snapshot, so it must notice a change that the snapshot lacks. Each
-//! transaction that changes subjects locks the stream's row first. If any transaction has locked that row since the
-//! last store, the statement does nothing, and the general path takes over. Three facts make this check complete:
+//! One statement does all of that. It reads the queues' subjects from its snapshot, which shows the database as it was
+//! when the statement began. If the subjects changed after that, messages would go into the wrong queues. Each
+//! transaction that changes subjects first calls [`counter::lock`](crate::queue::stream::counter::lock), which locks
+//! the row of `outbox_stream` and writes a new version of it. So the statement continues only if it can lock the very
+//! version that its snapshot shows. Otherwise it does nothing, and the caller uses a transaction instead.
 //!
-//! - After a store, the row's `xmax` is zero or equal to its `xmin`. Any other lock leaves its transaction's id in `xmax`.
-//! - [`counter::lock`](crate::queue::stream::counter::lock) writes a new version of the row. If the statement's lock
-//!   finds a version that is newer than the snapshot, PostgreSQL checks the condition again, and `xmin` then differs.
-//! - The statement never waits for the stream's lock, so no transaction can run between the check and the lock.
+//! In each version of a row, PostgreSQL's column `xmin` names the transaction that wrote the version. `xmax` names the
+//! last transaction that locked or replaced the version, and is zero if there was none. A change that was committed
+//! before the snapshot is harmless, because the snapshot shows it. For any other transaction, the CTE `stream` covers
+//! each time at which that transaction can take the lock:
+//!
+//! - Before the statement reads the row: `xmax` is then neither zero nor equal to `xmin`, and the condition fails.
+//!   Equal values are accepted, because they mean that the writer itself had locked the row, as this statement does.
+//! - After that read, with a commit before the statement's own lock: PostgreSQL checks the condition again for the new
+//!   version, whose `xmin` differs from the `xmin` in the snapshot.
+//! - After that read, without a commit so far: `SKIP LOCKED` skips the row instead of waiting for it.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -46,7 +54,7 @@ const ROW_WAS_DELETED: &str =
 
 /// A row of the statement's result.
 struct StoreResult {
-    /// The stream's number before the first message.
+    /// The stream's `last_seq` before the statement. The new messages have the numbers after it.
     stream_seq: i64,
     stored_at: SystemTime,
     /// The queue that this row reports on. It is `None` if no queue wants any of the messages.
@@ -57,7 +65,8 @@ struct StoreResult {
 struct QueueShare {
     name: String,
     first_seq: i64,
-    /// The indexes of the outbox rows whose messages are claimed. Those messages have the numbers from `first_seq` on.
+    /// The messages that are claimed for this process, as indexes into the `rows` of [`move_rows`]. In the queue, those
+    /// messages have the numbers from `first_seq` on.
     claimed_indexes: Vec<usize>,
     has_unclaimed: bool,
 }
@@ -83,10 +92,12 @@ impl StoreResult {
     }
 }
 
-/// Moves `rows` into the stream and the queues. The caller must announce the result.
+/// Moves `rows` into the stream and the queues. The caller must call [`Enqueued::announce`] on the result, which hands
+/// the messages to the subscriptions.
 ///
-/// Returns `None` and changes nothing if a row is missing from the outbox, if another transaction has locked the stream
-/// since the last store, or if the session lacks the planner settings.
+/// Returns `None` and changes nothing if a row is missing from the outbox, or if the session lacks the settings that
+/// [`SESSION_FITS`] checks. The same holds if another transaction has locked or replaced the version of the stream's
+/// row that the statement sees, because that transaction may change the subjects of a queue.
 pub(crate) async fn move_rows(
     store: &SeaOrm,
     outbox: &Table,
@@ -95,6 +106,7 @@ pub(crate) async fn move_rows(
     if !is_available(store) {
         return Ok(None);
     }
+    // This token tells the test kit that work is in flight, until each claimed message has a token too.
     let _in_flight = store.inner.in_flight.clone();
     let pulls = store.inner.subscriptions.unordered_waiting_pulls();
     let mut enqueued = Enqueued::new(Instant::now());
@@ -132,7 +144,7 @@ pub(crate) async fn move_rows(
     Ok(Some(enqueued))
 }
 
-/// Returns the columns of the CTE `input`.
+/// Returns the columns of the CTE `input`: each outbox row's `seq`, message id, headers, and index in `rows`.
 fn input_columns(rows: &[&EncodedRow]) -> [Items; 4] {
     let seqs = rows.iter().map(|row| row.seq);
     let ids = rows.iter().map(|row| row.message.id.unwrap_or_default());
@@ -146,7 +158,8 @@ fn input_columns(rows: &[&EncodedRow]) -> [Items; 4] {
     ]
 }
 
-/// Returns the columns of the CTE `asking`.
+/// Returns the columns of the CTE `asking`: each waiting pull's queue, the number of messages that the pull still
+/// accepts, and the ack wait in microseconds.
 fn pull_columns(pulls: &[WaitingPull]) -> [Items; 3] {
     let queues = pulls.iter().map(|pull| pull.buffer.queue.to_string());
     let rooms = pulls
@@ -162,7 +175,8 @@ fn pull_columns(pulls: &[WaitingPull]) -> [Items; 3] {
     ]
 }
 
-/// Builds the statement of the store.
+/// Builds the statement that moves `rows` from the outbox into the stream and the queues. The statement also claims new
+/// messages for `pulls`, the subscriptions of this process that wait for messages.
 ///
 /// The statement returns one row per queue that gets messages, or one row without a queue. If it returns no row, it has
 /// changed nothing. It fails if another relay has deleted one of the outbox rows after the snapshot.
