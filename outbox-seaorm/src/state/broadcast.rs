@@ -17,7 +17,7 @@ use tokio::{sync::Notify, time::Instant};
 use super::{in_flight::InFlightToken, stored::StoredMessage};
 use crate::Clock;
 
-/// The reader stops while so many messages wait for their retry, which bounds the memory.
+/// The task that reads the stream pauses while this number of messages wait for their retry, which bounds the memory.
 const MAX_RETRIES: usize = 10_000;
 /// The longest delay of a retry, so that adding the delay to a time cannot overflow.
 const LONGEST_DELAY: Duration = Duration::from_hours(24 * 365);

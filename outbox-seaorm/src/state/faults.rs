@@ -1,4 +1,4 @@
-//! The switches with which a test injects faults into a store and into its broker.
+//! The switches with which a test injects faults into a `SeaOrm` value and into its broker in the database.
 
 use std::{
     collections::HashSet,
@@ -18,7 +18,7 @@ const REORDER_DELAY: Duration = Duration::from_secs(1);
 const REORDER_STEP: Duration = Duration::from_micros(10);
 const REORDER_STEPS: u32 = 90_000;
 
-/// The faults of a store and of its broker.
+/// The faults that a test has switched on for one `SeaOrm` value and its broker in the database.
 #[derive(Debug, Default)]
 pub struct Faults {
     /// The first success of a handler for each message is rolled back, and the first acknowledgement is lost.
@@ -27,7 +27,7 @@ pub struct Faults {
     pub reorder: AtomicBool,
     /// The broker refuses all events, as if its connection were lost.
     pub disconnected: AtomicBool,
-    /// The commit with this number fails, counted from now on. With 0, no commit fails.
+    /// A countdown to the commit that fails: 1 is the next commit, and 2 is the one after it. With 0, no commit fails.
     pub failing_commit: AtomicU32,
     lost: Mutex<HashSet<(Arc<str>, i64)>>,
     repeated: Mutex<HashSet<(String, Uuid)>>,
@@ -52,7 +52,8 @@ impl Faults {
 
     /// Returns the delay of the next reordered message, which is shorter than that of the message before.
     ///
-    /// A test's clock stands still while messages can be handled. So the delays reverse all messages that wait together.
+    /// A test's clock does not move while messages can be handled, so their delays all count from the same time. With
+    /// shrinking delays, those messages become due in reverse order.
     pub(crate) fn reorder_delay(&self) -> Duration {
         let earlier = self.reordered.fetch_add(1, Ordering::Relaxed) % REORDER_STEPS;
         REORDER_DELAY - REORDER_STEP * earlier

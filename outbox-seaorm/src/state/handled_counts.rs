@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-/// Rows are counted per interval of this length.
+/// Inbox rows are counted per interval of this length, which is 10 s in microseconds.
 pub(crate) const BUCKET: i64 = 10_000_000;
 const MINUTE: i64 = 60_000_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -34,7 +34,8 @@ impl HandledCounts {
     ) -> BTreeMap<(String, i64), u64> {
         self.read_at = now;
         for (bucket, count) in read {
-            // The larger count wins, because the row limit of a read can cut an interval that an earlier read had in full.
+            // An interval keeps its larger count. A read has a limit on its rows, so it can count only a part of an
+            // interval that an earlier read has counted completely.
             let known = self.counts.entry(bucket).or_default();
             *known = count.max(*known);
         }

@@ -6,7 +6,8 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-/// A token whose clones mark work in flight. Each message holds a clone from before its claim until its delivery ends.
+/// A token whose clones tell the test kit that work is in flight, so that the test kit waits for that work. Each
+/// message holds a clone from before its claim until its delivery ends.
 ///
 /// Without the feature `testing`, the token is empty and costs nothing.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! The state that the clones of a store share in memory. No file in this folder runs a statement.
+//! The state that the clones of one `SeaOrm` value share in memory. No file in this folder runs a statement.
 
 pub(crate) mod broadcast;
 #[cfg(feature = "testing")]

@@ -46,7 +46,8 @@ pub(crate) struct Notifier {
     pub(crate) listener: Mutex<Weak<ListenerTask>>,
 }
 
-/// The notifications of one topic that are being sent. At most one is in flight, and at most one waits for its turn.
+/// The notifications of one topic that are being sent. At most one is being sent and holds `in_flight`. At most one
+/// more waits for its turn, and holds the permit of `waiting`.
 #[derive(Debug)]
 pub(crate) struct OutgoingNotifications {
     pub(crate) waiting: Arc<Semaphore>,

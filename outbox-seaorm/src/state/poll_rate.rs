@@ -9,7 +9,8 @@ use outbox_core::periods::Periods;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The time between two fast polls of a process. Together with the idle pollers, that is less than 20 polls per second.
+/// The average time between two polls of a process, over all its fast pollers: with n fast pollers, each waits n times
+/// as long. Together with the idle pollers, that is less than 20 polls per second.
 const FAST: Duration = Duration::from_millis(60);
 pub(crate) const IDLE: Duration = Duration::from_secs(1);
 
@@ -49,7 +50,8 @@ impl PollRate {
 
     /// Returns the time between two reads of a relay that expects events.
     ///
-    /// Each call makes the relay a fast poller for one second, so the relay gives up its share when it stops calling.
+    /// Each call makes the relay a fast poller for one second. When the relay stops calling, the other fast pollers
+    /// therefore get its share of the process's poll rate.
     pub(crate) fn relay_interval(&self, target: &str) -> Duration {
         let poller = Poller::Relay(target.to_owned());
         self.fast_until

@@ -19,13 +19,13 @@ use tokio::{
 
 use super::stored::ClaimedMessage;
 
-/// A subscription prefetches only if its last batch is younger than this time. After this time without a pull, the
+/// A subscription prefetches only if it has last got messages within this time. After this time without a pull, the
 /// subscription also returns its buffered messages to the queue.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
 /// The largest number of messages that one fetch prefetches.
 const MAX_PREFETCH: usize = 100;
-/// An ordered consumer prefetches only the work of about this time, because each buffered message keeps its key from
-/// the other processes.
+/// An ordered consumer prefetches only about as many messages as it handles in this time. While a message waits in the
+/// buffer, no other process can handle messages of its ordering key.
 const ORDERED_PREFETCH_TIME: Duration = Duration::from_millis(200);
 
 /// The order in which a consumer gets its messages.
@@ -184,8 +184,8 @@ impl PrefetchBuffer {
         self.take(usize::MAX)
     }
 
-    /// Removes the messages that have used up half of their ack wait, or all messages if the consumer has stopped
-    /// pulling.
+    /// Removes the messages whose claims are halfway to their expiry, which comes after `ack_wait`. Removes all
+    /// messages if the consumer has stopped pulling.
     ///
     /// Returns the numbers of the messages that the caller must return to the queue. A message whose claim has expired
     /// is not among them, because another process can already have claimed that message.
