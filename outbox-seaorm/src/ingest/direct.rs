@@ -12,19 +12,24 @@ use super::{
 };
 use crate::{SeaOrm, dead_letter::resolve, queue};
 
-/// The use that a consumer has for a queue in the database.
+/// The reason why a consumer of such a broker also needs a queue in the database, if it needs one.
 enum QueueUse {
     /// The handlers get all messages from the broker.
     None,
     /// All messages go through the queue, which keeps the order of their keys.
     Ordering,
-    /// The older messages of an added subject go through the queue.
+    /// A subject was added to the consumer. The stream's older messages of that subject go through the queue.
     Backfill,
     /// The consumer has needed a queue before. It keeps reading that queue, because other processes can still fill it.
     Leftover,
 }
 
-/// Opens a consumer, together with a queue and a transfer if the consumer needs them.
+/// Opens a consumer. If the consumer needs them, also opens a queue in the database, and a [`Transfer`] that fills the
+/// queue from the broker.
+///
+/// A consumer with a transfer subscribes to the broker twice, because the transfer runs in a separate task and owns its
+/// subscription. The first subscription, `direct`, stays with the consumer. It reports the backlog and problems, and
+/// the handlers of an unordered consumer pull from it.
 pub(super) async fn subscribe(
     store: &SeaOrm,
     broker: &dyn SubscribingBroker,
@@ -55,7 +60,8 @@ pub(super) async fn subscribe(
         }
     };
     Ok(Box::new(QueuedSubscription {
-        // The queue gets the consumer's subjects, so that it misses no event when the database becomes the broker.
+        // The queue gets the consumer's subjects, although the transfer does not need them. If the service later
+        // switches to the broker in the database, the relay then writes into this queue from the first event on.
         queue: queue::subscribe(store, spec, resolve::handled).await?,
         transfer,
         upstream: match spec.order {

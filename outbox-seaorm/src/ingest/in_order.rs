@@ -1,13 +1,16 @@
 //! The input of an ordered consumer on JetStream. It returns the messages of a subscription in the order of their stream.
 //!
-//! The broker delivers messages in order, but it redelivers later those that another process has received and not
-//! acknowledged. So this input returns messages only when it holds all messages that are delivered and unacknowledged.
-//! After another process has crashed, that takes until the ack wait has passed.
+//! JetStream delivers new messages in order. But a message that another process has received and not acknowledged comes
+//! again only later, after newer messages. So this input collects messages in `held`. It sorts and returns them only
+//! when `held` is *complete*: it has as many messages as the broker counts as unacknowledged.
+//!
+//! After another process has crashed, `held` stays incomplete until the broker redelivers that process's messages,
+//! which it does when their ack wait has passed.
 //!
 //! | state | `receive` |
 //! |---|---|
 //! | the consumer needs a backfill | returns the older messages of an added subject |
-//! | `held` is incomplete | collects messages, and sends heartbeats for those that it holds |
+//! | `held` is incomplete | collects messages, and sends heartbeats so that `held` is not redelivered |
 //! | `held` is complete | returns the next page of `held` |
 
 use std::time::Duration;
@@ -48,7 +51,8 @@ pub(super) struct InOrder {
     has_reported_gap: bool,
     /// The number of messages from the front of `held` that the last `receive` has returned.
     returned: usize,
-    /// The broker's last answer. It is `None` until the first `receive`, and after `close`.
+    /// The broker's last answer to a request for the backlog. It is `None` until the first `receive`, and after
+    /// `close`.
     last_probe: Option<BacklogProbe>,
     /// The time at which `held` was last empty.
     empty_at: Instant,
@@ -85,7 +89,8 @@ impl InOrder {
         }
     }
 
-    /// Pulls messages until `held` has up to `max`, and checks whether `held` is complete.
+    /// Pulls messages into `held`, up to a total of `max`. Then checks whether `held` has all messages that the broker
+    /// counts as unacknowledged. If some are missing, pulls their redeliveries.
     async fn collect(&mut self, max: usize) -> Result<(), BrokerError> {
         if self.held.is_empty() {
             self.held = self.subscription.pull(1).await?;
@@ -114,7 +119,7 @@ impl InOrder {
         }
     }
 
-    /// Pulls the missing messages that the broker redelivers by now.
+    /// Pulls the redeliveries that the broker has ready. They are the unacknowledged messages that `held` lacks.
     ///
     /// The broker sends redeliveries before new messages. So the pulls begin small and stop at the first new message,
     /// because new messages would only fill the memory while earlier ones are missing.
@@ -198,7 +203,10 @@ impl InOrder {
         }
     }
 
-    /// Finds out why no page has become complete for some seconds, and returns the result of `receive` for that case.
+    /// Returns the result of a `receive` that has had no messages to return for some seconds.
+    ///
+    /// The result is `Stalled` if the broker does not answer, and otherwise an empty page. If earlier messages have
+    /// been missing from `held` for long, this function also reports a problem.
     async fn diagnose_silence(&mut self) -> Received {
         let backlog = self.probe_backlog().await;
         if self.is_unreachable() {
@@ -241,7 +249,8 @@ impl InOrder {
 impl Input for InOrder {
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError> {
         if self.last_probe.is_none() {
-            // The placeholder starts the time after which a broker that never answers counts as unreachable.
+            // `is_unreachable` measures the time since the last answer. This placeholder counts as a first answer, so
+            // that the measurement also runs if the broker never answers.
             self.last_probe = Some(BacklogProbe {
                 backlog: ConsumerBacklog::default(),
                 answered_at: Instant::now(),

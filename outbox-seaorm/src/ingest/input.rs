@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use outbox_core::broker::{BrokerError, StreamPosition, Subscription, WireMessage};
 
-/// The messages of one consumer in another broker. They are committed to the consumer's queue before they are acknowledged.
+/// The messages of one consumer in a broker other than the database. They are committed to the consumer's queue before
+/// they are acknowledged.
 #[async_trait]
 pub(super) trait Input: Send + 'static {
     /// Returns the largest number of messages that one transaction moves.
@@ -33,11 +34,13 @@ pub(super) enum Received {
 /// The messages that one transaction moves into the queue. A page can be empty.
 pub(super) struct ReceivedPage {
     pub(super) messages: Vec<(WireMessage, StreamPosition)>,
-    /// The broker had no other messages at some time since the previous page with this flag.
+    /// If this flag is set, the transfer has caught up: the broker had no further message for the consumer, at some
+    /// time since the previous page with this flag.
     pub(super) caught_up: bool,
 }
 
-/// The older messages of a subject that was added to a consumer without `.ordered()`.
+/// The input for a backfill of a consumer without `.ordered()`. After a subject was added to the consumer, it returns
+/// the stream's older messages of that subject, and then ends.
 pub(super) struct BackfillInput(pub(super) Box<dyn Subscription>);
 
 #[async_trait]

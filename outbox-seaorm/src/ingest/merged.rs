@@ -1,8 +1,9 @@
 //! The input of an ordered consumer that reads several streams. It merges their messages by the time of storing.
 //!
 //! The relay publishes an event of a key only after the previous one is stored, so that time gives the order of a key.
-//! A message is returned only when each other stream has a later message, or was found empty after the message had
-//! been received. So one stream that does not answer holds up all streams.
+//! A message is returned only when no other stream can have an earlier one: each other stream has delivered a later
+//! message, or was found empty after this message had been received. So one stream that does not answer holds up all
+//! streams.
 
 use std::collections::VecDeque;
 
@@ -46,7 +47,7 @@ impl MergedStream {
         }
     }
 
-    /// Receives a page, unless the stream has one or is empty.
+    /// Receives the stream's next page, unless `page` still has messages or the broker has none.
     async fn fill(&mut self, max: usize) -> Result<StreamStatus, BrokerError> {
         if !self.page.is_empty() {
             return Ok(StreamStatus::HasPage);
@@ -136,7 +137,8 @@ impl Input for Merged {
         if statuses.contains(&StreamStatus::Stalled) {
             return Ok(Received::Stalled);
         }
-        // An empty stream proves the order only of messages that were received before the stream was probed.
+        // A stream that `fill` found empty can get a message right afterwards. That message can be earlier than a page
+        // that another `fill` has just received. So merging needs a page from before the calls of `fill`.
         let is_order_known = had_page && !statuses.contains(&StreamStatus::Waiting);
         Ok(Received::Page(ReceivedPage {
             messages: if is_order_known {

@@ -123,8 +123,9 @@ impl QueueStore for SeaOrm {
         }
         if let Broker::Source(source) = broker {
             let backlog = source::backlog(self, source, &spec.name, &spec.subjects).await?;
-            // A source does not report the age of its backlog. While no process reads that backlog, it can hold old
-            // copies of handled messages. The error keeps the inbox from pruning the rows that would drop those copies.
+            // The caller uses this age to decide which inbox rows can be pruned. RabbitMQ and Kafka do not report the
+            // age of their backlog. While no process reads that backlog, it can hold old copies of handled messages.
+            // The error keeps the inbox from pruning the rows that are needed to drop those copies.
             if backlog.pending > 0 && backlog.readers == Some(0) {
                 return Err(BrokerError::unavailable(format!(
                     "the age of the messages that wait for `{}` is unknown",
@@ -153,7 +154,8 @@ impl QueueStore for SeaOrm {
             for (backlog, consumer) in try_join_all(requests).await?.into_iter().zip(&mut all) {
                 consumer.stream = source.describe().kind;
                 consumer.pending += backlog.pending;
-                // A missing reader proves nothing, because a transfer closes its source while the queue is full.
+                // If the broker counts no reader, `read` is unknown and not `false`. A running transfer also stops
+                // reading from the broker while its queue is full.
                 consumer.read = (backlog.readers > Some(0)).then_some(true);
             }
         }

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A gap expires after this time unless it is reported again, because another process can have taken the transfer over.
+/// The report that an ordered consumer waits for an earlier message expires after this time, unless it is repeated.
+/// This process does not clear the report if another process takes the transfer over.
 const REPORT_GAP_FOR: Duration = Duration::from_secs(20);
 
 /// The problems of one consumer in this process. Clones share them.

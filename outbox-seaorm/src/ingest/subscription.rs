@@ -95,7 +95,8 @@ impl Subscription for QueuedSubscription {
             Upstream::Direct(direct) | Upstream::Ordered(direct) => Some(direct.close()),
             Upstream::Source(..) => None,
         };
-        // Both run concurrently, so that a slow broker does not keep the transfer from releasing its lease.
+        // The subscription closes while the transfer stops, so that a slow broker does not keep the transfer from
+        // releasing its lease.
         let stopping = OptionFuture::from(self.transfer.as_mut().map(Transfer::stop));
         let (from_broker, _) = tokio::join!(OptionFuture::from(closing), stopping);
         let mut unhandled = from_broker.unwrap_or_default();

@@ -243,7 +243,8 @@ impl TransferWorker {
 
     /// Commits a page to the queue, and retries after an error for as long as this process holds the lease.
     ///
-    /// Returning the page to the broker instead would count towards the broker's limit of deliveries.
+    /// The page is not returned to the broker after an error. Each return would count as a delivery, and a broker can
+    /// limit the deliveries of a message.
     #[allow(clippy::needless_pass_by_ref_mut, reason = "an input is not `Sync`")]
     async fn store_page(
         &mut self,
@@ -326,7 +327,8 @@ async fn keep_renewing(store: &SeaOrm, lease: &Lease) -> StoreError {
 /// Waits until the queue has finished its backfill from the database's stream, and then until this process acquires
 /// the lease. Returns `None` after a stop.
 ///
-/// A stop interrupts only the pauses. A cancelled statement could still acquire the lease, and no process would release it.
+/// A stop interrupts only the pauses, never a statement. A cancelled statement could still acquire the lease, and no
+/// process would release it.
 async fn acquire_lease(
     store: &SeaOrm,
     queue: &str,

@@ -5,10 +5,11 @@
 
 use std::{collections::VecDeque, time::SystemTime};
 
-/// The limit suffices for one count per 10 s for a day. Beyond the limit, messages seem younger than they are.
+/// The largest number of backlog counts that are remembered: one per 10 s for a day. Further counts are dropped, so the
+/// messages that they cover seem younger than they are.
 const MAX_COUNTS: usize = 8640;
 
-/// The counts of one source's backlog. Both their numbers and their times ascend.
+/// The remembered counts of one consumer's backlog in the broker. Both `last_seq` and `time` ascend.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(VecDeque<ArrivalCount>);
 

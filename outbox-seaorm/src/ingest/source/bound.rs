@@ -1,7 +1,9 @@
-//! Keeps a backlog in its broker: a transfer adds nothing to a full queue.
+//! Limits the size of a queue that a transfer fills. While the queue is full, further messages stay in the broker.
 //!
-//! An ordered consumer claims the messages of busy keys as blocked, so its blocked messages need the same bound. That
-//! second bound is lifted while the queue's first message does not move. Otherwise one dead message would stop all keys.
+//! A queue is full if it has too many unread messages. An ordered consumer also reads the messages that must wait for
+//! an earlier message of their key, and marks them as blocked. So the blocked messages have the same limit. That second
+//! limit is lifted while the queue's first message is stuck. Otherwise the messages behind one dead message would fill
+//! the queue, and stop all keys.
 
 use std::time::Duration;
 
@@ -17,7 +19,8 @@ use crate::{
 pub(super) const LIMIT: u64 = 5_000;
 /// The blocked messages are counted at most once in this time, because a count reads each of their claims.
 const COUNT_EVERY: Duration = Duration::from_millis(500);
-/// A message that stays first for this time waits for a retry or an operator. Its key must not stop the other keys.
+/// A message that is first in the queue for this long probably waits for a retry or an operator. The limit on blocked
+/// messages is then lifted, so that the messages of other keys still enter the queue.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// The observations from which a transfer decides whether its queue is full.

@@ -11,7 +11,8 @@ use outbox_core::{
 
 use crate::{ingest::time_limit::with_time_limit, queue::broker_error, store::SeaOrm};
 
-/// The history of a consumer in its broker. It decides whether a missing consumer means lost messages.
+/// Whether the consumer has existed in its broker before, for example as a queue of RabbitMQ. If the broker lacks the
+/// consumer now, this decides whether a loss of messages is reported.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Declared {
     /// No transfer has read the consumer from this broker, so a missing consumer is just new.
@@ -20,7 +21,8 @@ pub(super) enum Declared {
     Before,
 }
 
-/// Checks that no other installation owns the consumer, records a loss if there is one, and declares the consumer.
+/// Checks that no other installation owns the consumer, and records whether the broker has lost messages. Then declares
+/// the consumer, which creates it in the broker if necessary.
 pub(super) async fn prepare(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,
@@ -37,7 +39,10 @@ pub(super) async fn prepare(
     Ok(())
 }
 
-/// Asks the broker for the backlog, and records its checkpoint and its loss.
+/// Asks the broker for the consumer's backlog. Saves a new checkpoint, and any loss of messages, in `outbox_loss`.
+///
+/// A *checkpoint* is a text in which the broker's adapter describes the broker's state. The adapter gets it back with
+/// the next request, and compares it with the new state to find messages that were deleted unread.
 pub(super) async fn observe(
     store: &SeaOrm,
     broker: &Arc<dyn SourceBroker>,

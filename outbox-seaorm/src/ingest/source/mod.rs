@@ -4,10 +4,11 @@
 //! broker ──► source, in one process at a time ──► bounded queue in the database ──► handlers, in all processes
 //! ```
 //!
-//! - The source reads its subjects from the queue's row, which has those of all builds. Otherwise an old build that
-//!   holds the lease would skip the subjects of a new one.
-//! - A message gets its position from the queue, so a redelivery gets another position. A message without outbox's
-//!   headers therefore needs an id from its broker or its handler, or the inbox cannot recognise a copy.
+//! - The transfer takes its subjects from the queue's row, which has the subjects of all deployed versions of the
+//!   service. Otherwise a process of an old version that holds the lease would skip the subjects of a new version.
+//! - The transfer numbers the messages as they arrive, so a redelivered message gets a new number. That number cannot
+//!   identify the message. A message without outbox's headers therefore needs an id from its broker or its handler, or
+//!   the inbox cannot recognise a copy.
 
 mod arrivals;
 mod bound;

@@ -44,9 +44,11 @@ const MAX_FULL_POLL: Duration = Duration::from_secs(1);
 /// The source is closed if the queue has been full for this time, because brokers drop a reader that acknowledges
 /// nothing for some minutes.
 const CLOSE_AFTER: Duration = Duration::from_mins(2);
-/// This time-out is shorter than the transfer's lease, because the lease is not renewed during an acknowledgement.
+/// The time-out for acknowledging a page. It is shorter than the transfer's lease, because the lease is not renewed
+/// during an acknowledgement.
 const ACK_TIMEOUT: Duration = Duration::from_secs(4);
-/// This time-out is shorter than the one for stopping a transfer, which leaves time to release the lease.
+/// The time-out for closing the source. It is shorter than the time-out for stopping a transfer, which leaves time to
+/// release the lease.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The input of a transfer from a source broker. It opens its source on demand, and closes it when subjects change.
@@ -60,15 +62,15 @@ pub(super) struct SourceReader {
     watchdog: SourceWatchdog,
     created_at: Instant,
     checked_at: Instant,
-    /// The sequence number in the position of the last message.
+    /// The sequence number that this reader has put into the [`StreamPosition`] of the last message.
     sequence: u64,
-    /// The time in the position of the last message.
+    /// The time that this reader has put into the [`StreamPosition`] of the last message.
     stored_at: SystemTime,
     /// The error of the last `ack`, which cannot return an error. The next `receive` returns it.
     ack_error: Option<BrokerError>,
     full_since: Option<Instant>,
-    /// The time at which the source last timed out without a message. The queue has not grown since, so a shared read
-    /// of its level from that time is recent enough.
+    /// The time at which the source last timed out without a message. This reader has added nothing to the queue since.
+    /// So it can reuse any read of the queue's row that this process has begun after that time.
     idle_at: Option<Instant>,
 }
 
@@ -97,7 +99,8 @@ impl SourceReader {
         }
     }
 
-    /// Reads the queue's row, and adopts its subjects. A newer build in another process can have added some.
+    /// Reads the queue's row, and adopts its subjects. A process with a newer version of the service can have added
+    /// subjects. If the subjects have changed, the source is closed, so that it is opened again with the new ones.
     async fn level(&mut self) -> Result<Level, BrokerError> {
         let after = self.idle_at.unwrap_or_else(Instant::now);
         let level = queue::level(&self.store, &self.spec.name, after).await;
@@ -172,13 +175,15 @@ impl SourceReader {
                     .await
                     .map_err(broker_error)?;
                 let age = self.created_at.elapsed();
-                // The subscription checked at its start that the broker remembers the consumer's position. That check
-                // is repeated only if the position can have expired since.
+                // A broker can forget the position of a consumer that has not read for long, and would then deliver old
+                // messages again. With `idle_for`, the adapter checks for that. The check ran when the subscription
+                // began, and is repeated only if the position can have expired since.
                 if age > Periods::current().position_expiry {
                     let consumer = checks::consumer(&self.store, &self.spec);
                     let handled = self.store.handled(consumer).await.map_err(broker_error)?;
-                    // The latest inbox row says nothing about the broker: after a pause, the handlers take messages from
-                    // the queue before the source is open. So the oldest row counts.
+                    // `idle_for` must be an upper bound of the time without a read from the broker. The age of the
+                    // latest inbox row can be too low, because after a pause the handlers take messages from the queue
+                    // before the source is open. So the age of the oldest row is used.
                     self.spec.idle_for = handled.map(|ages| ages.oldest.min(age));
                 }
                 checks::prepare(&self.store, &self.broker, &mut self.spec, Declared::Before)
@@ -248,7 +253,8 @@ impl Input for SourceReader {
             (message, position)
         };
         Ok(Received::Page(ReceivedPage {
-            // An empty backlog is not enough, because a broker may not count the messages that the source has prefetched.
+            // The page must be empty too, because the broker's backlog may leave out the messages that its client in
+            // this process has prefetched.
             caught_up: caught_up && messages.is_empty(),
             messages: messages.into_iter().map(with_position).collect(),
         }))

@@ -22,7 +22,7 @@ pub(super) struct SourceWatchdog {
     starved_since: Option<Instant>,
     /// The time since which the consumer has a second reader.
     shared_since: Option<Instant>,
-    /// The time at which a starved source was last replaced.
+    /// The time at which the source was last replaced because it delivered none of the waiting messages.
     replaced_at: Option<Instant>,
 }
 
@@ -88,7 +88,8 @@ impl SourceWatchdog {
         self.problems.set_reader_problem(problem);
     }
 
-    /// Returns whether a starved source should be replaced now, and records the replacement.
+    /// Returns whether the caller should close the source and open a new one, because the source has delivered none of
+    /// the waiting messages for [`GRACE_PERIOD`]. After `true`, that period begins again.
     ///
     /// A new source can help, because a broker's client can keep an outdated view of its cluster.
     pub(super) fn needs_new_source(&mut self) -> bool {
