@@ -1,7 +1,8 @@
 //! Keeps the copies in the broker's DLQ in step with the rows of the dead letters.
 //!
-//! A change marks its row as outdated in the same transaction. The mark is cleared after the broker has answered, so a
-//! crash only repeats a request. A copy that the broker loses later is not published again.
+//! A transaction that changes a dead letter also marks its copy as outdated, by setting `copy_outdated_at`. The mark is
+//! cleared only after the broker has stored or deleted the copy, so a crash at most repeats that request. A copy that
+//! the broker loses later is not published again.
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind, DeadLetter, SubscribingBroker},
@@ -13,8 +14,8 @@ use crate::{SeaOrm, db::rows::signed, queue::broker_error};
 
 const UPDATE: &str = "update the copies of dead letters";
 const PAGE: usize = 100;
-/// An expression that is 1 if a row should have a copy. A replay that still waits for its rate keeps the copy, because
-/// an operator can stop that replay.
+/// An SQL expression that is 1 if a dead letter should have a copy in the DLQ. A letter that waits for its turn in a
+/// rate-limited replay (`paced_by > 0`) keeps its copy, because an operator can still stop that replay.
 const IS_WANTED: &str = "CASE WHEN state = 'dead' OR paced_by > 0 THEN 1 ELSE 0 END";
 
 /// Returns the SQL assignment that marks a row's copy as outdated.
@@ -25,13 +26,17 @@ pub(super) fn outdate(store: &SeaOrm) -> String {
     )
 }
 
-/// Updates the service's outdated copies. After an error, it finishes the page, unless the broker is unavailable.
+/// Updates all outdated copies of this service in the DLQ, one page of letters at a time.
+///
+/// If the update of one copy fails, the rest of its page is still tried before the error is returned. If the broker is
+/// unavailable, the error is returned at once.
 pub(crate) async fn update_all(
     store: &SeaOrm,
     broker: &dyn SubscribingBroker,
 ) -> Result<(), BrokerError> {
     let table = &store.tables().dead_letter;
-    // A copy that the broker refuses gets a new mark, so that it sorts last and does not hold up the other copies.
+    // After a failed update, the letter's `copy_outdated_at` is set to now. `outdated` then lists that letter last, so
+    // a copy that the broker always refuses does not hold up the other copies.
     let postpone = format!("UPDATE {table} SET {} WHERE number = ?", outdate(store));
     loop {
         let page = outdated(store).await.map_err(broker_error)?;
@@ -89,8 +94,9 @@ pub(crate) async fn update(
         {
             return Ok(());
         }
-        // The row has changed meanwhile. The request above can have reached the broker after the request for that
-        // change, so the row's present state is sent again, even if its mark is already cleared.
+        // The row has changed since it was read. Another task may already have updated the DLQ for that change, and the
+        // request above may have undone that update. So the row's present state is sent again, even if the row is no
+        // longer marked as outdated.
         match load(store, number, "").await? {
             Some(changed) => target = changed,
             None => return delete_copy().await,
@@ -143,7 +149,7 @@ async fn confirm(store: &SeaOrm, number: u64, target: &CopyTarget) -> Result<boo
     if target.is_wanted {
         return Ok(false);
     }
-    // A row in the state `deleted` has existed only until its copy was removed.
+    // A row in the state `deleted` was kept only so that its copy gets deleted. That is done now.
     let delete_row = format!("DELETE FROM {table} WHERE number = ? AND state = 'deleted'");
     let deleted = store
         .execute(UPDATE, store.sql(&delete_row, vec![signed(number)]))

@@ -10,12 +10,12 @@
 //!
 //! A replaying row is deleted when its message is handled, and becomes `dead` again when the message fails.
 //!
-//! - `fingerprint` identifies the message, so all copies of a message share one row. The inbox keeps its row with this
-//!   fingerprint, so a late replay repeats no effect.
+//! - `fingerprint` identifies the message, so all copies of a message share one row. While the letter exists, the inbox
+//!   does not prune its own row with this fingerprint, so a late replay repeats no effect.
 //! - `chain` is the hash of the ordering key.
 //! - `blocking_seq` is the message's number in its queue, while the message blocks its key there.
-//! - `paced_by` is the audit entry of the replay whose rate the row waits for. It is 0 if the row waits only for
-//!   `replay_at`, and NULL unless the row is replaying.
+//! - `paced_by` is positive while the row waits for its turn in a rate-limited replay. It is then the id of that
+//!   replay's entry in the audit log. It is 0 for any other replaying row, and NULL unless the row is replaying.
 //! - `copy_outdated_at` is set from a change of the row until the DLQ has followed that change.
 
 pub(crate) mod copies;

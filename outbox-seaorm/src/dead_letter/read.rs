@@ -55,7 +55,7 @@ pub(crate) fn letter(store: &SeaOrm, row: SqlRow<'_>) -> Result<(u64, DeadLetter
     Ok((row.get("number")?, letter))
 }
 
-/// Reads the service's letters in `state` that meet `condition`. The condition can end with an order and a limit.
+/// Reads the service's letters in `state` that meet `condition`. The condition can end with `ORDER BY` and `LIMIT`.
 pub(crate) async fn select(
     store: &SeaOrm,
     state: &str,
@@ -103,8 +103,8 @@ pub(crate) async fn with(
     } else {
         let (name, text) = wanted.header().unwrap_or_default();
         condition = "headers LIKE ?";
-        // The text is not escaped. Its wildcards can only find too many rows, never too few. A backslash would be an
-        // escape character, so it becomes a wildcard too.
+        // A `%` or `_` in the text is not escaped. As a wildcard of `LIKE`, it can only find too many rows, never too
+        // few. A backslash would act as an escape character, so it is replaced by the wildcard `_`.
         value = format!("%{name}: {}\n%", text.replace('\\', "_")).into();
     }
     let latest = format!("{condition} ORDER BY number DESC LIMIT 1000");

@@ -31,7 +31,8 @@ struct LockedLetter<'a> {
     has_copy: bool,
 }
 
-/// The dead message that stays in the queue of an ordered consumer, and blocks its chain there.
+/// The dead message that stays in the queue of an ordered consumer, and blocks the later messages of its ordering key.
+/// `chain` is the hash of that key.
 #[derive(Clone, Copy)]
 struct BlockingMessage {
     seq: i64,
@@ -41,7 +42,8 @@ struct BlockingMessage {
 impl<'a> LockedLetter<'a> {
     /// Locks the letter `number`. Rolls back and returns `None` unless the letter meets `condition`.
     ///
-    /// The `inbox` statements run first. They can wait for a running handler, and the queue must not be locked meanwhile.
+    /// The statements in `inbox` run before any lock is taken here. They can wait for a running handler that has the
+    /// same inbox row, and the queue must not be locked during that wait.
     async fn begin(
         store: &'a SeaOrm,
         consumer: &str,
@@ -140,7 +142,8 @@ fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Vec<Statement> {
         .collect()
 }
 
-/// Discards a letter for the action with this `entry` in the audit log.
+/// Discards a dead letter. `entry` is the id of the operator's action in the audit log. Returns `false` if the letter
+/// is missing or not in the state `dead`.
 pub(crate) async fn discard(
     store: &SeaOrm,
     number: u64,
@@ -158,7 +161,7 @@ pub(crate) async fn discard(
     }
 }
 
-/// Undoes [`discard`].
+/// Undoes [`discard`]. Returns `false` if the letter is missing or not discarded.
 pub(crate) async fn restore(
     store: &SeaOrm,
     number: u64,
@@ -174,7 +177,8 @@ pub(crate) async fn restore(
     }
 }
 
-/// Deletes a dead or discarded letter, and the payloads that it had before edits.
+/// Deletes a dead or discarded letter, and the payloads that it had before edits. Returns `false` if the letter is
+/// missing or in another state.
 pub(crate) async fn erase(
     store: &SeaOrm,
     number: u64,
@@ -202,6 +206,7 @@ pub(crate) async fn erase(
 }
 
 /// Unblocks the key of a dead letter, so that the later messages of that key are delivered. The letter stays dead.
+/// Returns `false` if no such dead letter blocks a key.
 pub(crate) async fn release(
     store: &SeaOrm,
     number: u64,

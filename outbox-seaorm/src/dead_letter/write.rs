@@ -59,8 +59,9 @@ pub(crate) async fn store(
     let fingerprint = key.map_or_else(|| by_position(&letter.origin), |key| key.fingerprint());
     let is_new = row.insert(fingerprint, &letter.origin).await?;
     if !is_new {
-        // An existing letter stays as it is, with two exceptions. A deleted letter has no content. And a letter of a
-        // missing handler is outdated if the rollback of a deploy has brought the handler back, which has now failed.
+        // The message already has a letter, which is overwritten in only two cases. The letter is `deleted`, and so has
+        // no content. Or the letter says that the handler is missing, which is outdated if the rollback of a deploy has
+        // brought the handler back and that handler has now failed.
         let removed = DeadReason::HandlerRemoved;
         let excluded = DeadReason::SubjectExcluded;
         let is_outdated = format!(

@@ -1,6 +1,7 @@
 //! Claims the due replays of a consumer without order.
 //!
-//! A claim moves the letter's due time by the ack wait. So the letter is delivered again if its process crashes.
+//! To claim a letter, a process postpones its `replay_at` by the ack wait, which is the time that the consumer has to
+//! settle a delivery. No other process takes the letter meanwhile. If the process crashes, the letter is due again.
 
 use std::time::Duration;
 

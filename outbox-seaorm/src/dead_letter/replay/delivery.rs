@@ -14,7 +14,8 @@ use crate::{
     state::in_flight::InFlightToken,
 };
 
-/// The beginning of a receipt. The consumer, the letter's number and the count of its replays follow.
+/// The first word of a [receipt](DeliveryHandle::receipt), the text by which [`redeliver`] finds a delivery again. The
+/// consumer, the letter's number and the count of its replays follow.
 const RECEIPT: &str = "replay";
 
 #[derive(Debug)]
@@ -57,7 +58,8 @@ impl DeliveryHandle for ReplayDelivery {
         self.postpone(self.ack_wait).await
     }
 
-    /// Does nothing, because storing the new dead letter has already made the row dead again.
+    /// Does nothing. The consumer has stored the failure before this call, and that has set the letter's row back to
+    /// `dead`.
     async fn terminate(&self, _: &str) -> Result<(), BrokerError> {
         Ok(())
     }
@@ -77,7 +79,9 @@ pub(crate) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, Bro
     Ok(true)
 }
 
-/// Sets the due time of a replay. The condition on `count` keeps a late call from changing a later replay of the letter.
+/// Makes the replay of the letter `number` due after `delay`.
+///
+/// `count` says which replay of the letter is meant. If the letter has been replayed again since, nothing changes.
 async fn postpone(
     store: &SeaOrm,
     number: u64,

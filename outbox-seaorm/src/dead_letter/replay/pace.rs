@@ -1,8 +1,9 @@
 //! Limits the rate at which the letters of a replay become due.
 //!
-//! Due times alone cannot keep a rate, because after an outage all letters of a replay are overdue at once. So letters
-//! are released in small steps. Each step advances `release_at` in the replay's entry in the audit log, and no process
-//! takes the next step before that time.
+//! Due times alone cannot keep a rate, because after an outage all letters of a replay are overdue at once. So each
+//! letter also waits until it is *released*, which sets its `paced_by` to 0. Letters are released in small steps. Each
+//! step advances `release_at` in the replay's entry in the audit log, and no process takes the next step before that
+//! time.
 
 use std::time::Duration;
 
@@ -20,11 +21,12 @@ use crate::{
 };
 
 const RELEASE: &str = "release the next letters of a replay";
-/// One step releases as many letters as the rate allows in this time. A step may also be late by this time without
-/// lowering the rate.
+/// One step releases as many letters as the replay's rate allows in this time. If a step is late by up to this time,
+/// the next step comes earlier by as much, so the average rate is kept.
 pub(super) const STEP: Duration = Duration::from_millis(100);
 
-/// Releases the next step of each replay for one consumer. Returns the time until a further step, if there is one.
+/// Releases the consumer's next letters in each rate-limited replay. Returns the time until the next call can release
+/// more, or `None` if no letter waits for its release.
 pub(super) async fn release(
     store: &SeaOrm,
     consumer: &str,
@@ -48,7 +50,8 @@ pub(super) async fn release(
     Ok(next_step_in)
 }
 
-/// Releases one step of the replay `entry`. Returns the time until the next step, or `None` if no letter is left.
+/// Releases the consumer's next letters in the replay whose id in the audit log is `entry`, at `rate` letters per
+/// second. Returns the time until the next step, or `None` if no letter is left.
 async fn release_step(
     store: &SeaOrm,
     consumer: &str,
@@ -90,7 +93,8 @@ async fn release_step(
     Ok(Some(Duration::ZERO))
 }
 
-/// Advances the replay's `release_at` by `time`. Returns `false` if the time of the previous step has not passed yet.
+/// Reserves the next step of a replay for this process, by moving the replay's `release_at` forward by `time`. Returns
+/// `false` and changes nothing if `release_at` is still in the future. No letter may then be released.
 ///
 /// The rate always follows the database's clock, also if a test has set a manual clock.
 async fn reserve(store: &SeaOrm, entry: i64, time: Duration) -> Result<bool, StoreError> {

@@ -36,7 +36,7 @@ struct DueLetter {
     read_at: SystemTime,
 }
 
-/// Moves one page. Returns whether it has moved a letter.
+/// Moves up to [`PAGE`] due letters into the consumer's queue. Returns whether at least one letter was moved.
 pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool, StoreError> {
     let queue = Queue::named(store, store.service.qualify(&spec.name));
     // The letters are read before the queue is locked, because their payloads can be large.
@@ -46,7 +46,8 @@ pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool,
     };
     let tx = SystemTransaction::begin_volatile(store, REQUEUE).await?;
     let locked = queue_row::lock(&tx, &queue.name).await?;
-    // A queue that is rewinding gets no replays, because it would remove them again.
+    // A rewinding queue is removing its unread messages for a backfill. It would remove these replays too, so they
+    // wait.
     let Some(row) = locked.filter(|row| row.state != QueueState::Rewinding) else {
         tx.rollback().await;
         return Ok(false);
@@ -63,9 +64,11 @@ pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool,
     Ok(true)
 }
 
-/// Makes the letters due again that are marked as queued, although their queue has no message for them.
+/// Finds the letters whose rows say that they are in the queue, although the queue has no message for them. Makes those
+/// letters due again.
 ///
-/// That happens if the late acknowledgement of a frozen process deletes the message of a later replay.
+/// A replay can take over the number of its dead message in the queue. A late acknowledgement for that number, from a
+/// process that was frozen, then deletes the replay's message.
 pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
     let tables = store.tables();
     let is_queued = "paced_by = 0 AND replay_at IS NULL";
@@ -121,7 +124,8 @@ async fn read_due(queue: &Queue) -> Result<Vec<DueLetter>, StoreError> {
     Ok(due)
 }
 
-/// Marks letters as queued, and returns them. A letter that has changed since it was read is left out.
+/// Marks letters as queued by clearing their due time, and returns them. A letter that has changed since it was read is
+/// left out.
 async fn mark_queued(
     tx: &SystemTransaction<'_>,
     due: Vec<DueLetter>,
@@ -151,7 +155,8 @@ async fn mark_queued(
         let Some(&blocking_seq) = locked.get(&(replay.number, replay.count)) else {
             continue;
         };
-        // The `key` function is applied again, because the build that stored the letter may not have had it.
+        // The consumer's `key` function computes the ordering key again, because the version of the program that stored
+        // the letter may not have had that function.
         spec.keys.apply(&mut stored.message, &stored.origin);
         queued.push(RequeuedLetter {
             number: replay.number,

@@ -18,13 +18,13 @@ use crate::{
     dead_letter::copies,
 };
 
-/// The SQL assignments that make a replaying row a dead letter again.
+/// The SQL assignments that cancel a replay: the row is `dead` again, and the replay is not counted.
 pub(crate) const WITHDRAW: &str = "state = 'dead', paced_by = NULL, replays = replays - 1";
 
-/// The place of one letter in a replay that has a rate.
+/// The turn of one letter in a replay that is limited to a number of letters per second.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ReplayPace {
-    /// The replay's entry in the audit log, which has the rate.
+    /// The id of the replay's entry in the audit log. That entry stores the rate.
     pub(crate) entry: i64,
     /// The letter is released after this delay at the earliest.
     pub(crate) delay: Duration,
@@ -40,7 +40,7 @@ pub(crate) fn statement(
     dead_at: SystemTime,
     pace: Option<ReplayPace>,
 ) -> Statement {
-    // A paced letter keeps its copy in the DLQ until it is released.
+    // In a rate-limited replay, the letter keeps its copy in the DLQ until its turn comes.
     let outdate_copy = match pace {
         Some(_) => String::new(),
         None => format!(", {}", copies::outdate(store)),
@@ -64,7 +64,8 @@ pub(crate) fn statement(
     )
 }
 
-/// Returns the name under which a consumer is notified of replays. No queue can have this name.
+/// Returns the name under which a consumer is notified of replays. Notifications name queues too, so this name is one
+/// that no queue can have.
 pub(super) fn channel(store: &SeaOrm, consumer: &str) -> String {
     format!("{}/replays", store.service.qualify(consumer))
 }
@@ -88,8 +89,9 @@ pub(crate) async fn withdraw_all(store: &SeaOrm, consumer: &str) -> Result<(), S
         .map(drop)
 }
 
-/// Lists the consumers whose replays all wait, with none in flight or in a queue. Each comes with the time for which its
-/// first replay has been due.
+/// Lists the consumers that have replays, of which none is being delivered or is in a queue. Returns each consumer's
+/// name, and the time for which its earliest replay has been due. A long time suggests that no process takes the
+/// replays.
 pub(crate) async fn unattended(store: &SeaOrm) -> Result<Vec<(String, Duration)>, StoreError> {
     let sql = format!(
         "SELECT consumer, {} AS overdue FROM {} WHERE paced_by = 0 AND {} GROUP BY consumer \

@@ -51,11 +51,13 @@ pub(crate) struct ReplaySubscription {
     next_poll_at: Instant,
     /// The time of the next check that each letter that is marked as queued has its message in the queue.
     next_repair_at: Instant,
-    /// The time at which the replays may last have changed. A shared query that began earlier is too old.
+    /// The latest time at which this consumer's replays may have changed. The consumers of a process share the query
+    /// for replays, and a result from before this time is not used.
     changed_at: Instant,
     /// The signal that a notification has named this consumer's replays.
     wakes: watch::Receiver<()>,
-    /// This signal also fires when a test has moved its clock, which can make a letter due.
+    /// The signal that wakes all subscriptions. It is used here only with a test's manual clock, because moving that
+    /// clock fires the signal and can make a letter due.
     changes: watch::Receiver<Option<Instant>>,
     /// This buffer never gets messages. It only keeps the subscription registered for `wakes`.
     _registration: Arc<PrefetchBuffer>,
@@ -146,7 +148,8 @@ struct ReplayPoll {
     store: SeaOrm,
     spec: ConsumerSpec,
     demand: usize,
-    /// The query that all consumers share must begin after this time.
+    /// The consumers of a process share one query for replays. This poll accepts its result only if the query began
+    /// after this time.
     changed_at: Instant,
     /// If this flag is set, the poll also runs [`requeue::repair`].
     repairs: bool,

@@ -124,9 +124,11 @@ struct CandidateFilter {
 
 /// Returns a filter that matches at least the letters for which the consumer has a handler.
 ///
-/// With the filter, a build that still lacks the handler reads few rows. [`has_handler`] makes the exact decision.
+/// Without the filter, a process that still lacks the handler would read all those letters each time. [`has_handler`]
+/// makes the exact decision.
 fn candidates(consumer: &ConsumerDescription) -> CandidateFilter {
-    // A wildcard can only find too many rows, never too few.
+    // The wildcards of subjects, and the escape character of `LIKE`, become `%`. That can only find too many rows,
+    // never too few.
     let pattern = |text: &str| text.replace(['*', '>', '\\'], "%");
     let by_subject = consumer
         .subjects
