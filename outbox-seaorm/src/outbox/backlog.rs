@@ -52,8 +52,9 @@ fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
     let leader =
         format!("FROM {lease} WHERE name = ? AND owner IS NOT NULL AND leased_until > {now}");
 
-    // Deleted rows stay in the table while a snapshot needs them. The leader's `first_seq` lets the query skip them.
-    // The row with the lowest `seq` counts as the oldest one, which is nearly true and needs no index on the time.
+    // The database keeps deleted rows while an old snapshot needs them, and a scan would have to pass them. So the
+    // query starts at `first_seq`, the lowest `seq` that the leader still expects to have a row. The row with the
+    // lowest `seq` counts as the oldest one, which is nearly true and needs no index on the time.
     let waiting =
         format!("FROM {table} WHERE seq >= COALESCE((SELECT first_seq {leader}), 0) ORDER BY seq");
     // The query also selects `attempts`. With only `seq`, MySQL scans the whole primary key if its statistics say that

@@ -51,7 +51,8 @@ pub(super) async fn keep(
         let deleted = tx
             .execute(store.dialect().delete_outbox_rows(table, &keys))
             .await?;
-        // Another relay can have deleted some rows before, so only the copied rows must have been deleted.
+        // Another relay can already have deleted some rows of the chunk. So the check expects only that as many rows
+        // were deleted as were copied.
         tx.all_moved(copied, copied, deleted)
             .await?
             .commit()
@@ -87,7 +88,8 @@ fn number(sequence: u64) -> i64 {
     i64::try_from(sequence).unwrap_or(i64::MAX)
 }
 
-/// Deletes up to `limit` kept events of `stream` that are older than `age`.
+/// Deletes from `outbox_confirmed` up to `limit` events of the broker's `stream` that were confirmed more than `age`
+/// ago. Returns how many were deleted.
 ///
 /// The oldest events have the lowest `stream_seq`, so the query needs no index on the time.
 pub(super) async fn prune(
@@ -124,7 +126,8 @@ pub(super) async fn prune(
     Ok(deleted)
 }
 
-/// Returns the streams that have kept events. One index lookup per stream is cheaper than `DISTINCT` over all events.
+/// Returns the broker's streams that have events in `outbox_confirmed`. One index lookup per stream is cheaper than
+/// `DISTINCT` over all events.
 pub(super) async fn streams(store: &SeaOrm, target: &str) -> Result<Vec<String>, StoreError> {
     let sql = format!(
         "SELECT MIN(stream) AS stream FROM {} WHERE target = ? AND stream > ?",
@@ -144,7 +147,8 @@ pub(super) async fn streams(store: &SeaOrm, target: &str) -> Result<Vec<String>,
     }
 }
 
-/// Returns the `stream_seq` and the id of the last kept event of `stream` at or below `up_to`.
+/// Returns the last event of `stream` in `outbox_confirmed` whose position in that stream is at most `up_to`. The
+/// result has the position and the message id.
 pub(super) async fn last(
     store: &SeaOrm,
     target: &str,
@@ -164,7 +168,8 @@ pub(super) async fn last(
         .await
 }
 
-/// Moves up to `limit` kept events back to the outbox, beginning at the `stream_seq` `from`. Returns how many were moved.
+/// Moves up to `limit` events from `outbox_confirmed` back to the outbox, beginning at the position `from` in the
+/// broker's `stream`. Returns how many were moved.
 pub(super) async fn return_to_outbox(
     store: &SeaOrm,
     lease: &Lease,

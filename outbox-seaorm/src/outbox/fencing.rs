@@ -1,4 +1,5 @@
-//! Fences the transactions that move rows between tables, so that only the holder of the lease can commit a move.
+//! Makes sure that only the holder of the lease can commit a move of rows between tables. Such a transaction is
+//! *fenced*: its first statement renews the lease, and fails if another process has taken the lease.
 
 use outbox_core::{
     error::{StoreError, StoreErrorKind},

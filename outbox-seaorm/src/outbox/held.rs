@@ -134,8 +134,8 @@ pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Dura
         .await
 }
 
-/// Returns the condition for the service's held rows. The condition lists all targets, because the indexes begin with
-/// `target`.
+/// Returns the SQL condition for the held rows that this service sees. The condition lists all targets although that
+/// excludes nothing: the indexes begin with `target`, and the query could not use them otherwise.
 pub(crate) fn own(store: &SeaOrm) -> String {
     let targets: Vec<_> = store
         .tables()

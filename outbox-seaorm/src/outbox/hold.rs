@@ -25,7 +25,7 @@ const HOLD: &str = "move rows to the held table";
 /// The most rows per statement if rows have error texts. A server may accept only 1 MiB per statement.
 const MAX_ROWS_WITH_ERRORS: usize = 64;
 
-/// Moves all rows of `moves`, or none, in one transaction that the lease fences.
+/// Moves all rows of `moves`, or none, in one transaction. The transaction fails if the relay has lost `lease`.
 pub(super) async fn hold(
     store: &SeaOrm,
     lease: &Lease,

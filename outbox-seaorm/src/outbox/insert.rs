@@ -125,12 +125,13 @@ pub(super) async fn insert_copy(
     if store.dialect().reports_inserted_id() {
         return Ok(written.map_or(0, |done| done.last_insert_id().cast_signed()));
     }
-    // The id costs a query here, and only the table of timer names needs the id.
+    // On this database, the id costs an extra query. Only `outbox_timer` needs the id, so an event without a name skips
+    // the query.
     let Some(name) = &record.name else {
         return Ok(0);
     };
-    // `+ 0` and `|| ''` keep PostgreSQL from scanning the indexes on `id` and `target`, so it uses the index on
-    // `message_id`.
+    // `+ 0` and `|| ''` change no value. They keep PostgreSQL from using the indexes on `id` and `target`, so it uses
+    // the more selective index on `message_id`.
     let sql = format!(
         "SELECT MAX(id + 0) AS id FROM {} WHERE message_id = ? AND reason = 'scheduled' AND target || '' = ? \
          AND timer_name = ? AND {}",
@@ -227,8 +228,8 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7]
 
 /// Returns `false` if the database has ended the transaction, as MySQL does at a deadlock and SQLite at a full disk.
 ///
-/// A later INSERT would commit separately, and publish an event of a transaction that was rolled back. Where such an INSERT
-/// fails anyway, this function returns `true` without a round trip.
+/// A later INSERT would commit separately, and publish an event of a transaction that was rolled back. On PostgreSQL
+/// and MariaDB such an INSERT fails anyway, so there this function returns `true` without a round trip.
 pub(super) async fn is_open(store: &SeaOrm, tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     match store.dialect().open_check() {
         OpenCheck::InsertFails => Ok(true),
@@ -306,7 +307,8 @@ fn next_chunk_size(store: &SeaOrm, rows: &[&OutboxRecord], max_bytes: usize) -> 
 
 /// Returns how many bytes of rows one statement may carry.
 ///
-/// Fails if a single row is too large for the server. MySQL would close the connection, and the transaction would be lost.
+/// Fails if a single row is too large for the server. If that row were sent, MySQL would close the connection, and the
+/// transaction would be lost.
 async fn max_statement_bytes(
     store: &SeaOrm,
     tx: &DatabaseTransaction,

@@ -9,8 +9,10 @@
 //! | at the beginning, once any transaction of the store has lent its handle | outbox cannot see the statements on it |
 //! | at the beginning, on SQLite | a savepoint outside a transaction would begin a new one |
 //!
-//! A transaction that lends its handle before it has a guard never gets one, because a nested transaction could lie
-//! below the savepoint. Its commit finds all that the guard finds, except a `ROLLBACK` that was followed by a `BEGIN`.
+//! A transaction that lends its handle before it has a guard never gets one. The application may already have begun a
+//! nested transaction on the handle, and a savepoint that is set later could not detect that this one is still open.
+//! The commit then runs [other checks](crate::db::unguarded). They detect the same faults as the guard, with one
+//! exception: the application has sent `ROLLBACK` and then `BEGIN` through the handle.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -33,11 +35,13 @@ use crate::{
 pub(super) struct LazyGuard {
     store: SeaOrm,
     tx: DatabaseTransaction,
-    /// The cell is empty until the guard is needed. Concurrent statements wait here while the first one sets the guard.
+    /// The state of the guard savepoint. The cell is empty until a statement needs the guard. Concurrent statements
+    /// wait for the cell while the first one sets the guard.
     guard: OnceCell<GuardState>,
-    /// Whether the application has begun a nested transaction, or has sent a statement that is not plain.
+    /// Whether the guard was needed: the application has begun a nested transaction, or has sent a statement that is
+    /// not [plain](is_plain).
     was_needed: AtomicBool,
-    /// Whether the application has received SeaORM's handle.
+    /// Whether the application has received `tx`, on which it can run statements that outbox does not see.
     is_lent: AtomicBool,
 }
 
@@ -45,7 +49,8 @@ pub(super) struct LazyGuard {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GuardState {
     Set,
-    /// The handle was lent first, so the transaction has no guard that its commit could trust.
+    /// The application received SeaORM's transaction before the savepoint was set. The savepoint, if there is one,
+    /// cannot detect what the application did before it, so the commit does not rely on it.
     TooLate,
 }
 
@@ -72,13 +77,14 @@ impl LazyGuard {
         &self.store
     }
 
-    /// Returns the handle for plain statements, which need no guard. The caller must record whether such a statement fails.
+    /// Returns SeaORM's transaction without setting the guard. Use it only for [plain](is_plain) statements. The caller
+    /// must record a failure of such a statement, so that the commit checks whether the transaction is still open.
     pub(super) const fn plain(&self) -> &DatabaseTransaction {
         &self.tx
     }
 
-    /// Returns the handle for `sql`, and first sets the guard if `sql` is not plain. The caller must record whether
-    /// `sql` fails.
+    /// Returns SeaORM's transaction for running `sql`, and first sets the guard if `sql` is not [plain](is_plain). The
+    /// caller must record a failure of `sql`, so that the commit checks whether the transaction is still open.
     pub(super) async fn for_statement(&self, sql: &str) -> Result<&DatabaseTransaction, DbErr> {
         if is_plain(sql) {
             return Ok(&self.tx);
@@ -86,14 +92,15 @@ impl LazyGuard {
         self.guarded().await
     }
 
-    /// Sets the guard, and returns the handle for any statement or nested transaction.
+    /// Sets the guard, and returns SeaORM's transaction, on which any statement or nested transaction may then run.
     pub(super) async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
         self.was_needed.store(true, SeqCst);
         let set = || async {
             if !self.is_lent.load(SeqCst) {
                 self.tx.execute_unprepared(guard::SAVEPOINT).await?;
             }
-            // A concurrent future can have borrowed the handle meanwhile, and have used it before the savepoint.
+            // `is_lent` is read again. During the `await`, a concurrent future can have called `lend`, and have run a
+            // statement before the savepoint.
             let state = if self.is_lent.load(SeqCst) {
                 GuardState::TooLate
             } else {
@@ -105,16 +112,17 @@ impl LazyGuard {
         Ok(&self.tx)
     }
 
-    /// Returns the handle for code whose statements outbox cannot see. The store's later transactions get their guard
-    /// at once.
+    /// Returns SeaORM's transaction for code whose statements outbox cannot see. The application will probably ask for
+    /// it again, so the store's later transactions set their guard as soon as they begin.
     pub(super) fn lend(&self) -> &DatabaseTransaction {
         self.is_lent.store(true, SeqCst);
         self.store.inner.has_lent_handle.store(true, SeqCst);
         &self.tx
     }
 
-    /// Returns whether outbox knows exactly which events the transaction has. Code with a lent handle can write further
-    /// events, and a savepoint can roll events back.
+    /// Returns whether outbox knows exactly which events the transaction has. It does not after [`lend`](Self::lend),
+    /// because unseen statements can write further events. Nor does it after the guard was needed, because a rollback
+    /// to a savepoint can remove events.
     pub(super) fn coverage(&self) -> Coverage {
         if self.is_lent.load(SeqCst) || self.was_needed.load(SeqCst) {
             Coverage::Partial

@@ -1,5 +1,5 @@
-//! Takes, renews and releases leases. A lease makes one relay the leader, or lets one process transfer messages into a
-//! queue.
+//! Takes, renews and releases leases. A lease makes one relay the leader, or lets one process run a *transfer*, which
+//! moves a consumer's messages from a broker into its queue in the database.
 //!
 //! | the row of a lease | state |
 //! |---|---|
@@ -36,8 +36,8 @@ const RELEASE: &str = "release a lease";
 /// Returns the condition that a lease can be taken.
 fn free(store: &SeaOrm) -> String {
     let now = store.now();
-    // A lease that ends more than twice its length ahead was written before the clock jumped back. The unit is
-    // microseconds.
+    // A lease that ends more than twice its length ahead was written before the clock jumped back. `2000 * lease_ms` is
+    // twice the length in microseconds.
     let far = store.dialect().add_micros(&now, "(2000 * lease_ms)");
     format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
 }
@@ -73,7 +73,8 @@ pub(crate) async fn read_status(
 /// Tries to take the lease `target` for `owner`, and returns whether `owner` now has the lease.
 ///
 /// The function reads the row first, so that standbys write nothing. If several processes find the lease free, the
-/// conditional UPDATE chooses one of them. If the row is missing, the primary key does.
+/// conditional UPDATE chooses one of them. If the row is missing, the primary key lets only one of their INSERTs
+/// succeed.
 pub(crate) async fn acquire(
     store: &SeaOrm,
     target: &str,
@@ -176,7 +177,8 @@ pub(crate) async fn renew(
     Ok(())
 }
 
-/// Renews the lease of a transfer whose source has no more messages, and counts that. Concurrent calls share a statement.
+/// Renews the lease of a process that transfers messages from a broker into a queue, and has found the broker empty.
+/// The renewal adds one to the lease's `times_caught_up`. Concurrent calls share one UPDATE.
 pub(crate) async fn renew_caught_up(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
     const LEASES: usize = 128;
     const PAUSE: Duration = Duration::from_millis(20);
@@ -188,14 +190,16 @@ pub(crate) async fn renew_caught_up(store: &SeaOrm, lease: &Lease) -> Result<(),
     };
     match renewals.ask(request).await {
         Some(true) => Ok(()),
-        // The shared statement has failed, or has missed some lease. A separate renewal shows whether this lease is
-        // lost. That renewal is plain, because the shared statement may have counted this lease already.
+        // The shared UPDATE has failed, or has not renewed all its leases. A separate renewal shows whether this lease
+        // is lost. That renewal leaves `times_caught_up` alone, because the shared UPDATE may have increased it
+        // already.
         Some(false) => renew(store, lease, Renewal::Plain).await,
         None => renew(store, lease, Renewal::CaughtUp).await,
     }
 }
 
-/// Renews several leases with one statement. All results are equal, and say whether every lease was renewed.
+/// Renews several leases with one statement. Returns one result per lease: all are `true` if every lease was renewed,
+/// and otherwise all are `false`.
 async fn renew_all(leases: Vec<CaughtUpLease>) -> Vec<bool> {
     let Some(CaughtUpLease { store, .. }) = leases.first() else {
         return Vec::new();

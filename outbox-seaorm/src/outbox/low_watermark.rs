@@ -20,7 +20,11 @@ use crate::{
 
 const PROBE: &str = "prove a low watermark";
 
-/// Checks whether the `last` probe has passed. Starts a new probe if there is none, or if `last` had already passed.
+/// Advances the proof of a low watermark by one step. A probe *passes* when all transactions older than its marker have
+/// ended.
+///
+/// If `last` has not passed yet, this function checks it again. Otherwise, or without `last`, it starts a new probe.
+/// Returns `None` if the database or the role's rights allow no proof.
 pub(super) async fn probe(
     store: &SeaOrm,
     target: &str,

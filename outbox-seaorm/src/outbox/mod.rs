@@ -144,7 +144,8 @@ impl RelayStore for SeaOrm {
         owner: Uuid,
         length: Duration,
     ) -> Result<bool, StoreError> {
-        // Only a relay's lease must be that of a known target. The leases of transfers have other names.
+        // The check of the target is here and not in `lease::acquire`. That function also takes the leases for
+        // transfers from a broker into a queue, whose names are not targets.
         self.outbox(target, lease::ACQUIRE)?;
         lease::acquire(self, target, owner, length).await
     }

@@ -48,8 +48,9 @@ impl Store for SeaOrm {
         records: &[OutboxRecord],
     ) -> Result<(), StoreError> {
         self.check_connection(WRITE)?;
-        // The wait is limited, because on MySQL a connection may never answer again after the caller has cancelled a
-        // statement.
+        // `bounded` waits for at most the statement time-out. `Duration::ZERO` is the extra time on top of that. The
+        // limit is needed because a connection to MySQL may never answer again after the application has cancelled a
+        // statement on it.
         let insert = insert::insert(self, tx, target, records);
         let done = self.connections.bounded(Duration::ZERO, insert).await;
         done.unwrap_or_else(|| Err(overdue(WRITE)))
@@ -125,7 +126,8 @@ impl Store for SeaOrm {
         const TIMEOUT: Duration = Duration::from_secs(5);
         const OPERATION: &str = "reach the database";
         let connections = &self.connections;
-        // Without a connection for the monitor, the ping is an ordinary query.
+        // The ping normally uses the connection that monitors the database for outages. With `share_connections` and on
+        // SQLite there is no such connection, so the ping is an ordinary query.
         if connections.shared() || !self.dialect().has_server() {
             let answer = self.query(OPERATION, self.sql("SELECT 1", vec![]));
             return match tokio::time::timeout(TIMEOUT, answer).await {

@@ -30,8 +30,8 @@ pub(crate) async fn select(
         .query(READ, store.dialect().read_outbox(table, query))
         .await?;
     let mut rows: Vec<_> = found.iter().map(SqlRow).map(rows::outbox).collect();
-    // The queries of MySQL and SQLite have no final `ORDER BY`, because the database would copy the payloads through
-    // its sort.
+    // The rows are sorted here. The queries of MySQL and SQLite have no final `ORDER BY`, because the database would
+    // copy all payloads to sort the rows.
     rows.sort_by_key(|row| row.seq);
     Ok(rows)
 }

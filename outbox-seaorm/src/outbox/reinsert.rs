@@ -1,5 +1,5 @@
-//! Moves held or kept events back to the outbox. An event gets its old `seq` if possible, and so keeps its place in the
-//! order.
+//! Moves events back to the outbox, from `outbox_held` or from `outbox_confirmed`. An event gets its old `seq` if
+//! possible, and so keeps its place in the order.
 
 use std::collections::HashSet;
 
@@ -38,8 +38,8 @@ pub(super) struct ReturningRow {
     pub(super) old_seq: Option<i64>,
 }
 
-/// Moves `rows` to the outbox in one fenced transaction. A row gets a new `seq` if it has no old one, or if the old one
-/// is in use.
+/// Moves `rows` to the outbox in one transaction, which fails if the relay has lost `lease`. A row gets a new `seq` if
+/// it has no old one, or if the old one is in use.
 pub(super) async fn reinsert(
     store: &SeaOrm,
     operation: &'static str,
@@ -56,7 +56,8 @@ pub(super) async fn reinsert(
         scheduled,
     } = origin;
     let index = store.dialect().by_primary_key();
-    // If the sequence was reset, it will generate the numbers above its last one again. So a row cannot get such a number.
+    // After a reset of the sequence, an old `seq` can be above the last one generated. The sequence would generate that
+    // `seq` again for a new event, so such a row must not get its old `seq` back.
     let last_generated = last_number(store, table, operation).await?;
     let mut tx = SystemTransaction::fenced(store, operation, lease).await?;
     let claimed = claim(&tx, &lease.target, scheduled).await?;

@@ -20,17 +20,18 @@ use crate::{
 
 const PREPARE: &str = "prepare logical replication";
 const SNAPSHOT: &str = "read the current snapshot";
-/// How often the relay checks whether a received commit is visible, before it reads the table instead.
+/// How many times the relay checks whether other sessions can see a commit that the replication stream has reported.
+/// After that many checks, the relay reads the table instead.
 const VISIBILITY_CHECKS: u32 = 30;
-/// The index of the last check after which the relay does not pause. Most commits are visible by then.
+/// The checks of visibility up to this index are not followed by a [`PAUSE`]. Most commits are visible by then.
 const LAST_CHECK_WITHOUT_PAUSE: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The state of a feed at the time at which the relay has read the table.
+/// The state of a [`Feed`], the buffer of replicated rows, at the time at which the relay has read the table.
 struct FeedAtRead {
-    /// The number of the replication stream.
+    /// The serial number of the replication stream that was open. Each new stream gets a higher one.
     stream: u64,
-    /// How often the feed had dropped its rows.
+    /// How many times the feed had exceeded its memory limit and dropped its rows.
     drops: u32,
     /// Whether the relay must read the table to its end before it can use the feed.
     is_behind: bool,
@@ -77,8 +78,8 @@ impl SeaOrm {
 
     /// Records in the feed that the relay has read `rows` from the table, so that the feed does not deliver them again.
     ///
-    /// If `rows` is empty, the relay has caught up. This method then opens the replication stream, or lets the feed
-    /// take over.
+    /// If `rows` is empty, the relay has caught up. This method then opens the replication stream, or, if one is open,
+    /// lets the relay take its next rows from the feed instead of the table.
     pub(crate) async fn reconcile_with_feed(
         &self,
         target: &str,
@@ -145,7 +146,7 @@ impl SeaOrm {
         })
     }
 
-    /// Opens a stream in the background, unless one is open or has just ended.
+    /// Opens a replication stream in the background, unless one is open or the last attempt was too recent.
     async fn open_stream(&self) {
         let replication = &self.inner.replication;
         let Some(source) = &replication.source else {
@@ -178,8 +179,8 @@ impl SeaOrm {
         replication.started(task);
     }
 
-    /// Returns the publication of each outbox, and creates the missing ones. A publication is named after its table's
-    /// unique OID.
+    /// Returns the PostgreSQL publication (`CREATE PUBLICATION`) of each outbox table, and creates the missing ones. A
+    /// publication's name contains its table's OID, which makes the name unique in the database.
     async fn publications(&self) -> Result<Vec<ReplicatedOutbox>, StoreError> {
         let mut outboxes = Vec::new();
         for (target, table) in self.tables().outboxes() {

@@ -90,8 +90,9 @@ pub(super) async fn due(
     if lock.is_empty() || !rows.iter().any(is_scheduled) {
         return Ok(rows);
     }
-    // The scheduled rows are read again, without the locked ones. Rows that an open transaction is cancelling would
-    // otherwise fill each result, and hide the rows that are due later.
+    // The scheduled rows are read again, without the locked ones. A row is locked while a transaction of the
+    // application is cancelling it, and cannot be moved. Such rows could otherwise use up `limit` in each call, and
+    // hide the rows that are due later.
     let tx = SystemTransaction::begin_volatile(store, DUE).await?;
     let unlocked = store.sql(&(select("scheduled") + lock), values);
     rows.retain(|row| !is_scheduled(row));
@@ -104,7 +105,8 @@ fn is_scheduled(row: &HeldSummary) -> bool {
     row.reason == HeldReason::Scheduled
 }
 
-/// Returns the next `limit` held rows that have `blocks_key`, in the order of key and `seq`, beginning at `from`.
+/// Returns the next `limit` held rows that make later events wait (`blocks_key`), in the order of ordering key and
+/// `seq`, beginning at `from`.
 pub(super) async fn blocking_from(
     store: &SeaOrm,
     target: &str,

@@ -1,7 +1,7 @@
 //! Decodes the rows of the outbox and of the held table.
 //!
-//! A row edited by hand must not break the batch. So an event's column that cannot be decoded becomes empty, zero or
-//! nil, and the relay refuses only that row.
+//! A row that was edited by hand must not make the read of the other rows fail. So an event's column that cannot be
+//! decoded becomes empty, zero or nil, and the relay refuses only that row.
 
 use outbox_core::store::{HeldReason, HeldRow, OutboxRow};
 use sea_orm::DbErr;
@@ -51,8 +51,8 @@ pub(crate) fn held(row: SqlRow<'_>) -> Result<HeldRow, DbErr> {
     })
 }
 
-/// Reads the column `reason`. An unknown reason comes from a newer build. Such a row counts as dead, because the relay
-/// does not move dead rows.
+/// Reads the column `reason`. An unknown reason was written by a newer release of outbox. Such a row counts as dead, so
+/// that the relay leaves it where it is.
 pub(super) fn reason(row: SqlRow<'_>) -> Result<HeldReason, DbErr> {
     let reason: String = row.get("reason")?;
     Ok(reason.parse().unwrap_or(HeldReason::Dead))

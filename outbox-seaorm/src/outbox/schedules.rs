@@ -1,7 +1,8 @@
 //! Reads and changes the table of schedules.
 //!
-//! A schedule's row and its timer change in one transaction. Each change applies only if the row is still as the caller has
-//! read it, and returns `false` otherwise. So only one of several processes sets a period.
+//! A schedule's row and its timer change in one transaction. Each change applies only if the row is still as the caller
+//! has read it, and returns `false` otherwise. So if several processes run a schedule, only one of them sets the timer
+//! for its next event.
 
 use std::time::{Duration, SystemTime};
 
@@ -61,7 +62,8 @@ pub(crate) async fn add_schedule(store: &SeaOrm, name: &str) -> Result<bool, Sto
         .await
 }
 
-/// Records `period` as the schedule's latest period, and sets the timer that publishes `record` at that time.
+/// Records `period` as the schedule's latest period, and sets the timer that publishes `record` at that time. Returns
+/// `false`, and changes nothing, if the schedule's row no longer equals `old`.
 pub(crate) async fn set_period(
     store: &SeaOrm,
     old: &StoredSchedule,
@@ -82,7 +84,8 @@ pub(crate) async fn set_period(
     let timers = Timers::new(store, tx.connection()?)?;
     let set_timer = Box::pin(timers.set(targets, record, EarlierEvent::Keep));
     let ids = bounded(store, set_timer).await?;
-    // A timer is written with a delay. The UPDATE gives it the exact time of the period.
+    // `timers.set` takes only a delay from now, which gives an inexact due time. The UPDATE replaces that time with the
+    // exact time of the period.
     let held = &store.tables().held;
     let time = store.time_parameter();
     let sql = format!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ?");
@@ -94,8 +97,8 @@ pub(crate) async fn set_period(
     tx.commit().await.map(|()| true)
 }
 
-/// Cancels the timer of the schedule's latest period. The period becomes withdrawn, or spent if a relay has already
-/// taken the timer.
+/// Cancels the timer of the schedule's latest period. The period's state becomes `Withdrawn`, or `Spent` if it is too
+/// late to cancel the timer. Returns `false`, and changes nothing, if the schedule's row no longer equals `old`.
 pub(crate) async fn withdraw_period(
     store: &SeaOrm,
     old: &StoredSchedule,
@@ -137,7 +140,8 @@ pub(crate) async fn current_time(store: &SeaOrm) -> Result<SystemTime, StoreErro
     Ok(now.await?.unwrap_or(SystemTime::UNIX_EPOCH))
 }
 
-/// Begins a transaction that has replaced `old` by `new`. `None` if another process was faster.
+/// Begins a transaction, and changes the schedule's row from `old` to `new` in it. Returns `None` if another process
+/// has changed the row first.
 async fn begin_change<'a>(
     store: &'a SeaOrm,
     old: &StoredSchedule,

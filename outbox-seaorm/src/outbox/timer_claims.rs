@@ -21,8 +21,8 @@ struct DueRow {
     name_key: Option<Uuid>,
 }
 
-/// Locks the scheduled rows among `ids` that still exist, are due and are not locked. Deletes their names, and returns
-/// their ids.
+/// Locks the scheduled rows among `ids` that still exist, are due and are not locked. Deletes their names from
+/// `outbox_timer`, and returns the ids of the rows. A row whose name another transaction has locked is left out.
 ///
 /// The caller moves the returned rows to the outbox in the same transaction.
 pub(super) async fn claim(

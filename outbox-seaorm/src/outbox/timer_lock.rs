@@ -1,7 +1,8 @@
 //! Serialises the changes of timers within one transaction.
 //!
-//! A change takes several statements. The locks of the database keep other transactions out, but not a second call in
-//! the same transaction. SeaORM locks the connection only for one statement.
+//! A change takes several statements. The locks of the database keep other transactions out, but not a concurrent call
+//! in the same transaction. SeaORM locks the connection only for one statement. So without the lock of this module, the
+//! statements of two changes could interleave.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,8 @@
 //! Maintains the table `outbox_timer`, which leads from the name of a scheduled event to its row in the held table.
 //!
-//! A unique index on the held table cannot do this. On MySQL, in REPEATABLE READ, a search in such an index locks gaps. The
-//! gaps would stop the relay and other names until the transaction ends. An upsert of a primary key locks only its row.
+//! A unique index on the names in the held table would not do. On MySQL, in REPEATABLE READ, a locking search in such
+//! an index also locks the gaps between its entries. The relay and timers with other names could not insert into those
+//! gaps until the transaction ends. An upsert of a primary key locks only its row.
 
 use std::collections::{HashMap, HashSet};
 
@@ -41,7 +42,8 @@ pub(super) async fn release(
 ) -> Result<HashSet<i64>, StoreError> {
     let dialect = tx.db.dialect();
     let table = &tx.db.tables().timer;
-    // The first query takes no lock. It distinguishes a locked name from a name that is missing or leads to a later event.
+    // The first query takes no lock, and finds the names that still lead to their rows. The second query locks those
+    // names, and skips the ones that another transaction has locked. The difference is the result.
     let named = find(tx, keys, keys.keys(), "").await?;
     let locked = find(tx, keys, named.iter(), dialect.skip_locked()).await?;
     let values = key_parameters(keys, locked.iter());

@@ -4,7 +4,8 @@
 //! rows, so it never waits for the application.
 //!
 //! A transaction locks the event's [name](super::timer_names) before the held rows. It locks only by primary keys that
-//! exist, because MySQL would otherwise lock gaps, which would stop the relay.
+//! exist. For any other search, MySQL would also lock the gaps between index entries, and the relay's INSERTs into
+//! those gaps would wait.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,8 @@ use crate::{
 };
 
 const CHANGE: &str = "change a delayed event";
-/// The `held_id` of a name that belongs to no event. Such a name was inserted only to be locked.
+/// The `held_id` of a row of `outbox_timer` that points to no event. Such a row was inserted only so that the
+/// transaction can lock the timer's name.
 const NO_ROW: i64 = 0;
 
 /// The delayed events of a service, in one transaction.
@@ -40,7 +42,7 @@ pub(super) struct Timers<'a> {
     tx: &'a DatabaseTransaction,
 }
 
-/// The fate of the scheduled event that already has the name of a new event.
+/// What happens to an earlier scheduled event when a new event takes its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EarlierEvent {
     Cancel,
@@ -138,8 +140,8 @@ impl<'a> Timers<'a> {
         Ok(result)
     }
 
-    /// Locks the names of `rows`. The result leaves out a name that belongs to a later event by now, so that this event
-    /// keeps it.
+    /// Locks the timer names of `rows`, and returns the names that the caller may delete. A name that a later event has
+    /// taken meanwhile is left out, so that the later event keeps it.
     async fn lock_names_of(&self, rows: &[TimerRow]) -> Result<Vec<LockedName<'a>>, StoreError> {
         let names: BTreeSet<&str> = rows.iter().filter_map(|row| row.name.as_deref()).collect();
         let mut locked_names = Vec::new();
@@ -152,7 +154,8 @@ impl<'a> Timers<'a> {
         Ok(locked_names)
     }
 
-    /// Locks a name in all targets, since its earlier event can have had other targets.
+    /// Locks a timer's name in all targets of the store. The event that has the name now can have other targets than
+    /// the event that replaces it.
     async fn lock_name(&self, name: &str) -> Result<Vec<LockedName<'a>>, StoreError> {
         let store = self.store;
         let dialect = store.dialect();
@@ -165,8 +168,9 @@ impl<'a> Timers<'a> {
         let lock_clause = dialect.for_update();
         let read = format!("SELECT held_id FROM {table} WHERE id = ?{lock_clause}");
         let mut locked_names = Vec::new();
-        // Other transactions wait for the row that is locked first. On MySQL, they can deadlock if that row is deleted.
-        // So the default target comes first, whose row usually stays.
+        // Other transactions with this name wait for the row that is locked first. On MySQL, they can deadlock if that
+        // row is then deleted, as is the row of each target that the event does not go to. Most events go to the
+        // default target, so its row is locked first.
         let mut targets = Vec::from_iter(store.tables().outboxes().map(|(target, _)| target));
         targets.sort_by_key(|target| *target != DEFAULT_TARGET);
         for target in targets {
@@ -189,7 +193,8 @@ impl<'a> Timers<'a> {
             .await
     }
 
-    /// Finds the scheduled rows of a message. The query takes no lock, because it would lock gaps on MySQL.
+    /// Finds the scheduled rows of a message. The query takes no lock, because MySQL would also lock the gaps in the
+    /// index, and so block INSERTs.
     async fn find(&self, message_id: Uuid) -> Result<Vec<TimerRow>, StoreError> {
         let store = self.store;
         let from = format!(
@@ -208,9 +213,10 @@ impl<'a> Timers<'a> {
             })
         };
         let mut rows = self.fetch(statement, read).await?;
-        // The transaction's snapshot can be older than the timer. Another connection then finds the rows, and the
-        // transaction can still lock them. A shared pool is not asked, because callers like this one could hold all its
-        // connections.
+        // On MySQL, the transaction's snapshot can be older than the timer, and then lacks its rows. So the query is
+        // repeated on another connection. The transaction can still lock the rows, because a locking read ignores the
+        // snapshot. With `share_connections`, the query is not repeated: callers like this one could hold all
+        // connections of the pool, and each would wait for a second one.
         if rows.is_empty() && store.dialect().reads_old_snapshot() && !store.connections.shared() {
             let sql = format!("SELECT id, timer_name {from}");
             let statement = store.sql(&sql, vec![message_id.into()]);
@@ -220,7 +226,8 @@ impl<'a> Timers<'a> {
         Ok(rows)
     }
 
-    /// Deletes the rows of an event, unless the relay of one of the event's targets has already taken a row.
+    /// Deletes the held rows of an event, one per target. Deletes none if a relay has already moved one of them to its
+    /// outbox, so that the event is cancelled for all targets or for none.
     async fn delete_rows(&self, rows: &[TimerRow]) -> Result<Cancellation, StoreError> {
         let locked = self.lock_rows(rows).await?;
         let held = &self.store.tables().held;
@@ -267,7 +274,8 @@ impl<'a> Timers<'a> {
         Ok(locked)
     }
 
-    /// Fails if the database has ended the transaction. On MariaDB and PostgreSQL, the next statement fails instead.
+    /// Fails if the database has ended the transaction. On MariaDB and PostgreSQL, this check always succeeds, because
+    /// the caller's next statement fails in that case.
     async fn check_open(&self) -> Result<(), StoreError> {
         let open = is_open(self.store, self.tx).await;
         if open.map_err(|error| failure(&error))? {

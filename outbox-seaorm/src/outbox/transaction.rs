@@ -1,7 +1,7 @@
 //! Defines the transaction that `bus.begin()` returns.
 //!
-//! The transaction passes each statement on to SeaORM, and records failures. Its commit can so report a transaction
-//! that the database has already rolled back.
+//! The transaction passes each statement on to SeaORM, and records failures. So its commit can return an error if the
+//! database has already rolled the transaction back.
 
 use std::{
     fmt,
@@ -71,8 +71,9 @@ use crate::{
 /// first one that was used as a `&DatabaseTransaction`. Take `&impl InTransaction` or `&impl ConnectionTrait` in your
 /// functions to avoid that.
 ///
-/// A transaction that began before that first use has a limit: if code sends `ROLLBACK` and then `BEGIN` through its
-/// `&DatabaseTransaction`, `commit` reports success.
+/// A transaction that began before the first use of a `&DatabaseTransaction` can lack the savepoint. If code then sends
+/// `ROLLBACK` and `BEGIN` through its `&DatabaseTransaction`, `commit` reports success although the earlier work is
+/// lost.
 pub struct Transaction {
     /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
     open: Option<LazyGuard>,
@@ -116,8 +117,9 @@ impl Transaction {
             if !self.ended.load(Ordering::Relaxed) {
                 return open.commit(self.history()).await;
             }
-            // The database is not asked whether the transaction is open. With `autocommit = 0`, the session can be in a
-            // new one.
+            // MySQL has rolled the transaction back, so the commit fails without asking the database. With
+            // `autocommit = 0`, a later statement can have begun a new transaction, which would pass for the original
+            // one.
             let _ = open.rollback(self.history()).await;
             Err(refused(StoreErrorKind::TransactionLost, COMMIT, ENDED))
         };
@@ -177,7 +179,8 @@ impl Transaction {
         result
     }
 
-    /// Sets the guard, and returns the handle on which a nested transaction can begin.
+    /// Sets the [guard savepoint](crate::db::guard), and returns SeaORM's transaction, on which a nested transaction
+    /// can then begin.
     async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
         self.watch(self.open().guarded()).await
     }
