@@ -55,7 +55,8 @@ pub(super) async fn attempt_log(
     Ok(log.await?.unwrap_or_default())
 }
 
-/// Records a start. Returns `false` if another start of the message is still exclusive.
+/// Records that an attempt starts. Returns `false`, and records nothing, if another attempt at the message is still
+/// *exclusive*: it has not ended, and its `exclusive_for` has not passed.
 pub(super) async fn start_attempt(
     store: &SeaOrm,
     consumer: &str,
@@ -78,7 +79,7 @@ pub(super) async fn start_attempt(
         .await
 }
 
-/// Extends the time for which a running start is exclusive.
+/// Extends the time for which a running attempt keeps other attempts at the message from starting.
 pub(super) async fn renew_attempt(
     store: &SeaOrm,
     consumer: &str,
@@ -127,7 +128,8 @@ pub(super) async fn note_retry(
     store.execute(NOTE, store.sql(&sql, values)).await.map(drop)
 }
 
-/// Deletes a message's row, unless a start other than `own` is still exclusive.
+/// Deletes a message's row from the attempt log. The row stays if another attempt is still running and excludes others.
+/// `own` is the id of the caller's attempt, which does not count as another one.
 pub(super) async fn clear(
     store: &SeaOrm,
     consumer: &str,
@@ -187,14 +189,16 @@ fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
     )
 }
 
-/// Returns the statements that record a start, unless another start is exclusive.
+/// Returns the statements that record the start of an attempt. They change nothing while the `exclusive_until` of
+/// another attempt is in the future.
 fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) -> Upsert {
     let now = store.now();
     let later = store.later();
     let isolated = Value::from(i32::from(start.isolated));
     let own = Value::from(start.start);
-    // A start that is not exclusive stores NULL, and not the present time. A statement that has waited for this row's lock
-    // sees an earlier present, and would take the start for exclusive.
+    // An attempt that excludes no others stores NULL in `exclusive_until`, and not the current time. A statement that
+    // has waited for this row's lock has read the clock before the wait. For that statement the stored time would be in
+    // the future, so it would refuse its own attempt.
     let exclusive_for = Some(start.exclusive_for).filter(|time| !time.is_zero());
     let exclusive = Value::from(exclusive_for.map(duration_micros));
     let update = format!(
@@ -233,13 +237,15 @@ fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) 
 struct CounterChanges {
     /// The number of attempts that the end adds: 0 or 1.
     attempts: i32,
-    /// The most open starts that the end closes.
+    /// The amount to subtract from `open_starts`, the count of attempts that have started and not ended. The column
+    /// does not go below zero.
     closed_starts: i32,
-    /// The most isolated starts that the end closes.
+    /// The amount to subtract from `isolated_starts`, the count of unended attempts that ran with no other handler. The
+    /// column does not go below zero.
     closed_isolated_starts: i32,
-    /// The SQL expression for the new value of the column `uncounted`.
+    /// The SQL expression for the new value of the column `uncounted`, which counts the failures that use no attempt.
     uncounted: &'static str,
-    /// The new number of waits, or `None` if the number stays.
+    /// The new count of the message's waits for a service or for an earlier version. `None` if the count stays.
     waits: Option<i32>,
 }
 
@@ -248,7 +254,8 @@ impl CounterChanges {
         let closes_isolated_start = end.opened && end.isolated;
         let unchanged = Self {
             attempts: 0,
-            // An isolated start that ends shows that the message has not caused the earlier crashes. So all starts close.
+            // The message has run with no other handler, and the process has survived. So the message has not caused
+            // the earlier crashes, and the starts that those crashes left open are closed, too.
             closed_starts: if closes_isolated_start {
                 i32::MAX
             } else {
@@ -277,7 +284,8 @@ impl CounterChanges {
     }
 }
 
-/// Returns the statements that record an end. If pruning or an operator has removed the row, the new row has only this end.
+/// Returns the statements that record the end of an attempt. If pruning or an operator has removed the message's row,
+/// they insert a new row that counts only this attempt.
 fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Upsert {
     let now = store.now();
     let CounterChanges {
@@ -337,7 +345,8 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     }
 }
 
-/// Returns the UPDATE of a message's row. `values` are the parameters of `changes`, and `own` is the one of `condition`.
+/// Returns the UPDATE of a message's row. `values` are the parameters of `changes`, and `own` is the parameter of
+/// `condition`.
 fn change(
     store: &SeaOrm,
     consumer: &str,

@@ -1,9 +1,10 @@
 //! Combines the statements of handlers that run without a transaction.
 //!
-//! Such a handler needs four statements per message. When several handlers need the same statement at the same time, they
-//! share one. The shared statement assumes the usual case: each message is new, and no copy of it is running. If that is
-//! wrong for one message, or the statement fails, all its callers get `false`. Each caller then runs its own, general
-//! statement, which is correct whatever the shared statement has changed.
+//! Such a handler needs four statements per message, which [`CoalescedStep`] lists. When several handlers need the same
+//! statement at the same time, one statement runs for all their messages. This shared statement assumes the usual case:
+//! each message is new, and no copy of it is running. If that is wrong for one message, or the statement fails,
+//! [`SeaOrm::coalesced`] returns `false` to all its callers. Each caller then runs a separate statement that covers all
+//! cases, and is correct even if the shared statement has changed some rows.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 /// The statements that handlers can share, in the order in which a message needs them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CoalescedStep {
-    /// Inserts a start into the attempt log. The start keeps copies of the message from running for this time.
+    /// Records in the attempt log that the handler starts. For the given time, no copy of the message can start.
     StartAttempt(Duration),
     /// Checks that the inbox has no row for the message.
     CheckIsNew,
@@ -126,7 +127,8 @@ async fn run(
     Ok(succeeded)
 }
 
-/// Runs a query for the column `count`. If the system's pool is exhausted, the query may borrow a handler's connection.
+/// Runs a query for the column `count`. If the pool for outbox's own statements is exhausted, the query may borrow a
+/// connection from the handlers' pool.
 async fn count(
     store: &SeaOrm,
     operation: &'static str,
@@ -149,7 +151,8 @@ async fn count(
     Ok(counts.into_iter().sum())
 }
 
-/// Runs a statement that writes. If the system's pool is exhausted, the statement may borrow a handler's connection.
+/// Runs a statement that writes. If the pool for outbox's own statements is exhausted, the statement may borrow a
+/// connection from the handlers' pool.
 async fn write(
     store: &SeaOrm,
     operation: &'static str,
@@ -160,8 +163,9 @@ async fn write(
             let tagged = store.connections.tagged(statement);
             return store.bounded(operation, db.execute_raw(tagged)).await;
         };
-        // A handler's connection may have autocommit off, and would then not commit the write. With literals in place of
-        // its parameters, the write can turn autocommit on in the same round trip. The next handler's guard turns it off.
+        // A handler's connection may have autocommit off, and would then not commit the write. So autocommit is turned
+        // on in the same round trip, which is possible only with literals in place of the parameters. The next
+        // handler's transaction on this connection turns autocommit off again.
         if let Some(inlined) = literal::inline(&statement) {
             let sql = format!("{enable_autocommit}; {inlined}");
             return store.bounded(operation, db.execute_unprepared(&sql)).await;
@@ -195,7 +199,8 @@ fn statement(
     }
 }
 
-/// Returns the columns of new rows in the attempt log, each of which has one open start.
+/// Returns the columns of new rows in the attempt log, each of which records one attempt that has started and not
+/// ended. `starts` has the ids of these attempts.
 fn start_columns(store: &SeaOrm, starts: Vec<Uuid>, exclusive_for: Duration) -> Vec<Column> {
     let durations = vec![duration_micros(exclusive_for); starts.len()];
     vec![

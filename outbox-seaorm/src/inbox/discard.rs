@@ -7,9 +7,9 @@ use crate::db::Db;
 
 /// Returns the statements that record a message as discarded. They must run in their order:
 ///
-/// 1. If a handler has left an unfinished row, the first statement marks that row as discarded.
+/// 1. If a handler has left an [unfinished](super::handler_commit) row, the first statement marks it as discarded.
 /// 2. The second inserts a row under the message's id, unless that id is taken.
-/// 3. If another message has taken the id, the third inserts a row under the message's id in its source.
+/// 3. If another message has taken the id, the third inserts a row under [`MessageKey::id_in_source`].
 pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
     let inbox = &store.tables().inbox;
     let now = store.now();
@@ -42,8 +42,8 @@ pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [St
     [mark_unfinished, by_id, by_source]
 }
 
-/// Returns the statements that undo [`statements`]. A row that a handler has left unfinished is kept, because it shows
-/// that a part of the handler's work is saved.
+/// Returns the statements that undo [`statements`]. An [unfinished](super::handler_commit) row only loses its mark as
+/// discarded, and is not deleted. Such a row shows that a handler has committed a part of its work.
 pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 2] {
     let inbox = &store.tables().inbox;
     let own = "message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND discarded = 1";

@@ -1,10 +1,13 @@
 //! Protects against a handler's own COMMIT, which would save the inbox row before the handler has finished.
 //!
-//! On PostgreSQL, a cursor makes such a COMMIT fail. The other databases cannot refuse a COMMIT. There, inbox rows are
-//! inserted as *unfinished*, and marked as finished after the handler has returned. A redelivery that finds an unfinished
-//! row is then not mistaken for a duplicate.
+//! On PostgreSQL, outbox makes such a COMMIT fail. It declares a cursor `WITH HOLD` whose query raises an error, and
+//! PostgreSQL runs the query of each such open cursor at COMMIT. outbox closes the cursor before its own COMMIT.
 //!
-//! These statements have no parameters, so they can share the round trips of the [guard](crate::db::guard).
+//! The other databases cannot refuse a COMMIT. There, inbox rows are inserted as *unfinished*, and marked as finished
+//! after the handler has returned. A redelivery that finds an unfinished row is then not mistaken for a duplicate.
+//!
+//! The statements of this module have no parameters, so they can share the round trips that set and release the
+//! [guard](crate::db::guard).
 
 use outbox_core::store::InboxWriter;
 use uuid::Uuid;
@@ -22,9 +25,11 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
     store.dialect().commit_blocker().is_some()
 }
 
-/// Returns the first statements of an inbox transaction. They set the idle limit, block COMMIT, and set the guard.
+/// Returns the first statements of an inbox transaction. They limit how long the transaction may be idle, make a
+/// handler's own COMMIT fail where that is possible, and set the [guard savepoint](crate::db::guard).
 pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
-    // If the writer's previous transaction has failed, the writer still lists that transaction's rows.
+    // If the writer's previous transaction has failed, the writer still lists that transaction's unfinished rows. This
+    // call empties the list.
     writer.take_unfinished();
     let dialect = store.dialect();
     let session_limit = store.connections.session_idle_limit();

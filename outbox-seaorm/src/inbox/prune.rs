@@ -23,8 +23,8 @@ const FORGET: &str = "delete the rows of a removed consumer";
 /// The most rows of a removed consumer that one statement deletes.
 const PAGE: usize = 512;
 
-/// Reads the next page of old rows from the inbox and from the attempt log, and deletes the rows of `consumers` among them.
-/// `pruned` remembers where the next call continues.
+/// Reads up to `limit` rows older than `age` from the inbox, and as many from the attempt log. Deletes those that
+/// belong to `consumers`. `pruned` remembers where the next call continues.
 pub(super) async fn prune(
     store: &SeaOrm,
     consumers: &[String],

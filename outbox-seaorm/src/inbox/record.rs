@@ -1,8 +1,10 @@
 //! Records messages in the inbox, inside the handler's transaction, and finds out which of them are new.
 //!
-//! A row's key is the consumer and the message id. Its fingerprint shows whether another message with that id is a copy.
-//! If another source has already used a message's id, the message is recorded under a second id, its
-//! [`id_in_source`](MessageKey::id_in_source).
+//! A row's primary key is the consumer and the message id. The row also has a *fingerprint*, a hash of the message's
+//! source, id and content. The fingerprint shows whether a later message with the same id is a copy.
+//!
+//! Two sources (publishers) can use the same id for different messages. The later message is then recorded under a
+//! substitute id, [`id_in_source`](MessageKey::id_in_source), which is a hash of its source and its id.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -42,8 +44,8 @@ pub(crate) const RECORD: &str = "record a message in the inbox";
 const ROW_WAIT: Duration = Duration::from_secs(1);
 
 impl SeaOrm {
-    /// Returns whether a handler's statements commit one by one once its transaction has ended. They do not on outbox's own
-    /// connections to MySQL, where the guard turns autocommit off.
+    /// Returns whether a handler's further statements would each commit separately if its transaction ended early. They
+    /// would not on outbox's own connections to MySQL, where a handler's transaction begins by turning autocommit off.
     pub(super) fn has_autocommit(&self) -> bool {
         self.dialect().enable_autocommit().is_none() || self.connections.shared()
     }
@@ -82,7 +84,7 @@ struct NewInboxRow {
 #[derive(Clone, Copy)]
 pub(super) struct ExistingInboxRow {
     fingerprint: Uuid,
-    /// A handler has committed the row, and has not finished. See [`handler_commit`].
+    /// Whether a handler's own COMMIT has saved the row before the handler finished. See [`handler_commit`].
     unfinished: bool,
 }
 
@@ -110,7 +112,8 @@ pub(super) fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, ExistingInboxR
     Ok(entries.into_iter().collect())
 }
 
-/// Runs `insert`, and cancels its statement on the server after [`ROW_WAIT`]. The message is then redelivered.
+/// Runs `insert`, and cancels its statement on the server if the statement still waits after [`ROW_WAIT`]. `insert`
+/// then fails, and the message is redelivered.
 async fn with_row_wait_limit<T>(
     store: &SeaOrm,
     writer: &InboxWriter,
@@ -123,7 +126,7 @@ async fn with_row_wait_limit<T>(
     }
 }
 
-/// Begins a handler's transaction, sets its guard, and records `messages` in it.
+/// Begins a handler's transaction, sets its [guard savepoint](crate::db::guard), and records `messages` in the inbox.
 pub(crate) async fn begin(
     store: &SeaOrm,
     isolation: Option<IsolationLevel>,
@@ -149,8 +152,9 @@ pub(crate) async fn begin(
     Ok((tx.into_inner()?, recorded))
 }
 
-/// Sets the guard and records `messages` on a session that the pools do not know. It finds that session first, so that a
-/// wait for an inbox row can be cancelled.
+/// Sets the guard and records `messages` behind a pooler or on the application's pool. There, outbox does not know
+/// which session of the server runs `tx`. So this function finds the session first, which is needed to cancel a wait
+/// for an inbox row.
 async fn record_in_shared_session(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -208,27 +212,30 @@ fn initial_unfinished(store: &SeaOrm) -> &'static str {
     }
 }
 
-/// Remembers a new row if it must be marked as finished before the commit.
+/// Adds a new row to the rows that `writer` must mark as finished before the commit. That is needed only on databases
+/// that insert the row as [unfinished](handler_commit).
 fn note_inserted(store: &SeaOrm, writer: &InboxWriter, id: Uuid) {
     if !handler_commit::is_prevented(store) {
         writer.add_unfinished(id);
     }
 }
 
-/// A message that is not yet known to be new or old.
+/// A message that is not yet known to be new or a duplicate.
 struct UndecidedMessage {
     /// The message's position in the caller's list.
     index: usize,
     message: MessageKey,
-    /// The row under which this round tries to record the message.
+    /// The inbox row to insert for the message: with the message's own id at first, or with its `id_in_source` if
+    /// another source has used that id.
     row: NewInboxRow,
 }
 
-/// What one round of INSERTs has found.
+/// The result of inserting the inbox rows of a list of messages.
 struct InsertRound {
-    /// The fingerprints of the inserted rows that no message has claimed yet, by id.
+    /// The fingerprints of the inserted rows, by id. [`decide`](Self::decide) removes a row when it reports the row's
+    /// message as new.
     unclaimed: HashMap<Uuid, Uuid>,
-    /// The rows that existed before, and the inserted rows that a message has claimed.
+    /// The rows that existed before, and the inserted rows whose message was already reported as new.
     existing: HashMap<Uuid, ExistingInboxRow>,
 }
 
@@ -236,7 +243,8 @@ impl InsertRound {
     /// Decides whether a message is new. Returns `None` if its id belongs to another source.
     fn decide(&mut self, undecided: &UndecidedMessage) -> Option<Recorded> {
         let NewInboxRow { id, fingerprint } = undecided.row;
-        // The first message claims an inserted row. So a message that is listed twice is new only once.
+        // An inserted row counts only for the first message that matches it. So a message that is listed twice is new
+        // only once.
         if self.unclaimed.get(&id) == Some(&fingerprint) {
             self.unclaimed.remove(&id);
             let row = ExistingInboxRow {
@@ -256,8 +264,8 @@ impl InsertRound {
 
 /// Inserts the rows of the new messages, and returns for each message whether it was new.
 ///
-/// Most messages are new, so all rows are inserted first, and only the rows that already existed are read. A second round
-/// records the messages whose id another source has used.
+/// Most messages are new, so all rows are inserted first, and only the rows that already existed are read. If another
+/// source has used a message's id, a second round records that message under its `id_in_source`.
 pub(super) async fn record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -285,7 +293,7 @@ pub(super) async fn record(
         }
         extend_retention(store, tx, writer.consumer(), &ids_of_others).await?;
     }
-    // A message is still undecided if other messages have taken both of its ids.
+    // A message is still undecided if other messages have taken both its id and its `id_in_source`.
     let decisions = recorded
         .into_iter()
         .map(|decision| decision.unwrap_or(Recorded::ReusedId));
@@ -423,15 +431,15 @@ pub(crate) async fn guard_and_record_one(
         note_inserted(store, writer, row.id);
         return Ok(Recorded::New);
     }
-    // The id is taken. The general path finds out whether the message is a copy.
+    // The id is taken. `record` compares the fingerprints, and so finds out whether the message is a copy.
     let recorded = record(store, tx, writer, &[message]).await?;
     Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
 }
 
 /// Runs the statements of `guard`, inserts `row`, and returns whether the row was new.
 ///
-/// A server gets all of that in one round trip. Only statements without parameters can go together, so the INSERT has
-/// literals.
+/// Except on SQLite, the guard and the INSERT take one round trip together. Only statements without parameters can be
+/// sent together, so the INSERT has literals.
 async fn guard_and_insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -449,7 +457,8 @@ async fn guard_and_insert(
     let inbox = &store.tables().inbox;
     let now = store.now();
     let skip_duplicates = dialect.skip_duplicates().unwrap_or_default();
-    // The tag occurs twice. PostgreSQL shows the whole text as the running statement, and MySQL shows only the INSERT.
+    // The tag is an SQL comment by which outbox finds this statement among the server's running statements, to cancel
+    // it. The tag occurs twice, because PostgreSQL lists the whole text, and MySQL lists only the INSERT.
     let tag = store.connections.tag();
     let sql = format!(
         "{tag}{guard}; {tag}INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
@@ -464,8 +473,8 @@ async fn guard_and_insert(
 
 /// Makes the rows with these `ids` outlive the rows that are being recorded now.
 ///
-/// A message is recorded under its second id because one of these rows has taken its first id. If that row were pruned
-/// earlier, the next copy of the message would find its first id free, and would count as new.
+/// A message is recorded under its `id_in_source` because one of these rows has taken the message's own id. If that row
+/// were pruned earlier, the next copy of the message would find its own id free, and would count as new.
 async fn extend_retention(
     store: &SeaOrm,
     tx: &DatabaseTransaction,

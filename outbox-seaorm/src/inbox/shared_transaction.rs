@@ -1,7 +1,8 @@
 //! Supports transactions that the handlers of several messages share, one handler after the other.
 //!
-//! A handler's own COMMIT must not save the inbox rows of later messages. On PostgreSQL, a cursor makes such a COMMIT
-//! fail, so one statement inserts all rows. On the other databases, each row is inserted right before its handler runs.
+//! A handler's own COMMIT must not save the inbox rows of later messages. PostgreSQL can [refuse such a
+//! COMMIT](super::handler_commit), so there one statement inserts all rows in advance. On the other databases, each row
+//! is inserted right before its handler runs.
 
 use std::time::Duration;
 
@@ -25,11 +26,14 @@ use crate::{
 };
 
 const CHECK: &str = "check a handler's transaction";
-/// Checks the guard, and sets it again. The RELEASE also removes the savepoint of a nested transaction that a handler has
-/// left open. A later rollback to that savepoint would undo the work of the following handlers.
+/// Releases the [guard savepoint](crate::db::guard), which fails if the transaction has ended, and sets it again. The
+/// RELEASE also removes the savepoint of a nested transaction that a handler has left open. A later rollback to that
+/// savepoint would undo the work of the following handlers.
 const RENEW_GUARD: &str = "RELEASE SAVEPOINT outbox_guard; SAVEPOINT outbox_guard";
 
-/// Begins a shared transaction. Records all `messages` if the database can refuse a COMMIT, and otherwise only the first.
+/// Begins one transaction for the handlers of all `messages`. Inserts all their inbox rows if the database can refuse a
+/// handler's own COMMIT. Otherwise inserts only the first row, because such a COMMIT would save the rows of messages
+/// that were not handled.
 pub(super) async fn begin_shared(
     store: &SeaOrm,
     writer: &InboxWriter,
@@ -44,8 +48,9 @@ pub(super) async fn begin_shared(
     }
 }
 
-/// Runs between two handlers, in one round trip. Checks that the transaction is still open, marks the rows so far as
-/// finished, limits later waits for locks to `lock_wait` where the database can, and records the `next` message.
+/// Runs between two handlers, in one round trip. Checks that the transaction is still open, marks the inbox rows of the
+/// earlier handlers as [finished](handler_commit), limits later waits for locks to `lock_wait` where the database can,
+/// and records the `next` message.
 pub(super) async fn checkpoint(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
@@ -96,7 +101,8 @@ pub(super) async fn unrecord(
     deleted.map(drop).map_err(|error| failed(RECORD, &error))
 }
 
-/// Converts the error of a checkpoint. Unless it is an outage or a conflict, the error shows that the transaction is lost.
+/// Converts an error of [`checkpoint`], the check between two handlers. Unless it is an outage or a conflict, the error
+/// shows that the transaction is lost.
 fn checkpoint_failed(error: &DbErr) -> StoreError {
     match kind(error) {
         Some(StoreErrorKind::Unavailable | StoreErrorKind::Busy) => failed(CHECK, error),

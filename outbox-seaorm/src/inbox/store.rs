@@ -160,7 +160,8 @@ impl InboxStore for SeaOrm {
         };
         let found = by_id(&self.query(LOOK_UP, statement).await?)
             .map_err(|error| failed(LOOK_UP, &error))?;
-        // As `record` does, this tries a message's second id if another source has used its first id.
+        // As in `record`, a message is looked up under its `id_in_source` if another source has used the message's own
+        // id.
         let decide = |message: &MessageKey| {
             let decide_under = |id| match found.get(&id) {
                 Some(row) => row.compare(message),
@@ -183,8 +184,10 @@ impl InboxStore for SeaOrm {
         prune::prune(self, consumers, age, limit, pruned).await
     }
 
-    /// Reads the latest row of each table first. That row is found at once if the consumer was active recently, and without
-    /// it the search for the oldest row is skipped.
+    /// Returns the ages of the consumer's oldest and latest rows in the inbox and the attempt log.
+    ///
+    /// The latest row of each table is read first, because it is found at once if the consumer was active recently. If
+    /// there is none, the search for the oldest row is skipped.
     async fn handled(&self, consumer: &str) -> Result<Option<HandledAges>, StoreError> {
         let tables = self.tables();
         let consumer = self.service.qualify(consumer);
@@ -309,9 +312,10 @@ impl InboxStore for SeaOrm {
 fn handler_had_ended(store: &SeaOrm, state: StateAtRollback, failure: CallFailure) -> bool {
     match (state, failure) {
         (StateAtRollback::Open, _) => false,
-        // The cancellation explains the end, and a cancelled handler has sent nothing afterwards.
+        // The transaction has ended because a statement was cancelled. A cancelled handler has sent nothing afterwards.
         (StateAtRollback::Interrupted, CallFailure::Cancelled) => false,
-        // The handler's database error explains the end, unless errors never end a transaction on this database.
+        // The database has probably ended the transaction at the handler's error. But on a database where errors never
+        // do that, the handler must have ended the transaction.
         (_, CallFailure::Database) => !store.dialect().errors_can_end_transaction(),
         _ => store.has_autocommit(),
     }

@@ -37,7 +37,8 @@ pub(super) async fn version(
     Ok(versions.pop().unwrap_or(0))
 }
 
-/// Stores the entity's new `version`. `applied` is the version that this transaction has read before.
+/// Stores the entity's new `version`. `applied` is the version that this transaction has read before, or 0 if the
+/// entity had no row.
 pub(super) async fn set_version(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
