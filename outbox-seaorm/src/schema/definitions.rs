@@ -188,9 +188,10 @@ fn outbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     first_error TEXT"
         ))
     });
-    // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. With `blocks_key`,
-    // the event returns under this number, and later events of its key wait for it. A scheduled event has one row per
-    // target, and `copies` is their number. `entry` is the operator's action that has discarded, edited or replayed the event.
+    // `seq` is the number that the event had in the outbox. A scheduled event has not been there yet. If `blocks_key`
+    // is set, the event returns to the outbox with this `seq`, and later events of its ordering key wait for it. A
+    // scheduled event has one row per target, and `copies` counts these rows. `entry` is the id, in the audit log, of
+    // the operator's action that has discarded, edited or replayed the event.
     let held = Definition::new(&tables.held, types.table, format!(
    "id {serial},
     target {name} NOT NULL,
@@ -224,8 +225,8 @@ fn timers<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
    "id {id} NOT NULL PRIMARY KEY,
     held_id {number} NOT NULL"
         )),
-        // `definition` is a hash of the expression, the time zone and the event. `period_at` is the time of the latest
-        // timer.
+        // `definition` is a hash of the cron expression, the time zone and the event. `period_at` is the time of the
+        // latest timer.
         Definition::new(&tables.schedule, types.keyed_table, format!(
    "service {name} NOT NULL,
     name {name} NOT NULL,
@@ -271,8 +272,9 @@ fn relay<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     let Types { number, count, id, time, long_name, state, key, .. } = types;
     vec![
-        // The inbox is pruned through a B-tree of 22 bytes per row, which costs an INSERT about 5 µs (PostgreSQL 15).
-        // BRIN would be smaller, but its ranges do not narrow when rows are deleted.
+        // Pruning finds old rows through the index on `processed_at`. This B-tree takes 22 bytes per row, and costs an
+        // INSERT about 5 µs (PostgreSQL 15). A BRIN index would be smaller, but its ranges of times do not narrow when
+        // rows are deleted.
         Definition::new(&tables.inbox, types.keyed_table, format!(
    "message_id {id} NOT NULL,
     consumer {long_name} NOT NULL,
@@ -323,7 +325,8 @@ fn inbox<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
 /// Returns the columns of a message in the stream, in a queue, or in a dead letter.
 #[rustfmt::skip]
 fn message(types: &Types) -> String {
-    // `subject` has the type of headers, because the subjects of other programs can be long, and need not be ASCII.
+    // `subject` has the same column type as `headers`, because the subjects of other programs can be long, and need not
+    // be ASCII.
     let Types { id, headers, payload, time, .. } = types;
     format!(
    "message_id {id},
@@ -435,8 +438,8 @@ fn dead_letters<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
 fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> {
     let Types { serial, number, id, time, name, long_name, state, .. } = types;
     vec![
-        // The writer of a new entry finds the generated `id` by the unique `request`. The columns from `per_second` on
-        // are for a replay with a rate.
+        // `request` is a unique id that the writer of an entry chooses. After the INSERT, the writer uses it to look up
+        // the generated `id`. The columns from `per_second` on are for a replay with a limit of messages per second.
         Definition::new(&tables.audit_log, types.table, format!(
    "id {serial},
     request {id} NOT NULL UNIQUE,
@@ -467,7 +470,7 @@ fn administration<'a>(types: &Types, tables: &'a Tables) -> Vec<Definition<'a>> 
         .constraint("PRIMARY KEY (entry, ordinal)")
         .index("message", "message_id")
         .index("reference", "reference"),
-        // All services share the pause of a relay, which has no `service`.
+        // The row of a paused relay has no `service`, because all services share the relay.
         Definition::new(&tables.pause, types.table, format!(
    "component {long_name} NOT NULL PRIMARY KEY,
     service {name},

@@ -1,4 +1,4 @@
-//! Compares the database with the tables that this build needs.
+//! Compares the database with the tables that this release of outbox needs.
 
 use sea_orm::{ConnectionTrait, DbErr, Statement};
 
@@ -30,7 +30,8 @@ struct AppliedVersion {
     version: i64,
 }
 
-/// Returns the steps that the database lacks. The inner error says why the tables cannot be used.
+/// Returns the migration steps that have not run on the database yet. The inner error describes a table that has one of
+/// outbox's names and does not belong to this installation.
 pub(super) async fn pending<'a>(
     connection: &impl ConnectionTrait,
     dialect: &dyn Dialect,

@@ -1,4 +1,5 @@
-//! Reads the id by which a broker recognises these tables.
+//! Reads the id of the *installation*, which is one set of outbox's tables. A broker records this id with each
+//! consumer, so that two databases do not read the same consumer.
 
 use outbox_core::{
     broker::Owner,
@@ -11,7 +12,8 @@ use crate::{SeaOrm, db::error::refused, store::InstallationId};
 const READ: &str = "read the id of the installation";
 
 impl SeaOrm {
-    /// Returns the owner that a broker records for this service's consumers. `None` for a store outside a bus.
+    /// Returns the owner that a broker records for this service's consumers. `None` if the store has no service,
+    /// because it does not belong to a bus.
     pub(crate) async fn owner(&self) -> Result<Option<Owner>, StoreError> {
         let Some(service) = self.service.name() else {
             return Ok(None);
@@ -22,8 +24,8 @@ impl SeaOrm {
     }
 }
 
-/// Reads the stored id, and hashes it with the database's name. A copy of the database under another name, as from a
-/// template, so counts as another installation.
+/// Reads the stored id, and hashes it with the database's name. A copy of the database has the same stored id. With the
+/// hash, a copy under another name still counts as another installation.
 async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
     let tables = store.tables();
     let sql = format!(

@@ -53,8 +53,8 @@ impl SeaOrm {
     /// Creates missing tables, and updates tables of an older version.
     ///
     /// Updates only add to the tables, so processes of older releases continue to work. After a crash, the next call
-    /// continues the update. Only on SQLite does a new index block writers while it is built. On PostgreSQL, it needs a
-    /// second connection.
+    /// continues the update. Only on SQLite does a new index block writers while it is built. On PostgreSQL, building
+    /// an index needs a second connection.
     ///
     /// Several processes can call this at the same time: a lock in the database makes them wait for each other. If the
     /// tables are up to date, it changes nothing, and needs no right to create tables. On SQLite it switches the file
@@ -65,8 +65,8 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. The database
-    /// refused a statement. A locked table or another migration was in the way for a minute.
+    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. Or the
+    /// database refused a statement, or a locked table or another migration was in the way for a minute.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.migrate_to(UPGRADES))
@@ -130,7 +130,8 @@ impl SeaOrm {
             };
             set_up.await.map_err(|error| failed(MIGRATE, &error))?;
         }
-        // The idle limit is shorter than `TIMEOUT`, so a frozen process loses the lock before the other processes give up.
+        // The server ends this transaction when it has been idle for half of `TIMEOUT`. So a frozen process loses the
+        // lock of migrations before the waiting processes give up.
         let settings = dialect.transaction_settings(TIMEOUT / 2, Durability::Durable);
         let tx = guard::begin_plain(Arc::clone(pools), settings)
             .await
@@ -321,7 +322,7 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }
     store.check_one_database(CHECK).await?;
-    // A catalog that cannot be read must not prevent the start.
+    // These are only warnings. If the database's system tables cannot be read for them, the check must still succeed.
     for warning in public_access::warnings(store).await.unwrap_or_default() {
         tracing::warn!("{warning}");
     }

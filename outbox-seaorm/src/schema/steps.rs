@@ -61,7 +61,8 @@ fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -
         statements.extend(dialect.create_schema(schema));
     }
     let create = definition.statements(dialect);
-    // If the application has a table of this name, the query fails and stops a script before the script alters that table.
+    // `CREATE TABLE IF NOT EXISTS` also succeeds if the application has a table of this name. This query then fails on
+    // the missing columns, and so stops a migration script before the script alters the application's table.
     let columns: Vec<_> = definition.column_names().collect();
     let check = format!(
         "SELECT t.{} FROM {table} AS t WHERE 1 = 0",
@@ -121,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    /// Databases that have version 1 never run its statements again, so they would miss a change.
+    /// Databases that have version 1 never run its statements again, so they would miss any edit of those statements.
     #[test]
     fn version_1_is_frozen() {
         const ADVICE: &str = "version 1 is frozen: undo the change, and add it to `UPGRADES`";

@@ -29,8 +29,8 @@ pub struct Upgrade {
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub enum Change {
-    /// Adds a column that can be NULL, with a type per database. Its name must be new in all tables, or older joins
-    /// become ambiguous.
+    /// Adds a column that can be NULL, with a type per database. No other table of outbox may have a column of this
+    /// name. Otherwise the name could become ambiguous in a join that an older release still runs.
     AddColumn {
         name: &'static str,
         postgres: &'static str,
