@@ -12,8 +12,8 @@ impl Bus {
     /// `service` is the source of the events, and the owner of the consumers and dead letters. Use the same name in all
     /// processes of the service, and do not change it: under another name, the service's consumers start anew.
     ///
-    /// The name has 1 to 64 ASCII letters, digits, `-` and `_`. With another name, `migrate`, `publish` and the start of a
-    /// runtime return an error.
+    /// The name has 1 to 64 ASCII letters, digits, `-` and `_`. With an invalid name, `migrate`, `publish` and the
+    /// start of a runtime return an error.
     #[must_use]
     pub fn new(service: impl Into<String>, store: impl Into<SeaOrm>) -> Self {
         Self::builder(service, store).build()
@@ -63,7 +63,8 @@ impl BusBuilder {
         Self(self.0.environment(environment))
     }
 
-    /// The target whose outbox this bus writes to. Default: `default`.
+    /// The target whose outbox this bus writes to. A target is a named broker with its own outbox table. Default: the
+    /// target named `default`.
     pub fn target(self, target: impl Into<Arc<str>>) -> Self {
         Self(self.0.target(target))
     }
@@ -108,7 +109,8 @@ impl BusBuilder {
     }
 
     /// The function that returns the trace context for published events, for example that of the current OpenTelemetry
-    /// span. Default: no trace context, and in handlers that of the handled message.
+    /// span. By default, an event that a handler publishes gets the trace context of the handled message, and other
+    /// events get none.
     pub fn trace_context(self, source: impl Fn() -> TraceContext + Send + Sync + 'static) -> Self {
         Self(self.0.trace_context(source))
     }
@@ -116,7 +118,7 @@ impl BusBuilder {
     /// Copies this header from a handled message to each event that its handler publishes. Default: no header is copied.
     ///
     /// Names are compared without case, and the event gets the spelling of `name`. A header of
-    /// [`PublishOptions`](outbox_core::PublishOptions::header) with this name replaces the copy.
+    /// [`PublishOptions`](outbox_core::PublishOptions::header) with this name replaces the copied value.
     ///
     /// If the header differs between the messages of a batch, `publish` returns an error, unless you call it on the
     /// context of [one message](outbox_core::Context::for_message).

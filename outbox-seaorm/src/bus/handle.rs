@@ -67,18 +67,18 @@ impl Bus {
         self.0.service()
     }
 
-    /// The store. It sees only what belongs to this service.
+    /// The `SeaOrm` store of this bus. It sees only the consumers, dead letters and audit log of this service.
     #[must_use]
     pub fn store(&self) -> &SeaOrm {
         self.0.store()
     }
 
-    /// Checks that the tables exist in the version that this build needs, and that the database's settings are suitable.
-    /// A runtime does this when it starts.
+    /// Checks that the tables exist in the version that this release of outbox needs, and that the database's settings
+    /// are suitable. A runtime does this when it starts.
     ///
     /// # Errors
     ///
-    /// [`StoreError`] with what to run or to change.
+    /// [`StoreError`] if a check fails. The error says what to run or to change.
     pub async fn check_schema(&self) -> Result<(), StoreError> {
         self.0.check_schema().await
     }
@@ -118,8 +118,8 @@ impl Bus {
     ///
     /// # Errors
     ///
-    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements. Roll back
-    /// after an error of the database, and drop the transaction if you drop the future.
+    /// As [`publish`](Self::publish). An event with a [name](PublishOptions::name) takes several statements, and can be
+    /// written in part. So roll back after an error of the database, and drop the transaction if you drop the future.
     pub fn publish_with<'a, E: IntegrationEvent>(
         &'a self,
         tx: &'a impl OpenTx<SeaOrm>,

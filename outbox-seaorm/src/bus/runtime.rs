@@ -110,13 +110,14 @@ impl Runtime {
     /// Adds a layer around every consumer of this runtime, including consumers that are added later. It wraps the
     /// consumers' own layers, and the layers that were added here before it.
     ///
-    /// Each consumer gets a separate service from the layer. For one limit across all consumers, use tower's
-    /// `GlobalConcurrencyLimitLayer`.
+    /// Each consumer gets a separate tower service from the layer, so a limit applies per consumer. For one limit
+    /// across all consumers, use tower's `GlobalConcurrencyLimitLayer`.
     pub fn layer(self, layer: impl DeliveryLayer) -> Self {
         Self(self.0.layer(layer))
     }
 
-    /// The maximum duration of a stop. Default 25 s, because Kubernetes kills a process after 30 s. At most an hour.
+    /// How long a stop of the runtime may take, including the wait for running handlers. Default 25 s, because
+    /// Kubernetes kills a process after 30 s. At most an hour.
     pub fn stop_timeout(self, timeout: Duration) -> Self {
         Self(self.0.stop_timeout(timeout))
     }
@@ -135,9 +136,9 @@ impl Runtime {
 
     /// Starts relay and consumers.
     ///
-    /// Returns when everything is checked and runs. If the database or the broker does not answer, `start` returns
-    /// after five seconds, and the runtime keeps trying in the background. So the service can already answer health
-    /// checks. [`health`](Running::health) says what is missing.
+    /// Returns when the checks have passed, and the relay and the consumers run. If the database or the broker does not
+    /// answer, `start` returns after five seconds, and the runtime keeps trying in the background. So the service can
+    /// already answer health checks. [`health`](Running::health) says what is missing.
     ///
     /// outbox logs through [`tracing`](https://docs.rs/tracing). Install a subscriber to see the log.
     ///
