@@ -13,7 +13,7 @@ use crate::{
 const READ: &str = "read the records of lost messages";
 const WRITE: &str = "record lost messages";
 
-/// Returns the records of this service's consumers.
+/// Returns the rows of `outbox_loss` that belong to this service's consumers.
 pub(super) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
     let sql = format!(
         "SELECT consumer, checkpoint, reason, lost, {} AS lost_micros FROM {}",
@@ -45,7 +45,8 @@ pub(super) async fn broker_retries(
     min_age: Duration,
 ) -> Result<Vec<Uuid>, StoreError> {
     let tables = store.tables();
-    // A receipt that begins with `queue` or `replay` belongs to a message that the database redelivers, and not the broker.
+    // `receipt` identifies the delivery that has failed. If it begins with `queue` or `replay`, the database redelivers
+    // the message, and not the broker.
     let sql = format!(
         "SELECT message_id FROM {} AS a WHERE consumer = ? AND next_attempt_at IS NOT NULL AND changed_at < {} \
          AND receipt NOT LIKE 'queue %' AND receipt NOT LIKE 'replay %' \
@@ -68,8 +69,11 @@ pub(super) async fn broker_retries(
         .await
 }
 
-/// Replaces the checkpoint `old` of a consumer, and adds the losses of `new`. Returns `false` if another process has
-/// saved a checkpoint first, so that no loss is counted twice.
+/// Saves a consumer's new checkpoint, and adds the losses of `new`. A checkpoint is the last observation of the broker,
+/// with which the next observation is compared to find lost messages.
+///
+/// Returns `false`, and saves nothing, if the stored checkpoint is no longer `old`. Another process has then saved its
+/// observation first, and the same loss must not be counted twice.
 pub(super) async fn save_checkpoint(
     store: &SeaOrm,
     old: Option<&str>,

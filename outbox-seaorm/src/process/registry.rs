@@ -74,7 +74,7 @@ pub(super) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), Store
         .map(drop)
 }
 
-/// The statuses that [`list`] reads. A status is a JSON document, which most callers do not need.
+/// Chooses the processes whose status [`list`] reads. A status is a JSON document, which most callers do not need.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Statuses {
     /// The processes of this service have their status. The others have an empty one.
@@ -89,7 +89,7 @@ pub(crate) async fn list(store: &SeaOrm, statuses: Statuses) -> Result<Vec<Proce
             "CASE WHEN {} THEN status END",
             store.service.owns("service")
         ),
-        // The expression is a NULL that has the type of a text.
+        // `NULLIF('', '')` is a NULL of the type text. A bare `NULL` would have no type.
         Statuses::Omitted => "NULLIF('', '')".to_owned(),
     };
     let sql = format!(
