@@ -19,7 +19,8 @@ pub(crate) struct Feeds(Mutex<FeedsState>);
 
 #[derive(Debug, Default)]
 pub(crate) struct FeedsState {
-    /// The number of the current stream. A snapshot is valid only for the stream that was open when the snapshot was taken.
+    /// The serial number of the current replication stream. By this number the relay detects that the stream was
+    /// replaced while it took a [`Snapshot`], which is then not valid for the new stream.
     pub(crate) stream: u64,
     pub(crate) feeds: HashMap<String, Feed>,
     /// How many streams in a row could not be opened.
@@ -52,7 +53,7 @@ pub(crate) struct ReceivedRow {
     pub(crate) row: OutboxRow,
 }
 
-/// The state of a feed, as the relay sees it.
+/// Tells the relay whether it can take rows from a [`Feed`], the buffer of replicated rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FeedStatus {
     /// The feed can lack rows, so the relay must read the table.
@@ -68,14 +69,15 @@ pub(crate) struct Feed {
     bytes: usize,
     /// Whether the relay has read from the table all rows that were committed before the feed's first row.
     caught_up: bool,
-    /// The snapshot at which the relay caught up. The relay has read from the table all rows that this snapshot sees.
+    /// The database snapshot that was taken before the relay's read found the table empty. The relay has already read
+    /// all rows that this snapshot sees, so the feed skips them.
     snapshot: Option<Snapshot>,
-    /// The rows that the relay has read from the table since it caught up: per `seq`, how often the feed must skip that
-    /// row.
+    /// The rows that the relay has read from the table since it caught up. The stream delivers these rows, too, so the
+    /// feed must skip them. The map has a count per `seq`, because a held event can return with the same `seq`.
     read_from_table: HashMap<i64, u32>,
     /// The position in the database's log that the stream has reached.
     position: u64,
-    /// How often the feed has dropped all its rows.
+    /// How many times the feed has exceeded its memory limit and dropped all its rows.
     drops: u32,
 }
 
@@ -153,7 +155,8 @@ impl Feed {
         Some(rows)
     }
 
-    /// Returns whether the relay has already read this row from the table. Each such read skips only one received row.
+    /// Returns whether the relay has already read this row from the table. One read from the table cancels only one
+    /// received row, because a held event can be inserted again with the same `seq`.
     fn was_read(&mut self, received: &ReceivedRow) -> bool {
         if let Some(snapshot) = &self.snapshot {
             if received.commit >= snapshot.end {
@@ -176,8 +179,8 @@ impl Feed {
     /// Records that the relay has read `rows` from the table. Returns whether the relay must still catch up with the table.
     pub(crate) fn record_table_read(&mut self, rows: &[OutboxRow]) -> bool {
         if !self.read_from_table.is_empty() {
-            // The stream has still not delivered the rows of the previous read, seconds ago. It is too late to be
-            // relied on.
+            // The stream has still not delivered the rows that the previous read of the table found, seconds ago. The
+            // stream lags too much, so the relay goes back to reading the table.
             self.fall_behind();
         }
         if self.caught_up {
@@ -194,7 +197,8 @@ impl Feed {
         self.read_from_table.clear();
     }
 
-    /// Lets the feed take over, because a read of the table that began after `snapshot` has found nothing.
+    /// Lets the relay take its next rows from the feed instead of the table. Call this when a read of the table that
+    /// began after `snapshot` has found nothing.
     pub(crate) fn catch_up(&mut self, snapshot: Snapshot) {
         self.caught_up = true;
         self.snapshot = Some(snapshot);
@@ -303,7 +307,7 @@ mod tests {
         assert!(!feed.record_table_read(&[row(7)]));
         feed.push(change(1, 11, 6));
         feed.push(change(2, 12, 7));
-        // It was held, and came back under its number.
+        // The event with `seq` 7 was moved to the held table, and was then inserted again with the same `seq`.
         feed.push(change(3, 13, 7));
         assert_eq!(taken(&mut feed), Some(vec![6, 7]));
         assert!(!feed.record_table_read(&[row(8)]));

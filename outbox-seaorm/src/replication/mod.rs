@@ -12,7 +12,8 @@ pub(crate) mod stream;
 
 pub(crate) use self::{state::Replication, stream::ReplicationSource};
 
-/// Parses the bytes that PostgreSQL sends, and the text of their position.
+/// Runs this module's parsers for the fuzzer: on `messages` as the output of `pgoutput`, and on `text` as a snapshot
+/// and as a URL.
 #[cfg(fuzzing)]
 pub fn parse(messages: &[Vec<u8>], text: &str) {
     let mut columns = Vec::new();

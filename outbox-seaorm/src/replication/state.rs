@@ -9,7 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{feed::Feeds, stream::ReplicationSource};
 
-/// How often the pause between two attempts doubles while the stream cannot be opened.
+/// The most times that the pause between two attempts doubles while the replication stream cannot be opened.
 const MAX_DOUBLINGS: u32 = 6;
 
 /// The replication stream of one store, and the rows that the stream has delivered.
@@ -39,8 +39,8 @@ impl Replication {
         self.stream.lock()
     }
 
-    /// Returns whether no new stream may be opened now: a task is running, or the pause after the last task's start is
-    /// not over.
+    /// Returns `true` if the caller must not open a replication stream now. Either the task of a stream is running, or
+    /// the last task began too recently for another attempt.
     pub(crate) fn has_stream(&self) -> bool {
         let failures = self.feeds.lock().failures.min(MAX_DOUBLINGS);
         let pause = Periods::current().replication_retry * 2_u32.pow(failures);

@@ -1,8 +1,9 @@
 //! Opens the replication connection, and passes the inserted rows to the feeds.
 //!
-//! The relay never confirms a position of the log. With `synchronous_standby_names = '*'`, PostgreSQL takes every client
-//! that confirms positions for a standby, and acknowledges commits that no real standby has. So the slot does not
-//! advance, and the relay replaces it from time to time.
+//! The relay never confirms a position of the log to PostgreSQL. With `synchronous_standby_names = '*'`, PostgreSQL
+//! would take a client that confirms positions for a standby, and would acknowledge commits that no real standby has.
+//! Without confirmations, the replication slot keeps more and more of the log. So the relay replaces the slot from time
+//! to time.
 
 use std::{collections::HashMap, fmt, time::Duration};
 
@@ -27,7 +28,8 @@ use super::{
 const MAX_SILENCE: Duration = Duration::from_secs(120);
 /// The longest wait for a new slot. PostgreSQL creates a slot only after all currently open transactions have ended.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
-/// A stream ends when no relay has asked for rows for this long: another process has the lease.
+/// A stream ends when no relay of this process has asked for rows for this long. That means that another process has
+/// the lease.
 const MAX_UNUSED: Duration = Duration::from_secs(60);
 /// The most memory for one feed. Above this limit, the feed drops its rows, and the relay reads them from the table.
 const MAX_BYTES: usize = 32 << 20;
@@ -35,8 +37,8 @@ const MAX_BYTES: usize = 32 << 20;
 const MAX_LOG_BYTES: u64 = 128 << 20;
 /// A slot is also replaced at this age, because it keeps VACUUM from cleaning the system catalogs.
 const MAX_SLOT_AGE: Duration = Duration::from_secs(600);
-/// How often the relay sends a heartbeat. PostgreSQL then asks for a reply only when it shuts down, unless its
-/// `wal_sender_timeout` is two seconds or less.
+/// How often the relay sends a heartbeat. With such frequent heartbeats, PostgreSQL asks for a reply only when it shuts
+/// down, unless its `wal_sender_timeout` is two seconds or less. [`receive`] relies on that to detect a shutdown.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// The settings of the replication connection.
@@ -213,7 +215,8 @@ fn with_advice(error: &PgWireError) -> String {
     }
 }
 
-/// The context that the stream sends before the rows that need it.
+/// Remembers what the replication stream sends ahead of the inserted rows: the columns of each table, and the current
+/// transaction.
 #[derive(Default)]
 struct RowDecoder {
     /// The names of each table's columns, by the table's id.
@@ -253,7 +256,8 @@ impl RowDecoder {
     }
 }
 
-/// Passes inserted rows to the feeds. Returns `Ok` if the stream should end without a warning, as for a new slot.
+/// Passes inserted rows to the feeds. Returns `Ok` at a planned end of the stream: the slot is due to be replaced, no
+/// relay uses the rows, or the server shuts down.
 async fn receive(
     mut client: ReplicationClient,
     outboxes: &[ReplicatedOutbox],
@@ -293,8 +297,8 @@ async fn receive(
                 feeds.lock().reached(end_lsn.0);
                 wake.send_replace(());
             }
-            // The server asks for a reply when it shuts down. It would wait for a confirmation that never comes, so the
-            // relay leaves.
+            // The server asks for a reply when it shuts down. It would wait until the relay confirms the end of the
+            // log, which the relay never does. So the relay disconnects.
             Some(ReplicationEvent::KeepAlive {
                 reply_requested: true,
                 ..
