@@ -32,8 +32,8 @@ impl KafkaSettings {
     where
         T: FromClientConfigAndContext<ClientCallbacks> + Send + Sync + 'static,
     {
-        // OpenSSL is initialised here, before librdkafka can do so. After librdkafka's initialisation, OpenSSL is freed
-        // when the program ends, and a client's thread that still runs then crashes the program.
+        // OpenSSL is initialised here, before librdkafka can do so. If librdkafka initialised it, OpenSSL would be
+        // freed when the program ends, and a client's thread that still runs would then crash the program.
         openssl_sys::init();
         let mut config = self.config.clone();
         for (name, value) in overrides {
@@ -77,7 +77,8 @@ pub(super) struct Outage {
 pub(super) struct ClientCallbacks {
     settings: Arc<KafkaSettings>,
     pub(super) outage: watch::Sender<Outage>,
-    /// Whether a consumer has found that its offset no longer exists, and the store has not checked for a loss since.
+    /// Whether librdkafka has reset a consumer's offset because Kafka no longer has that record. The flag is cleared
+    /// after outbox has checked for lost records.
     pub(super) has_reset: Arc<AtomicBool>,
 }
 
@@ -92,7 +93,8 @@ impl ClientCallbacks {
 
     /// Forgets the outage, because a broker has answered.
     pub(super) fn clear_outage(&self) {
-        // The closure reports no change, because a change would make the session probe the brokers again.
+        // The closure returns `false`, so that no watcher is notified. A notification would make the publisher's
+        // session probe the brokers again.
         self.outage.send_if_modified(|outage| {
             *outage = Outage::default();
             false
@@ -107,7 +109,8 @@ impl ClientCallbacks {
         };
         let text = code.map_or_else(|| error.to_string(), |code| code.to_string());
         match self.outage.borrow().reason.as_str() {
-            // The prefix marks an answer of a broker, which needs no further cause.
+            // librdkafka writes `Broker: ` before an error that a broker has sent. Such an error needs no connection
+            // error as its cause.
             reason if reason.is_empty() || text.contains("Broker: ") => text,
             reason => format!("{text}, after {reason}"),
         }
@@ -139,7 +142,7 @@ impl ClientContext for ClientCallbacks {
             .iter()
             .any(|text| reason.contains(text));
         self.outage.send_modify(|outage| match code {
-            // The text of this error only counts the brokers, so the earlier reason stays.
+            // The text of this error only says how many brokers are down, so the earlier error stays as the reason.
             Some(Code::AllBrokersDown) => outage.is_total = true,
             Some(Code::Authentication | Code::SSL) if !is_cut_off => {
                 outage.reason = reason;

@@ -30,10 +30,12 @@ use super::{
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Counting the members asks each broker for its groups, so the count is kept for this time.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
-/// The time-out of the count. It is short, because each count takes this long while one broker is down.
+/// The time-out for counting a group's members. It is short, because each count takes this long while one broker is
+/// down.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The prefix of the metadata that outbox commits with each offset. The installation id follows the prefix.
+/// The prefix of the metadata that outbox commits with each offset. The installation id follows the prefix, and
+/// identifies the database into which the group's records go.
 const OWNER: &str = "outbox-installation=";
 
 type OffsetClient = BaseConsumer<ClientCallbacks>;
@@ -42,7 +44,7 @@ type OffsetClient = BaseConsumer<ClientCallbacks>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum GroupMembers {
     Counted(u32),
-    /// A member has `group.protocol=consumer`, so it is not outbox.
+    /// A member has `group.protocol=consumer`, so it is another program. outbox always uses the classic protocol.
     Foreign,
     /// The server does not describe groups, or not to this user.
     Unknown,
@@ -70,17 +72,17 @@ struct UnreadableTopic {
 pub(super) struct ConsumerGroup {
     name: String,
     settings: Arc<KafkaSettings>,
-    /// The callbacks of the group's clients. The group's sources share them, so that an offset reset of a source is
-    /// seen here.
+    /// The callbacks of the group's clients. The clients that read the group's records use them, too, so that an offset
+    /// reset in such a client is seen here.
     pub(super) context: ClientCallbacks,
     client: Mutex<Option<Arc<Detached<OffsetClient>>>>,
     /// The time since which each record has been the first unread record of its partition.
     waiting_since: Mutex<HashMap<UnreadRecord, Instant>>,
-    /// A client with `read_committed`, which finds the last stable offset. It exists only while a partition makes no
-    /// progress.
+    /// A client with `read_committed`, which finds where the oldest open transaction of a partition begins. It exists
+    /// only while a partition makes no progress.
     committed_reader: Mutex<Option<Detached<OffsetClient>>>,
     members: Mutex<Option<CachedMembers>>,
-    /// The metadata of each committed offset. It names the installation that has the records.
+    /// The metadata to commit with each offset: [`OWNER`] and the id of this installation.
     pub(super) owner: Mutex<String>,
 }
 
@@ -98,7 +100,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Refuses offsets that another installation has committed, and a member that is not outbox.
+    /// Checks that the group belongs to this installation of outbox. Fails if another installation has committed the
+    /// group's offsets, or if another program is a member. Each of them would get only a part of the records.
     pub(super) fn claim(
         &self,
         topics: &BTreeSet<String>,
@@ -130,15 +133,16 @@ impl ConsumerGroup {
             .map_or(Ok(()), |text| Err(BrokerError::configuration(text)))
     }
 
-    /// Commits the end of each partition, if the group has no offset.
+    /// Makes a new group skip the existing records, by committing the end of each partition. Does nothing if the group
+    /// already has an offset.
     pub(super) fn start_at_end(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         self.call("set the first offsets", |client| {
             let TopicPartitions {
                 readable: partitions,
                 unreadable,
             } = partitions(client, topics)?;
-            // A partition without an offset would later be read from its beginning. That is right only for a topic that does not
-            // exist yet.
+            // An unreadable partition would get no offset here, and would later be read from its beginning. That is
+            // right only for a topic that does not exist yet, so any other error fails the call.
             let mut codes = unreadable.into_iter().map(|unreadable| unreadable.code);
             if let Some(code) = codes.find(|code| *code != Code::UnknownTopicOrPartition) {
                 return Err(KafkaError::MetadataFetch(code));
@@ -155,8 +159,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Refuses to read from the beginning after Kafka has forgotten the offsets. The inbox can have forgotten the
-    /// oldest records, too.
+    /// Fails if Kafka has forgotten the group's offsets and still has records. The group would read them from the
+    /// beginning. The inbox can have forgotten the oldest records, too, so they would be handled twice.
     pub(super) fn refuse_expired(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         let has_expired = self.call("read the offsets", |client| {
             let offsets = offsets(client, &partitions(client, topics)?.readable)?;
@@ -184,7 +188,8 @@ impl ConsumerGroup {
         )
     }
 
-    /// Counts the group's unread records and members, and finds the loss since `checkpoint`.
+    /// Counts the group's unread records and members, and finds the records that were lost since `checkpoint`. The
+    /// checkpoint has the offsets that an earlier call saw, as JSON.
     pub(super) fn backlog(
         &self,
         topics: &BTreeSet<String>,
@@ -230,8 +235,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Returns whether the server lists the group. The result is `false` for a server that cannot list groups. Such a
-    /// server lets the offsets expire.
+    /// Returns whether the server lists the group. The result is `false` for a server that cannot list groups. On such
+    /// a server, outbox does not delete the group, and its offsets stay until they expire.
     pub(super) fn is_listed(&self) -> Result<bool, BrokerError> {
         self.call("find the offsets", |client| {
             match client.fetch_group_list(Some(&self.name), REQUEST_TIMEOUT) {
@@ -259,7 +264,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Converts an error of Kafka. `action` continues the words "cannot ..".
+    /// Converts an error of Kafka. `action` says what has failed, such as "read the offsets". The error's text begins
+    /// with "cannot {action}".
     pub(super) fn failed(&self, action: &str, error: &KafkaError) -> BrokerError {
         let (kind, advice) = match error.rdkafka_error_code() {
             Some(Code::GroupAuthorizationFailed | Code::TopicAuthorizationFailed) => (
@@ -309,11 +315,12 @@ impl ConsumerGroup {
             .map_err(|error| self.failed(action, &error))
     }
 
-    /// Describes a partition whose records have waited for a producer's open transaction for a minute. The store may
-    /// not notice such a stall, because the group still makes progress in other partitions.
+    /// Describes a partition whose records have waited for a producer's open transaction for a minute. A check of the
+    /// whole group's progress may miss such a stall, because the other partitions continue.
     fn open_transaction(&self, offsets: &Offsets) -> Option<String> {
         let stalled = self.stalled_records(offsets);
-        // The client is taken first, so that it is closed when no partition is stalled any more.
+        // The client is taken out of its field before the early return, so that it is closed when no partition is
+        // stalled any more.
         let kept = self.committed_reader.lock().take();
         if stalled.is_empty() {
             return None;
@@ -369,8 +376,9 @@ impl ConsumerGroup {
             return recent.members;
         }
         let members = match client.fetch_group_list(Some(&self.name), COUNT_TIMEOUT) {
-            // librdkafka uses the request of the classic protocol, which describes a group of the new protocol as dead.
-            // So a dead group can still have members, and they are not outbox.
+            // librdkafka asks with the request of Kafka's classic group protocol, which reports a group that uses
+            // `group.protocol=consumer` as dead. So a dead group can still have members. They are other programs,
+            // because outbox uses the classic protocol.
             Ok(list) if list.groups().iter().any(|group| group.state() == "Dead") => {
                 match has_members(client, partitions) {
                     Ok(true) => GroupMembers::Foreign,
@@ -436,8 +444,8 @@ fn offsets(client: &OffsetClient, partitions: &TopicPartitionList) -> KafkaResul
     if partitions.count() == 0 {
         return Ok(offsets);
     }
-    // The starts are read before the committed offsets. In the other order, a record that is committed and then deleted
-    // between the two requests would look like a loss.
+    // The first offset of each partition is read before the committed offsets. In the other order, a record that is
+    // committed and then deleted between the two requests would look like a loss.
     let starts = numbers(&offsets_at(client, partitions, Offset::Beginning)?)?;
     let group = committed(client, partitions)?;
     let ends = numbers(&offsets_at(client, partitions, Offset::End)?)?;
@@ -462,7 +470,8 @@ fn offsets(client: &OffsetClient, partitions: &TopicPartitionList) -> KafkaResul
     Ok(offsets)
 }
 
-/// Asks each leader once for the first or last offsets of its partitions.
+/// Returns the first or the end offset of each partition, as `place` says. Each Kafka broker gets one request for the
+/// partitions that it leads.
 fn offsets_at(
     client: &OffsetClient,
     partitions: &TopicPartitionList,

@@ -81,8 +81,8 @@ impl Kafka {
         blocking(move || call(&group, &topics)).await?
     }
 
-    /// Returns the group with this name. The group and its client are cached, because the store asks for the backlog
-    /// every few seconds.
+    /// Returns the group with this name. The group and its client are cached, because the runtime asks for the group's
+    /// backlog every few seconds.
     fn group(&self, name: &str) -> Arc<ConsumerGroup> {
         let new = || Arc::new(ConsumerGroup::new(name, Arc::clone(&self.settings)));
         let mut groups = self.groups.lock();

@@ -1,5 +1,5 @@
 //! This module finds the records that a consumer group has missed, by comparing the group's offsets with those of the
-//! last checkpoint.
+//! last *checkpoint*. A checkpoint has the offsets that the previous check saw, as JSON. The database keeps it.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +24,11 @@ pub(super) struct PartitionOffsets {
     pub(super) end: u64,
 }
 
-/// The result of a comparison with the last checkpoint.
+/// The result of comparing a group's offsets with those of the previous check, to find lost records.
 pub(super) struct OffsetComparison {
-    /// The next checkpoint.
+    /// The current offsets as JSON. The caller saves them, and passes them to the next comparison.
     pub(super) checkpoint: Option<String>,
-    /// The description of the loss since the last checkpoint, if there is a loss.
+    /// The description of the records that were lost since the previous check. `None` if none were lost.
     pub(super) loss: Option<String>,
 }
 
@@ -102,8 +102,8 @@ impl Offsets {
             .sum()
     }
 
-    /// Returns the next checkpoint, and the loss since the last one. A partition that cannot be read now stays in the
-    /// checkpoint.
+    /// Finds the records that were lost since the previous check, whose offsets `checkpoint` has as JSON. Also returns
+    /// the checkpoint for the next check. A partition that cannot be read now keeps its old offsets in that checkpoint.
     pub(super) fn compare(self, checkpoint: Option<&str>) -> OffsetComparison {
         let mut known: Self = checkpoint
             .and_then(|json| serde_json::from_str(json).ok())

@@ -33,16 +33,16 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The shortest time between two requests for metadata.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 
-/// If records time out for so long, the producer is replaced. librdkafka can keep the leader of a deleted topic for the
-/// next topic of that name (its issue 4898).
+/// If records keep timing out for this long, the producer is replaced. After a topic is deleted and created again,
+/// librdkafka can keep sending to the old partition leader (its issue 4898).
 const REPLACE_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct KafkaSession {
     topics: Arc<Topics>,
     context: ClientCallbacks,
     producer: Arc<Detached<FutureProducer<ClientCallbacks>>>,
-    /// Each send holds this lock for reading. A send that holds the lock for writing has the only record in flight, so
-    /// no other record shares its batch.
+    /// Lets a record be sent in a batch of its own. A normal send holds this lock for reading. A send that holds the
+    /// lock for writing has the only record in flight, so no other record shares its batch.
     batches: RwLock<()>,
     compaction: CompactionCheck,
     timeouts: Mutex<Option<TimeoutSeries>>,
@@ -62,7 +62,8 @@ struct SendFailure {
     reason: String,
 }
 
-/// What a probe does while librdkafka reports that all brokers are down.
+/// What a probe, a request that tests whether a broker answers, does while librdkafka reports that all brokers are
+/// down.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhenAllDown {
     /// The probe waits for a connection until its time-out.
@@ -268,8 +269,9 @@ impl KafkaSession {
                     "the Kafka topic `{topic}` refuses this user; grant the right Write"
                 ),
             },
-            // A time-out is reported as `Unavailable`, too. After `TimedOut`, the relay would blame the record if other
-            // partitions of its subject answer.
+            // A time-out is reported as `Unavailable`, too, and not as `TimedOut`. After `TimedOut`, the relay would
+            // count the failure against the event if other events of its subject succeed. But those can be in other
+            // partitions, while only this partition is down.
             code => {
                 if matches!(
                     code,

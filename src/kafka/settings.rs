@@ -6,30 +6,33 @@ use std::collections::BTreeSet;
 use outbox_core::broker::BrokerError;
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
-/// The properties that the user can change.
+/// outbox's defaults for properties of librdkafka. The user can change them.
 const DEFAULTS: [(&str, &str); 13] = [
     ("client.id", "outbox"),
     ("socket.keepalive.enable", "true"),
     ("reconnect.backoff.max.ms", "1000"),
-    // This is the default limit of Kafka's topics. librdkafka's default would refuse events that `publish` accepts.
+    // This is the default size limit of Kafka's topics. librdkafka's default is lower, and would refuse events that
+    // `publish` accepts.
     ("message.max.bytes", "1048588"),
     // New topics and partitions are found within this time.
     ("topic.metadata.refresh.interval.ms", "5000"),
     // This time is shorter than `message.timeout.ms`, so that an unknown topic is reported as unknown, and not as a
     // time-out.
     ("topic.metadata.propagation.max.ms", "2000"),
-    // The relay sends one event per key at a time, so each wait limits the rate of a key.
+    // The relay sends one event per key at a time, so the time for which the producer waits to fill a batch limits the
+    // events per second of a key.
     ("linger.ms", "1"),
     // The retries end before `message.timeout.ms`, so that a failure has the broker's error. The relay tries again
     // later.
     ("retries", "4"),
-    // The session lasts as long as the lease of the process that reads a consumer.
+    // Kafka removes a silent member from its group after this time. The lease of the process that reads a consumer's
+    // records is as long, so both expire together.
     ("session.timeout.ms", "10000"),
     ("heartbeat.interval.ms", "1000"),
     // The next two properties limit what a consumer fetches ahead, so that a backlog stays in the broker.
     ("queued.max.messages.kbytes", "4096"),
     ("queued.min.messages", "5000"),
-    // With the default, a consumer would pause for a second whenever it reaches one of the two limits above.
+    // With librdkafka's default, a consumer would pause for a second whenever it reaches one of the two limits above.
     ("fetch.queue.backoff.ms", "10"),
 ];
 

@@ -34,8 +34,8 @@ use super::{
     record::{self, SkipReason},
 };
 
-/// `receive` returns after it has skipped records for this time. Otherwise the store would take a source that only
-/// skips for an idle one.
+/// `receive` returns after it has skipped records of other subjects for this time, even without a message. Otherwise
+/// its caller could not tell a source that only skips records from one that has no records.
 const SKIP_FOR: Duration = Duration::from_secs(1);
 
 /// The records of one consumer in Kafka.
@@ -85,7 +85,8 @@ impl SourceBroker for Kafka {
     }
 
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
-        // The store has recorded any loss before it calls `declare`, so `ack` may commit offsets again.
+        // After an offset reset, `ack` commits no offsets, so that the loss stays visible. The caller of `declare` has
+        // recorded that loss in the database, so `ack` may commit offsets again.
         self.group(&spec.name)
             .context
             .has_reset
@@ -93,7 +94,8 @@ impl SourceBroker for Kafka {
         if spec.idle_for > Some(Periods::current().position_expiry) {
             self.on_group(spec, ConsumerGroup::refuse_expired).await?;
         }
-        // Kafka keeps records for all groups, and a group without offsets starts at the beginning.
+        // A consumer that starts at the beginning needs no set-up. Kafka keeps records for all groups, and a group
+        // without offsets reads from the oldest record.
         if spec.start != StartAt::Now {
             return Ok(());
         }
@@ -115,7 +117,8 @@ impl SourceBroker for Kafka {
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
         let group = self.group(name);
         let listed = self.group(name);
-        // librdkafka 2.16 aborts the process if it is to delete a group on a server without the API for groups.
+        // The group is deleted only if the server lists it. librdkafka 2.16 would abort the process if it had to delete
+        // a group on a server without the API for groups.
         if blocking(move || listed.is_listed()).await?? {
             group.delete().await?;
         }
@@ -164,14 +167,14 @@ impl Source for KafkaSource {
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {
-        // After an offset reset, only the old committed offsets show the loss. They are not overwritten until the store
-        // has recorded the loss.
+        // After an offset reset, Kafka has deleted records that this group had not read. Only the old committed offsets
+        // show that loss, so they are not overwritten until the loss is recorded in the database.
         if self.group.context.has_reset.load(Ordering::Relaxed) {
             return Ok(());
         }
         let failed = |error| self.group.failed("commit the offsets", &error);
-        // The position also covers skipped records and transaction markers. It has only the partitions that this member
-        // owns.
+        // The client's position is committed, and not the offsets of the returned messages, because the position is
+        // also past skipped records and transaction markers. It has only the partitions that this member owns.
         let mut position = self.consumer.position().map_err(failed)?.to_topic_map();
         position.retain(|_, offset| matches!(offset, Offset::Offset(_)));
         if position.is_empty() || position == self.committed {
@@ -185,8 +188,9 @@ impl Source for KafkaSource {
         let consumer = Arc::clone(&self.consumer);
         match blocking(move || consumer.commit(&offsets, CommitMode::Sync)).await? {
             Ok(()) => self.committed = position,
-            // An error would close the source, and leaving the group would start another rebalance. Either the next
-            // call commits the offsets, or the records are redelivered.
+            // A commit that fails during a rebalance is ignored. Returning the error would close the source, and
+            // leaving the group would start another rebalance. Either the next call commits the offsets, or the records
+            // are redelivered.
             Err(error) if is_rebalance(&error) => {}
             Err(error) => return Err(failed(error)),
         }

@@ -16,7 +16,8 @@ pub(super) struct TopicFilters {
     pub(super) filters: Vec<String>,
 }
 
-/// The topic of each configured filter. A subject that matches no filter is the name of its topic.
+/// Maps each subject filter that the user has configured to its topic. A subject that matches no filter goes to the
+/// topic with the subject's name.
 #[derive(Debug)]
 pub(super) struct Topics(BTreeMap<String, String>);
 
