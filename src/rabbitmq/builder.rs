@@ -63,7 +63,8 @@ impl RabbitMqBuilder {
     }
 
     /// Uses the exchange, the queues and the bindings that RabbitMQ's operators have created. A queue can be a quorum
-    /// queue or a classic one. The user then needs no permission `configure`. By default, outbox declares them.
+    /// queue or a classic one. The RabbitMQ user then needs no permission `configure`. By default, outbox declares the
+    /// exchange, the queues and the bindings.
     ///
     /// outbox checks only that the exchange and the queues exist. It cannot check their bindings, their durability,
     /// their limits of deliveries, length and age, their single active consumer, or which database owns a queue.

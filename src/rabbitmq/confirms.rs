@@ -29,8 +29,8 @@ enum ServerAnswer {
     Nack,
 }
 
-/// The messages in flight on one channel. A message stays after its caller's time-out, because its confirmation can carry
-/// another returned message.
+/// The messages in flight on one channel. A message stays here after its caller's time-out. lapin can attach to its
+/// confirmation the news that another message was returned as unroutable, and that news must not be missed.
 pub(super) struct Confirms {
     exchange: Arc<str>,
     in_flight: Vec<UnconfirmedMessage>,
@@ -60,8 +60,9 @@ impl Confirms {
     /// Sends new messages in their order, and answers the requests that the server has confirmed or refused. The result
     /// is always `Pending`.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        // An earlier confirmation can carry the return of a message that is already confirmed. Only a pass that finds
-        // nothing new has certainly seen all earlier confirmations.
+        // lapin can attach the return of an unroutable message to an earlier message's confirmation, which can arrive
+        // after this pass has polled it. So the passes repeat until one finds nothing new. Only then is it certain that
+        // a confirmed message was not returned.
         while self.collect(cx) {}
         for answered in self
             .in_flight

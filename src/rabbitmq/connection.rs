@@ -66,8 +66,8 @@ impl Endpoint {
         info
     }
 
-    /// Converts an error of lapin, and adds advice if the cause is a wrong setting. `action` continues the words
-    /// "cannot ..".
+    /// Converts an error of lapin, and adds advice if the cause is a wrong setting. `action` says what has failed, such
+    /// as "connect". The error's text contains "cannot {action}".
     pub(super) fn error(&self, action: &str, error: &lapin::Error) -> BrokerError {
         let says = |text| error.to_string().contains(text);
         let advice = match (reply_code(error), error.kind()) {

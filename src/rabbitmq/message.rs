@@ -18,8 +18,8 @@ const PERSISTENT: u8 = 2;
 const RESERVED: usize = 2048;
 /// The most bytes that AMQP adds to the name and the value of a header.
 const HEADER_OVERHEAD: usize = 11;
-/// The most bytes that flattening may add to a message by repeating the names of arrays and tables. The headers of one
-/// frame could otherwise exceed the database's column.
+/// The most bytes that [`flatten`] may add to a message by repeating the name of an array or a table for each of its
+/// values. Without this limit, the headers from one frame could grow beyond the size of the database's column.
 const MAX_REPEATED: usize = 1 << 20;
 
 /// The parts of an AMQP message besides its payload.
@@ -77,15 +77,15 @@ pub(super) fn decode(delivery: Delivery) -> WireMessage {
         headers.push((binding::CONTENT_TYPE.into(), content_type.as_str().into()));
     }
     for (name, value) in properties.headers().iter().flatten() {
-        // These two headers are dropped. They count the deliveries to the database, and a handler could take them for
-        // its attempts.
+        // These two headers are dropped. They count how often RabbitMQ has delivered the message to the process that
+        // stores it in the database. A handler could mistake them for the count of its own attempts.
         if !matches!(name.as_str(), "x-delivery-count" | "x-acquired-count") {
             flatten(name.as_str(), value, &mut headers, &mut room);
         }
     }
     let subject = delivery.routing_key.to_string();
-    // A repaired id or subject is not used for the message's id. The repair can make different texts equal, and the
-    // inbox would then drop a message as a copy.
+    // If `repair.rs` has replaced bytes that were not UTF-8 in the id or the subject, the message gets no id from them.
+    // The replacement can make different texts equal, and the inbox would then drop a message as a copy.
     let is_intact = |text: &str| !text.as_bytes().contains(&SUBSTITUTE);
     let given_id = properties.message_id().as_ref().map(ShortString::as_str);
     let usable_id = given_id.filter(|id| !id.is_empty() && is_intact(id) && is_intact(&subject));

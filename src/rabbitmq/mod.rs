@@ -51,7 +51,8 @@ struct ControlChannel {
 }
 
 impl RabbitMq {
-    /// Opens a channel for one operation, because an error closes its channel.
+    /// Opens a new channel on the control connection. Each operation gets its own channel, because RabbitMQ closes a
+    /// channel at an error, which would also fail other operations on it.
     async fn channel(&self) -> lapin::Result<ControlChannel> {
         let mut control = self.control.lock().await;
         let connection = match control

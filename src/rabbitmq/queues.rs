@@ -65,8 +65,8 @@ impl RabbitMq {
         let inspect = |channel: Channel, queue| async move {
             let found = channel.queue_declare(queue, options, FieldTable::default());
             match found.await {
-                // The text is checked, too, because a queue whose node is down causes the same code, although that
-                // queue exists.
+                // The error's text is checked, too. RabbitMQ also answers `NOT_FOUND` for a queue that exists on a node
+                // that is down.
                 Err(error)
                     if reply_code(&error) == Some(NOT_FOUND)
                         && error.to_string().contains("no queue") =>
@@ -97,7 +97,8 @@ impl SourceBroker for RabbitMq {
         Ok(())
     }
 
-    /// Records the owner in the argument `alternate-exchange` of an unused exchange.
+    /// Records which installation of outbox owns the consumer's queue, in the argument `alternate-exchange` of an
+    /// unused exchange.
     ///
     /// AMQP cannot store metadata. But the server refuses to declare an exchange again with another alternate exchange,
     /// so the declaration of another installation fails.
@@ -152,8 +153,8 @@ impl SourceBroker for RabbitMq {
             if self.endpoint.is_passive {
                 return Ok(());
             }
-            // Only an active declaration compares the arguments. It finds a queue that somebody has replaced with other
-            // settings.
+            // Only a declaration that is not passive compares the queue's arguments with outbox's. It finds a queue
+            // that somebody has replaced with other settings.
             declare_queue(QueueDeclareOptions::durable()).await?;
             for key in keys {
                 let queue = queue.clone();

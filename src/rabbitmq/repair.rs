@@ -1,10 +1,11 @@
 //! This module repairs the frames of a message that lapin cannot parse.
 //!
 //! RabbitMQ passes on any bytes in a routing key, a property or the name of a header, and tables of any depth. lapin
-//! ends the connection at such a message. The message would come again, and stop its queue forever.
+//! ends the connection at such a message. Without a repair, the message would be redelivered after each reconnect, and
+//! stop its queue forever.
 //!
-//! No repair changes the length of a frame. A method returns `None` if its frame is malformed. Such a frame passes on,
-//! and lapin reports the error.
+//! No repair changes the length of a frame. A function of this module returns `None` if its frame is malformed. Such a
+//! frame is passed on, and lapin reports the error.
 
 /// ASCII's substitute character. It replaces each byte outside ASCII in a text that is not UTF-8.
 pub(super) const SUBSTITUTE: u8 = 0x1a;
@@ -68,7 +69,7 @@ impl<'a> FrameCursor<'a> {
         Some(AmqpFrame { kind, payload })
     }
 
-    /// Repairs the texts of a `basic.deliver`. Other methods stay unchanged.
+    /// Repairs the texts of a `basic.deliver`. Frames with other AMQP methods stay unchanged.
     fn method(mut self) -> Option<()> {
         if self.array()? != BASIC_DELIVER {
             return None;

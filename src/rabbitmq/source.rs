@@ -15,8 +15,8 @@ use super::{
     message,
 };
 
-/// The most unacknowledged messages that the server sends. The store's next page then arrives while the store commits
-/// the current page.
+/// The most unacknowledged messages that the server sends. The number is large enough that the next messages arrive
+/// while the current ones are committed to the database.
 const PREFETCH: u16 = 500;
 
 /// Reads one queue of a [`RabbitMq`](super::RabbitMq) over its own connection. Dropping it closes the connection.
@@ -27,7 +27,8 @@ pub(super) struct RabbitMqSource {
     channel: Channel,
     consumer: Consumer,
     endpoint: Arc<Endpoint>,
-    /// The delivery tag of the last message that was returned and is not acknowledged.
+    /// The delivery tag of the last message that `receive` has returned, until `ack` acknowledges all messages up to
+    /// this tag.
     unacknowledged: Option<u64>,
 }
 

@@ -43,8 +43,8 @@ pub(super) async fn connect(
     Connection::connector(uri, runtime, open, properties).await
 }
 
-/// A reactor that exists because lapin takes the type of its socket from its reactor. lapin uses only the reactor's
-/// timers.
+/// Makes lapin accept a [`RepairingSocket`]: lapin takes the type of its socket from its reactor. lapin uses only this
+/// reactor's timers, so the methods that open sockets return an error.
 #[derive(Debug, Clone)]
 struct RepairingReactor(Tokio);
 
@@ -75,7 +75,8 @@ impl Reactor for RepairingReactor {
     }
 }
 
-/// A socket that returns the bytes of a frame when the frame is complete and repaired.
+/// A socket that holds back the bytes of an AMQP frame until the frame is complete, and [`repair::frames`] has replaced
+/// what lapin cannot parse.
 struct RepairingSocket {
     socket: AsyncTcpStream<<Tokio as Reactor>::TcpStream>,
     buffer: Vec<u8>,
