@@ -105,7 +105,7 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// Adds a target: a second outbox, in addition to the default one.
+    /// Adds a target: another outbox table, in addition to the default one, for the events that go to another broker.
     pub fn target(mut self, target: impl Into<String>) -> Self {
         self.names.targets.push(target.into());
         self
@@ -132,7 +132,7 @@ impl SeaOrmBuilder {
     /// One connection detects outages and receives notifications. A third of the others, from 1 to 3, are for the relay
     /// and for outbox's own statements. The rest is for handlers: by default 10. Logical replication needs one more.
     ///
-    /// Idle connections are closed within a minute, down to 2. Closing your pool closes these, too.
+    /// Idle connections are closed within a minute, down to 2. Closing your pool closes outbox's connections, too.
     pub fn max_connections(mut self, connections: u32) -> Self {
         self.max_connections = Some(connections);
         let pooled = connections.max(3) - 1;
@@ -141,7 +141,7 @@ impl SeaOrmBuilder {
         self
     }
 
-    /// How long to wait for a free connection. Default: the setting of your pool.
+    /// How long to wait for a free connection. Default: the acquire time-out of your pool.
     pub fn acquire_timeout(mut self, timeout: Duration) -> Self {
         self.limits.acquire_timeout = Some(timeout);
         self
@@ -186,7 +186,8 @@ impl SeaOrmBuilder {
     ///
     /// # Errors
     ///
-    /// A name is not allowed, a limit cannot apply, `db` is not connected, or the feature of its database is not enabled.
+    /// A name is not allowed, a limit would have no effect with the other settings, `db` is not connected, or the
+    /// feature of its database is not enabled.
     pub fn build(self) -> Result<SeaOrm, StoreError> {
         let tables = Tables::new(&self.names, self.dialect().name_rules())
             .map_err(|error| StoreError::new(StoreErrorKind::Configuration, BUILD, error))?;

@@ -50,7 +50,8 @@ pub struct SeaOrm {
     pub(crate) db: Arc<Db>,
 }
 
-/// Lets this crate pass a store where the database is enough. `Db` has no public method.
+/// Lets this crate use a `SeaOrm` wherever a `&Db` is expected. Users gain nothing from it, because `Db` has no public
+/// method.
 #[doc(hidden)]
 impl Deref for SeaOrm {
     type Target = Db;
@@ -60,21 +61,24 @@ impl Deref for SeaOrm {
     }
 }
 
-/// The queue of the inbox's rows that wait for one shared statement. The answer says whether the statement has succeeded.
+/// Collects the rows of concurrent handlers, so that one statement on the inbox or the attempt log serves them all.
+/// Each request gets `true` if the statement has succeeded for all rows.
 pub(crate) type CoalescingQueue = Batches<CoalescedRequest, bool>;
 
 /// A request in a [`CoalescingQueue`].
 pub(crate) struct CoalescedRequest {
-    /// Each request brings the store along. The store owns the queue, so a queue that owned the store would never be dropped.
+    /// The store that runs the statement. The queue cannot keep the store itself: the store owns the queue, so neither
+    /// would ever be dropped.
     pub(crate) store: SeaOrm,
     pub(crate) row: CoalescedRow,
 }
 
-/// One message's part of a shared statement.
+/// One message's values in a statement that runs for several messages at once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CoalescedRow {
     pub(crate) message_id: Uuid,
-    /// The message's fingerprint for a statement on the inbox, and the id of the start for one on the attempt log.
+    /// For a statement on the inbox, the message's fingerprint. For a statement on the attempt log, the id of the
+    /// attempt.
     pub(crate) token: Uuid,
 }
 
@@ -83,11 +87,13 @@ pub(crate) struct CoalescedRow {
 pub(crate) enum Renewal {
     /// The renewal only extends the lease.
     Plain,
-    /// The renewal also counts, in `times_caught_up`, that the source of a transfer had no more messages.
+    /// The renewal also adds one to `times_caught_up`. The holder transfers messages from a broker into a queue, and
+    /// has found the broker empty.
     CaughtUp,
 }
 
-/// The lease of a transfer that has caught up with its source. Such leases wait to be renewed by one statement.
+/// A request to renew a lease with [`Renewal::CaughtUp`]. Such requests are collected, so that one UPDATE renews many
+/// leases.
 pub(crate) struct CaughtUpLease {
     pub(crate) store: SeaOrm,
     pub(crate) lease: Lease,
@@ -107,7 +113,8 @@ pub(crate) struct Inner {
     pub(crate) is_mariadb: OnceLock<bool>,
     pub(crate) installation: OnceCell<InstallationId>,
     pub(crate) message_retention: Duration,
-    /// The number of rows that this process has moved to the held table.
+    /// The number of rows that this process has moved to the held table. [`SeaOrm::plan_hint`] takes it for the table's
+    /// size.
     pub(crate) held: AtomicU64,
     /// This process's subscriptions to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
@@ -116,9 +123,11 @@ pub(crate) struct Inner {
     /// Whether a transaction of `bus.begin()` was ever used as SeaORM's `&DatabaseTransaction`. If so, later
     /// transactions set their guard savepoint at once.
     pub(crate) has_lent_handle: AtomicBool,
-    /// The inbox's rows that wait for a shared statement, with one queue per consumer and statement.
+    /// The rows of concurrent handlers that wait to be combined into one statement. There is one queue per consumer and
+    /// kind of statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,
-    /// The leases of idle transfers that wait for one statement.
+    /// Collects the lease renewals of the transfers that have found their broker empty, so that one UPDATE renews them
+    /// all.
     pub(crate) renewals: OnceLock<Batches<CaughtUpLease, bool>>,
     pub(crate) handled: Mutex<HandledCounts>,
     #[cfg(feature = "replication")]
@@ -128,7 +137,7 @@ pub(crate) struct Inner {
     #[cfg(feature = "testing")]
     pub(crate) temporary: OnceLock<crate::db::pools::temporary::TemporaryTables>,
     pub(crate) in_flight: InFlightToken,
-    /// The warning that the processes together can exceed the server's connection limit.
+    /// Makes sure that only one warning says that the processes together can exceed the server's connection limit.
     pub(crate) limit_warning: Once,
 }
 
@@ -141,7 +150,8 @@ impl SeaOrm {
         return false;
     }
 
-    /// Returns an SQL comment that changes when many more rows are held than before, so that the database plans anew.
+    /// Returns an SQL comment that changes when the held table has grown a lot. PostgreSQL keeps one plan per statement
+    /// text, so a query with this comment is then planned anew.
     ///
     /// A plan that was made for an almost empty held table would read the whole table for each key.
     pub(crate) fn plan_hint(&self) -> String {
