@@ -37,14 +37,15 @@ pub enum Action {
     /// Replaces the payload of one dead letter, and replays it. [`Admin::original`](super::Admin::original) returns the
     /// old payload.
     Edit(MessageRef, Vec<u8>),
-    /// Lets later messages of their keys pass these dead letters. The dead letters stay.
+    /// Releases the ordering keys that these dead letters block, so that later messages with those keys continue. The
+    /// dead letters stay.
     ReleaseKey(Selection),
     /// Ends the delay of messages that wait for a retry.
     RetryNow(Selection),
     /// Makes dead letters of messages that wait for a retry. A message's consumer creates the dead letter, so the
     /// consumer has to run. If an attempt is running and succeeds, the message is handled.
     DeadLetterNow(Selection),
-    /// Publishes scheduled events after this time from now.
+    /// Changes the due time of scheduled events. The duration is the new delay, counted from now.
     Reschedule(Selection, #[serde(with = "serde_time")] Duration),
     /// Discards scheduled events. They can be restored as dead letters.
     Cancel(Selection),
@@ -54,13 +55,14 @@ pub enum Action {
     /// Ends a consumer's subscription to a subject that no running process handles. A later handler of the subject
     /// counts as a new handler, and misses the messages that are published in the meantime.
     RemoveSubject(SubjectRemoval),
-    /// Ends the report that this consumer has lost messages.
+    /// Removes the problem which reports that this consumer has lost messages. The messages are not brought back.
     AcknowledgeLoss(String),
     /// Makes this database the owner of the service's consumers and dead letters in the broker, after the database was
     /// recreated or renamed. The consumers keep their positions.
     TakeOver,
-    /// Deletes the entries of the service's ended runtimes, so that other services in the database can use another
-    /// broker. Events of this service that wait in the outbox then go to that broker, too.
+    /// Deletes the database's records of the service's ended runtimes. These records name the service's broker. They
+    /// are deleted so that other services in the database can use another broker. Events of this service that wait in
+    /// the outbox then go to that broker, too.
     ForgetService,
 }
 
@@ -68,7 +70,7 @@ pub enum Action {
 pub(super) struct ActionWords {
     /// The name in the audit log, such as `discard`.
     name: &'static str,
-    /// The verb of a plan's question, such as `Discard`.
+    /// The verb that begins the question with which a tool asks for confirmation, such as `Discard`.
     pub(super) imperative: &'static str,
     /// The verb of a result's summary, such as `discarded`.
     pub(super) participle: &'static str,
@@ -172,8 +174,8 @@ pub struct SubjectRemoval {
     pub consumer: String,
     /// One of the consumer's subscribed subjects, with its wildcards.
     pub subject: String,
-    /// If `true`, the removal also discards the dead letters that the missing handler has caused, which releases their
-    /// keys. Default `false`.
+    /// If `true`, the removal also discards the dead letters that were created because the subject had no handler.
+    /// These dead letters then no longer block their ordering keys. Default `false`.
     pub discard: bool,
 }
 
@@ -194,8 +196,8 @@ impl SubjectRemoval {
 #[non_exhaustive]
 pub struct ReplayOptions {
     /// The number of dead letters to replay first, as a test. The replay stops if one of them fails again, or has no
-    /// result after 30 seconds. That time does not run while the consumer handles earlier messages of its queue. 0
-    /// replays all dead letters without a test. Default 3.
+    /// result after 30 seconds. The 30 seconds start again while the consumer makes progress through earlier messages
+    /// of its queue. With 0, all dead letters are replayed without a test. Default 3.
     pub canary: u32,
     /// The most dead letters to replay per second. Default 200.
     pub per_second: u32,

@@ -14,13 +14,13 @@ use super::{error::AdminError, handle::Admin, sql};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Activity {
-    /// The consumer. `None` for the outbox, which has only `pending`.
+    /// The consumer's name. `None` for the outbox, for which only `pending` is counted.
     pub consumer: Option<String>,
     /// The largest backlog of each minute.
     pub pending: Vec<u64>,
-    /// The number of messages that were handled in each minute, counted from the inbox. Each call adds at most the
-    /// 100,000 latest inbox rows of all consumers to the counts of earlier calls. A message whose transaction took more
-    /// than two minutes can be missing.
+    /// The number of messages that were handled in each minute, counted from the inbox. Each call of `Admin::activity`
+    /// reads at most the 100,000 latest inbox rows of all consumers, and keeps the counts of earlier calls for older
+    /// rows. A message whose transaction took more than two minutes can be missing.
     pub handled: Vec<u64>,
     /// The number of failed attempts in each minute.
     pub failed: Vec<u64>,
@@ -29,7 +29,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// The most rows of the inbox that one call counts.
+    /// The most rows of the inbox that one call of `Admin::activity` counts.
     pub const HANDLED_LIMIT: u64 = sql::handled::Throughput::LIMIT;
 
     fn empty(consumer: Option<String>) -> Self {
@@ -84,7 +84,8 @@ impl Admin {
         for sample in samples {
             let activity = activities.get_or_insert(sample.consumer);
             if let Some(minute) = minute_index(now.saturating_sub(sample.minute)) {
-                // All processes see one shared backlog, but each process counts only its own failures.
+                // All processes report the same backlog, so the largest report is taken. Each process reports only its
+                // own failures, so the failures are summed.
                 activity.pending[minute] = activity.pending[minute].max(sample.pending);
                 activity.failed[minute] += sample.failed;
                 activity.dead[minute] += sample.dead;

@@ -9,17 +9,18 @@ use super::{
     selection::MessageRef,
 };
 
-/// The first step for a [`Problem`].
+/// The advice on what an operator should do first about a [`Problem`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Advice {
     /// The instructions for the operator, and their effect. Names are between backticks.
     pub text: String,
-    /// The step in a tool. The command prints a command line for it, and the dashboard shows a button.
+    /// The step that follows the instructions. The command `outbox` prints a command line for the step, and the
+    /// dashboard shows a button.
     pub step: Step,
 }
 
-/// A step that an operator takes in a tool.
+/// A step that an operator takes with the command `outbox` or in the dashboard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -32,12 +33,12 @@ pub enum Step {
     Migrate,
 }
 
-/// A listing or a page of a tool.
+/// A listing of the command `outbox`, or a page of the dashboard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum View {
-    /// The problems, read again.
+    /// The overview of the service, which shows whether the problem still exists.
     Overview,
     /// The processes, with their hosts and errors.
     Processes,
@@ -55,7 +56,8 @@ impl Advice {
     /// Returns the first step for `problem`.
     #[must_use]
     pub fn of(problem: &Problem) -> Self {
-        // No text of an advice names a cause, because a guessed cause can mislead. The problem's error has the cause.
+        // The advice never says what has caused the problem, because a guessed cause can mislead. The operator finds
+        // the cause in the problem's error.
         if let Some(id) = problem.dead_letter() {
             return Self::show(
                 "Replay, discard or release the dead letter. The later messages of its key then continue.",
@@ -130,8 +132,8 @@ impl Advice {
         })
     }
 
-    /// Returns the advice for a problem without a specific remedy. `details` shows the problem's consumer or the
-    /// processes.
+    /// Returns the advice for a problem without a specific remedy. `details` is the view of the problem's consumer, or
+    /// the view of the processes if the problem has no consumer.
     fn fallback(problem: &Problem, details: View) -> Self {
         if problem.is_notice() {
             return Self::show("No action is needed yet.", details);

@@ -26,7 +26,7 @@ use crate::{
     queue::delivery::settle,
 };
 
-/// The number of messages that one call adds to the audit log.
+/// The number of a plan's messages that are added to the audit log together, before they are changed.
 const PAGE: usize = 500;
 
 impl Admin {
@@ -95,12 +95,13 @@ impl Admin {
                     0 => Chain(&error).to_string(),
                     _ => format!("{}, then: {}", summarize(plan, &outcome), Chain(&error)),
                 };
-                // The caller needs the first error. If this write fails too, the entry stays in the state `Started`.
+                // An error of this write is ignored, because the caller needs the error of the action. The audit entry
+                // then stays in the state `Started`.
                 let _ = store.finish_entry(entry, AuditState::Failed, &result).await;
                 return Err(error);
             }
         }
-        // `start_replay` has already finished the audit entry of a replay with a rate.
+        // `outcome.replay` is set only by `start_replay`, which has already recorded the result in the audit entry.
         if outcome.replay.is_none() {
             store
                 .finish_entry(entry, AuditState::Done, &outcome.summary)
@@ -149,7 +150,8 @@ impl Admin {
         Ok(format!("{subject} is {}", plan.action.words().participle))
     }
 
-    /// Discards the dead letters that the plan of a subject's removal lists. Returns the summary of the result.
+    /// Discards the dead letters that `plan` lists. The plan is that of an [`Action::RemoveSubject`]. Returns the
+    /// summary of the result.
     async fn discard_planned(&self, plan: &Plan, entry: i64) -> Result<String, AdminError> {
         let discard = Plan {
             action: Action::Discard(Selection::Ids(Vec::new())),
@@ -175,7 +177,7 @@ impl Admin {
                 .map(|(message, position)| audited_message(message, AuditKey { entry, position }))
                 .collect();
             store.add_messages(&audited).await?;
-            // A replay changes its messages below, a page per transaction.
+            // A replay does not change its messages one by one. It changes many per transaction, after this loop.
             if matches!(plan.action, Action::Replay(_) | Action::StartReplay(..)) {
                 continue;
             }
@@ -200,14 +202,15 @@ impl Admin {
                     .await?;
             }
             Action::Discard(_) | Action::Restore(_) | Action::Erase(_) | Action::Edit(..) => {}
-            // The other actions change nothing that the DLQ has a copy of.
+            // The other actions change nothing that is copied to the DLQ (JetStream's dead-letter stream), so they skip
+            // `update_copies`.
             _ => return Ok(summarize(plan, outcome)),
         }
         Ok(summarize(plan, outcome) + self.update_copies().await?)
     }
 
-    /// Updates the DLQ's copies of the changed dead letters, if this tool can reach the broker. Returns a remark for
-    /// the summary if copies are still outdated, and an empty text otherwise.
+    /// Updates the copies of the changed dead letters in the DLQ (JetStream's dead-letter stream), if this `Admin` can
+    /// reach the broker. Returns a remark for the summary if copies are still outdated, and an empty text otherwise.
     async fn update_copies(&self) -> Result<&'static str, AdminError> {
         let is_done = match self.broker {
             Broker::Direct(_) => {
@@ -341,17 +344,20 @@ impl Admin {
         match sql::retrying::request(store, consumer, id, request).await? {
             RequestOutcome::Delayed { receipt } => {
                 let is_redelivered = self.redeliver(&receipt).await?;
-                // A request for a dead letter also takes effect if the message returns only after its delay.
+                // If the delay could not be ended, a request to retry now has failed. A request to dead-letter still
+                // succeeds, because the delivery after the delay carries it out.
                 Ok(is_redelivered || matches!(request, OperatorRequest::DeadLetter))
             }
-            // If the running attempt fails, the next delivery finds the request.
+            // There is no delay to end, usually because an attempt is running. If that attempt fails, the next delivery
+            // finds the request in the attempt log.
             RequestOutcome::NotDelayed => Ok(true),
             RequestOutcome::NotFound => Ok(false),
         }
     }
 
-    /// Ends the delay of the delivery with this receipt. The receipt can belong to a queue in the database, to a
-    /// replay, or to the broker. Returns `false` if none of them accepts the receipt.
+    /// Ends the delay of a retry, so that the message is delivered again now. `receipt` is the text that identifies the
+    /// delayed delivery. That delivery can come from a queue in the database, from a replay, or from the broker.
+    /// Returns `false` if none of the three accepts the receipt.
     async fn redeliver(&self, receipt: &str) -> Result<bool, AdminError> {
         if settle::redeliver(self.store(), receipt).await?
             || delivery::redeliver(self.store(), receipt).await?

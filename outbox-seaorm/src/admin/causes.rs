@@ -90,8 +90,8 @@ impl Admin {
     }
 
     /// Groups dead letters as [`causes`](Self::causes) does, but reads only a part of them, so that a million dead
-    /// letters do not slow the call down. Reads the `most` oldest dead letters of the outbox, and the dead letters of
-    /// consumers that have one of the `most` latest numbers.
+    /// letters do not slow the call down. Reads the outbox's oldest dead letters until it has `most` of them. The dead
+    /// letters of consumers are numbered in sequence, and only the last `most` numbers of that sequence are read.
     pub async fn latest_causes(
         &self,
         filter: &MessageFilter,
@@ -148,10 +148,11 @@ impl Causes {
     }
 }
 
-/// A cause whose dead letters are still being counted.
+/// A [`DeadLetterCause`] under construction, to which dead letters are added one by one.
 struct CauseGroup {
     cause: DeadLetterCause,
-    /// The tokens of the cause's errors, with `…` in place of each token that differs between the errors.
+    /// The text of the cause's errors, split into [`ErrorToken`]s, with `…` in place of each token that differs between
+    /// the errors.
     shared_tokens: Vec<String>,
 }
 
@@ -213,7 +214,7 @@ impl CauseGroup {
                 .sort_by_key(|(_, count)| std::cmp::Reverse(*count));
             cause.variants.truncate(VARIANTS);
         } else {
-            // A single variant would only repeat `cause.error`.
+            // All errors are equal, so the list of different errors would only repeat `cause.error`.
             cause.variants.clear();
         }
         cause
@@ -245,7 +246,8 @@ impl<'a> ErrorToken<'a> {
     }
 }
 
-/// Splits the text of an error into literals and values.
+/// Splits the text of an error into values and literals. A value is a quoted text, or a word with a digit that is no
+/// error code. Everything else is a literal.
 fn tokens(error: &str) -> Vec<ErrorToken<'_>> {
     use ErrorToken::{Literal, Value};
     let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '-';

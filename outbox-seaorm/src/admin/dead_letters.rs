@@ -65,7 +65,8 @@ impl Admin {
         };
         let mut left = most;
         while left > 0 {
-            // The filter can reject most of a page, so a small limit must not make the pages small.
+            // The filter is applied after the read, and can reject most rows. With a small `most`, pages of only that
+            // size would take many statements.
             let size = left.clamp(32, PAGE);
             let page: Vec<_> = match after {
                 DeadLetterId::Outbox(id) => {
@@ -96,7 +97,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Reads the next page of held rows with this reason, after the row with the id `after`.
+    /// Reads up to `size` rows of `outbox_held` that are held for `reason`. The page begins after the row with the id
+    /// `after`.
     pub(super) async fn held_page(
         &self,
         reason: HeldReason,
@@ -112,7 +114,7 @@ impl Admin {
         Ok(held::held(self.store(), &filter).await?)
     }
 
-    /// Finds the held rows with this id, whatever their reason is.
+    /// Finds the rows of `outbox_held` that `id` names, in any state, such as retrying, scheduled or dead.
     pub(super) async fn find_held(&self, id: &MessageRef) -> Result<Vec<HeldRow>, AdminError> {
         Ok(match id {
             MessageRef::Stored(DeadLetterId::Outbox(id)) => {
@@ -146,7 +148,8 @@ impl Admin {
         Ok(found)
     }
 
-    /// Loads a consumer's dead letter, or a held event with any reason.
+    /// Loads a consumer's dead letter, or an event of `outbox_held`. The event need not be dead: it can also be
+    /// scheduled, for example.
     pub(super) async fn load(&self, id: DeadLetterId) -> Result<Option<LoadedMessage>, AdminError> {
         Ok(match id {
             DeadLetterId::Outbox(id) => {
@@ -179,8 +182,8 @@ impl Admin {
 }
 
 impl DeadLetterSummary {
-    /// Returns `true` if the dead letter meets all conditions of `filter`. The filter's `since` and `until` apply to
-    /// `at`.
+    /// Returns `true` if the dead letter meets all conditions of `filter`. The filter's `since` and `until` are
+    /// compared with `at`, the time at which the message became a dead letter or was discarded.
     pub(super) fn matches(&self, filter: &MessageFilter, at: std::time::SystemTime) -> bool {
         let texts = [Some(self.error.as_str()), self.key.as_deref()];
         let has_cause = |cause: &String| self.cause() == *cause;

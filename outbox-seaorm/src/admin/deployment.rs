@@ -1,4 +1,4 @@
-//! Removes a consumer that is no longer deployed, and forgets a service that is retired.
+//! Removes a consumer that is no longer deployed, and deletes the process records of a service that is retired.
 
 use outbox_core::{
     broker::Broker,
@@ -16,8 +16,8 @@ impl Admin {
     /// Checks that the consumer `name` can be removed, and adds warnings about the messages that the removal deletes.
     pub(super) async fn plan_removal(&self, name: &str, plan: &mut Plan) -> Result<(), AdminError> {
         self.check_consumer(name).await?;
-        // If this tool had the wrong broker, the removal would delete the inbox rows, and leave the consumer in its
-        // real broker.
+        // This `Admin` must have the broker that the consumer has used. With another broker, the removal would delete
+        // the inbox rows, but leave the consumer in its real broker.
         let processes = self.ended_processes(Some(name)).await?;
         self.compare_broker(&processes)?;
         plan.subject = Component::Consumer(name.to_owned()).to_string();
@@ -57,7 +57,8 @@ impl Admin {
         schedule::withdraw_all(store, name).await?;
         prune::forget(store, name).await?;
         store.resume(&Component::Consumer(name.to_owned())).await?;
-        // The tools list each consumer that a process describes, so the descriptions must lose the consumer, too.
+        // The row of each ended process still names the consumer. The name is removed there too, because the command
+        // and the dashboard would otherwise keep listing the consumer.
         for process in processes
             .iter()
             .filter(|process| process.consumer(name).is_some())

@@ -53,7 +53,8 @@ impl Admin {
     ) -> Result<Vec<DiscardedMessage>, AdminError> {
         let mut found = Vec::new();
         for mut last in sql::discarded::HIGHEST_IDS {
-            // Either table can have the latest dead letters, so up to `most` messages are read from each table.
+            // Discarded messages are in two tables: `outbox_held` and `outbox_dead_letter`. Either table can have the
+            // latest ones, so up to `most` messages are read from each table.
             let limit = most.saturating_add(found.len());
             while found.len() < limit {
                 let page =

@@ -10,8 +10,8 @@ use crate::{
 };
 
 impl Admin {
-    /// Replaces the payload and starts the replay, in one transaction. Returns `false` if the message is no longer the
-    /// planned dead letter.
+    /// Replaces the payload and starts the replay, in one transaction. Returns `false`, and changes nothing, if the
+    /// dead letter has changed its state since the plan was made.
     pub(super) async fn edit(
         &self,
         message: &PlannedMessage,
@@ -43,7 +43,8 @@ impl Admin {
     }
 }
 
-/// Refuses an edit that cannot work. Returns warnings about fields that the new payload lacks or has with another type.
+/// Refuses an edit that replaces a JSON payload with invalid JSON. Returns warnings about fields that the new payload
+/// lacks or has with another type, or a warning that the payload's format cannot be checked.
 pub(super) fn check_edit(old: &LoadedMessage, new: &[u8]) -> Result<Vec<String>, AdminError> {
     if let Some(other) = old.content_type().filter(|content_type| {
         !media_type::is_same(content_type, media_type::JSON) && !content_type.starts_with("text/")

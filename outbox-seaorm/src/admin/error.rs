@@ -22,14 +22,14 @@ pub enum AdminError {
         with_dead_letters(given)
     )]
     WrongBroker {
-        /// The service.
+        /// The service's name.
         service: String,
         /// The broker of the service's runtimes.
         used: Box<BrokerInfo>,
         /// The broker of the `Admin`.
         given: Box<BrokerInfo>,
     },
-    /// The service has no consumer, target or cause of this name.
+    /// The service has no consumer, target, subject or cause of dead letters with this name.
     #[error("there is no {kind} `{name}`{}", hint(suggestion.as_deref(), known))]
     UnknownName {
         /// The kind of the name: `consumer`, `target`, `subject` or `cause`.

@@ -16,8 +16,8 @@ use outbox_core::{
 use super::{AuditEntry, error::AdminError, sql};
 use crate::{Bus, SeaOrm, process::registry, queue::queue_row};
 
-/// Shows and changes the messages of one service, for all targets of its store. Created with [`Bus::admin`]. Cheap to
-/// clone.
+/// Shows and changes the messages of one service, for all targets (named brokers) that the bus's store has. Created
+/// with [`Bus::admin`]. Cheap to clone.
 ///
 /// For another service in the same database, create a bus with that service's name.
 ///
@@ -32,8 +32,8 @@ pub struct Admin {
 }
 
 impl Bus {
-    /// Returns the administration API of this service, with the broker in the database. For another broker, call
-    /// [`Admin::broker`].
+    /// Returns the administration API of this service. The API assumes that the service uses the broker in the
+    /// database. For another broker, call [`Admin::broker`].
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin {
@@ -65,7 +65,7 @@ impl Admin {
         Ok(registry::list(self.store(), registry::Statuses::OfOwnService).await?)
     }
 
-    /// Counts the events that wait in the outbox of the bus's target.
+    /// Counts the events that wait in the outbox to which this bus publishes.
     pub async fn backlog(&self) -> Result<Backlog, AdminError> {
         Ok(self.store().backlog(self.bus.target()).await?)
     }
@@ -129,7 +129,8 @@ impl Admin {
         Ok(unread)
     }
 
-    /// Returns the broker if consumers read from it directly, as they do from JetStream.
+    /// Returns the broker if consumers read from it directly, as they do from JetStream. Returns `None` for the
+    /// database, RabbitMQ and Kafka, whose consumers read from queues in the database.
     pub(super) async fn direct(&self) -> Result<Option<Arc<dyn SubscribingBroker>>, BrokerError> {
         self.store().direct_broker(&self.broker).await
     }
@@ -160,8 +161,8 @@ impl Admin {
     /// Fails if `processes` use another broker than this `Admin`.
     pub(super) fn compare_broker(&self, processes: &[Process]) -> Result<(), AdminError> {
         let given = self.broker.describe();
-        // With the database, RabbitMQ and Kafka, the consumers' queues are in the database, which every `Admin` can
-        // read.
+        // Only brokers such as JetStream are compared. With the database, RabbitMQ and Kafka, the consumers' queues are
+        // in the database, so every `Admin` can read the queues without the service's broker.
         let mut direct_brokers =
             recorded_brokers(processes).filter(|broker| !broker.is_database() && !broker.is_source);
         match direct_brokers.find(|used| !is_same_broker(used, &given)) {
@@ -197,14 +198,16 @@ impl ConsumerHalt {
     }
 }
 
-/// Compares two brokers without their addresses, because an operator can reach the same server under another address.
+/// Returns `true` if two brokers have the same kind, namespace and dead-letter stream. The addresses are not compared,
+/// because an operator can reach the same server under another address.
 fn is_same_broker(a: &BrokerInfo, b: &BrokerInfo) -> bool {
     a.kind == b.kind
         && a.namespace == b.namespace
         && a.settings.get("dead_letter_stream") == b.settings.get("dead_letter_stream")
 }
 
-/// Returns the broker of the first target of each [current] process. The process's consumers read from that broker.
+/// Returns the broker from which the consumers of each [current] process read. That is the broker of the process's
+/// first target.
 fn recorded_brokers(processes: &[Process]) -> impl Iterator<Item = &BrokerInfo> {
     current(processes)
         .filter_map(|process| process.description.targets.first())

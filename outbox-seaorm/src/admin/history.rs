@@ -31,9 +31,10 @@ pub struct MessageHistory {
     pub event_type: Option<String>,
     /// The ordering key, if it is known.
     pub key: Option<String>,
-    /// The past events and the message's current wait, in the order of time. Empty if nothing is known of the message.
+    /// What has happened to the message, and what it waits for now, in the order of time. Empty if nothing is known of
+    /// the message.
     pub entries: Vec<HistoryEntry>,
-    /// The places in which the message is retrying, running, blocked or scheduled.
+    /// One item for each consumer or outbox in which the message is retrying, running, blocked or scheduled.
     pub pending: Vec<PendingMessage>,
     /// The message's dead letters.
     pub dead_letters: Vec<DeadLetterSummary>,
@@ -47,7 +48,7 @@ pub struct MessageHistory {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct HistoryEntry {
-    /// The time of the event, or the start of the wait.
+    /// The time at which the step happened, or at which the wait began.
     #[serde(with = "serde_time")]
     pub at: SystemTime,
     /// The kind of the entry.
@@ -149,7 +150,7 @@ impl Admin {
             let own = messages.filter(|message| message.message_id == id);
             history.pending.extend(own);
         }
-        // The search reads all discarded messages, so it runs only if the audit log shows a discard.
+        // `find_discarded` reads all discarded messages, so it runs only if the audit log shows a discard.
         let was_discarded = trace
             .changes
             .iter()
@@ -176,7 +177,8 @@ impl Admin {
         self.mark_stuck(&mut history.entries).await
     }
 
-    /// Marks the waits for a consumer that is paused or has no process. Such a wait does not end without an operator.
+    /// Changes a `Waiting` entry to `Stuck` if its consumer is paused or has no process. Such a wait does not end
+    /// without an operator.
     async fn mark_stuck(&self, entries: &mut [HistoryEntry]) -> Result<(), AdminError> {
         let processes = self.own_processes().await?;
         let pauses = self.store().pause_entries().await?;
@@ -246,7 +248,8 @@ fn entries(
             .map(|name| (name, message.origin.stored_at))
     });
     for (name, since) in in_queues.chain(in_streams) {
-        // A consumer's retry, result or dead letter says more than the fact that the message is in its queue.
+        // The entry "waits for consumer" is added only if nothing more specific is known for that consumer, such as a
+        // retry, a success or a dead letter.
         let has_entry = entries
             .iter()
             .any(|entry| entry.consumer.as_ref() == Some(name));

@@ -1,4 +1,7 @@
 //! Reads how many messages the broker has lost for a consumer, and records an operator's acknowledgement.
+//!
+//! A checkpoint is an observation of the consumer's messages in the broker. A loss is found by comparing the broker
+//! with the last checkpoint, which `outbox_loss` stores.
 
 use outbox_core::{
     broker::ConsumerProgress,
@@ -8,17 +11,21 @@ use outbox_core::{
 
 use super::{Admin, AdminError, Plan, plan::PlannedLoss};
 
-/// The loss of a consumer, according to both the table and the broker.
+/// The messages that a consumer has lost: the loss that `outbox_loss` records, and any newer loss that the broker
+/// shows.
 struct CurrentLoss {
-    /// The stored loss plus the loss since its checkpoint.
+    /// The recorded loss, plus the loss since the last stored observation of the broker.
     total: Loss,
-    /// The new checkpoint with the loss since the stored checkpoint. No process has stored this part yet.
+    /// The new observation of the broker, with only the loss since the stored observation. No process has written this
+    /// part to the table yet.
     unsaved: Option<Loss>,
 }
 
 impl Admin {
-    /// Adds to `stored` the loss that the broker shows since the stored checkpoint. Returns the new checkpoint with
-    /// only that new loss. Writes nothing to the database.
+    /// Compares the broker with `stored.checkpoint`, the last recorded observation of the broker. Adds the messages
+    /// that were lost since then to `stored`. Writes nothing to the database.
+    ///
+    /// Returns the new observation with only the new loss, or `None` if there is nothing new to record.
     pub(super) async fn update_loss(
         &self,
         stored: &mut Loss,
@@ -92,8 +99,9 @@ impl Admin {
         planned: &PlannedLoss,
     ) -> Result<(), AdminError> {
         let store = self.store();
-        // A part of the planned loss can be newer than the stored checkpoint. That part is stored first, because the
-        // next observation would otherwise report it again.
+        // The plan can include lost messages that no process has recorded yet. They are recorded first, with a new
+        // checkpoint (the observation of the broker). Otherwise the next comparison with the old checkpoint would
+        // report these messages again.
         let CurrentLoss { total, unsaved } = self.current_loss(name).await?;
         if let Some(unsaved) = unsaved {
             store

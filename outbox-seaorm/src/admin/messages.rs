@@ -35,7 +35,7 @@ pub enum MessageState {
     Retrying,
     /// The message's handler has been running for more than five seconds.
     Running,
-    /// The message waits for an earlier message of its key, or for its stream.
+    /// The message waits for an earlier message of its ordering key, or until its stream in the broker takes events.
     Blocked,
     /// The event was published with a delay.
     Scheduled,
@@ -93,7 +93,7 @@ pub struct PendingMessage {
     pub(super) attempt_id: Option<Uuid>,
 }
 
-/// The first message of an ordering key.
+/// The message that a blocked message waits for: the first unfinished message with the same ordering key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Blocker {
@@ -215,7 +215,8 @@ impl PendingMessage {
     }
 
     fn matches(&self, filter: &MessageFilter) -> bool {
-        // Only scheduled events have a name, and they have no error.
+        // The filter's text is searched in the error or in the timer's name. One of the two suffices, because only
+        // scheduled events have a name, and they have no error.
         let error_or_name = self.error.as_ref().or(self.name.as_ref());
         let texts = [error_or_name.map(String::as_str), self.key.as_deref()];
         filter.cause.is_none()
@@ -229,8 +230,8 @@ impl PendingMessage {
 }
 
 impl Admin {
-    /// Lists the messages in a state: first the consumers' messages, then the events of the outbox. Retrying messages
-    /// that have failed last come first. An unknown consumer is an error.
+    /// Lists the messages in a state: first the consumers' messages, then the events of the outbox. The consumers'
+    /// retrying messages are sorted by their last failure, the latest first. An unknown consumer is an error.
     pub async fn messages(
         &self,
         state: MessageState,
@@ -253,7 +254,8 @@ impl Admin {
         let is_narrow = filter.event_type.is_some()
             || filter.text.is_some()
             || filter.since.or(filter.until).is_some();
-        // These conditions are applied after the read, so more messages are read than are returned.
+        // The conditions on event type, text and time are applied in memory, after the read. With one of them, more
+        // than `most` messages must be read to find `most` matches.
         let searched = if is_narrow {
             SEARCHED
         } else {
@@ -290,7 +292,8 @@ impl Admin {
         Ok(found)
     }
 
-    /// Describes the held rows that are not dead. A blocked row also gets the first row of its key, for which it waits.
+    /// Describes the retrying, blocked and scheduled events among `rows`. For a blocked event, sets `blocked_by` to the
+    /// first held event of the same ordering key.
     pub(super) async fn with_blockers(
         &self,
         rows: &[HeldRow],
@@ -360,7 +363,8 @@ impl Admin {
             let mut handlers = described
                 .into_iter()
                 .flat_map(|consumer| &consumer.handlers);
-            // The attempt log does not record subjects, so this takes the first handler that accepts the event type.
+            // `max_attempts` depends on the handler. The attempt log lacks the message's subject, which would identify
+            // the handler, so this takes the first handler that accepts the event type.
             let handler = handlers.find(|handler| {
                 handler
                     .event_type
@@ -373,8 +377,8 @@ impl Admin {
     }
 }
 
-/// Removes the retrying messages of consumers that have no backlog. The attempt log keeps the row of a message that has
-/// expired or was purged until the row is pruned, so such rows would appear as retries that never happen.
+/// Removes from `retrying` the messages of each consumer that has no backlog in the broker. Such a message has expired
+/// or was purged in the broker, and is never retried. Its row stays in the attempt log until the row is pruned.
 pub(super) fn drop_stale(
     retrying: &mut Vec<RetryingMessage>,
     progress: &[outbox_core::broker::ConsumerProgress],

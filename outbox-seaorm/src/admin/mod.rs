@@ -1,6 +1,6 @@
 //! The administration API shows what waits, what fails and why, and offers the actions that operators can take.
 //!
-//! Each change takes one path. [`Admin::plan`] finds exactly the messages that an [`Action`] concerns, and changes
+//! Each change has two steps. [`Admin::plan`] finds exactly the messages that an [`Action`] concerns, and changes
 //! nothing. [`Admin::apply`] changes these messages and no others, and records the result in the audit log.
 
 mod action;

@@ -23,10 +23,10 @@ use super::{
     sql::{self, obstacles::DatabaseObstacles, retrying::RetryingMessage},
 };
 
-/// The number of retrying messages that an overview reads. It reads the messages that have failed last.
+/// The number of retrying messages that an overview reads. It reads the messages with the most recent failures.
 const RETRYING: u32 = 1000;
 
-/// After this time without a result, an overview checks whether a lock blocks its reads.
+/// If reading an overview takes this long, a second query checks whether a lock in the database blocks the reads.
 const SLOW: Duration = Duration::from_secs(3);
 
 /// The state of a service. Created with [`Admin::overview`].
@@ -45,7 +45,7 @@ pub struct Overview {
     pub targets: Vec<TargetOverview>,
     /// The service's consumers, sorted by name.
     pub consumers: Vec<ConsumerOverview>,
-    /// The number of messages that consumers could not handle. `None` if that is unknown.
+    /// The number of the consumers' dead letters. `None` if they could not be counted.
     pub dead_messages: Option<u64>,
     /// The service's processes, including the ones that have ended in the last hour.
     #[serde(skip)]
@@ -62,7 +62,7 @@ pub struct TargetOverview {
     pub name: String,
     /// The broker that the target's events go to, as the service's runtimes have recorded it.
     pub broker: Option<BrokerInfo>,
-    /// The events that wait, and the leader.
+    /// The numbers of waiting and held events, and the process that leads the target's relay.
     pub backlog: Backlog,
     /// The audit entry that has paused the target's relay. `None` if the relay is not paused.
     pub paused: Option<AuditEntry>,
@@ -102,7 +102,8 @@ impl Overview {
         problems.filter(move |problem| problem.component().as_ref() == Some(component))
     }
 
-    /// Returns the consumer of this name. A missing consumer is inserted, so that the list stays sorted.
+    /// Returns the consumer of this name. A missing consumer is first inserted, at the position that keeps the list
+    /// sorted by name.
     fn consumer_entry(&mut self, name: &str) -> &mut ConsumerOverview {
         let found = self
             .consumers
@@ -127,7 +128,8 @@ impl Overview {
         let namespace = self
             .broker
             .as_ref()
-            // The namespace of RabbitMQ or Kafka is an exchange or a list of topics, which names no environment.
+            // The broker's namespace, such as `staging`, is the fallback for the environment's name. RabbitMQ and Kafka
+            // are excluded, because their namespace is an exchange or a list of topics.
             .filter(|broker| !broker.is_source)
             .and_then(|broker| broker.namespace.clone());
         self.environment = self.environment.take().or(recorded).or(namespace);
@@ -202,8 +204,8 @@ impl Admin {
             overview.problems.extend(losses);
             let found = self.find_problems(&mut overview, &retrying).await?;
             overview.problems.extend(found);
-            // A proxy or another server can lack the system views that this query reads. The other problems still show
-            // the effects of a lock, so the error is ignored.
+            // This query looks for locks in the server's system views. A proxy or another kind of server can lack these
+            // views, so an error is ignored. The other problems still show the effects of a lock.
             Ok::<_, StoreError>(sql::obstacles::find(self.store()).await.unwrap_or_default())
         };
         let obstacles = tokio::select! {
@@ -220,8 +222,9 @@ impl Admin {
         overview
     }
 
-    /// Returns once a lock blocks the reads of outbox's tables. Without this check, the lock would delay the overview
-    /// until the statement's time-out, and then look like an outage.
+    /// Polls the database, and returns only when a lock blocks the reads of outbox's tables. The overview runs this
+    /// beside its reads. Without this check, the lock would delay the overview until the statement's time-out, and then
+    /// look like an outage.
     async fn until_reads_are_blocked(&self) -> DatabaseObstacles {
         loop {
             sleep(SLOW).await;
@@ -274,8 +277,8 @@ impl Admin {
         sql::retrying::list(store, None, RETRYING).await
     }
 
-    /// Adds the backlog of each consumer to `overview`, adds new losses to `losses`, and removes stale rows from
-    /// `retrying`.
+    /// Adds the backlog of each consumer to `overview`, adds new losses to `losses`, and removes the messages that the
+    /// broker no longer has from `retrying`.
     async fn read_broker(
         &self,
         overview: &mut Overview,
@@ -302,8 +305,8 @@ impl Admin {
     }
 }
 
-/// Returns a problem that names the server that has failed. A broker's error can come from its queues in the database,
-/// so the whole chain of sources is searched for a [`StoreError`].
+/// Turns the error of a failed read into a problem that blames either the database or the broker. A broker whose queues
+/// are in the database wraps the database's errors, so the whole chain of sources is searched for a [`StoreError`].
 fn unreadable(error: &(dyn Error + 'static)) -> Problem {
     let store_error = std::iter::successors(Some(error), |&cause| cause.source())
         .find_map(|cause| cause.downcast_ref::<StoreError>());

@@ -27,7 +27,8 @@ pub struct Plan {
     pub(super) loss: PlannedLoss,
 }
 
-/// The loss that the plan of [`Action::AcknowledgeLoss`] has shown to the operator. It is empty in other plans.
+/// The number of lost messages and the reason, as the plan of [`Action::AcknowledgeLoss`] shows them. Both are empty in
+/// other plans.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PlannedLoss {
     pub(super) count: u64,
@@ -89,7 +90,8 @@ impl Plan {
         &self.causes
     }
 
-    /// Returns the ids of the selection that name no message to which the action applies.
+    /// Returns the requested ids that the plan leaves out, because their message does not exist, or is in a state to
+    /// which the action does not apply.
     #[must_use]
     pub fn missing(&self) -> &[MessageRef] {
         &self.missing
@@ -140,13 +142,14 @@ pub struct PlannedMessage {
     pub(super) place: MessagePlace,
 }
 
-/// The place of a message at the time of the plan. An action skips a message that has left this place.
+/// The state of a message when the plan was made. The action skips a message whose state has changed since then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum MessagePlace {
     /// The message is a dead letter since this time. A failed replay changes the time.
     Dead(SystemTime),
     Discarded,
-    /// The message is retrying or scheduled. An event of the outbox has the name of its target here.
+    /// The message is retrying or scheduled. The value is the target's name for an event of the outbox, and `None` for
+    /// a consumer's message.
     Pending(Option<String>),
 }
 
@@ -196,6 +199,6 @@ pub struct Outcome {
     pub changed: Vec<MessageRef>,
     /// The messages that no longer existed or were in another state, including the ids that the plan did not find.
     pub skipped: Vec<MessageRef>,
-    /// The number of the replay that runs in the background.
+    /// The id of the replay that `Action::StartReplay` has started. `None` for other actions.
     pub replay: Option<i64>,
 }

@@ -68,7 +68,8 @@ impl Admin {
     ///
     /// [`AdminError::UnknownName`] for a consumer, target or cause that the service does not have.
     /// [`AdminError::Refused`] if the action does not fit the state: for example, a live process runs the consumer that
-    /// is to be removed, or the new payload of a JSON message is not JSON. The type describes the other errors.
+    /// is to be removed, or the new payload of a JSON message is not JSON. The documentation of `Admin` describes the
+    /// other errors.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn plan(&self, action: Action) -> BoxFuture<'_, Result<Plan, AdminError>> {
         Box::pin(self.make_plan(action))
@@ -89,8 +90,8 @@ impl Admin {
             Action::Pause(component) | Action::Resume(component) => {
                 plan.subject = component.to_string();
                 let pauses = self.store().pause_entries().await?;
-                // A paused component needs no check of its name. So a pause can be ended after its consumer has
-                // disappeared.
+                // The name is checked only if the consumer or relay is not paused. So an operator can still end the
+                // pause of a consumer that no longer exists.
                 if !pauses.iter().any(|pause| pause.subject == plan.subject) {
                     self.check_component(component).await?;
                     if matches!(action, Action::Resume(_)) {
@@ -179,7 +180,8 @@ impl Admin {
                 }
                 plan.subject = one_line(&format!("{noun}s{}", filter.conditions()), 250);
                 match pending_state(&plan.action) {
-                    // Pending messages have no stable time that a filter could end at, so the action lists their ids.
+                    // The stored action must not select messages that match later. Retrying and scheduled messages have
+                    // no stable time for the filter's `until`, so the action lists their ids instead.
                     Some(_) => Selection::Ids(selected.ids().collect()),
                     // `until` excludes the dead letters that arrive after the operator has seen the plan.
                     None => Selection::Matching(MessageFilter {
@@ -204,8 +206,9 @@ impl Admin {
         selection: &Selection,
     ) -> Result<SelectedMessages, AdminError> {
         let state = pending_state(action);
-        // An action on dead letters works without the broker. But a wrong broker suggests that the operator means
-        // another environment, so a broker that was given is checked.
+        // Actions on retrying messages need the service's broker. The other actions work without it. But if the
+        // operator has given a broker such as JetStream, it is checked too: a wrong broker suggests that the operator
+        // means another environment.
         if state == Some(MessageState::Retrying) || matches!(self.broker, Broker::Direct(_)) {
             self.check_broker().await?;
         }
@@ -315,7 +318,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Refuses a filter that finds nothing because of a wrong name.
+    /// Fails if `filter` names a consumer or a cause that does not exist. The caller uses this after the filter has
+    /// matched nothing, to tell a typing error from an empty result.
     async fn check_filter(&self, filter: &MessageFilter) -> Result<(), AdminError> {
         if let Some(name) = &filter.consumer {
             self.check_consumer(name).await?;
@@ -324,15 +328,16 @@ impl Admin {
             return Ok(());
         };
         let causes = self.causes(&MessageFilter::default()).await?;
-        // If no dead letters are left, the cause was probably right, and somebody has replayed or discarded its
-        // letters.
+        // A cause disappears with its last dead letter. If no dead letters are left, or if the filter has an `until` as
+        // in an earlier plan, the cause was probably valid. Somebody has replayed or discarded its dead letters.
         if causes.is_empty() || filter.until.is_some() {
             return Ok(());
         }
         check_name("cause", cause, causes.into_iter().map(|cause| cause.id))
     }
 
-    /// Warns if a replay or a retry will not help: the consumer does not run, or the cause still makes dead letters.
+    /// Warns if a replay or a retry will not help: the consumer is paused or has no process, or the same error has made
+    /// new dead letters in the last minute.
     async fn warn_of_obstacles(&self, plan: &mut Plan) -> Result<(), AdminError> {
         if !matches!(
             plan.action,

@@ -80,13 +80,13 @@ pub(super) enum Scheduling {
 }
 
 impl Admin {
-    /// Lists the 20 latest replays with a rate, the latest first.
+    /// Lists the 20 latest replays that `Action::StartReplay` has started, the latest first.
     pub async fn replays(&self) -> Result<Vec<Replay>, AdminError> {
         Ok(sql::replays::list(self.store(), None).await?)
     }
 
-    /// Returns the results of up to `limit` dead letters of the replay `id`, after the position `after`. The first page
-    /// is after 0.
+    /// Returns the results of up to `limit` dead letters of the replay `id`. `after` is the `position` of the last
+    /// result on the previous page, or 0 for the first page.
     pub async fn replayed(
         &self,
         id: i64,
@@ -134,7 +134,8 @@ impl Admin {
         letter: DeadLetterId,
         message: Uuid,
     ) -> Result<ReplayOutcome, AdminError> {
-        // A replayed event keeps its held row until the relay takes the event.
+        // A replayed event keeps its row in `outbox_held` until the relay takes the event. If that row has no failed
+        // attempt, or is still dead, the replay has no result yet.
         if let DeadLetterId::Outbox(id) = letter
             && let Some(row) = held::row(self.store(), id).await?
             && (row.attempts == 0 || row.reason == HeldReason::Dead)
@@ -148,8 +149,8 @@ impl Admin {
                 row.last_error.clone().unwrap_or_default(),
             )),
             None if trace.waiting.is_none() => {
-                // The search reads only the start of each outbox, so it can have missed the event in a very large
-                // backlog.
+                // The event was not found, which normally means that it is published. But `trace` reads only the start
+                // of each outbox, so it can have missed the event in a very large backlog.
                 for target in self.store().targets() {
                     if self.store().backlog(&target).await?.pending >= Backlog::COUNT_LIMIT {
                         return Ok(ReplayOutcome::Unknown);
@@ -161,8 +162,9 @@ impl Admin {
         }
     }
 
-    /// Gives due times to the plan's dead letters up to the position `end`. Continues after the letters that `outcome`
-    /// already has. With `per_second`, the due times are spread at that rate. Otherwise the letters are due at once.
+    /// Gives due times to the plan's first `end` dead letters, which starts their replay. Skips the letters that an
+    /// earlier call has added to `outcome`. With `per_second`, the due times are spread at that rate. Otherwise the
+    /// letters are due at once.
     pub(super) async fn schedule_replays(
         &self,
         plan: &Plan,
@@ -220,8 +222,9 @@ impl Admin {
         Ok(Scheduling::Complete)
     }
 
-    /// Returns the statement that replays a planned dead letter, or `None` if the message is no dead letter. A `delay`
-    /// is the letter's wait for its turn in a replay with a rate.
+    /// Returns the statement that replays a planned dead letter, or `None` if the message is no dead letter. A
+    /// rate-limited replay passes a `delay`, after which the letter is due. Without a `delay`, the letter is due at
+    /// once.
     pub(super) fn replay_statement(
         &self,
         message: &PlannedMessage,
@@ -248,7 +251,8 @@ impl Admin {
         })
     }
 
-    /// Runs the canary, schedules the other letters, and records the result. Returns the summary.
+    /// Replays the first few dead letters as a test (the canary). If they succeed, gives due times to the other
+    /// letters. Records the result in the audit log. Returns the summary.
     pub(super) async fn start_replay(
         &self,
         plan: &Plan,
@@ -261,7 +265,8 @@ impl Admin {
         let total = plan.messages.len();
         sql::replays::start(store, entry, total, rate).await?;
         outcome.replay = Some(entry);
-        // A letter that no longer exists tests nothing, so further letters are added until the canary has its size.
+        // A planned letter that no longer exists is skipped, and tests nothing. So further letters are replayed until
+        // the test has `options.canary` letters.
         let mut end = 0;
         while outcome.changed.len() < options.canary as usize && end < total {
             end += options.canary as usize - outcome.changed.len();
@@ -306,8 +311,8 @@ impl Admin {
             let Some((id, consumer)) = unknown else {
                 return Ok(None);
             };
-            // The canary of an ordered consumer waits behind the messages that were already in the queue. The time-out
-            // starts again as long as the consumer makes progress through these messages.
+            // With an ordered consumer, the replayed test letters wait behind the messages that were already in the
+            // queue. The time-out starts again as long as the consumer makes progress through these messages.
             if let Some(consumer) = consumer
                 && let Some(queue) =
                     queue_row::get(self.store(), &self.store().service.qualify(&consumer)).await?
@@ -330,8 +335,8 @@ impl Admin {
         }
     }
 
-    /// Stops a replay, and makes dead letters again of the letters that wait for their turn. The audit entry changes
-    /// first, so that the process that has started the replay schedules no further letter.
+    /// Stops a rate-limited replay. The letters that still wait for their turn become ordinary dead letters again. The
+    /// audit entry changes first, so that the process that has started the replay schedules no further letter.
     pub(super) async fn stop_replay(&self, id: i64, operator: &str) -> Result<(), StoreError> {
         self.store()
             .finish_entry(

@@ -21,10 +21,11 @@ pub struct KeyedMessage {
     pub id: Uuid,
     /// The event's stable name.
     pub event_type: String,
-    /// The time at which the message was written to its place.
+    /// The time at which the event was written to the outbox, stored by the broker, or dead-lettered. `place` says
+    /// which applies.
     #[serde(with = "outbox_core::serde_time")]
     pub at: SystemTime,
-    /// The message's place, such as "waits in the outbox".
+    /// A description of where the message is, such as "waits in the outbox".
     pub place: String,
 }
 

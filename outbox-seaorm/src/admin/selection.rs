@@ -34,7 +34,8 @@ pub enum MessageRef {
 }
 
 impl MessageRef {
-    /// Returns `true` if `self` names the message that has the stored id `own`, the id `message`, and this `consumer`.
+    /// Returns `true` if `self` refers to a certain message. `own` is the id of that message's row, such as
+    /// `consumer:42`. `message` is its UUID, and `consumer` is its consumer.
     pub(super) fn names(&self, own: &Self, message: Option<Uuid>, consumer: Option<&str>) -> bool {
         match self {
             Self::Stored(_) => self == own,
@@ -125,10 +126,10 @@ pub struct MessageFilter {
     pub event_type: Option<String>,
     /// Only messages whose error, ordering key or timer name contains this text.
     pub text: Option<String>,
-    /// Only messages that have got their state at or after this time.
+    /// Only messages that have entered their current state, such as dead or retrying, at or after this time.
     #[serde(with = "serde_time")]
     pub since: Option<SystemTime>,
-    /// Only messages that have got their state at or before this time.
+    /// Only messages that have entered their current state, such as dead or retrying, at or before this time.
     #[serde(with = "serde_time")]
     pub until: Option<SystemTime>,
     /// For paging through dead letters and scheduled events: only those after this id.
@@ -153,7 +154,8 @@ impl MessageFilter {
         }
     }
 
-    /// Checks all conditions except `cause` and `after`. `texts` are the texts that the condition `text` searches.
+    /// Returns `true` if a message with these properties meets all conditions except `cause` and `after`. The condition
+    /// `text` is searched in `texts`. `since` and `until` are compared with `at`.
     pub(super) fn admits(
         &self,
         consumer: Option<&str>,

@@ -1,5 +1,5 @@
-//! Removes a subject from a consumer. Only an operator can end a subscription, because the messages that the consumer
-//! misses afterwards may be lost to it.
+//! Removes a subject from a consumer. Only an operator can end a subscription, because the consumer may never get the
+//! messages that are published to the subject afterwards.
 
 use outbox_core::{
     broker::{Broker, ConsumerSpec, DeadReason, History, StartAt},
@@ -63,8 +63,8 @@ impl Admin {
     pub(super) async fn remove_subject(&self, removal: &SubjectRemoval) -> Result<(), AdminError> {
         let store = self.store();
         let kept = self.without_subject(removal).await?;
-        // The broker changes before the queue. After a failure, the queue still has the subject, so the action can be
-        // repeated.
+        // The subject is removed from the broker first, and from the consumer's queue in the database last. If a step
+        // fails, the queue still lists the subject, so the operator can repeat the action.
         if let Some(direct) = self.direct().await?
             && !direct.unsubscribe(&kept, &removal.subject).await?
         {
@@ -79,8 +79,8 @@ impl Admin {
         Ok(consumers::keep_subjects(store, &kept.name, &kept.subjects).await?)
     }
 
-    /// Returns the consumer as it will be after the removal. Fails while a live process handles the subject, if a wider
-    /// subject covers it, or if it is the consumer's only subject.
+    /// Returns the consumer as it will be after the removal. Fails while a live process handles the subject, if another
+    /// subject of the consumer covers it with a wildcard, or if it is the consumer's only subject.
     async fn without_subject(&self, removal: &SubjectRemoval) -> Result<ConsumerSpec, AdminError> {
         let SubjectRemoval {
             consumer, subject, ..
@@ -109,8 +109,8 @@ impl Admin {
                     process.description.host
                 )));
             }
-            // A build can handle a narrower subject that the broker lists only as a part of the removed subject. The
-            // consumer must keep that narrower subject.
+            // The deployed code can handle a narrower subject, such as `shop.placed`, while the broker lists only the
+            // removed subject that covers it, such as `shop.>`. The consumer must keep the narrower subject.
             subjects.extend(described.subjects.iter().cloned());
             ack_wait = described.ack_wait;
         }
@@ -132,7 +132,7 @@ impl Admin {
             name: consumer.clone(),
             subjects: union(subjects.iter().map(String::as_str)),
             ack_wait,
-            // No subject is added, so none needs a backfill.
+            // A removal adds no subject, so the consumer needs no earlier messages from the stream.
             start: StartAt::Now,
             order: None,
             history: History::Unknown,
@@ -140,7 +140,8 @@ impl Admin {
         })
     }
 
-    /// Finds the dead letters that the subject's missing handler has caused.
+    /// Finds the dead letters that were created because the removed subject had no handler. Leaves out the dead letters
+    /// that a subject of `kept` still matches.
     async fn letters_of_subject(
         &self,
         removal: &SubjectRemoval,

@@ -32,7 +32,7 @@ pub struct DeadLetterSummary {
     pub(super) attempt_id: Option<Uuid>,
     /// The event's stable name, if it could be read.
     pub event_type: Option<String>,
-    /// The subject.
+    /// The subject to which the message was sent, such as `shop.placed`.
     pub subject: String,
     /// The ordering key.
     pub key: Option<String>,
@@ -132,7 +132,8 @@ impl LoadedMessage {
         }
     }
 
-    /// Returns the headers and the payload. `source` is the service's source, which the headers of an event name.
+    /// Returns the headers and the payload. `source` is the service's CloudEvents `source`, which is needed to build
+    /// the headers of a held event.
     pub(super) fn content(self, source: &str) -> MessageContent {
         let payload = self.payload().clone();
         let headers = match self {

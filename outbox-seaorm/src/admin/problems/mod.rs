@@ -1,5 +1,5 @@
-//! Finds the problems of an overview. This file reads the facts that the overview itself lacks. [`processes`] and
-//! [`stages`] have the rules, as pure functions.
+//! Finds the problems of an overview. This file runs the further queries that some problems need. [`processes`] and
+//! [`stages`] derive problems from data that is already read, and run no queries.
 
 mod processes;
 mod stages;
@@ -27,7 +27,7 @@ use crate::{
     queue::blocked,
 };
 
-/// The number of dead events that are searched for one that blocks its key.
+/// The most dead events of the outbox that are read to find the events that block their ordering keys.
 const SEARCHED: u32 = 32;
 /// The longest time to spend on finding out why a process sends no heartbeat.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -121,7 +121,7 @@ impl Admin {
         let mut problems = Vec::new();
         if count(HeldReason::Retrying) > 0 {
             let mut rows = held::held(self.store(), &filter(HeldReason::Retrying, 1)).await?;
-            // A replayed event is also retrying, but has no failed attempts yet. It is no problem.
+            // A replayed event is also retrying, but has no failed attempts yet. Such an event is not reported.
             if let Some(held) = rows.pop()
                 && held.attempts > 0
             {
@@ -150,8 +150,8 @@ impl Admin {
         Ok(problems)
     }
 
-    /// Reports running consumers that take none of their due replays. Such a consumer looks healthy otherwise, because
-    /// it handles its new messages.
+    /// Reports running consumers that fetch none of their replayed dead letters, although the replays are overdue. Such
+    /// a consumer looks healthy otherwise, because it handles its new messages.
     async fn stalled_replays(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
         let is_running = |name: &str| {
             let consumer = overview.consumer(name);
@@ -168,8 +168,9 @@ impl Admin {
         Ok(problems.collect())
     }
 
-    /// Reports schedules whose next period no process has set. No backlog shows this problem, because the relay of
-    /// another service can have published the last period.
+    /// Reports schedules for whose next period no process has set a timer, so that their events have stopped. No
+    /// backlog shows this problem: the relay of another service can have published the last event, and then nothing
+    /// waits.
     async fn late_schedules(&self) -> Result<Vec<Problem>, StoreError> {
         let mut schedules = self.store().schedules().await?;
         schedules.retain(|schedule| schedule.state == PeriodState::Set);

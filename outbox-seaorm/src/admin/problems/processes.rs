@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use crate::admin::{Overview, handle::current};
 
-/// While other processes run, a process without heartbeats is reported for this time.
+/// A process that has lost its heartbeat is reported for this time. It is reported for longer only if no other process
+/// has a later heartbeat.
 const RECENT: Duration = Duration::from_mins(10);
 /// This number of processes that lose their heartbeat one after the other counts as a crash loop.
 const CRASH_LOOP: usize = 3;
@@ -21,8 +22,8 @@ pub(super) fn sends_heartbeats(process: &Process) -> bool {
     !process.stopped && process.heartbeat_age < Periods::current().silent
 }
 
-/// Returns the problems that only the processes can observe. For all other problems, the overview has newer facts than
-/// the processes' heartbeats.
+/// Returns the problems that the live processes have reported in their heartbeats. Leaves out the kinds that the
+/// overview finds in the tables and in the broker, because the overview's facts are newer than a heartbeat.
 pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
     use ProblemKind as K;
     let live: Vec<_> = overview
@@ -41,7 +42,7 @@ pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
             let is_relay = matches!(component, Some(Component::Relay(_)));
             let is_paused = consumer.is_some_and(|consumer| consumer.paused.is_some());
             match problem.kind() {
-                // A pause, or the end of the retries, has made these reports obsolete.
+                // These reports are out of date: the consumer is now paused, or no longer has retrying messages.
                 K::HandlersFailing | K::Retrying if is_paused => {}
                 K::Retrying if consumer.is_some_and(|consumer| consumer.retrying == 0) => {}
                 // The overview finds these problems in the tables and in the broker.
@@ -70,7 +71,8 @@ pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
     problems
 }
 
-/// Reports the service's targets that are not among the `known` targets of this tool's store.
+/// Reports each target that the service's processes use, and that is not among `known`. `known` are the targets that
+/// this `Admin` was configured with. It cannot read the outboxes of other targets.
 pub(super) fn unknown_targets(processes: &[Process], known: &[String]) -> Vec<Problem> {
     let targets = current(processes)
         .flat_map(|process| &process.description.targets)
@@ -85,14 +87,14 @@ pub(super) fn unknown_targets(processes: &[Process], known: &[String]) -> Vec<Pr
         .collect()
 }
 
-/// The problem of processes that have neither stopped nor sent a heartbeat.
+/// The problem of silent processes: they send no more heartbeats, and have not stopped gracefully.
 pub(super) struct Silence {
     /// The id of the silent process that has started last.
     pub(super) latest_process: Uuid,
     pub(super) problem: Problem,
 }
 
-/// Reports the processes that have neither stopped nor sent a heartbeat.
+/// Reports the processes that send no more heartbeats, and have not stopped gracefully.
 ///
 /// Other processes usually take over their work, so the problem is only a notice. A person must act if no process
 /// sends heartbeats any more, or if each new process loses its heartbeat.

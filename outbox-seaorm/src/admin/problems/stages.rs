@@ -21,8 +21,8 @@ use crate::admin::{AuditEntry, ConsumerOverview, TargetOverview, sql::retrying::
 
 /// After this time, a pause with waiting messages needs a person, because the pause may have been forgotten.
 const LONG_PAUSE: Duration = Duration::from_hours(1);
-/// If a running consumer has fewer unread messages than this in the database, its queue has room for everything that
-/// RabbitMQ or Kafka has. No backlog is then left in the broker.
+/// The size below which a running consumer's queue in the database counts as nearly empty. Such a queue has room for
+/// more messages from RabbitMQ or Kafka, so no backlog is assumed to be left in that broker.
 const NEARLY_EMPTY: u64 = 1000;
 
 /// The part of a consumer's backlog that this tool can count.
@@ -47,8 +47,9 @@ pub(super) fn of_outbox(target: &TargetOverview, processes: &[Process]) -> Optio
             .iter()
             .any(|described| described.relay && described.name == target.name)
     });
-    // An event can look old although its long transaction has just committed, so one read cannot prove a stall. The
-    // processes have watched the outbox for longer, and their reports are preferred.
+    // The age of the oldest event cannot prove a stall: an event of a long transaction is already old when it commits.
+    // The processes watch the outbox continuously, so their reports decide. Only if no process sends heartbeats does
+    // the leader's rate decide.
     let is_still = if processes.iter().any(sends_heartbeats) {
         reported_problem(processes, ProblemKind::Stalled, &component).is_some()
     } else {
@@ -63,7 +64,8 @@ pub(super) fn of_outbox(target: &TargetOverview, processes: &[Process]) -> Optio
         _ => Flow::Moving,
     };
     let mut peaks = peaks(processes, None);
-    // Counting stops at the limit, so the real backlog of such a minute can have any size.
+    // A backlog is counted only up to `COUNT_LIMIT`, so a peak at that limit can be of any size. `u64::MAX` tells
+    // `Stage::problem` that the backlog was too large to count.
     for peak in peaks
         .iter_mut()
         .filter(|peak| **peak >= Backlog::COUNT_LIMIT)
@@ -105,7 +107,8 @@ pub(super) fn of_consumer(
     let Some(flow) = consumer_flow(consumer, &progress, processes) else {
         return problems;
     };
-    // RabbitMQ and Kafka do not report the age of a message. Another process can know since when messages wait.
+    // RabbitMQ and Kafka do not report the age of a message. The age is then estimated from the consumer's state, or
+    // taken from a process that has reported that nobody runs the consumer.
     let is_watched = processes.iter().any(sends_heartbeats);
     let oldest = progress.oldest.or_else(|| match flow {
         Flow::Unattended(time) if !is_watched => Some(time),
@@ -115,7 +118,8 @@ pub(super) fn of_consumer(
             .elapsed()
             .ok(),
     });
-    // A count of zero proves nothing if neither this tool nor a process can see the broker.
+    // Messages can wait in RabbitMQ or Kafka without being counted, if this `Admin` has no connection to that broker
+    // and no process reports its backlog. A count of zero then means "unknown".
     let is_count_known = visibility == BacklogVisibility::Complete || is_watched || count > 0;
     let stage = Stage::new(
         component,
@@ -148,8 +152,8 @@ fn unhandled_subjects(
         .collect()
 }
 
-/// Returns how the consumer's backlog moves. Returns `None` if the messages wait for a retry or behind a blocked key,
-/// because these waits are reported as separate problems.
+/// Returns whether the consumer makes progress, stands still, or has no process. Returns `None` if the messages wait
+/// for a retry or behind a blocked key, because these waits are reported as separate problems.
 fn consumer_flow(
     consumer: &ConsumerOverview,
     progress: &ConsumerProgress,
@@ -185,7 +189,8 @@ fn paused(component: Component, pause: &AuditEntry, waiting: u64) -> Problem {
         .notice_if(is_recent || waiting == 0)
 }
 
-/// Returns [`Flow::Unattended`] with the age of the latest heartbeat, or `None` if one of `processes` sends heartbeats.
+/// Checks whether none of `processes` sends heartbeats, and then returns [`Flow::Unattended`] with the age of the
+/// latest heartbeat. Returns `None` if a process sends heartbeats.
 fn unattended<'a>(processes: impl Iterator<Item = &'a Process> + Clone) -> Option<Flow> {
     if processes.clone().any(sends_heartbeats) {
         return None;
@@ -224,8 +229,8 @@ fn peaks<'a>(processes: impl IntoIterator<Item = &'a Process>, consumer: Option<
     peaks
 }
 
-/// Adds the backlog in RabbitMQ or Kafka, for a tool that has only the database. The runtimes report it in their
-/// heartbeats.
+/// Raises the consumer's `pending` count so that it includes the messages that wait in RabbitMQ or Kafka. An `Admin`
+/// without a connection to that broker takes the count from the heartbeats of the processes.
 pub(super) fn add_reported_backlog(
     consumer: &mut ConsumerOverview,
     broker: &BrokerInfo,

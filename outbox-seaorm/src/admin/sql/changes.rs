@@ -1,4 +1,5 @@
-//! Changes held events on behalf of operators.
+//! Changes held events on behalf of operators. A held event is a row of `outbox_held`, and its column `reason` is its
+//! state, such as retrying, scheduled or dead.
 
 use std::time::Duration;
 
@@ -19,9 +20,9 @@ const CHANGE: &str = "change a held event";
 /// An operator's change of a held row.
 #[derive(Clone, Copy)]
 pub(crate) enum HeldChange {
-    /// Makes a dead row due after this time, with no attempts spent.
+    /// Makes the relay retry a dead event after this delay. The count of attempts starts from zero.
     Replay(Duration),
-    /// Lets later rows of its key pass a dead row that blocks them.
+    /// Stops a dead event from blocking its ordering key, so that later events of that key are published.
     ReleaseKey,
     /// Discards a dead row.
     Discard,
@@ -29,14 +30,14 @@ pub(crate) enum HeldChange {
     Cancel,
     /// Makes a discarded row dead.
     Restore,
-    /// Makes a row with this reason due after this time.
+    /// Makes a retrying or scheduled event due after this delay. The row must be held for the given reason.
     Reschedule(HeldReason, Duration),
     /// Makes a retrying row dead. `blocks_key` says whether the target's policy lets dead events block their keys.
     DeadLetter { blocks_key: bool },
 }
 
 impl HeldChange {
-    /// Returns the reason that a row must have for this change.
+    /// Returns the state (the column `reason`) that a row must have for this change to apply.
     const fn expected_reason(self) -> HeldReason {
         match self {
             Self::Replay(_) | Self::ReleaseKey | Self::Discard => HeldReason::Dead,
@@ -57,7 +58,7 @@ pub(crate) fn statement(store: &SeaOrm, id: i64, change: HeldChange, entry: i64)
         values.push(duration_micros(delay).into());
         format!("due_at = {}, changed_at = {now}", store.later())
     };
-    // `due_at` of a discarded row is the time of the discard.
+    // A discarded row is never due, so its column `due_at` stores the time of the discard instead.
     let discard = format!("reason = 'discarded', blocks_key = 0, due_at = {now}");
     let changes = match change {
         HeldChange::Replay(delay) => format!("reason = 'retrying', attempts = 0, {}", due(delay)),
@@ -68,7 +69,8 @@ pub(crate) fn statement(store: &SeaOrm, id: i64, change: HeldChange, entry: i64)
         ),
         HeldChange::Restore => "reason = 'dead'".to_owned(),
         HeldChange::Reschedule(_, delay) => due(delay),
-        // The product can only clear `blocks_key`. A row that later events have passed must not block them again.
+        // The multiplication can change `blocks_key` from 1 to 0, but never back. If later events of the key were
+        // already allowed to pass this row, the row must not block the key again.
         HeldChange::DeadLetter { blocks_key } => format!(
             "reason = 'dead', changed_at = {now}, blocks_key = blocks_key * {}",
             u8::from(blocks_key)
@@ -95,7 +97,8 @@ pub(crate) async fn change(
     Ok(store.execute(CHANGE, update).await?.rows_affected() == 1)
 }
 
-/// Discards a scheduled event, and deletes its name.
+/// Discards a scheduled event. If the event has a name, also deletes the name's row in `outbox_timer`. Returns `false`
+/// if the event is no longer scheduled.
 pub(crate) async fn cancel(
     store: &SeaOrm,
     timer: &HeldRow,
@@ -113,7 +116,8 @@ pub(crate) async fn cancel(
     Ok(is_cancelled)
 }
 
-/// Deletes a dead or discarded event, and the payloads that it had before edits.
+/// Deletes a dead or discarded event, and the payloads that it had before edits. Returns `false` if the event no longer
+/// exists, or is in another state.
 pub(crate) async fn erase(store: &SeaOrm, held: &HeldRow) -> Result<bool, StoreError> {
     let table = &store.tables().held;
     let edits = format!(

@@ -15,7 +15,8 @@ use crate::{
 
 const READ: &str = "read the discarded messages";
 
-/// A discarded message or the payload from before an edit, with the action that has set the row aside.
+/// A discarded message or the payload from before an edit, with the operator, the reason and the time of that discard
+/// or edit.
 pub(crate) struct RetainedRow {
     pub(crate) stored: LoadedMessage,
     pub(crate) operator: String,
@@ -26,11 +27,12 @@ pub(crate) struct RetainedRow {
 /// The parts of a query that differ between the table of held events and the table of dead letters.
 struct RetainingTable {
     columns: String,
-    /// The table and the start of the condition. The text ends with the column that has the row's state.
+    /// The table and the start of the `WHERE` clause. The text ends with the name of the column that has the row's
+    /// state, so the caller can append `= 'discarded'`.
     from: String,
     /// The column that has the row's id.
     id: &'static str,
-    /// The column that has the time at which the row was set aside.
+    /// The column that has the time at which the row was discarded, or replaced by an edit.
     at: &'static str,
 }
 
@@ -58,8 +60,9 @@ impl RetainingTable {
     }
 }
 
-/// Reads up to `limit` rows in `state`, from the id `last` downwards. The variant of `last` chooses the table: held
-/// events or the consumers' dead letters. With an `entry`, reads only the rows of that action.
+/// Reads up to `limit` rows, from the id `last` downwards. `state` is `discarded`, or `superseded` for the payloads
+/// from before edits. The variant of `last` chooses the table: held events or the consumers' dead letters. With an
+/// `entry` of the audit log, reads only the rows of that action.
 pub(crate) async fn page(
     store: &SeaOrm,
     state: &str,

@@ -6,12 +6,13 @@ use crate::{SeaOrm, db::clock::time_micros, state::handled_counts::BUCKET};
 
 const HANDLED: &str = "look for handled messages";
 
-/// Returns the throughput of the service's consumers in the last hour. The store remembers earlier counts, so each call
-/// reads only the recent rows.
+/// Returns the throughput of the service's consumers in the last hour. `store` keeps the counts of earlier calls in
+/// memory, so each call reads only the recent rows.
 pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreError> {
     let now = time_micros(store.current_time().await?);
     let since = store.inner.handled.lock().incomplete_since(now);
-    // MySQL's division gives a decimal number, so the intervals are found by the remainder.
+    // The rows are counted per interval of `BUCKET` microseconds. Each time is rounded down by subtracting the
+    // remainder. Dividing and multiplying would not round on MySQL, whose division gives a decimal number.
     let sql = format!(
         "SELECT consumer, micros - micros % {BUCKET} AS bucket, COUNT(*) AS count FROM (\
            SELECT consumer, discarded, {} AS micros FROM {} WHERE processed_at BETWEEN {time} AND {time} \

@@ -18,7 +18,8 @@ use crate::{
 
 const FIND_LOCKS: &str = "look for locks";
 
-/// Finds the current obstacles. Reads only the server's own views, so that no lock on a table can delay the query.
+/// Finds out whether the database is read-only, and whether a session waits for a lock or a standby. Reads only the
+/// server's own views, so that no lock on a table can delay the query.
 pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError> {
     let Some(sql) = store.dialect().obstacles_query(store.tables()) else {
         return Ok(DatabaseObstacles::default());
@@ -39,8 +40,8 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
     Ok(found.await?.unwrap_or_default())
 }
 
-/// Asks the database why `process` cannot write its heartbeat. If the server's views show no reason, tries to write the
-/// process's row.
+/// Asks the database why `process` cannot write its heartbeat. If the server's views show no reason, tries an `UPDATE`
+/// of the process's row that changes nothing. Returns the reason, or `None` if none is found.
 pub(crate) async fn explain_silence(
     store: &SeaOrm,
     process: Uuid,
@@ -56,7 +57,8 @@ pub(crate) async fn explain_silence(
         .execute("write", store.sql(&sql, vec![process.into()]))
         .await;
     let failure = written.as_ref().err().and_then(cause);
-    // An operator's own user may only be allowed to read. Such a refusal says nothing about the service's user.
+    // These codes mean that the write is not permitted. The operator's database user can be read-only, so such a
+    // refusal says nothing about the service's database user, and is not reported.
     let is_denied = |error: &&DatabaseError| matches!(error.code(), Some("42501" | "1142" | "8"));
     Ok(failure
         .filter(|error| !is_denied(error))
@@ -68,7 +70,7 @@ pub(crate) async fn explain_silence(
 pub(crate) struct DatabaseObstacles {
     /// `true` if the database refuses writes.
     pub(crate) read_only: bool,
-    /// The longest wait, if it has lasted for some seconds.
+    /// The session that has waited longest for a lock or a standby, if it has waited for some seconds.
     pub(crate) wait: Option<SessionWait>,
 }
 
@@ -102,7 +104,8 @@ impl DatabaseObstacles {
 
 impl SessionWait {
     fn problem(self, others: &[Problem]) -> Option<Problem> {
-        // A wait of the application concerns outbox only if it can explain the problem of a consumer.
+        // The application's own statements can wait for locks that have nothing to do with outbox. Such a wait is
+        // reported only if a consumer has a problem, because the waiting statement may be a handler's.
         let concerns_consumer = others
             .iter()
             .any(|other| matches!(other.component(), Some(Component::Consumer(_))));
@@ -114,7 +117,8 @@ impl SessionWait {
         } else {
             "a statement"
         };
-        // A short wait needs a person only if it blocks reads, or if another problem shows its effect.
+        // The problem is only a notice, unless the wait is long, blocks reads, or coincides with another problem that
+        // is an error.
         let is_long = self.waited >= Periods::current().late && !self.in_application;
         let has_effect = self.blocks_reads
             || others

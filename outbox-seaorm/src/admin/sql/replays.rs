@@ -1,4 +1,4 @@
-//! Records and reads the progress of replays with a rate. The progress follows from a replay's entry in the audit log,
+//! Records and reads the progress of rate-limited replays. The progress follows from a replay's entry in the audit log,
 //! and from the rows that still wait for their turn.
 
 use std::time::{Duration, SystemTime};
@@ -26,7 +26,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Replay {
-    /// The replay's number, which is the number of its entry in the audit log.
+    /// The replay's id, which is also the id of its entry in the audit log.
     pub id: i64,
     /// The operator who started the replay.
     pub operator: String,
@@ -65,7 +65,8 @@ impl Replay {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReplayState {
-    /// The canary runs, or dead letters wait for their turn.
+    /// The first few dead letters are being replayed as a test, or dead letters wait for their turn under the rate
+    /// limit.
     Running,
     /// All dead letters have had their turn.
     Done,
@@ -77,8 +78,8 @@ const READ: &str = "read the replays";
 const WRITE: &str = "record a replay";
 /// The number of replays that [`list`] returns.
 const LISTED: usize = 20;
-/// A replay that is still being started after this idle time counts as interrupted: the operator's process has ended
-/// before it has scheduled all letters.
+/// A replay counts as interrupted if its audit entry is still `Started` after this time without progress. The
+/// operator's process has then probably ended before it gave due times to all letters.
 const ABANDONED: Duration = Duration::from_secs(60);
 
 /// Marks an audit entry as a replay, with the number of planned letters and the rate.
@@ -104,8 +105,8 @@ pub(crate) async fn start(
         .map(drop)
 }
 
-/// Returns the statement that adds to the number of scheduled letters. The statement changes no row if the replay was
-/// stopped.
+/// Returns the statement that adds `scheduled` to the replay's count of letters that have got a due time. The statement
+/// changes no row if the replay was stopped.
 pub(crate) fn count_scheduled(store: &SeaOrm, entry: i64, scheduled: usize) -> Statement {
     let sql = format!(
         "UPDATE {} SET scheduled = scheduled + ? WHERE id = ? AND state = 'started'",
@@ -171,7 +172,8 @@ fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
             _ => 0,
         },
         state: match entry.state {
-            // The audit entry is done once all letters have due times. The replay runs until the last one is taken.
+            // The audit entry is already `Done` when all letters have due times. The replay still counts as running
+            // while a letter waits for its turn.
             _ if waiting > 0 => ReplayState::Running,
             AuditState::Done => ReplayState::Done,
             AuditState::Failed => ReplayState::Stopped(entry.result),
@@ -217,7 +219,8 @@ pub(crate) async fn withdraw(store: &SeaOrm, entry: i64) -> Result<(), StoreErro
     withdraw_rows(store, entry, events).await
 }
 
-/// Withdraws a page of rows per transaction. Each transaction also records its rows as skipped in the audit log.
+/// Turns the rows of one table that wait for their turn back into dead letters. Each transaction changes one page of
+/// rows, and also records its rows as skipped in the audit log.
 async fn withdraw_rows(
     store: &SeaOrm,
     entry: i64,
@@ -268,14 +271,15 @@ async fn withdraw_rows(
     }
 }
 
-/// A message that a replay has scheduled.
+/// A dead letter to which a replay has given a due time.
 pub(crate) struct ReplayRow {
     pub(crate) message: AuditedMessage,
     /// The error in the attempt log, if an attempt of the message has failed.
     pub(crate) last_error: Option<String>,
 }
 
-/// Lists up to `limit` scheduled messages of the replay `entry`, after the position `after`.
+/// Lists up to `limit` dead letters to which the replay `entry` has given a due time. The list begins after the
+/// position `after` in the replay's plan.
 pub(crate) async fn messages(
     store: &SeaOrm,
     entry: i64,

@@ -55,7 +55,8 @@ pub(crate) async fn list(
 
 /// The state of the message for which [`request`] was called.
 pub(crate) enum RequestOutcome {
-    /// The message waits for its retry. The caller ends the delay with this receipt.
+    /// The message waits for its retry. `receipt` identifies the delayed delivery, so that the caller can ask for the
+    /// redelivery now.
     Delayed { receipt: String },
     /// The message has no delay to end: an attempt is running, or the request has already had its effect.
     NotDelayed,
@@ -90,7 +91,7 @@ pub(crate) async fn request(
     if updated.rows_affected() == 0 {
         return Ok(RequestOutcome::NotFound);
     }
-    // The row can already be deleted, because the request has had its effect.
+    // The row can be gone by now, if a consumer has carried out the request since the `UPDATE`.
     let receipt = store
         .fetch_one(REQUEST, select, |row| row.get("receipt"))
         .await?;
@@ -105,7 +106,8 @@ pub(crate) async fn request(
 pub(crate) struct RetryingMessage {
     /// The message's consumer.
     pub(crate) consumer: String,
-    /// The id under which the attempt log knows the message. This id depends on the message's source and on its own id.
+    /// The id under which the attempt log knows the message. This id is a hash of the message's CloudEvents `source`
+    /// and of `message_id`.
     pub(crate) attempt_id: Uuid,
     /// The message's own id.
     pub(crate) message_id: Uuid,

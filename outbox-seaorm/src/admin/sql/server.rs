@@ -18,8 +18,8 @@ use crate::{
 
 const SERVER: &str = "read the database's settings";
 
-/// The largest difference between the clocks that causes no warning. With a larger difference, the steps of a message's
-/// history can appear in the wrong order.
+/// The largest difference between this host's clock and the database's clock that causes no warning. With a larger
+/// difference, the steps of a message's history can appear in the wrong order.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
@@ -63,8 +63,8 @@ async fn clock_warning(store: &SeaOrm) -> Result<Option<String>, StoreError> {
     let Some(database_time) = found else {
         return Ok(None);
     };
-    // The database has read its clock between `asked` and `answered`, so only a time outside that interval is a
-    // difference.
+    // The database has read its clock between `asked` and `answered`, so its time may lie anywhere in that interval.
+    // Only the distance to the interval counts as a difference between the clocks.
     let difference = (asked - database_time).max(database_time - answered);
     let difference = Duration::from_micros(difference.try_into().unwrap_or_default());
     Ok((difference > MAX_CLOCK_DIFFERENCE).then(|| {
@@ -87,7 +87,8 @@ pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, S
     for right in ["INSERT", "UPDATE", "DELETE"] {
         let mut refused = Vec::new();
         for (table, column) in tables.all() {
-            // Only migrations write to these two tables, and migrations can have another user.
+            // These two tables are not checked. Only migrations write to them, and migrations can run as another
+            // database user.
             if table == &tables.migration || table == &tables.installation {
                 continue;
             }

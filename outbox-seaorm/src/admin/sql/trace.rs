@@ -27,8 +27,8 @@ struct UnionQuery {
     tables: usize,
 }
 
-/// Returns the query for the events that meet `condition`, in the held table and in each outbox. `held` is a clause that
-/// chooses the held rows to search.
+/// Returns the query for the events that meet `condition`, in the held table and in each outbox. `held` is a `WHERE` or
+/// `ORDER BY` clause that chooses which rows of `outbox_held` are searched.
 ///
 /// No table has an index on message ids, so the query limits the rows that it searches. One statement reads all tables,
 /// because separate statements could miss a row that moves between two tables.
@@ -152,8 +152,9 @@ async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>
     Ok(handled.await?.into_iter().flatten().collect())
 }
 
-/// Finds the events with this ordering key that are held or wait in an outbox. Only the held table has an index on
-/// keys, so only its rows are narrowed before the limit applies.
+/// Finds the events with this ordering key that are held or wait in an outbox. The query searches a limited number of
+/// rows per table. `outbox_held` has an index on keys, so its rows are filtered by the key before that limit applies.
+/// Of an outbox, only the oldest rows are searched.
 pub(crate) async fn with_key(store: &SeaOrm, key: &str) -> Result<Vec<WaitingMessage>, StoreError> {
     let targets = store.tables().outboxes();
     let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
@@ -173,7 +174,7 @@ pub(crate) async fn with_key(store: &SeaOrm, key: &str) -> Result<Vec<WaitingMes
         .await
 }
 
-/// The rows of a message in a store.
+/// Everything that the tables record about one message, as [`trace`] finds it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MessageTrace {
     /// The message's row in an outbox.
@@ -182,7 +183,7 @@ pub(crate) struct MessageTrace {
     pub(crate) held: Vec<HeldRow>,
     /// The consumers for which the message waits in a queue or as a replay.
     pub(crate) queued: Vec<ConsumerWait>,
-    /// The result of each consumer.
+    /// The consumers that have handled the message.
     pub(crate) consumers: Vec<ConsumerTrace>,
     /// The actions of operators that have changed or read the message.
     pub(crate) changes: Vec<AuditEntry>,
@@ -195,16 +196,16 @@ pub(crate) struct ConsumerWait {
     pub(crate) since: SystemTime,
 }
 
-/// The result of one consumer for a message.
+/// The inbox's record that one consumer has handled a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ConsumerTrace {
-    /// The consumer.
+    /// The consumer's name.
     pub(crate) consumer: String,
     /// The time at which the consumer handled the message.
     pub(crate) handled_at: Option<SystemTime>,
 }
 
-/// A message in the outbox, or a held one.
+/// An event that is not published yet: a row of an outbox, or of `outbox_held`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WaitingMessage {
     /// The message's id.
