@@ -52,7 +52,7 @@ pub enum AuditState {
     Failed,
 }
 
-/// The place of a message in the audit log.
+/// The key of a row of `outbox_audit_message`, which records an action's result for one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct AuditKey {
     /// The number of the entry.
@@ -64,7 +64,7 @@ pub(crate) struct AuditKey {
 /// A message that an action concerns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AuditedMessage {
-    /// The message's place in the audit log.
+    /// The action's entry, and the message's position in the action's plan.
     pub(crate) key: AuditKey,
     /// The id that the operator has seen, such as `consumer:42`.
     pub(crate) reference: String,

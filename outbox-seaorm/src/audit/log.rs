@@ -40,8 +40,8 @@ const fn state_name(state: ChangeState) -> &'static str {
 }
 
 impl SeaOrm {
-    /// Returns the `FROM` clause for the messages of this service's entries. The messages are `m`, and their entries
-    /// are `j`.
+    /// Returns the tables for a `FROM` clause that reads the audited messages of this service. `outbox_audit_message`
+    /// has the alias `m`, and is joined with `outbox_audit_log`, which has the alias `j`.
     pub(crate) fn own_audited_messages(&self) -> String {
         let tables = self.tables();
         format!(
@@ -61,7 +61,8 @@ impl SeaOrm {
         reason: &str,
     ) -> Result<i64, StoreError> {
         let table = &self.tables().audit_log;
-        // This id finds the new row again, and keeps a repeated `INSERT` from adding a second entry.
+        // The database assigns the entry's number. The `SELECT` below finds that number by this unique id. The id also
+        // keeps a repeated `INSERT` from adding a second entry.
         let request = Uuid::now_v7();
         let sql = format!(
             "INSERT INTO {table} (request, service, at, operator, action, subject, reason, state, result) \
@@ -128,15 +129,15 @@ impl SeaOrm {
         self.fetch(READ, self.sql(&sql, values), entry).await
     }
 
-    /// Adds messages to their entries.
+    /// Inserts one row per message into `outbox_audit_message`. Each message's key names the action's entry.
     pub(crate) async fn add_messages(
         &self,
         mut messages: &[AuditedMessage],
     ) -> Result<(), StoreError> {
         let row = format!("(?, ?, ?, ?, ?, ?, ?, {})", self.now());
         while let Some(size) = messages.len().checked_ilog2().map(|log| 1 << log.min(7)) {
-            // Each statement inserts a power of two of rows, up to 128. Drivers keep a prepared statement for each
-            // text, so the number of different texts must stay small.
+            // Each statement inserts a power of two of rows, up to 128. Each count of rows needs another SQL text, and
+            // drivers keep a prepared statement per text. Powers of two need only eight texts.
             let (chunk, rest) = messages.split_at(size);
             let sql = format!(
                 "INSERT INTO {} (entry, ordinal, reference, message_id, attempt_id, consumer, state, at) VALUES {}",
@@ -165,7 +166,8 @@ impl SeaOrm {
         Ok(())
     }
 
-    /// Returns the id of the latest message that had this [reference](AuditedMessage::reference).
+    /// Returns the id of the latest message that had this [reference](AuditedMessage::reference). This finds a
+    /// message's UUID after its dead letter, such as `consumer:42`, has been deleted.
     pub(crate) async fn audited_message(
         &self,
         reference: &str,
@@ -212,7 +214,7 @@ impl SeaOrm {
     pub(crate) async fn pause(&self, component: &Component, entry: i64) -> Result<(), StoreError> {
         let table = &self.tables().pause;
         let key = self.pause_key(component);
-        // All services share a relay, so its pause belongs to no service.
+        // A relay publishes the events of all services in the database, so the row of its pause names no service.
         let service = match component {
             Component::Consumer(_) => self.service.literal(),
             _ => "NULL".to_owned(),
@@ -292,7 +294,8 @@ impl SeaOrm {
     }
 }
 
-/// Returns the columns that [`entry`] reads from the audit log `j`, with `time` as the entry's time.
+/// Returns the `SELECT` list that [`entry`] reads. The query must give `outbox_audit_log` the alias `j`. `time` is the
+/// column to use as the entry's time.
 pub(crate) fn entry_columns(store: &SeaOrm, time: &str) -> String {
     format!(
         "j.id AS id, {} AS written, j.operator, j.action, j.subject, j.reason, j.state AS entry_state, j.result",
