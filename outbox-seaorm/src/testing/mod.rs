@@ -27,7 +27,8 @@ pub use crate::{
 
 const FIND_UNFINISHED: &str = "look for unfinished work";
 
-/// The work that is not done yet.
+/// The events and messages that are not yet published or handled. Tests use these counts to wait until all work is
+/// done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unfinished {
     /// The number of events in the outboxes.
@@ -37,13 +38,14 @@ pub struct Unfinished {
     pub held: i64,
     /// The number of messages that wait for their consumers. Messages that wait for a dead letter do not count.
     pub messages: i64,
-    /// `true` if a message was in flight during the statement.
+    /// `true` if a message was in flight (fetched and not yet finished) while the counts were read.
     pub running: bool,
-    /// `true` if some work can continue without an advance of the clock.
+    /// `true` if some work can continue now, without the test advancing the clock.
     pub has_work: bool,
     /// The time until the next delayed event or retry is due.
     pub next_due: Option<Duration>,
-    /// The time until the next period of a schedule. The time is zero until the timer of the following period is set.
+    /// The time until the next period of a schedule. Once a period is due, the time stays zero until a process has set
+    /// the timer of the following period.
     pub next_period: Option<Duration>,
 }
 
@@ -91,8 +93,9 @@ impl SeaOrm {
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn unfinished(&self) -> Result<Unfinished, StoreError> {
         let idle = self.inner.in_flight.idle();
-        // The consumers' backlogs in memory are read before the statement. The statement then sees what their finished
-        // handlers have published.
+        // Consumers that run on every instance keep their backlogs in memory. These backlogs are read before the
+        // tables. In the opposite order, a handler could publish an event and finish between the two reads, and neither
+        // read would count its work.
         let broadcasts = self.inner.subscriptions.broadcasts();
         let read_seq = broadcasts
             .iter()
@@ -118,7 +121,8 @@ impl SeaOrm {
             let next_period = row.get("next_period")?;
             let events = row.get("events")?;
             let unread: i64 = row.get("unread")?;
-            // The two calls of `idle` return the same number only if no message was in flight between them.
+            // `idle` returns `None` while a message is in flight, and otherwise a counter that grows with each message.
+            // An unchanged counter proves that no message was in flight since the start of this function.
             let running = idle.is_none() || idle != self.inner.in_flight.idle();
             Ok(Unfinished {
                 events,
@@ -151,7 +155,8 @@ impl SeaOrm {
             .outboxes()
             .map(|(_, table)| format!("(SELECT COUNT(*) FROM {table})"))
             .collect();
-        // A schedule always has a next period, so a period counts as work only once it is due.
+        // A schedule always has a timer for its next period. That timer counts as work only once it is due, because the
+        // work would otherwise never be finished.
         let is_relevant = format!(
             "(timer_name IS NULL OR SUBSTR(timer_name, 1, {}) <> '{SCHEDULE_PREFIX}' OR due_at <= {})",
             SCHEDULE_PREFIX.len(),
@@ -195,7 +200,7 @@ impl SeaOrm {
         )
     }
 
-    /// Migrates the tables as a later release with these upgrades would.
+    /// Migrates the tables with `upgrades` in place of the built-in list. Tests use this to simulate a later release.
     ///
     /// # Errors
     ///
