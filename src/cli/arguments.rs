@@ -34,7 +34,7 @@ pub(crate) enum Command {
     Processes(Limit),
     /// List messages that are neither handled nor dead
     Messages {
-        /// Why they are not handled yet
+        /// The state of the messages to list
         state: StateArgument,
         #[command(flatten)]
         filter: FilterFlags,
@@ -240,7 +240,7 @@ pub(crate) struct Pace {
     /// The most dead letters to replay per second. Default 200
     #[arg(long, conflicts_with = "ids", value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
     per_second: Option<u32>,
-    /// Wait only for the canary
+    /// Return after the first three dead letters have been tested. The replay continues in the background
     #[arg(long, conflicts_with = "ids")]
     pub(crate) detach: bool,
 }
@@ -261,7 +261,7 @@ pub(crate) struct PauseTarget {
     /// The consumer's name
     #[arg(required_unless_present = "relay", conflicts_with = "relay")]
     consumer: Option<String>,
-    /// The relay of a target instead
+    /// Choose the relay of this target instead of a consumer
     #[arg(long, value_name = "TARGET", num_args = 0..=1, default_missing_value = "default")]
     relay: Option<String>,
     #[command(flatten)]

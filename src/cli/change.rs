@@ -62,8 +62,8 @@ pub(crate) async fn run(
         });
         return check_missing(session, &plan).map(|()| None);
     }
-    // Here the plan is only a part of the question, so it goes to the standard error, and the result stays alone on the
-    // standard output.
+    // Unlike in a dry run, the plan is not the command's result: it only explains the question that follows. So the
+    // plan goes to the standard error, and the standard output has only the result.
     show(&plan, LISTED, &Output::stderr());
     if plan.needs_confirmation() && !options.yes && !confirm(&format!("{question}?"))? {
         let message = format!("nothing was changed. {question}? Confirm with `--yes`");

@@ -20,7 +20,8 @@ pub(crate) async fn run(session: &CommandSession<'_>) -> CommandOutcome {
         out.json(&problems::to_json(problem, session.program));
         problems::show(session, problem);
     }
-    // If a server is locked or unreachable, each further check would only wait for its time-out.
+    // The checks of permissions and settings are skipped if a lock blocks the database, or if a server cannot be read.
+    // Each check would only wait for its time-out.
     let is_blocked = found
         .iter()
         .any(|problem| problem.kind() == ProblemKind::DatabaseWait && !problem.is_notice());

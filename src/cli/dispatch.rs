@@ -26,7 +26,7 @@ pub(crate) async fn dispatch(
     mut session: CommandSession<'_>,
     command: &Command,
 ) -> Result<CommandOutcome, CommandError> {
-    // `status` and `watch` name the service in their own output.
+    // `introduce` prints the names of the service and its servers. `status` and `watch` print these names themselves.
     if !matches!(command, Command::Status | Command::Watch) {
         session.introduce().await;
     }
@@ -121,7 +121,7 @@ impl<'a> RequestedChange<'a> {
     }
 }
 
-/// Translates a command into its action. Returns `None` for a command that is no action.
+/// Translates a command into its action. Returns `None` for a command that applies no [`Action`], such as a listing.
 fn requested_change(command: &Command) -> Result<Option<RequestedChange<'_>>, CommandError> {
     use RequestedChange as R;
     Ok(Some(match command {
@@ -131,8 +131,8 @@ fn requested_change(command: &Command) -> Result<Option<RequestedChange<'_>>, Co
             R::of_messages(change, |selection| Action::Reschedule(selection, *delay))
         }
         Command::Cancel(change) => R::of_messages(change, Action::Cancel),
-        // Dead letters that the operator names are replayed at once. A filter can match many, so it gets a canary and a
-        // rate.
+        // Dead letters that the operator names are replayed at once. A filter can match many, so a few of its dead
+        // letters are replayed first as a test, and the others follow at a limited rate.
         Command::Dead(Dead::Replay { change, pace }) => {
             R::of_messages(change, |selection| match selection {
                 Selection::Ids(_) => Action::Replay(selection),

@@ -13,7 +13,8 @@ use crate::causes::with_causes;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct CommandError {
-    /// The kind of the error, for scripts. `database`, `schema`, `broker` and `unknown` are also codes of problems.
+    /// The kind of the error, for scripts. The codes `database`, `schema`, `broker` and `unknown` are the same as those
+    /// of the problems that `outbox check` reports.
     pub(crate) code: &'static str,
     #[serde(rename = "error")]
     pub(crate) message: String,

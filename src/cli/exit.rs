@@ -20,9 +20,10 @@ pub(crate) enum CommandOutcome {
 /// The kind of a command, as far as its exit code depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommandKind {
-    /// The command is `check`. A server that cannot be reached is a problem that the command has found.
+    /// The command is `check`. An unreachable server counts as a problem that was found (exit code 3), and not as a
+    /// failure of the command.
     Check,
-    /// The command fails if a server cannot be reached.
+    /// Any other command. An unreachable server is a failure (exit code 1).
     Other,
 }
 

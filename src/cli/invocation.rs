@@ -3,8 +3,8 @@
 use outbox_core::store::Component;
 use outbox_seaorm::admin::{Action, Step, View};
 
-/// Returns the command line that takes a step of a problem's advice. `program` is the text that runs the
-/// [`Commands`](super::Commands), such as `shop outbox`.
+/// Returns the command line with which an operator carries out `step`, the step that a problem's advice recommends.
+/// `program` is the text that runs the [`Commands`](super::Commands), such as `shop outbox`.
 ///
 /// ```
 /// use outbox::{admin::{Step, View}, cli::command_line};
@@ -56,6 +56,6 @@ fn component_argument(component: &Component) -> String {
 
 /// Quotes `word`, so that a shell reads it as one argument.
 pub(crate) fn quote(word: &str) -> String {
-    // Only a NUL cannot be quoted, and no argument can contain one.
+    // `try_quote` fails only for a NUL character, which no argument of a command can contain.
     shlex::try_quote(word).unwrap_or_default().into_owned()
 }

@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command stops following a replay that has not moved for this time.
 const STALL: Duration = Duration::from_secs(10);
 
-/// Shows the progress of a replay until it ends. With `--detach`, reports only a failed canary.
+/// Shows the progress of a replay until it ends. With `--detach`, returns at once, unless the replay has already
+/// stopped, for example because one of its first test letters has failed.
 pub(crate) async fn follow(
     session: &CommandSession<'_>,
     id: i64,

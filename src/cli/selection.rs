@@ -29,7 +29,7 @@ pub(crate) struct FilterFlags {
     /// Only messages whose error, ordering key or timer name contains this text
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     contains: Option<String>,
-    /// Only messages that have got their state within this time, such as 10m or 2h
+    /// Only messages that have entered their current state within this time, such as 10m or 2h
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     since: Option<Duration>,
 }
@@ -54,7 +54,7 @@ impl FilterFlags {
     }
 }
 
-// A change needs ids, a filter or `--all`, so that a forgotten word does not select everything.
+// A change needs ids, a filter or `--all`. Otherwise an operator who forgets the id would change all messages.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").arg("ids").args(CONDITIONS).arg("all").multiple(true).required(true))]
 pub(crate) struct Messages {

@@ -25,8 +25,8 @@ pub(crate) struct CommandSession<'a> {
 pub(crate) struct Connections {
     pub(crate) database: Option<String>,
     pub(crate) broker: Option<String>,
-    /// The error of the connection to the service's broker. The session's `Admin` then has the broker in the database
-    /// instead.
+    /// The error if connecting to the service's broker has failed. The session's `Admin` then falls back to the
+    /// default, the broker in the database, so that commands which need only the tables still work.
     pub(crate) broker_error: Option<CommandError>,
 }
 
@@ -42,8 +42,8 @@ impl CommandSession<'_> {
     pub(crate) async fn overview(&self) -> Overview {
         let mut overview = self.admin.overview().await;
         if let Some(error) = &self.connections.broker_error {
-            // The problems of the kind `Unknown` only say that the broker is missing, so the connection's error
-            // replaces them.
+            // Without its connection, the `Admin` reports problems of the kind `Unknown`, which only say that it lacks
+            // the service's broker. The connection's error says why, so it replaces these problems.
             overview
                 .problems
                 .retain(|problem| problem.kind() != ProblemKind::Unknown);

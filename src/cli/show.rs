@@ -60,7 +60,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Reads the message's history, and keeps only the copies that `id` names. Fails if no such copy is left.
+/// Reads the message's history. Each consumer has its own copy of a message, and `id` can name one consumer's copy, so
+/// the other copies are removed. Fails if no dead, discarded or pending copy is left.
 async fn find(
     session: &CommandSession<'_>,
     id: &MessageRef,

@@ -56,7 +56,8 @@ fn show(session: &CommandSession<'_>, overview: &Overview) {
     for problem in &overview.problems {
         problems::show(session, problem);
     }
-    // An overview without targets means that the database could not be read, so there are no tables to print.
+    // An overview without targets means that the database could not be read, so there are no counts of outboxes or
+    // consumers to print.
     if overview.targets.is_empty() {
         return;
     }

@@ -37,7 +37,8 @@ pub(super) fn json(json: &str) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {
         if is_dangerous(c) {
-            // All dangerous characters are in Unicode's basic plane, so none needs a pair of surrogates.
+            // All dangerous characters are below U+10000, so one escape with four digits suffices. JSON would need two
+            // escapes for a higher character.
             let _ = write!(safe, "\\u{:04x}", u32::from(c));
         } else {
             safe.push(c);

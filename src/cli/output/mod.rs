@@ -70,8 +70,8 @@ impl Output {
         self.error.get().is_some()
     }
 
-    /// Returns the error because of which results are missing. A closed pipe is no error, because its reader has seen
-    /// enough.
+    /// Returns the error of the first failed write. A closed pipe does not count, because a program such as `head`
+    /// closes the pipe when it has read enough.
     pub(crate) fn error(&self) -> Option<&io::Error> {
         let error = self.error.get();
         error.filter(|error| error.kind() != io::ErrorKind::BrokenPipe)

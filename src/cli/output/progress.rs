@@ -34,7 +34,8 @@ impl ProgressReporter {
         let rate = done.saturating_sub(self.reported_done) as f64 / elapsed.as_secs_f64();
         self.reported_at = Instant::now();
         self.reported_done = done;
-        // At a rate of zero, the division gives no finite time, and the conversion fails.
+        // At a rate of zero, the division gives no finite time, and the conversion fails. The note then says "waiting"
+        // instead of an estimate.
         let left = Duration::try_from_secs_f64(total.saturating_sub(done) as f64 / rate);
         note(dim(match left {
             Ok(left) if done < total => format!(

@@ -43,8 +43,8 @@ pub(super) async fn check_permissions(
     out: &Output,
 ) -> Result<CommandOutcome, CommandError> {
     let ContractSubjects { publishes, reads } = subjects(contract)?;
-    // The check needs only the service's name, from which the names of consumers and dead letters follow. The owner's
-    // other fields can stay empty.
+    // `owned_by` gives the broker the service's name, from which the names of its consumers and of its dead-letter
+    // stream follow. The check does not use the other fields of `Owner`, so they are placeholders.
     let nats = nats.owned_by(&Owner::new(service.to_owned(), Uuid::nil(), String::new()));
     let missing = nats.check_permissions(&publishes, &reads).await?;
     Ok(report(
@@ -87,7 +87,8 @@ fn subjects(path: &Path) -> Result<ContractSubjects, CommandError> {
                     .reads
                     .push((consumer.to_owned(), address::fill(subject, "*")));
             }
-            // A message cannot be sent to a wildcard, so one sample value stands for all values of a parameter.
+            // A subject can have parameters. A consumer reads all their values with `*`, but nothing can be published
+            // to a wildcard. So the check of publishing fills each parameter with a sample value.
             _ => subjects
                 .publishes
                 .push(address::fill(subject, "outbox-check")),

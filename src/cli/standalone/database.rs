@@ -65,7 +65,8 @@ impl Driver {
     /// the URL is checked here first.
     fn parse(text: &str) -> Option<Self> {
         let url = url::Url::parse(text).ok()?;
-        // After an unencoded `/`, `?` or `#`, the rest of the password and its `@` are read as another part of the URL.
+        // If the password has an unencoded `/`, `?` or `#`, the parser reads the rest of the password and the `@` as
+        // the path, the query or the fragment. Such a URL is refused, because errors could show a part of the password.
         let misplaced = url.path().contains('@')
             || url.query_pairs().any(|(name, _)| name.contains('@'))
             || url.fragment().is_some();

@@ -39,7 +39,9 @@ pub fn main() -> ExitCode {
     let (arguments, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
-            // An argument can be copied from a message, and clap quotes it without escapes. `note` escapes each line.
+            // clap's error quotes the wrong argument without escaping it. The operator may have copied that argument
+            // from a message, with control characters for the terminal. So the error is printed with `note`, which
+            // escapes them.
             let message = error.to_string();
             message.lines().for_each(note);
             let wants_json = env::args_os().any(|argument| argument == "--json");
@@ -132,7 +134,8 @@ async fn run_command(
         });
     }
     let is_takeover = matches!(command, Command::TakeOver(_));
-    // A service that needs a takeover was refused at its start, so the database may have no process of it.
+    // `take-over` is needed when NATS records another database as the owner of the service's consumers. The service
+    // then cannot start, so this database may have no record of it, and an unknown name is accepted.
     let unknown = if is_takeover {
         UnknownService::Accept
     } else {

@@ -128,7 +128,7 @@ pub(super) struct NatsOptions {
         value_parser = parse_duration
     )]
     nats_request_timeout: Option<Duration>,
-    /// The prefix of reply subjects. By default the service's
+    /// The prefix of reply subjects. By default the prefix that the service has recorded in the database
     #[arg(
         long,
         global = true,
@@ -137,7 +137,7 @@ pub(super) struct NatsOptions {
         value_name = "PREFIX"
     )]
     nats_inbox_prefix: Option<String>,
-    /// The JetStream domain. By default the service's
+    /// The JetStream domain. By default the domain that the service has recorded in the database
     #[arg(
         long,
         global = true,
@@ -146,7 +146,8 @@ pub(super) struct NatsOptions {
         value_name = "DOMAIN"
     )]
     nats_domain: Option<String>,
-    /// The namespace. By default the service's
+    /// The prefix that separates this system's subjects, streams and consumers from others in NATS, such as staging. By
+    /// default the namespace that the service has recorded in the database
     #[arg(
         long,
         global = true,
@@ -155,7 +156,8 @@ pub(super) struct NatsOptions {
         value_name = "NAMESPACE"
     )]
     nats_namespace: Option<String>,
-    /// The name of the dead-letter stream, without the service's name. By default the service's
+    /// The name of the dead-letter stream, without the service's name at its end. By default the name that the service
+    /// has recorded in the database
     #[arg(
         long,
         global = true,
@@ -164,7 +166,7 @@ pub(super) struct NatsOptions {
         value_name = "STREAM"
     )]
     nats_dead_letter_stream: Option<String>,
-    /// The prefix of the dead letters' subjects. By default the service's
+    /// The prefix of the dead letters' subjects. By default the prefix that the service has recorded in the database
     #[arg(
         long,
         global = true,
@@ -175,7 +177,8 @@ pub(super) struct NatsOptions {
     nats_dead_letter_prefix: Option<String>,
 }
 
-/// Returns `NATS_URL`, or else the servers of the recorded broker, if that broker is NATS.
+/// Returns `NATS_URL`, or else the servers of `recorded`, if that broker is NATS. `recorded` is the broker that the
+/// service's processes have recorded in the database.
 pub(super) fn url(recorded: Option<&BrokerInfo>) -> Option<String> {
     variable("NATS_URL").or_else(|| {
         let broker = recorded.filter(|broker| broker.kind.starts_with("NATS"))?;
@@ -272,8 +275,8 @@ impl NatsOptions {
         builder
     }
 
-    /// Sets the namespace, the domain and the prefixes from the flags, or else from the recorded broker. An empty flag
-    /// turns a recorded setting off.
+    /// Sets the namespace, the domain and the prefixes from the flags, or else from the settings that the service has
+    /// recorded in the database. A flag with an empty value ignores the recorded setting, so that the default applies.
     fn names(
         &self,
         mut builder: JetStreamBuilder,

@@ -10,7 +10,8 @@ use crate::{
     cli::{error::CommandError, output::format},
 };
 
-/// The name of a bus that reads or creates only what all services share.
+/// A placeholder for the service's name. A bus needs a name, even for work that concerns no single service, such as a
+/// migration or listing all processes.
 pub(super) const ANY_SERVICE: &str = "outbox-cli";
 
 /// The treatment of a service's name that the database does not know.
@@ -78,15 +79,15 @@ impl RecordedService {
         Ok(Self { bus, processes })
     }
 
-    /// Returns the latest broker outside the database that the service has used, even if the service has left that
-    /// broker.
+    /// Returns the latest broker other than the database, such as NATS, that the service has used. Unlike
+    /// [`broker`](Self::broker), this also finds a broker that the service no longer uses.
     pub(super) fn last_broker(&self) -> Option<&BrokerInfo> {
         self.broker()
             .or_else(|| self.processes.iter().rev().find_map(external_broker))
     }
 
-    /// Returns the broker outside the database that the live processes use. If none is live, the latest process
-    /// decides.
+    /// Returns the broker that the live processes use, or the broker of the latest process if none is live. Returns
+    /// `None` if that is the broker in the database.
     pub(super) fn broker(&self) -> Option<&BrokerInfo> {
         let mut live = self
             .processes
@@ -106,8 +107,8 @@ fn external_broker(process: &Process) -> Option<&BrokerInfo> {
     (!broker.is_database()).then_some(broker)
 }
 
-/// Returns `true` if the service has held, dead or discarded events. A service that only publishes has no process, so
-/// only its events show that it exists.
+/// Returns `true` if the service has held, dead or discarded events. A service that only publishes starts no runtime
+/// and records no process, so only its events show that it exists.
 async fn has_events(bus: &Bus) -> Result<bool, CommandError> {
     let admin = bus.admin();
     let mut first = MessageFilter::default();

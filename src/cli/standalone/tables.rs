@@ -24,10 +24,10 @@ const TARGET: &str = "outbox_event_";
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Database")]
 pub(super) struct TableOptions {
-    /// The schema of the tables. By default the command looks for them
+    /// The schema of the tables. By default the command searches the database for outbox's tables
     #[arg(long, global = true, env = "OUTBOX_SCHEMA")]
     schema: Option<String>,
-    /// The prefix of the table names. By default the command looks for them
+    /// The prefix of the table names. By default the command finds outbox's tables with any prefix
     #[arg(long, global = true, env = "OUTBOX_PREFIX")]
     prefix: Option<String>,
 }
@@ -62,7 +62,8 @@ impl TableOptions {
             CommandError::new("database", format!("cannot list the tables: {error}"))
         })?;
         let all = table_sets(&catalog.tables);
-        // On MySQL another schema is another database, which can belong to another environment.
+        // Without `--schema`, all schemas are searched, except on MySQL. There another schema is another database,
+        // which can belong to another environment.
         let any_schema = !catalog.schemas_are_databases;
         let fits = |tables: &&TableSet| {
             let schema = match &self.schema {
