@@ -82,7 +82,8 @@ fn action_field(form: &VerifiedForm) -> Result<Action, AdminError> {
     })
 }
 
-/// Completes a button's action with the ticked ids or the edited payload.
+/// Returns the action of the pressed button. Fills in the ids of the rows that the operator has ticked, or the payload
+/// that the operator has edited.
 fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
     let mut action = action_field(form)?;
     match &mut action {
@@ -116,7 +117,7 @@ fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
 
 /// The result of planning an action again, after the operator has confirmed the question.
 enum PlanCheck {
-    /// The plan changes what the operator has confirmed.
+    /// The new plan makes exactly the changes that the operator has confirmed, so it can be applied.
     Confirmed(Plan),
     /// The plan differs from the plan in the question, so the operator must be asked again.
     Changed(Plan),
@@ -132,7 +133,8 @@ async fn check_plan(admin: &Admin, form: &VerifiedForm) -> Result<PlanCheck, Adm
     if action == *plan.action() {
         return Ok(PlanCheck::Confirmed(plan));
     }
-    // The operator has changed the pace of a replay. The digest covers the pace, so only the messages are compared.
+    // The operator has entered another rate or canary size for a replay. These options are part of the plan's digest,
+    // so the digests of the two plans differ. The plans' messages are compared instead.
     let paced = admin.plan(action).await?;
     Ok(if paced.messages() == plan.messages() {
         PlanCheck::Confirmed(paced)
@@ -141,7 +143,8 @@ async fn check_plan(admin: &Admin, form: &VerifiedForm) -> Result<PlanCheck, Adm
     })
 }
 
-/// Sets the canary and the rate of a replay to the values that the operator has entered in the question.
+/// Sets a replay's rate and its canary (the number of dead letters to test first) to the values that the operator has
+/// entered in the confirmation form.
 fn with_chosen_pace(mut action: Action, form: &VerifiedForm) -> Action {
     if let Action::StartReplay(_, options) = &mut action {
         let number = |name| form.get(name)?.parse::<u32>().ok();

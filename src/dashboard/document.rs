@@ -46,7 +46,7 @@ pub(super) fn document(urls: &Urls, title: &str, refresh: Refresh, body: &Markup
     Html(escape_invisible(&page.into_string()))
 }
 
-/// Renders a page without data of the service, which a visitor may see without signing in.
+/// Renders a page that a visitor may see without signing in. The page has no navigation, and no data of the service.
 pub(super) fn simple_page(urls: &Urls, title: &str, content: &Markup) -> Html<String> {
     let body = html! {
         header.top { div { a.brand href=(urls.to("/")) { b { "outbox" } } } }

@@ -79,8 +79,8 @@ impl Filter {
         ]
     }
 
-    /// Renders the form that changes the filter. The form offers the event types that a consumer handles, and
-    /// `events`, which are the event types on the current page.
+    /// Renders the form that changes the filter. The form's list of event types has the types that any consumer
+    /// handles, and `events`, which are the types on the current page.
     pub(super) fn form<'a>(
         &'a self,
         overview: &'a Overview,

@@ -125,8 +125,8 @@ impl FromRequestParts<Arc<AppState>> for Frame {
     ) -> Result<Self, StatusCode> {
         let user = parts.extensions.get::<Authenticated>().cloned();
         let mut frame = Self::load(app, user.ok_or(StatusCode::UNAUTHORIZED)?).await;
-        // The address has only the id of the outcome. The text comes from the audit log, so that a forged link cannot
-        // make the page report a change that did not happen.
+        // After a change, the address has only the id of the change's audit entry, and no text to show. The text comes
+        // from the audit log, so that a forged link cannot make the page report a change that did not happen.
         if let Ok(Query(OutcomeQuery { done })) = Query::try_from_uri(&parts.uri)
             && frame.database_error().is_none()
         {
@@ -183,7 +183,7 @@ impl Frame {
                 @if let Some(entry) = &self.outcome {
                     div #outcome.notice role="status" { p { (audit::outcome(entry)) } }
                 }
-                // The overview lists all problems, so it needs no notice.
+                // The overview page already lists all problems, so it needs no warning that its data can be incomplete.
                 @if page.section != Section::Overview { (self.incomplete_notice()) }
                 main #main { (page.main) }
                 (self.footer())

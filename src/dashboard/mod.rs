@@ -53,8 +53,8 @@ const MAX_FORM_BYTES: usize = 64 << 10;
 /// The largest form of a change, in bytes. Such a form can contain a payload, or thousands of ids.
 const MAX_CHANGE_BYTES: usize = 16 << 20;
 
-/// Creates the pages. Mount them with [`Router::nest_service`]. With [`Router::nest`], axum does not answer at the
-/// prefix with a trailing slash.
+/// Creates the pages. Mount them with [`Router::nest_service`]. With [`Router::nest`], axum would not answer an address
+/// with a trailing slash, such as `/outbox/`.
 pub fn dashboard(admin: Admin, access: Access) -> Router {
     router(admin, Authenticator::new(access))
 }

@@ -13,19 +13,22 @@ pub(super) struct Urls {
 }
 
 impl Urls {
-    /// `original` is the URI that the server has received, and `nested` the part that the dashboard's router sees.
+    /// Finds the path at which the dashboard is mounted. `original` is the URI that the server has received, and
+    /// `nested` is the rest of that URI below the mount path. The path of a `public_url` takes precedence.
     pub(super) fn new(public_url: Option<&Url>, original: &Uri, nested: &Uri) -> Self {
         let mounted = original.path().strip_suffix(nested.path());
         let home = public_url.map_or(mounted.unwrap_or(original.path()), Url::path);
         let requested = nested.path_and_query().map_or("/", |path| path.as_str());
-        // After a change, the last parameter `done` makes the page show the outcome. Forms return to `current`, so
-        // `done` is removed. Otherwise the old outcome would appear again after the next change.
+        // The redirect after a change appends the query parameter `done`, which makes the page show the change's
+        // result. Forms return to `current` after their own change, so `done` is removed from `current`. Otherwise the
+        // old result would appear again.
         let outcome = requested
             .rfind("&done=")
             .or_else(|| requested.rfind("?done="));
         let current = &requested[..outcome.unwrap_or(requested.len())];
         Self {
-            // A browser reads a path that begins with `//` or `/\` as the address of another host.
+            // The path gets exactly one leading slash, because a browser reads a path that begins with `//` or `/\` as
+            // the address of another host.
             home: format!("/{}", home.trim_start_matches(['/', '\\'])),
             current: current.to_owned(),
         }

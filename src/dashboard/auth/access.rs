@@ -7,8 +7,9 @@ use url::Url;
 
 /// The length of the shortest token. `openssl rand -hex 16` prints a token of this length.
 const MIN_TOKEN_LENGTH: usize = 32;
-/// The fewest distinct patterns in a token. [`is_weak`] defines a pattern. A random token of the shortest length has
-/// about 29 patterns.
+/// The fewest distinct patterns that a token must have to count as random. A pattern is the pair of differences between
+/// three neighbouring bytes, so `abc` and `xyz` are one pattern. A random token of the shortest length has about 29
+/// patterns.
 const MIN_PATTERNS: usize = 18;
 
 /// The permissions of an operator. Each role includes the roles before it.
@@ -119,8 +120,9 @@ impl Access {
     /// Sets the address at which browsers see the overview, such as `https://ops.example.com/outbox`. Set it behind a
     /// proxy.
     ///
-    /// Links, redirects and the cookie then use its path, and forms are accepted only from its origin. The last address
-    /// in `X-Forwarded-For` counts as the client's. An `http` URL allows signing in without encryption.
+    /// Links, redirects and the cookie then use the path of `url`, and forms are accepted only from the origin of
+    /// `url`. The last address in `X-Forwarded-For` counts as the client's address. An `http` URL allows signing in
+    /// without encryption.
     ///
     /// # Errors
     ///

@@ -104,7 +104,8 @@ impl Authenticator {
         }
         let session = session_of(headers)?;
         if self.sessions.status(&session).is_none() {
-            // An attacker can test a guessed token by signing a cookie with it, so this check is throttled too.
+            // An attacker can test a guessed token by signing a cookie with it, so this check is rate-limited like a
+            // sign-in.
             let mut accounts = self.access.accounts.iter();
             let verify = || accounts.find(|account| session.is_signed_by(account));
             let account = self
@@ -168,8 +169,9 @@ pub(super) fn session_of(headers: &HeaderMap) -> Option<SignedSession> {
     SignedSession::parse(cookie.value())
 }
 
-/// Builds the session cookie. With `SameSite=Lax`, a link in an alert or a chat opens its page without a new sign-in.
-/// That is safe, because no `GET` request makes a change.
+/// Builds the session cookie. With `SameSite=Lax`, unlike `Strict`, the browser also sends the cookie when the operator
+/// follows a link from an alert or a chat, so no new sign-in is needed. That is safe, because no `GET` request makes a
+/// change.
 pub(super) fn session_cookie(urls: &Urls, value: String) -> cookie::CookieBuilder<'static> {
     Cookie::build((COOKIE_NAME, value))
         .path(urls.cookie_path().to_owned())

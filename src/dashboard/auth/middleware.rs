@@ -26,7 +26,8 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
          frame-ancestors 'none'; base-uri 'none'",
     ),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    // With `no-referrer`, browsers would send `Origin: null` with the dashboard's own forms.
+    // The stricter `no-referrer` is not used. Browsers would then send `Origin: null` with the dashboard's own forms,
+    // and the check of the origin would refuse these forms.
     (REFERRER_POLICY, "same-origin"),
     (CACHE_CONTROL, "no-store"),
 ];
@@ -79,7 +80,8 @@ async fn admit(
         return next.run(request).await;
     }
     let Some(user) = auth.authenticate(request.headers(), address, &urls).await else {
-        // After signing in, the browser returns with a `GET`, which the target of a `POST` does not answer.
+        // After the sign-in, the browser is redirected to `wanted` with a `GET`. The address of a `POST` does not
+        // answer a `GET`, so a refused `POST` leads to the overview instead.
         let wanted = if is_safe { urls.current() } else { "/" };
         return sign_in::required(auth, &urls, wanted, request.headers());
     };

@@ -21,7 +21,8 @@ pub(super) fn is_same_origin(headers: &HeaderMap, public_url: Option<&Url>) -> b
     match (public_url, origin) {
         (_, None) => false,
         (Some(url), Some(origin)) => origin == url.origin().ascii_serialization(),
-        // A proxy can change `Host`, so `Host` is compared only if the browser does not send `Sec-Fetch-Site`.
+        // Here `Sec-Fetch-Site` says `same-origin`, which suffices. `Origin` is compared with `Host` only if the
+        // browser does not send `Sec-Fetch-Site`, because a proxy can change `Host`.
         (None, Some(_)) if site.is_some() => true,
         (None, Some(origin)) => origin
             .split_once("://")
@@ -33,7 +34,8 @@ pub(super) fn is_same_origin(headers: &HeaderMap, public_url: Option<&Url>) -> b
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum BrowserConnection {
     Https,
-    /// Plain HTTP on the loopback interface, or allowed by the public URL.
+    /// Plain HTTP on the loopback interface, or plain HTTP that [`Access::public_url`](super::Access::public_url)
+    /// allows with an `http` address.
     TrustedHttp,
     /// Plain HTTP over a network, which would expose a token.
     Http,
@@ -66,9 +68,9 @@ pub(super) fn browser_connection(
     }
 }
 
-/// Returns the client's address, for the log and for the throttle's queue. A public URL means that the dashboard is
-/// behind a proxy, whose `X-Forwarded-For` is then trusted. A forged address gains no guesses, because the throttle's
-/// pause applies to all clients together.
+/// Returns the client's address, for the log and for the rate limit on sign-ins. A public URL means that the dashboard
+/// is behind a proxy, whose `X-Forwarded-For` is then trusted. An attacker who forges addresses cannot guess tokens
+/// faster, because the pause after a wrong guess applies to all clients together.
 pub(super) fn client<B>(request: &Request<B>, public_url: Option<&Url>) -> Option<IpAddr> {
     if public_url.is_some()
         && let Some(address) = last_forwarded_address(request.headers())

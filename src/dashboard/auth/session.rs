@@ -19,7 +19,8 @@ use super::access::{Operator, OperatorAccount};
 
 pub(super) const LIFETIME: Duration = Duration::from_hours(8);
 
-/// The value of a session cookie. The signature of a parsed value is not verified yet.
+/// The value of a session cookie. Parsing a cookie does not verify its signature: [`is_signed_by`](Self::is_signed_by)
+/// does.
 #[derive(Clone)]
 pub(super) struct SignedSession {
     id: Uuid,
@@ -67,7 +68,8 @@ impl fmt::Display for SignedSession {
     }
 }
 
-/// The sessions that this process has verified. Only an unknown session has to wait for the throttle.
+/// The sessions that this process has verified. Their requests skip the rate limit on guesses, which applies to the
+/// first check of a cookie's signature.
 #[derive(Default)]
 pub(super) struct VerifiedSessions(Mutex<HashMap<Uuid, KnownSession>>);
 

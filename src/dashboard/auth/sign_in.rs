@@ -95,7 +95,7 @@ pub(super) fn required(
         return page(auth, urls, wanted, None);
     }
     // The refused cookie is removed. Otherwise a page that is still open would send the cookie with each reload, and
-    // the throttle would count each request as a wrong guess.
+    // each request would count as a wrong guess, which delays the sign-ins of all operators.
     let ended = Some("Your session has ended.");
     without_cookie(urls, page(auth, urls, wanted, ended))
 }
@@ -127,7 +127,7 @@ fn page(auth: &Authenticator, urls: &Urls, next: &str, error: Option<&str>) -> R
     let content = html! {
         @if let Some(error) = error { p.need role="alert" { (error) } }
         // The script `live.js` shows this warning on plain HTTP, before the operator sends the token. The server cannot
-        // decide that, because a `GET` has no `Origin` header.
+        // tell here whether the browser uses HTTPS: it learns that from the `Origin` header, which a `GET` lacks.
         @if !allows_http { p #insecure.need hidden { (prose(NEEDS_HTTPS)) } }
         form.filter method="post" action=(urls.to("/sign-in")) {
             input type="hidden" name="next" value=(next);

@@ -38,7 +38,8 @@ impl Throttle {
     ) -> Option<T> {
         let _place = self.client_lock(client).lock_owned().await;
         let mut paused_until = self.paused_until.lock().await;
-        // The pause comes before the check, so a client cannot skip it by closing its connection.
+        // The pause for a wrong guess is taken here, before the next check. If it came after the wrong guess instead, a
+        // client could skip the pause by closing its connection.
         if let Some(end) = *paused_until {
             sleep_until(end).await;
         }

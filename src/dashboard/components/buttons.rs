@@ -14,12 +14,13 @@ pub(in crate::dashboard) fn to_json(action: &Action) -> String {
     serde_json::to_string(action).unwrap_or_default()
 }
 
-/// Renders a form with one button, which leads to the question about `action`.
+/// Renders a form with one button, which leads to the page that asks the operator to confirm `action`.
 pub(in crate::dashboard) fn button(user: &Authenticated, action: &Action, label: &str) -> Markup {
     html! { @if user.has(Role::Admin) { (plan_form(user, user.urls.current(), &submit(action, label))) } }
 }
 
-/// Renders a form whose [`submit`] buttons lead to a question. After the change, the operator returns to the page `back`.
+/// Renders a form whose [`submit`] buttons lead to the page that asks for confirmation. After the change, the operator
+/// returns to the page `back`.
 pub(in crate::dashboard) fn plan_form(
     user: &Authenticated,
     back: &str,

@@ -19,8 +19,8 @@ use crate::{
     health::ProblemKind,
 };
 
-/// Reads the causes of all dead letters. Returns `None` if the causes cannot be read, or if there are too many dead
-/// letters to read them with each reload of a page.
+/// Reads all dead letters, grouped by their cause. Returns `None` if the causes cannot be read, or if there are too
+/// many dead letters to read them with each reload of a page.
 pub(in crate::dashboard) async fn causes(
     admin: &Admin,
     overview: &Overview,
@@ -32,7 +32,8 @@ pub(in crate::dashboard) async fn causes(
     }
 }
 
-/// Counts the dead letters of the consumer `name`. Returns `None` if the causes are unknown.
+/// Counts the dead letters of the consumer `name`. Returns `None` if `causes` is `None`, which means that the dead
+/// letters were not read.
 pub(in crate::dashboard) fn dead_letters(
     causes: Option<&[DeadLetterCause]>,
     name: &str,
@@ -136,7 +137,8 @@ pub(in crate::dashboard) fn table(
             .iter()
             .flat_map(|consumer| &consumer.progress)
             .map(count);
-        // If the broker could not be read, the sum of the known consumers would be misleadingly low.
+        // If the broker could not be read, the sum of the known consumers would be misleadingly low, so the cell shows
+        // `?`.
         number_or_unknown(totals::all_backlogs(overview).map(|_| counts.sum()))
     };
     html! {

@@ -12,7 +12,8 @@ use crate::{
 const MINUTES: usize = 60;
 /// The index of the current minute in a [`Series`].
 const CURRENT_MINUTE: usize = MINUTES - 1;
-/// The fewest minutes that the curves show. Otherwise the curves leave out the empty minutes at their beginning.
+/// The fewest minutes that the curves show. The curves leave out the empty minutes at the beginning of the hour, but
+/// never become shorter than this.
 const MIN_MINUTES: usize = 10;
 
 /// One value per minute, the oldest first.

@@ -22,7 +22,7 @@ use crate::{
 /// One place on the path, such as the outbox or the relay.
 #[derive(Default)]
 struct Station {
-    /// The CSS classes that give the station's line its shape and its colour.
+    /// The CSS classes for the shape and the colour of the line that connects the station to the next one.
     class: String,
     mark: Mark,
     name: &'static str,
@@ -54,7 +54,8 @@ impl Station {
     }
 }
 
-/// The urgency of the messages on a branch below the main line. The urgency decides the branch's colour.
+/// The urgency of the messages on a branch of the drawing. A branch leaves the main path, and leads to held events or
+/// to dead letters. The urgency decides the branch's colour.
 #[derive(Clone, Copy)]
 enum Urgency {
     /// The branch has no messages, or only scheduled events.
@@ -247,8 +248,9 @@ fn dead_letters(urls: &Urls, name: &'static str, shape: &str, count: Option<u64>
 }
 
 fn broker(overview: &Overview) -> Station {
-    // The dashboard may have no connection to the broker, and then knows only what the processes report. The failing
-    // operation of a relay or a consumer can mean that the broker is down, so the station does not claim "Up".
+    // The dashboard may have no connection to the broker, and then knows only what the processes report. If a relay or
+    // a consumer reports a failing operation, the broker may be down. The broker's state is then shown as "?" and not
+    // as "Up".
     let may_hide_outage = |problem: &Problem| {
         problem.kind() == ProblemKind::Unknown
             || (problem.kind() == ProblemKind::OperationFailing && problem.component().is_some())
@@ -305,7 +307,8 @@ fn handled(activity: Option<&[Activity]>) -> Station {
     }
 }
 
-/// Returns the mark of the worst problem that concerns a station. The overview lists the worst problem first.
+/// Returns the status symbol of the worst problem for which `concerns_station` holds, or `None` without such a problem.
+/// The overview lists the worst problem first.
 fn problem_mark(overview: &Overview, concerns_station: fn(&Problem) -> bool) -> Option<Mark> {
     let worst = overview
         .problems
@@ -314,7 +317,8 @@ fn problem_mark(overview: &Overview, concerns_station: fn(&Problem) -> bool) -> 
     Some(problems::mark(worst))
 }
 
-/// Returns the mark of a station without a problem. The station is shown as healthy only if its `data` could be read.
+/// Returns the status symbol for a station (a place in the drawing) that has no problem. The station is shown as
+/// healthy only if its `data` could be read.
 fn healthy_if_known<T>(data: Option<T>) -> Mark {
     data.map_or(Mark::Neutral, |_| Mark::Healthy)
 }

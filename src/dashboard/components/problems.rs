@@ -26,7 +26,8 @@ pub(in crate::dashboard) const fn mark(problem: &Problem) -> Mark {
     }
 }
 
-/// Returns the problem's summary as a sentence, which begins with the consumer's name or with a capital letter.
+/// Returns the problem's summary as a sentence, which begins with a capital letter. If the summary begins with
+/// "consumer", that word is dropped, and the sentence begins with the consumer's name.
 fn sentence(problem: &Problem) -> String {
     let summary = problem.summary();
     summary

@@ -15,7 +15,8 @@ use crate::{
     },
 };
 
-/// The most consumers that get a lane. More lanes would leave too little room for the text.
+/// The most consumers that get a lane, which is a vertical line in the timeline. More lanes would leave too little room
+/// for the text.
 const MAX_LANES: usize = 6;
 
 struct TimelineRow<'a> {
@@ -25,7 +26,7 @@ struct TimelineRow<'a> {
     content: Markup,
 }
 
-/// The lane on which the mark of a row is drawn.
+/// The vertical line of the timeline on which a row's status symbol (its [`Mark`]) is drawn.
 #[derive(Clone, Copy, PartialEq)]
 enum Lane<'a> {
     /// The lane of the outbox and the stream. It shares the first column with the lane of one consumer.
@@ -96,7 +97,8 @@ pub(in crate::dashboard) fn section(urls: &Urls, history: &MessageHistory) -> Ma
     }
 }
 
-/// The assignment of rows and lanes to the columns of the drawing.
+/// The layout of the timeline's drawing. Each column has the vertical line (the lane) of one consumer, and each row has
+/// its status symbol (its mark) in one column.
 struct LaneLayout<'a> {
     rows: &'a [TimelineRow<'a>],
     /// The column of each row's mark. `None` for the row "Now", and for a consumer that has no lane.
@@ -112,7 +114,8 @@ struct LaneLayout<'a> {
 impl<'a> LaneLayout<'a> {
     fn new(rows: &'a [TimelineRow<'a>]) -> Self {
         let lanes = lanes_with_lines(rows);
-        // With several consumers, an operator's mark on one line would suggest that only this consumer was changed.
+        // With several consumers, the actions of operators get a separate column. On one consumer's line, an action
+        // would seem to have changed only that consumer's copy of the message.
         let has_operator_column =
             lanes.len() > 1 && rows.iter().any(|row| row.lane == Lane::Operator);
         let mark_column = |row: &TimelineRow<'_>| match row.lane {
@@ -136,8 +139,12 @@ impl<'a> LaneLayout<'a> {
         }
     }
 
-    /// Returns the CSS classes that draw the line of a column above and below one row. The classes `up` and `down`
-    /// draw a solid line. After a dead letter, `lay` and `lies` draw a dashed line in their place.
+    /// Returns the CSS classes for one cell of the timeline. The classes draw the column's vertical line in two parts:
+    /// above the row's symbol, and below it.
+    ///
+    /// The upper part has the class `up` if it is solid, and `lay` if it is dashed. The lower part has the class `down`
+    /// if it is solid, and `lies` if it is dashed. The line is dashed from the row in which the message became a dead
+    /// letter. The class `fork` begins a line that branches off the column to its left.
     fn line_classes(&self, column: usize, row: usize) -> String {
         if column >= self.line_count {
             return String::new();
@@ -168,7 +175,8 @@ impl<'a> LaneLayout<'a> {
     }
 }
 
-/// Returns the lanes that get a line, from left to right. The consumer whose last row comes latest is on the left.
+/// Returns the consumers that get a vertical line, from left to right, or only [`Lane::Trunk`] if no row has a
+/// consumer. The consumer whose last row comes latest is on the left.
 fn lanes_with_lines<'a>(rows: &[TimelineRow<'a>]) -> Vec<Lane<'a>> {
     let mut lanes = Vec::new();
     for row in rows.iter().rev() {

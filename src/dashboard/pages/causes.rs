@@ -166,7 +166,7 @@ fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
     }
 }
 
-/// Renders a sentence that says who gave up on which events, and why.
+/// Renders a sentence that names the consumer or the relay, the event type, and the reason for the dead letters.
 fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Markup {
     const UNKNOWN_REASON: &str = "could not handle";
     let verb = match &*cause.reason {

@@ -112,7 +112,8 @@ fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -
     if consumer.processes == 0 {
         actions.push(Action::RemoveConsumer(consumer.name.clone()));
     }
-    // An action that a problem advises already has a button beside that problem.
+    // If a problem's advice recommends an action, that action already has a button beside the problem, and gets no
+    // second one.
     actions.retain(|action| {
         problems
             .iter()

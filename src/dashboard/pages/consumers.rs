@@ -15,7 +15,7 @@ pub(in crate::dashboard) async fn get(app: App, frame: Frame) -> Response {
         let overview = &frame.overview;
         let activity = app.admin.activity().await?;
         let causes = consumers::causes(&app.admin, overview).await;
-        // An error is ignored here, because the frame already warns if the broker does not answer.
+        // An error is ignored here, because the top of every page already warns if the broker does not answer.
         let unconsumed = app
             .admin
             .subjects_without_consumer()

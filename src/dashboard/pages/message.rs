@@ -46,7 +46,7 @@ async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminE
     };
     if history.entries.is_empty() {
         // No message has this id, so the text is tried as an ordering key. That search reads many messages of the
-        // broker, so its page is a snapshot and is not reloaded.
+        // broker, so its page is not reloaded periodically.
         let messages = admin.with_key(wanted).await?;
         return Ok(key_search_page(frame, wanted, &messages).snapshot());
     }

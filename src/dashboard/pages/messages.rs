@@ -45,8 +45,9 @@ pub(in crate::dashboard) async fn get(
     Query(query): Query<MessagesQuery>,
 ) -> Response {
     let Some(state) = query.state else {
-        // The redirect puts the chosen state into the address. Otherwise a periodic reload could choose another state,
-        // and replace the list that the operator is reading.
+        // The address names no state, so the first state that has messages is chosen. A redirect puts that state into
+        // the address. Otherwise a periodic reload could choose another state, and replace the list that the operator
+        // is reading.
         let state = STATES
             .into_iter()
             .find(|state| has_messages(&frame.overview, *state));

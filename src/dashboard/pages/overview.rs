@@ -17,8 +17,8 @@ use crate::{
     health::{Problem, ProblemKind},
 };
 
-/// The data that the page shows in addition to the frame's overview. A part that cannot be read is left out, so that
-/// the page still shows the problems.
+/// The data that the start page reads in addition to the `Overview`, which the [`Frame`] reads for every page. A part
+/// that cannot be read is left out, so that the page still shows the problems.
 #[derive(Default)]
 struct OverviewDetails {
     activity: Option<Vec<Activity>>,

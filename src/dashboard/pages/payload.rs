@@ -80,7 +80,8 @@ fn original_page(payload: &[u8]) -> Page {
 
 /// Renders the form that edits the payload of a dead letter.
 fn editor(user: &Authenticated, id: &MessageRef, content: &MessageContent) -> Markup {
-    // A form would corrupt a binary payload, and a payload with invisible characters, which every page escapes.
+    // Only plain text can be edited here. A form would corrupt a binary payload. It would also change invisible
+    // characters, because every page replaces them with escapes.
     let editable = content
         .text()
         .filter(|text| escape_invisible(text) == *text);
@@ -93,7 +94,8 @@ fn editor(user: &Authenticated, id: &MessageRef, content: &MessageContent) -> Ma
         };
     };
     let fields = html! {
-        // Browsers drop one line break after `<textarea>`. The added line break keeps a payload's own leading one.
+        // Browsers drop one line break after `<textarea>`. A line break is added for the browser to drop, so that a
+        // payload that begins with a line break keeps it.
         label { "The new payload" textarea name="payload" rows="14" spellcheck="false" { "\n" (text) } }
         div.acts { (submit(&Action::Edit(id.clone(), Vec::new()), "Edit and replay")) }
     };

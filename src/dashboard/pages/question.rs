@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The reason why the operator sees a question.
+/// The reason why the operator is asked to confirm a plan.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::dashboard) enum Asking {
     /// The operator has pressed the button of an action.
@@ -67,7 +67,8 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
     Page::new(Section::Other, title, main)
 }
 
-/// Renders the form that applies the plan. The digest lets the server detect that the plan has changed meanwhile.
+/// Renders the form that applies the plan. The form carries the plan's digest, a hash with which the server detects
+/// that the plan has changed meanwhile.
 fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Markup {
     let urls = &form.user.urls;
     html! {
