@@ -8,11 +8,13 @@
 //! | half-open | are sent as canaries: 1, 2, 4, .. | open after a failure; closed after enough answers, or without rows |
 //! | unroutable | wait in the held table | closed, at the first answer |
 //!
-//! A subject is unroutable if the broker has no destination for it, which can last for days. Each walk over the held table
-//! requeues one row of such a subject as a canary.
+//! A *canary* is a row that is sent to test whether the stream takes events again. A subject is *unroutable* if the
+//! broker has no destination for it, which can last for days. Each *walk*, a scan of the held table, requeues one row
+//! of such a subject as a canary.
 //!
-//! A subject with fields has one circuit per value, because each tenant can have its own stream. The number of circuits is
-//! limited. A failed row that gets no circuit moves to the held table, until a walk requeues the row.
+//! A subject can contain values of the event's fields, such as a tenant. Each resulting subject has its own circuit,
+//! because each tenant can have its own stream. The number of circuits is limited. A failed row that gets no circuit
+//! moves to the held table, until a walk requeues the row.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -29,11 +31,13 @@ const OPEN_PAUSE: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
 /// The time for which a circuit stays open while it has no rows in memory.
 const OPEN_WITHOUT_ROWS: Duration = Duration::from_secs(5);
-/// A half-open circuit closes when its limit of canaries grows beyond this number.
+/// A half-open circuit sends rows as tests (canaries), and each answer allows one more of them in flight. The circuit
+/// closes when that allowance exceeds this value.
 const MAX_CANARIES: usize = 64;
 /// The most circuits that are open at the same time.
 const MAX_OPEN: usize = 256;
-/// The most open circuits for the subjects of one filter, so that circuits remain for other kinds of events.
+/// The most open circuits for the subjects of one filter, such as `shop.*.orders.placed`. Without this limit, one type
+/// of event could use up all `MAX_OPEN` circuits.
 const MAX_OPEN_PER_FILTER: usize = 32;
 /// The most subjects whose last answer is remembered.
 const MAX_ANSWERED_SUBJECTS: usize = 10_000;
@@ -41,7 +45,7 @@ const MAX_ANSWERED_SUBJECTS: usize = 10_000;
 /// The circuit of a subject, in any state but closed.
 #[derive(Debug)]
 struct Circuit {
-    /// The subject with `*` for its fields.
+    /// The subject with `*` for the values of the event's fields, such as `shop.*.orders.placed`.
     filter: String,
     /// The text of the failure, for operators.
     reason: String,
@@ -49,11 +53,12 @@ struct Circuit {
     half_open_at: Instant,
     /// The number of failures since the stream's last answer.
     failures: u32,
-    /// The send number of the subject's first row that has timed out.
+    /// The send number of the subject's first row that has timed out. The scheduler numbers all its sends in order.
     first_timeout: Option<u64>,
     /// The rows that wait for the circuit to close, in their order.
     waiting: VecDeque<i64>,
-    /// The waiting rows that have timed out. They are tried last, because one of them may be the cause.
+    /// The waiting rows whose publish has timed out. They are tried last, because the cause may be one of these rows
+    /// and not the stream.
     timed_out: VecDeque<i64>,
     /// The rows in flight that test the half-open circuit.
     canaries: Vec<i64>,
@@ -106,7 +111,8 @@ impl Circuit {
 pub(super) enum CircuitDecision {
     /// The row is sent now.
     Send,
-    /// The row waits for its turn as a probe, because another subject of its filter has timed out.
+    /// A subject of the same type of event has timed out, so the row's subject may not answer either. The row waits in
+    /// `SubjectProbes`, which limits how many such rows are in flight.
     Probe,
     /// The subject's circuit has queued the row.
     Queued,
@@ -118,7 +124,8 @@ pub(super) enum CircuitDecision {
 #[derive(Debug, Default)]
 pub(super) struct Circuits {
     open: BTreeMap<String, Circuit>,
-    /// The highest send number of each subject that the subject's stream has confirmed or refused.
+    /// For each subject, the send number of the latest send that the stream has confirmed or refused. The scheduler
+    /// numbers all its sends in order.
     last_answered: HashMap<String, u64>,
 }
 
@@ -174,8 +181,8 @@ impl Circuits {
             .is_some_and(|timeout| !self.has_answered_since(&row.subject, timeout))
     }
 
-    /// Forgets the earlier answers of a subject that has failed and got no circuit, so that they no longer exempt the subject
-    /// from probing.
+    /// Forgets that the stream has answered rows of this subject. The scheduler calls this method when the subject has
+    /// failed and no circuit is left for it. An old answer would make `needs_probe` treat the subject as working.
     pub(super) fn forget_answers(&mut self, subject: &str) {
         self.last_answered.remove(subject);
     }
@@ -213,7 +220,7 @@ impl Circuits {
             };
         };
         if circuit.is_unroutable {
-            // A requeued row needs no pause, because the walk has requeued that row to test the circuit.
+            // A requeued row need not wait for `half_open_at`, because it was requeued in order to test the circuit.
             let is_canary = circuit.is_empty()
                 && (origin == RowOrigin::Requeued || circuit.half_open_at <= now);
             if !is_canary {
@@ -227,7 +234,9 @@ impl Circuits {
         CircuitDecision::Queued
     }
 
-    /// Returns whether a held row of this subject may be requeued. An unroutable subject gets one row, and then pauses again.
+    /// Returns whether a held row of this subject may return to the outbox. A closed circuit allows every row. An
+    /// unroutable subject is allowed one row as a test, and then none for `OPEN_WITHOUT_ROWS`. Other circuits allow no
+    /// row.
     pub(super) fn permit_requeue(&mut self, subject: &str, now: Instant) -> bool {
         let Some(circuit) = self.open.get_mut(subject) else {
             return true;
@@ -240,7 +249,8 @@ impl Circuits {
         needs_canary
     }
 
-    /// Closes the circuits of unroutable subjects for which a whole walk has found no row.
+    /// Closes the circuits of unroutable subjects that have no rows left: none in memory, and none that was requeued
+    /// during the complete scan of the held table that began at `walk_began`.
     pub(super) fn close_unused(&mut self, walk_began: Instant) {
         self.open.retain(|_, circuit| {
             !circuit.is_unroutable || !circuit.is_empty() || circuit.half_open_at > walk_began
@@ -277,8 +287,8 @@ impl Circuits {
         self.last_answered.insert(subject.to_owned(), send_number);
     }
 
-    /// Records that a row is no longer in flight, although its stream has not answered. Closes the circuit if no row is left
-    /// to test it, and then returns its empty queue.
+    /// Records that a row is no longer in flight, although its stream has not answered. Closes the circuit if no row is
+    /// left to test it. Returns `Some` with an empty list if the circuit has closed.
     pub(super) fn on_unanswered(
         &mut self,
         subject: &str,
@@ -324,7 +334,8 @@ impl Circuits {
             .open
             .entry(subject.to_owned())
             .or_insert_with(|| Circuit::new(filter, now));
-        // Rows that were sent together fail together. Only the first of them and the canaries lengthen the pause.
+        // Rows that were sent together fail together, and should count as one failure. So only the first failed row and
+        // each failed test row (canary) lengthen the pause.
         if circuit.end_canary(row.seq) || circuit.failures == 0 {
             circuit.failures = circuit.failures.saturating_add(1);
             circuit.half_open_at = now + OPEN_PAUSE.delay(circuit.failures);

@@ -20,7 +20,8 @@ pub struct Dispatched {
     pub published: u64,
     /// The number of events that the broker has refused.
     pub failed: u64,
-    /// The number of refused events that have become dead letters.
+    /// The number of refused events that have become dead events. The relay does not retry a dead event, which stays in
+    /// `outbox_held` until an operator replays or discards it.
     pub dead: u64,
 }
 
@@ -102,7 +103,7 @@ impl<S: RelayStore> Relay<S> {
         let is_connected = timeout(self.options.lease / 2, until_connected(&*publisher))
             .await
             .is_ok();
-        // Connecting can use up most of the lease.
+        // Connecting to the broker can use up most of the lease's duration, so the lease is renewed before the work.
         let renewed_at = renew(store, &lease).await.unwrap_or(sent_at);
         let mut engine = Engine::new(
             engine_parts(self, publisher),

@@ -41,8 +41,8 @@ const BROKER_UNAVAILABLE: &str = "it has no connection, and lets another process
 
 pub(super) struct AcquiredLease {
     pub(super) lease: Lease,
-    /// The time just before the statement was sent. Counted from this time, the lease never ends later here than in the
-    /// database.
+    /// The time just before the statement that acquired the lease was sent. The relay counts the lease's duration from
+    /// this time, so the lease never ends later in this process than in the database.
     pub(super) sent_at: Instant,
 }
 
@@ -69,7 +69,8 @@ impl<S: RelayStore> Relay<S> {
             let acquired = tokio::select! {
                 acquired = report_if_slow(self, acquire(self)) => acquired,
                 () = stop_overdue(&stop) => {
-                    // The abandoned statement can still acquire the lease.
+                    // The relay no longer waits for the statement of `acquire`, but the database may still run it and
+                    // grant the lease.
                     released = false;
                     break;
                 }
@@ -139,7 +140,7 @@ impl<S: RelayStore> Relay<S> {
             }
             let stop_or_pause = stop.child_token();
             let running = self.run_until(stop_or_pause.clone());
-            // This future never completes, so that `running` is not dropped before it has released the lease.
+            // This future never completes. Otherwise `select!` would drop `running` before it has released the lease.
             let cancel_on_pause = async {
                 pauses.until_paused(&component).await;
                 stop_or_pause.cancel();
@@ -231,7 +232,8 @@ pub(super) async fn acquire<S: RelayStore>(
     Ok(Some(AcquiredLease { lease, sent_at }))
 }
 
-/// Awaits a statement, and shows an error in the relay's status if the statement is slow. A frozen server reports no error.
+/// Awaits a statement, and shows an error in the relay's status if the statement is slow. A frozen database server
+/// returns no error, so the status would otherwise show no problem.
 async fn report_if_slow<S: RelayStore, T>(
     relay: &Relay<S>,
     statement: impl Future<Output = T>,
@@ -281,7 +283,7 @@ async fn lead<S: RelayStore>(
             return LeadershipEnd::Yielded;
         }
     };
-    // Opening the publisher can use up half of the lease.
+    // Opening the publisher can use up half of the lease's duration, so the lease is renewed before the engine starts.
     let Some(renewed_at) = renew(store, &lease).await else {
         return LeadershipEnd::LeaseLost;
     };
@@ -308,7 +310,8 @@ fn report_publisher_error<S: RelayStore>(relay: &Relay<S>, lease: &Lease, error:
     });
 }
 
-/// Runs an engine, and replaces it with a new engine each time that its memory has to be rebuilt.
+/// Runs engines one after another while the relay is the leader. A new engine starts, and reads the tables again, when
+/// the rows in memory may differ from the tables or a stream has lost events.
 async fn run_engines<S: RelayStore>(
     relay: &Relay<S>,
     lease: &Lease,
@@ -337,7 +340,8 @@ async fn run_engines<S: RelayStore>(
                 return LeadershipEnd::Stopped { released };
             }
             EngineExit::LeaseLost => {
-                // The publisher is dropped first, because the messages that it has queued must not outlive the lease.
+                // The publisher is dropped first. It may still have unsent messages, and must not send them once
+                // another relay can be the leader.
                 drop(publisher);
                 step_down(relay, lease, None);
                 delete_last_rows(undeleted, lease, &exit).await;

@@ -1,8 +1,9 @@
 //! Checks that a stream still has the last message that it has confirmed, before the relay relies on the stream.
 //!
-//! A stream can lose its latest messages. New messages would hide the loss, and pruning would make it final. So publishing
-//! and pruning wait for this check. A new connection is not the only reason for a check: in a cluster, the stream's server
-//! can restart while the relay stays connected to another server.
+//! A stream can lose its latest messages. New messages would hide the loss, and pruning (the deletion of old rows from
+//! `outbox_confirmed`) would remove the only copies. So publishing and pruning wait for this check. A check after each
+//! reconnect would not be enough: in a cluster, the stream's server can restart while the relay stays connected to
+//! another server.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -16,8 +17,9 @@ use crate::{
     telemetry::Chain,
 };
 
-/// The time for which the result of a check stays valid. A broker's restart after a power failure takes longer than this time.
-/// Each confirmation counts as a passed check, so a busy stream gets no extra requests.
+/// The time for which the result of a check for lost messages stays valid. A broker cannot lose messages and be back
+/// within this time, because a restart after a power failure takes longer. Each confirmation counts as a passed check,
+/// so a busy stream gets no extra requests.
 const VALID_FOR: Duration = Duration::from_millis(100);
 /// The most subjects whose stream is remembered.
 const MAX_SUBJECTS: usize = 10_000;
@@ -39,7 +41,8 @@ struct WatchedStreams {
 struct WatchedStream {
     last_confirmed: Confirmed,
     last_check: Option<CheckResult>,
-    /// The lock that is held during a request to the broker, so that all waiting events share one answer.
+    /// A check takes this lock while it asks the broker. Concurrent checks of the stream wait for the lock and then
+    /// reuse the answer, instead of asking again.
     request: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -67,8 +70,9 @@ impl WatchedStreams {
         }
     }
 
-    /// Returns whether a confirmation can count without another check. A sequence that does not grow needs a check, because the
-    /// stream may have been deleted and created again.
+    /// Returns whether the relay can trust this confirmation without checking the stream for lost messages again. A
+    /// sequence that is not above the last confirmed one needs a check, because the stream may have been deleted and
+    /// created again.
     fn is_expected(&mut self, ack: &PublishAck) -> bool {
         let Some(stream) = self.streams.get_mut(&ack.stream) else {
             return true;
@@ -109,7 +113,8 @@ impl LossCheck {
         self.state().watch(message);
     }
 
-    /// Publishes a message if its stream passes the check. Otherwise the stream counts as unavailable.
+    /// Publishes a message after a check that its stream has lost no confirmed message. If the stream cannot be
+    /// checked, the publish fails with `FailureKind::Unavailable`.
     pub(super) async fn publish(
         self: Arc<Self>,
         message: WireMessage,
@@ -167,7 +172,8 @@ impl LossCheck {
         if !any_fails && self.check_all().await.is_ok() {
             return Ok(());
         }
-        // A stream that does not answer must not stop the subjects of other streams.
+        // Some stream has failed its check. That must not stop the subjects of other streams, so the broker is asked
+        // for this subject's stream, and only that stream is checked.
         match timeout(self.timeout, self.publisher.stream_of(subject)).await {
             Ok(Some(stream)) => self.check(&stream).await,
             _ => self.check_all().await,
@@ -205,7 +211,8 @@ impl LossCheck {
         };
         let lost = self.has_lost(&last).await;
         if lost == Ok(true) {
-            // The engine ends, and drops this future. Until then, the lock keeps all other events from the stream.
+            // Cancelling `lost` ends the engine, which drops this future. Until then, this future keeps the stream's
+            // lock, so no other event passes the check and is published to the stream.
             self.lost.cancel();
             return std::future::pending().await;
         }

@@ -4,15 +4,18 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | `lease`, `dispatch` | acquire the lease, run an engine, and release the lease |
+//! | `lease` | the entry for a runtime: acquires the lease, runs an engine until the stop, and releases the lease |
+//! | `dispatch` | the entry for tests and scheduled jobs: does the same for one batch of events |
 //! | `engine` | reads, publishes and deletes rows, and does all I/O for that |
 //! | `scheduler` | decides what becomes of each row in memory, and keeps the order of each key |
 //! | `circuits`, `probes` | keep a stream that fails from stopping the other streams |
 //! | `requeue` | decides which held rows return to the outbox, and when |
-//! | `poll`, `skip` | decide when to read, and which numbers a read can skip |
+//! | `poll`, `skip` | decide when to read the outbox, and which `seq` values a read can skip |
 //! | `loss_check`, `resend` | notice that a stream has lost confirmed events, and publish those events again |
 //!
-//! The *number* of a row is its `seq`, which the database assigns at the INSERT. A *held* row is a row of `outbox_held`.
+//! The *number* of a row is its `seq`, which the database assigns at the INSERT. A *held* row is a row of
+//! `outbox_held`, the *held table*. To *requeue* a held row means to move it back to the outbox. A *key* is an ordering
+//! key. The *window* is the set of rows that are sent to the broker and not yet answered.
 
 mod circuits;
 mod dispatch;
@@ -40,7 +43,8 @@ pub use status::{RelayState, RelayStatus};
 
 use crate::{broker::PublishingBroker, bus::Bus, store::RelayStore};
 
-/// The relay for any store. `outbox::relay::Relay` has the documentation of its methods.
+/// The relay, generic over the database layer `S`. Users see its wrapper `outbox::relay::Relay`, which has the full
+/// documentation of the methods.
 pub struct Relay<S: RelayStore> {
     bus: Bus<S>,
     broker: Box<dyn PublishingBroker>,

@@ -38,7 +38,7 @@ pub struct RelayOptions {
     pub(crate) keep_confirmed: Option<Duration>,
 }
 
-/// The most held rows that are requeued before one read.
+/// The limits for the rows that move from `outbox_held` back to the outbox before one read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequeueLimits {
     pub(super) rows: u32,
@@ -100,7 +100,8 @@ impl RelayOptions {
         self.batch_bytes.min(self.buffered_bytes)
     }
 
-    /// Returns the limits for requeued rows. They may fill half of a read, so that new events keep the other half.
+    /// Returns the limits for the rows that move from `outbox_held` back to the outbox before a read. These rows may
+    /// fill half of the read, so that the other half remains for new events.
     pub(super) fn requeue_limits(&self) -> RequeueLimits {
         RequeueLimits {
             rows: (self.batch / 2).max(1),
@@ -129,7 +130,8 @@ impl RelayOptions {
         self
     }
 
-    /// The number of failures after which an event becomes a dead letter. Default 10. Outages do not count.
+    /// The number of failed attempts to publish an event, after which the event becomes a dead event and is no longer
+    /// retried. Default 10. Outages do not count.
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
@@ -141,8 +143,8 @@ impl RelayOptions {
         self
     }
 
-    /// The policy for later events of an ordering key, after one of its events became a dead letter. Default: they are
-    /// published.
+    /// The policy for the later events of an ordering key, after one of its events has become a dead event. Default:
+    /// the later events are published.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = policy;
         self
@@ -154,11 +156,11 @@ impl RelayOptions {
     /// A broker can lose messages that it has confirmed. JetStream, for example, writes its files to disk only every two
     /// minutes, unless you change `sync_interval`. Choose a longer time than this interval, for example five minutes.
     ///
-    /// The relay publishes exactly the lost events again, in their order, with their ids, and before any new event of the
-    /// stream. While the relay cannot check a stream, the stream's new events wait and its kept events stay. The health
-    /// report names such a stream.
+    /// The relay publishes exactly the lost events again, in their order, with their ids, and before any new event of
+    /// the stream. While the relay cannot check a stream for lost events, the stream's new events wait, and its kept
+    /// events are not deleted. The health report names such a stream.
     ///
-    /// RabbitMQ and Kafka cannot be checked, so the runtime refuses this option for them.
+    /// The relay cannot check RabbitMQ and Kafka for lost events, so the runtime refuses this option for these brokers.
     pub const fn keep_confirmed(mut self, time: Duration) -> Self {
         self.keep_confirmed = Some(time);
         self

@@ -17,19 +17,21 @@ use crate::{
     wake::signal::{SignalCounts, WakeSignal},
 };
 
-/// The first gap after a write whose commit is silent. The gap doubles up to the idle interval.
+/// The first pause between two reads, after this process has written an event whose commit will not wake the relay. The
+/// pause doubles after each read, up to the idle interval.
 const SHORTEST_GAP: Duration = Duration::from_millis(2);
-/// The longest time by which a read is expected to find an event before the event's notification arrives.
+/// How long the notification of a commit may arrive after a read has already found the commit's events. Within this
+/// time, a notification shows that the writing process does notify, so the relay need not poll for its events.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(250);
 
 /// The time of the relay's next read, and the observations that decide it.
 #[derive(Debug)]
 pub(super) struct PollTimer {
     idle_interval: Duration,
-    /// The pause after the next read that catches up with the outbox.
+    /// The pause that will follow the next read that returns all waiting rows.
     gap: Duration,
     next_read_at: Instant,
-    /// The signal's counters as this timer has last seen them.
+    /// The counters of the [`WakeSignal`] as this timer has last seen them.
     counts: SignalCounts,
     /// The signal's counters when the last read began.
     counts_at_read: SignalCounts,
@@ -37,10 +39,11 @@ pub(super) struct PollTimer {
     silent_writer: Option<SilentWriter>,
 }
 
-/// The reason why the last read began. It says which rows the read can find without a silent writer.
+/// The reason why the last read began. If the read finds rows that this reason does not explain, another process
+/// commits events without a notification (a [`SilentWriter`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadCause {
-    /// The gap had passed.
+    /// The pause since the previous read had ended.
     Timer,
     /// This process has committed events.
     LocalCommit,
@@ -86,7 +89,8 @@ impl PollTimer {
             self.next_read_at = now;
         }
         if counts.notifications != self.counts.notifications {
-            // A writer that was just seen is not silent after all. The read was only faster than the writer's notification.
+            // A read has just found another process's rows without a notification, and now a notification arrives. So
+            // that process does notify, and the read was only faster than the notification.
             self.silent_writer
                 .take_if(|writer| now < writer.first_seen + NOTIFICATION_DELAY);
         }
@@ -110,18 +114,21 @@ impl PollTimer {
         };
     }
 
-    /// Records that the current read is the first read or follows a requeue, so its rows are no sign of a silent writer.
+    /// Records that the current read is the first read, or follows a move of held rows back to the outbox. Such a read
+    /// finds rows without any notification, so its rows are no sign of a [`SilentWriter`].
     pub(super) const fn expect_rows(&mut self) {
         self.cause = ReadCause::OtherRows;
     }
 
-    /// Chooses the gap after a read that has found rows. Rows that no signal explains reveal a silent writer.
+    /// Chooses the pause after a read that has found rows. If this process has not written the rows and no wake-up
+    /// explains them, a [`SilentWriter`] has committed them, and the relay polls more often for a while.
     pub(super) fn on_rows_found(&mut self, rows: &[OutboxRow], signal: &WakeSignal, now: Instant) {
         let mut unread = signal.unread.lock();
         let own_rows = unread.remove(rows.iter().map(|row| row.id), now);
         let is_explained = match self.cause {
             ReadCause::Timer => own_rows == rows.len(),
-            // The application also calls `notify_relay` for rows that it has inserted without the bus.
+            // A read without any row of this process's bus is explained too: the application may have inserted the rows
+            // with its own SQL, and then called `notify_relay`.
             ReadCause::LocalCommit => own_rows == rows.len() || own_rows == 0,
             ReadCause::OtherRows => true,
         };
@@ -160,7 +167,8 @@ impl PollTimer {
         }
     }
 
-    /// Limits the time until the next read to `interval`, while a silent writer is expected.
+    /// Limits the time until the next read to `interval`, if another process has recently committed events without a
+    /// notification. Only polling finds the next events of such a process.
     pub(super) fn follow_silent_writer(
         &mut self,
         interval: impl FnOnce() -> Duration,

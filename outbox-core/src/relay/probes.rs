@@ -1,8 +1,9 @@
 //! Limits the publishes to subjects that may never answer.
 //!
-//! A publish without an answer keeps its place in the window until its time-out. A circuit prevents more such publishes for one
-//! subject, but a subject with fields can have any number of values. So after one value has timed out, the other subjects of its
-//! filter are probed: until a subject has answered, its rows share half of the window with the other probes.
+//! A publish without an answer keeps its place in the window until its time-out. A circuit prevents more such publishes
+//! for one subject. But a filter such as `shop.*.orders.placed` can stand for any number of subjects, which together
+//! could fill the window. So after one subject has timed out, the rows of the filter's other subjects are sent as
+//! *probes*, until their subject has answered. All probes together may use only half of the window.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -11,14 +12,15 @@ use std::{
 
 use super::row_origin::RowOrigin;
 
-/// A row that waits to be sent as a probe.
+/// A row that waits to be sent as a probe: a publish that tests whether the row's subject answers.
 #[derive(Debug)]
 struct WaitingProbe {
     seq: i64,
     subject_hash: u64,
 }
 
-/// The rows that probe their subjects, waiting or in flight.
+/// The probes that wait or are in flight. A probe is a row whose subject may never answer, because a similar subject
+/// has timed out. Probes may fill only half of the window, so that other rows can still be sent.
 #[derive(Debug)]
 pub(super) struct SubjectProbes {
     max_in_flight: usize,

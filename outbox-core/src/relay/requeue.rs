@@ -24,11 +24,14 @@ use crate::{
     store::{HeldFrom, HeldReason, HeldSummary},
 };
 
-/// The pause after a walk lasts this many times as long as the walk, so that walks take a small share of the time.
+/// The pause after a walk (a scan of the held table) lasts this many times as long as the walk, so that walks take a
+/// small share of the time.
 const WALK_PAUSE_FACTOR: u32 = 20;
-/// The longest pause after a slow walk. A row whose subject got no circuit is retried only by the next walk.
+/// The longest pause after a slow walk over the held table. The pause needs a limit, because only a walk retries a row
+/// that was held when the limit on open circuits was reached.
 const MAX_WALK_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a walk that has found no held rows. The pause ends early if the relay holds a row meanwhile.
+/// The pause after a walk has found the held table empty. The pause ends early if the relay moves a row there
+/// meanwhile.
 const PAUSE_AFTER_EMPTY_WALK: Duration = Duration::from_secs(60);
 /// The most rows of one key that are requeued together.
 const MAX_ROWS_PER_KEY: usize = 64;
@@ -36,9 +39,11 @@ const MAX_ROWS_PER_KEY: usize = 64;
 /// A search in the held table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HeldSearch {
+    /// A search for the retrying and scheduled rows whose time has come.
     Due,
+    /// A search for the next rows of this ordering key.
     Key(Arc<str>),
-    /// One page of a walk, which begins at this position.
+    /// One page of a walk, which is a scan of the held table. The page begins at this position.
     Walk(HeldFrom),
 }
 
@@ -62,7 +67,8 @@ impl HeldContents {
     }
 }
 
-/// A walk in progress. It visits the rows without a key by number, and then the other rows by key.
+/// A scan of the held table that is in progress, page by page. It first visits the rows without an ordering key, sorted
+/// by `seq`, and then the other rows, sorted by key.
 #[derive(Debug)]
 struct HeldWalk {
     position: HeldFrom,
@@ -87,16 +93,18 @@ pub(super) struct Requeuer {
     /// `true` while a statement requeues rows. A search could still find those rows in the held table.
     is_requeueing: bool,
     next_due_search_at: Instant,
-    /// The keys whose next held rows can be requeued.
+    /// The ordering keys whose rows in memory are all published, so that their next held rows can be requeued.
     freed_keys: Vec<Arc<str>>,
     walk: Option<HeldWalk>,
     /// The start of the next walk. During a walk, the value is `None` unless another walk has been requested.
     next_walk_at: Option<Instant>,
-    /// `true` while requeued rows wait to be sent as probes. Further rows would be held again without being tried.
+    /// `true` while requeued rows wait in memory to be sent as probes (see the module `probes`). The walk pauses
+    /// meanwhile, because further rows would fill the memory and return to the held table without being sent.
     pub(super) is_walk_paused: bool,
     /// The kinds of rows that the current walk has found, or that the relay has held during the walk.
     seen_by_walk: HeldContents,
-    /// The kinds of rows that the held table may contain. Rows that were published with a delay do not count.
+    /// The kinds of rows that the held table may contain. Scheduled rows, which `publish` writes for delayed events, do
+    /// not count: they have no `seq` yet, so no other row waits for them.
     contents: HeldContents,
 }
 
@@ -116,7 +124,8 @@ impl Requeuer {
         }
     }
 
-    /// Returns whether a read has to ask for the lowest held rows of its keys.
+    /// Returns whether the held table may have rows that later rows of the same ordering key must wait for. Only then
+    /// does a read have to look up its keys in the held table.
     pub(super) fn keys_may_be_held(&self) -> bool {
         self.contents == HeldContents::KeyedRows
     }
@@ -224,12 +233,14 @@ impl Requeuer {
         let page = self.choose(rows, limits, scheduler, now);
         match search {
             HeldSearch::Due => {
-                // A full page of which no row can be requeued would come back unchanged.
+                // More due rows may remain, so the search repeats at once. It does not repeat after a full page of
+                // which no row was chosen, because it would find the same page again.
                 if page.has_oversized_row || page.is_full && self.has_chosen() {
                     self.next_due_search_at = now;
                 }
             }
-            // The scheduler frees the key again when the chosen rows are published.
+            // Nothing is scheduled here. The scheduler requests the key's next search when the chosen rows are
+            // published.
             HeldSearch::Key(_) => {}
             HeldSearch::Walk(position) => self.continue_walk(&position, page, scheduler, now),
         }
@@ -322,7 +333,8 @@ impl Requeuer {
                 .min(MAX_WALK_PAUSE)
                 .max(Periods::current().held_walk),
         };
-        // A walk that was requested during this walk begins without a pause. It finds the rows that this walk passed too early.
+        // If another walk was requested during this walk, that walk begins without a pause. It finds the rows that
+        // could not be requeued yet when this walk visited them.
         self.next_walk_at.get_or_insert(now + pause);
         self.walk = None;
         self.contents = self.seen_by_walk;
@@ -363,7 +375,8 @@ impl Requeuer {
 fn position_after(row: &HeldSummary) -> HeldFrom {
     match &row.key {
         None => HeldFrom::Number(row.seq.unwrap_or_default() + 1),
-        // Keys have no control characters, so no other key sorts between the key and this text.
+        // `\u{1}` is appended to get the first position after the key. Keys have no control characters, so no other key
+        // sorts between the key and this text.
         Some(key) => HeldFrom::Key(format!("{key}\u{1}")),
     }
 }

@@ -19,7 +19,8 @@ const ROWS_PER_TRANSACTION: u32 = 1000;
 
 /// Moves the events that the broker has lost back into the outbox, and renews the lease. Returns the time of the renewal.
 ///
-/// Afterwards, `check` watches each stream. So the relay also notices the loss of a stream that does not answer now.
+/// Also gives `check` the last confirmed message of each stream. If a stream does not answer now, `check` can thus
+/// notice its loss later.
 pub(super) async fn restore_lost_events<S: RelayStore>(
     store: &S,
     check: &LossCheck,
@@ -91,7 +92,8 @@ async fn first_lost<S: RelayStore>(
     }
 }
 
-/// Moves the kept events of a stream back into the outbox, from the sequence `first` on. Returns their number.
+/// Moves a stream's events from `outbox_confirmed` back into the outbox, from the stream's sequence `first` on. Returns
+/// how many events it has moved.
 async fn restore_from<S: RelayStore>(
     store: &S,
     lease: &Lease,

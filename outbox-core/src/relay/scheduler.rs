@@ -53,12 +53,12 @@ use crate::{
     store::{HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns, Settled},
 };
 
-/// The numbers of rows that each circuit keeps when memory is full. The scheduler tries them in turn, until half of the
-/// memory is free.
+/// How many waiting rows each open circuit may keep in memory when memory is full. The other rows move to the held
+/// table. The scheduler tries these limits in turn, until half of the memory is free.
 const KEPT_PER_CIRCUIT: [usize; 3] = [64, 8, 1];
-/// The number of followers that each key keeps when memory is full.
+/// How many waiting rows each ordering key may keep in memory when memory is full. The others move to the held table.
 const KEPT_PER_KEY: usize = 64;
-/// The time for which a row is held if the row may have broken the connection to the broker.
+/// The time for which a row stays in the held table if its publish may have broken the connection to the broker.
 const BROKEN_CONNECTION_PAUSE: Backoff =
     Backoff::exponential(Duration::from_secs(5), Duration::from_mins(5));
 /// The most entries in `keys_with_dead_event` and in `broken_connections`. A full collection is cleared.
@@ -85,7 +85,8 @@ struct KeyState {
     followers: VecDeque<i64>,
     /// The number of the key's rows that are moving to the held table, and that later rows must wait for.
     moving: usize,
-    /// `true` if the key's held rows wait for its rows in memory. The key is freed for a search when those are published.
+    /// `true` if the key's rows in the held table must not be requeued yet, because earlier rows of the key are in
+    /// memory. When those rows are published, the key is added to `freed_keys`.
     defers_held_rows: bool,
 }
 
@@ -129,13 +130,15 @@ enum FailureReaction {
     CountAttempt,
     /// The stream is the cause. The row waits behind the subject's circuit.
     OpenCircuit,
-    /// The stream is the cause, but no circuit is left for the subject. The row is held until the next walk.
+    /// The stream is the cause, but the limit on open circuits is reached. The row moves to the held table, until the
+    /// next scan of that table (a walk) requeues it.
     HoldWithoutCircuit,
-    /// The broker has no destination for the subject. All waiting rows of the subject are held until the next walk.
+    /// The broker has no destination for the subject. All waiting rows of the subject move to the held table, where
+    /// each scan of that table (a walk) tries one of them again.
     HoldSubject,
 }
 
-/// The ways in which a failure that a row has caused can end.
+/// The kinds of failure that a row itself causes. The kind decides whether the row is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RowFault {
     /// The broker has refused the row or never answers it. The row is retried until it has no attempts left.
@@ -144,7 +147,7 @@ enum RowFault {
     Unencodable,
 }
 
-/// The numbers of published rows, of failed attempts, and of rows that have become dead.
+/// The counts of published rows, of failed attempts, and of rows that have become dead events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct PublishCounts {
     pub(super) published: u64,
@@ -160,7 +163,7 @@ pub(super) struct RelayScheduler {
     max_rows: usize,
     max_bytes: usize,
 
-    /// The numbers of all rows that were read and are not yet deleted or moved. Reads leave these numbers out.
+    /// The `seq` values of all rows that were read and are not yet deleted or moved. Reads leave these rows out.
     in_memory: BTreeSet<i64>,
     /// The rows that are still to be published, by their numbers.
     rows: HashMap<i64, PendingRow>,
@@ -176,16 +179,16 @@ pub(super) struct RelayScheduler {
     /// The keys whose latest row has become dead. Their held rows are requeued one by one, because the next row may fail
     /// for the same reason.
     keys_with_dead_event: HashSet<Arc<str>>,
-    /// The number of connections that have ended while a row was the only row in flight, by the row's number.
+    /// For each row, by its `seq`: how often the connection to the broker has ended while only this row was in flight.
     broken_connections: HashMap<i64, u32>,
     /// The number of sends so far, which is also the latest send number.
     sends: u64,
 
     /// The earliest time at which a newly held row is due for a retry.
     next_retry_at: Option<Instant>,
-    /// `true` if a stream takes events again, so that a walk should requeue the rows that wait for that stream.
+    /// `true` if a stream takes events again. A scan of the held table (a walk) should then requeue the stream's rows.
     wants_walk: bool,
-    /// The keys whose next held rows can be requeued.
+    /// The ordering keys whose rows in memory are all published, so that their next held rows can be requeued.
     freed_keys: Vec<Arc<str>>,
 
     pub(super) counts: PublishCounts,
@@ -276,8 +279,9 @@ impl RelayScheduler {
 
     // ===== admitting rows =====
 
-    /// Takes the rows of a read into memory, in their order. `lowest_held` has the lowest held number of each key, and
-    /// `requeued` has the numbers that were requeued just before the read.
+    /// Takes the rows of a read into memory, in their order. `lowest_held` has the lowest `seq` in the held table for
+    /// each ordering key. `requeued` has the `seq` values of the rows that returned from the held table just before the
+    /// read.
     pub(super) fn admit(
         &mut self,
         rows: Vec<OutboxRow>,
@@ -338,15 +342,16 @@ impl RelayScheduler {
         }
     }
 
-    /// Returns whether the state of its key and of its circuit allows a held row to be requeued.
+    /// Returns whether a held row may return to the outbox now. The row's ordering key must not be waiting for earlier
+    /// rows in memory, and the circuit of the row's subject must allow the row.
     pub(super) fn permit_requeue(&mut self, held: &HeldSummary, now: Instant) -> bool {
         let key = held.key.as_deref().and_then(|name| self.keys.get(name));
         let is_deferred = key.is_some_and(|key| key.defers_held_rows);
         !is_deferred && self.circuits.permit_requeue(&held.subject, now)
     }
 
-    /// Returns whether a held row is requeued without the later rows of its key. The row is likely to fail, and its followers
-    /// would then move back to the held table unsent.
+    /// Returns whether a held row must be requeued without the later rows of its key, because the row is likely to
+    /// fail. After such a failure, the later rows would only move back to the held table unsent.
     pub(super) fn must_requeue_alone(&self, held: &HeldSummary) -> bool {
         let key = held.key.as_deref();
         self.circuits.is_open(&held.subject)
@@ -356,7 +361,8 @@ impl RelayScheduler {
 
     // ===== sending rows =====
 
-    /// Returns the next row that may be sent now: a canary, a ready row, or else a probe.
+    /// Returns the `seq` of the next row that may be sent now. A row that tests a half-open circuit (a canary) comes
+    /// first, then a ready row, and then a row whose subject may not answer (a probe).
     pub(super) fn next_to_send(&mut self, now: Instant) -> Option<i64> {
         if let Some(seq) = self.circuits.next_canary(now) {
             return Some(seq);
@@ -376,8 +382,9 @@ impl RelayScheduler {
             .or_else(|| self.probes.next_to_send())
     }
 
-    /// Removes and returns up to `limit` rows that wait behind the row `first` for their key. The run ends before a row whose
-    /// circuit is open, because only single rows test a circuit.
+    /// Removes and returns up to `limit` rows that have the ordering key of the row `first` and wait behind it, so that
+    /// the queue writer can store them together. The list ends before a row whose circuit is open, because only single
+    /// rows test a circuit.
     pub(super) fn take_followers(&mut self, first: i64, limit: usize) -> Vec<i64> {
         let has_closed_circuit = |seq: &i64| {
             let row = self.rows.get(seq);
@@ -394,7 +401,8 @@ impl RelayScheduler {
         }
     }
 
-    /// Puts followers that were not stored back at the front of their key's queue.
+    /// Puts rows from [`Self::take_followers`] that the queue writer has not stored back at the front of their key's
+    /// waiting rows.
     pub(super) fn return_followers(&mut self, followers: &[i64]) {
         for &seq in followers.iter().rev() {
             if let Some(key) = self.key_of(seq) {
@@ -403,7 +411,7 @@ impl RelayScheduler {
         }
     }
 
-    /// Gives a row that is now in flight its send number.
+    /// Gives a row that is now in flight the next send number. Send numbers show which of two rows was sent later.
     pub(super) fn on_sent(&mut self, seq: i64) {
         self.sends += 1;
         if let Some(row) = self.rows.get_mut(&seq) {
@@ -411,7 +419,7 @@ impl RelayScheduler {
         }
     }
 
-    /// Makes a row dead that cannot be encoded as a message.
+    /// Turns a row that cannot be encoded as a message into a dead event.
     pub(super) fn on_unencodable(&mut self, seq: i64, error: String, now: Instant) {
         self.end_without_answer(seq, now);
         self.count_attempt(seq, error, RowFault::Unencodable, now);
@@ -435,7 +443,8 @@ impl RelayScheduler {
         }
     }
 
-    /// Forgets a run that the queue writer has stored. The writer has also deleted the run's rows from the outbox.
+    /// Forgets the rows `run`, which the queue writer has stored in the consumers' queues with one commit. The writer
+    /// has also deleted these rows from the outbox.
     pub(super) fn on_run_stored(&mut self, run: &[i64], now: Instant) {
         let mut key = None;
         for seq in run {
@@ -499,16 +508,18 @@ impl RelayScheduler {
         }
     }
 
-    /// Makes a row ready, ahead of the rows with higher numbers. A row that breaks the connection thus reaches the front, where
-    /// slow start sends the row alone.
+    /// Puts a row back into `ready`, ahead of the rows with a higher `seq`. A row that breaks the connection thus
+    /// reaches the front. After a reconnect, the engine sends the front row alone (slow start), which shows whether
+    /// that row is the cause.
     fn make_ready_in_order(&mut self, seq: i64) {
         let first_later = self.ready.iter().position(|other| *other > seq);
         self.ready
             .insert(first_later.unwrap_or(self.ready.len()), seq);
     }
 
-    /// Holds a row for a while, because the connection has ended while only this row was in flight. The other rows go first.
-    /// No attempt counts, because an outage can also be the cause.
+    /// Moves a row to the held table for a while, because the connection has ended while only this row was in flight.
+    /// The row may be the cause, so the other rows go first. No attempt counts, because an outage can also be the
+    /// cause.
     pub(super) fn on_connection_broken_by(
         &mut self,
         seq: i64,
@@ -534,7 +545,8 @@ impl RelayScheduler {
         self.retry_after(pause, seq, error, now);
     }
 
-    /// If the row was a probe, makes the waiting rows of its subject ready again. The probe's result decides where they go next.
+    /// If the row `seq` was a probe, which tests whether its subject answers, moves the subject's waiting probes back
+    /// to `ready`. `next_to_send` then decides about them again, by the result of this probe.
     fn end_probe(&mut self, seq: i64) {
         if self.probes.end(seq)
             && let Some(row) = self.rows.get(&seq)
@@ -584,8 +596,8 @@ impl RelayScheduler {
         }
     }
 
-    /// Forgets a key that has no active row and no moving rows. If the key has deferred its held rows, frees the key for
-    /// a search.
+    /// Forgets an ordering key that has no row left to send or to move. If rows of the key were waiting for that in the
+    /// held table, adds the key to `freed_keys`, so that they are requeued.
     fn forget_key_if_idle(&mut self, name: &Arc<str>) {
         if let Some(key) = self.keys.get(name)
             && !key.has_active_row
@@ -637,15 +649,17 @@ impl RelayScheduler {
 
     // ===== moving rows to the held table =====
 
-    /// Holds the active row of a key, and the followers that must wait for that row.
+    /// Schedules the move of the row `seq` to the held table. The later rows of its ordering key move too, if they must
+    /// wait for that row.
     fn hold_with_followers(&mut self, seq: i64, cause: HoldCause) {
         let reason = cause.reason;
         let Some(name) = self.hold_row(seq, cause) else {
             return;
         };
         if !self.blocks_key(reason) {
-            // The followers continue in `on_moved`, when the row is stored as dead. Until then, the row is in the outbox, and
-            // a relay that takes over would publish the row after its followers.
+            // The row is dead and does not block its key. The key's later rows still wait until `on_moved` reports that
+            // the row is in the held table. Until then, the row is in the outbox, and a relay that takes over would
+            // publish it after the later rows.
             return;
         }
         if let Some(key) = self.keys.get_mut(&name) {
@@ -656,7 +670,8 @@ impl RelayScheduler {
         }
     }
 
-    /// Holds a row that only a walk should requeue. A search for the row's key would requeue the row at once, again and again.
+    /// Moves a row to the held table, until the next scan of that table (a walk). No search for the row's key is
+    /// requested, because such a search would requeue the row at once, again and again.
     fn hold_until_walk(&mut self, seq: i64, error: Option<String>) {
         if let Some(key) = self.key_of(seq) {
             key.defers_held_rows = false;
@@ -707,7 +722,8 @@ impl RelayScheduler {
         row.key
     }
 
-    /// Returns whether the subject's circuit is open, or whether no circuit is left for the subject.
+    /// Returns whether the subject's circuit is open, or whether the limit on open circuits keeps the subject from
+    /// getting one. In both cases, the subject's stream may take no events.
     fn is_paused(&self, subject: &str, filter: &str) -> bool {
         self.circuits.is_open(subject) || !self.circuits.has_room_for(filter)
     }
@@ -770,7 +786,7 @@ impl RelayScheduler {
             .iter()
             .filter(|(_, key)| key.followers.len() > KEPT_PER_KEY);
         let mut names: Vec<_> = long_keys.map(|(name, _)| Arc::clone(name)).collect();
-        // The order of a hash map is random. Sorting lets the simulation reproduce a run from its seed.
+        // The order of a hash map is random. Sorting lets the simulation tests reproduce a run from their random seed.
         names.sort_unstable();
         for name in names {
             self.hold_followers_beyond(&name, KEPT_PER_KEY);
@@ -789,7 +805,7 @@ impl RelayScheduler {
         2 * rows < self.max_rows && 2 * bytes < self.max_bytes
     }
 
-    /// Holds the followers of a key, except the first `keep` followers.
+    /// Moves the rows that wait behind an ordering key's active row to the held table, except the first `keep` rows.
     fn hold_followers_beyond(&mut self, name: &Arc<str>, keep: usize) {
         let Some(key) = self.keys.get_mut(name) else {
             return;
@@ -835,7 +851,8 @@ impl RelayScheduler {
     pub(super) fn on_moved(&mut self, moves: &[PendingMove]) {
         for moved in moves {
             self.in_memory.remove(&moved.hold.seq);
-            // If the stream has recovered during the move, the walk for that recovery may have missed the row.
+            // A stream's recovery starts a scan of the held table (a walk). If the stream has recovered during the
+            // move, that walk may have missed this row, so another walk is requested.
             if let Some(paused) = &moved.paused_subject {
                 self.wants_walk |= !self.is_paused(&paused.subject, &paused.filter);
             }

@@ -15,16 +15,19 @@ pub struct RelayStatus {
     pub state: RelayState,
     /// Whether the relay is connected to its broker. `false` while it is not the leader.
     pub broker_connected: bool,
-    /// The error with which a publish has lost the connection to the broker. `None` after the broker has confirmed an event.
+    /// The error of the publish that failed because the connection to the broker was lost. The value is `None` again
+    /// after the broker has confirmed an event.
     pub broker_error: Option<String>,
     /// When the relay last read the outbox.
     pub last_read: Option<Instant>,
     /// When the broker last confirmed an event.
     pub last_published: Option<Instant>,
-    /// The first 100 subjects of which the broker has confirmed an event. A subject with fields counts as one, with `*`.
+    /// The first 100 subjects of which the broker has confirmed an event. Subjects that contain values of the event's
+    /// fields count as one subject, with `*` for each value: `shop.*.orders.placed`.
     pub subjects: BTreeSet<String>,
-    /// The subjects whose stream takes no events now, and the streams that `keep_confirmed` cannot check, each with
-    /// the reason. Several subjects that differ in their fields are one entry, with `*`.
+    /// Pairs of a name and a reason. The name is a subject whose stream takes no events now, or a stream that
+    /// `keep_confirmed` cannot check for lost events. Subjects that differ only in the values of the event's fields
+    /// share one entry, with `*` for each value.
     pub unavailable: Vec<(String, String)>,
     /// The operator who has paused the relay, and why.
     pub paused_by: Option<String>,

@@ -1,7 +1,8 @@
 //! States when each step of the engine is due.
 //!
-//! Each function returns the time of a step, or `None` while the step cannot start. The start of the step and the engine's
-//! sleep use the same function. If the two had separate conditions, a mismatch would make the engine spin or stall.
+//! A step is a statement, such as a read or a deletion. Each `*_due` function returns when its step should start, or
+//! `None` while the step cannot start. The engine uses the same function to start the step and to compute its sleep.
+//! With two separate conditions, a mismatch would make the engine spin or stall.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ pub(super) fn is_due(deadline: Option<Instant>, now: Instant) -> bool {
 }
 
 impl<S: RelayStore> Engine<S> {
-    /// Returns the earliest deadline. The probe of the low watermark is left out, so it runs only when other work wakes the
-    /// engine.
+    /// Returns when the engine must wake next, which is the earliest deadline of its steps. `watermark_probe_due` is
+    /// left out: that query only speeds up reads, so it runs when other work wakes the engine.
     pub(super) fn next_wake(&self, now: Instant) -> Instant {
         let deadlines = [
             self.renewal_due(),
@@ -71,7 +72,8 @@ impl<S: RelayStore> Engine<S> {
         if !self.can_start(StatementKind::ReadOrMove) || !self.wants_more_rows() {
             return None;
         }
-        // The only read of `OneBatch` waits for the search, so that the batch includes the held rows that are due.
+        // In the mode `OneBatch`, the engine reads only once. That read waits for the search in `outbox_held`, so that
+        // the batch includes the held rows that are due.
         if self.mode == EngineMode::OneBatch && self.running.contains(StatementKind::Search) {
             return None;
         }
@@ -88,7 +90,8 @@ impl<S: RelayStore> Engine<S> {
         can_start.then_some(self.next_watermark_probe_at)
     }
 
-    /// Pruning first asks the broker whether it has lost events, so pruning waits while the broker is down.
+    /// Returns when old rows are next deleted from `outbox_confirmed`. This step first asks the broker whether it has
+    /// lost events, so the step waits while the broker is down.
     pub(super) fn pruning_due(&self) -> Option<Instant> {
         let can_start = self.keeps_confirmed()
             && self.can_start(StatementKind::Pruning)

@@ -13,12 +13,15 @@ use crate::{
 /// The way in which a confirmed row leaves the outbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Disposal {
+    /// The row is deleted.
     Delete,
-    /// The row moves to the table of confirmed events, for `keep_confirmed`.
+    /// The row moves to `outbox_confirmed`, because the option `keep_confirmed` is set.
     Keep,
 }
 
-/// Removes confirmed rows from the outbox, and returns how many of them it has found.
+/// Removes rows that the broker has confirmed from the outbox. Returns how many of the rows were still in the outbox.
+///
+/// [`RelayStore::settle`] deletes the rows. [`RelayStore::keep`] moves them to `outbox_confirmed`.
 pub(super) async fn remove_confirmed<S: RelayStore>(
     store: &S,
     target: &str,

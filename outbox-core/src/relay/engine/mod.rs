@@ -1,8 +1,8 @@
 //! Runs the leader's work: one task that reads rows, publishes them and deletes them, all at the same time.
 //!
-//! Each turn of the loop starts everything that is due, and then waits for the next result or deadline. Statements run in
-//! separate tasks. Publishes are futures of the engine's task, and a window limits their number. No transaction is open and no
-//! row is locked while the broker is called.
+//! Each turn of the loop starts everything that is due, and then waits for the next result or deadline. SQL statements
+//! run in separate tasks. Publishes are futures of the engine's task. The publishes that await the broker's answer form
+//! the *window*, whose size is limited. No transaction is open and no row is locked while the broker is called.
 //!
 //! | file | part |
 //! |---|---|
@@ -11,8 +11,9 @@
 //! | `sending`, `slow_start` | fill the window, and apply the broker's answers |
 //! | `queues` | has the shortcuts for the broker in the database |
 //!
-//! A deletion can overlap any other statement. A read never overlaps a move to or from the held table. The read finds out
-//! which keys have earlier rows that are held, and a concurrent move would make that answer wrong.
+//! A deletion of confirmed rows can run at the same time as any other statement. A read of the outbox never runs at the
+//! same time as a move to or from `outbox_held`. The read finds out which ordering keys have earlier rows in
+//! `outbox_held`, and a concurrent move would make that answer wrong.
 
 mod deadlines;
 mod deletion;
@@ -74,7 +75,8 @@ pub(super) enum EngineExit {
     BrokerUnavailable,
     /// The rows in memory may differ from the tables. A new engine has to read the tables again.
     Rebuild,
-    /// A stream has lost events. The next engine returns them to the outbox.
+    /// A stream of the broker has lost events that it had confirmed. The next engine moves the copies that
+    /// `keep_confirmed` has kept back to the outbox.
     EventsLost,
 }
 
@@ -116,7 +118,8 @@ pub(super) struct Engine<S: RelayStore> {
     /// The number of rows that are sent to the broker and not yet answered.
     in_flight: usize,
     slow_start: SlowStart,
-    /// The replacement for the publisher, if the broker is in the outbox's database.
+    /// The writer that moves rows directly into the consumers' queues, if the broker is in the outbox's database. The
+    /// engine then sends rows to this writer instead of the publisher.
     queue_writer: Option<Arc<dyn QueueWriter>>,
     broker_down_since: Option<Instant>,
     broker_outage: OutageLog,
@@ -125,8 +128,9 @@ pub(super) struct Engine<S: RelayStore> {
     tasks: JoinSet<StatementOutcome>,
     /// The number of reads that this engine has started.
     reads: u32,
-    /// `true` if the engine may lack rows that the store has already passed on from replication. Only a read of the table
-    /// finds such rows.
+    /// `true` if the next read must query the outbox's table, instead of taking rows from logical replication.
+    /// Replication delivers each row only once, so only a query finds the rows that the engine has missed. The flag is
+    /// set at the start, after a failed read, and when a read has not returned all rows that were just requeued.
     must_read_table: bool,
     next_deletion_at: Instant,
     next_watermark_probe_at: Instant,
@@ -137,11 +141,13 @@ pub(super) struct Engine<S: RelayStore> {
 
     /// The check for events that the broker has lost. The engine uses the check only with `keep_confirmed`.
     loss_check: Arc<LossCheck>,
+    /// The streams that the last loss check could not check. The relay's status lists them.
     unchecked_streams: Vec<UncheckedStream>,
-    /// Cancels the loss checks that run in tasks. They would otherwise delay a stop, and keep the publisher alive.
+    /// Cancels the loss checks that run in separate tasks, when the engine is stopped or ends. A check that waits for
+    /// the broker would otherwise delay the stop, and keep the publisher from being dropped.
     cancel_checks: CancellationToken,
 
-    /// The counts that the metrics already include.
+    /// The scheduler's counts at the last call of `report`. The next call adds only the increase to the metrics.
     reported: PublishCounts,
     throughput: ThroughputMeter,
 }
@@ -156,7 +162,8 @@ impl<S: RelayStore> Engine<S> {
     ) -> Self {
         let now = Instant::now();
         let options = &parts.options;
-        // A queue writer deletes the rows that `keep_confirmed` must keep.
+        // With `keep_confirmed`, the engine uses no queue writer. The writer would delete each row when it stores the
+        // message, but `keep_confirmed` must move the row to `outbox_confirmed`.
         let queue_writer = match options.keep_confirmed {
             None => parts.store.queue_writer(&lease.target, &*parts.publisher),
             Some(_) => None,
@@ -221,7 +228,7 @@ impl<S: RelayStore> Engine<S> {
             while let Some(row) = self.next_to_send(now) {
                 window.push(self.send(row));
             }
-            // While it chooses the rows to send, the scheduler can decide to hold others.
+            // `next_to_send` can decide that some rows must move to `outbox_held`. That move starts before the sleep.
             if self.scheduler.has_moves() {
                 self.start_move(now);
             }
@@ -282,13 +289,13 @@ impl<S: RelayStore> Engine<S> {
         }
     }
 
-    /// Returns whether the engine takes rows from this process's transactions without a read. Only a queue writer can check
-    /// that such a row really is in the table.
+    /// Returns whether this process's transactions may pass their committed rows to the engine in memory, which saves a
+    /// read. This needs a queue writer, because only that writer checks that a row really is in the outbox's table.
     fn accepts_offers(&self) -> bool {
         self.queue_writer.is_some() && self.mode == EngineMode::Continuous
     }
 
-    /// Returns whether one more read fits into memory.
+    /// Returns whether the rows of one more read fit within the limits for rows in memory.
     fn has_room(&self) -> bool {
         self.scheduler
             .has_room_for(self.parts.options.batch as usize)
@@ -347,7 +354,8 @@ impl<S: RelayStore> Engine<S> {
         self.parts.publisher.connection().is_some()
     }
 
-    /// Replaces the broker's status from the previous engine, which may have ended during an outage.
+    /// Resets the broker's fields in the relay's status. The previous engine may have ended during an outage, and left
+    /// that outage in the status.
     fn reset_broker_status(&mut self) {
         self.parts.status.update(|status| {
             status.broker_connected = true;

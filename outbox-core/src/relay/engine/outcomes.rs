@@ -15,7 +15,7 @@ use crate::{
     store::{HeldSummary, OutboxRow, Settled, WatermarkProbe, WriteOutcome},
 };
 
-/// The most kept events of a stream that one statement deletes.
+/// The most rows of one stream that one statement deletes from `outbox_confirmed`, the table of `keep_confirmed`.
 pub(super) const PRUNE_ROWS: u32 = 1000;
 
 /// The broker's answer for rows in flight.
@@ -25,7 +25,8 @@ pub(super) enum BrokerAnswer {
         seq: i64,
         result: Result<PublishAck, PublishFailure>,
     },
-    /// The queue writer has answered for a run, which is a row with the following rows of its key.
+    /// The queue writer has answered for several rows that it was given together. `run` has their `seq` values: those
+    /// of a row and of the next rows with the same ordering key.
     Written {
         run: Vec<i64>,
         result: Result<WriteOutcome, PublishFailure>,
@@ -35,14 +36,15 @@ pub(super) enum BrokerAnswer {
 /// The result of a statement's task, with the inputs that the engine needs to apply the result.
 pub(super) enum StatementOutcome {
     Read(ReadOutcome),
-    /// Rows were moved to the held table. A failed requeue also has this outcome, with no moves.
+    /// A move of rows to `outbox_held` has ended. A failed move back to the outbox also has this outcome, with empty
+    /// `moves`. In both cases, an error leaves open which table has the rows.
     Moved {
         moves: Vec<PendingMove>,
         result: Result<(), StoreError>,
     },
     Deleted {
         rows: Vec<Settled>,
-        /// The number of rows that the statement has found.
+        /// How many of `rows` the statement has found in the outbox and removed.
         result: Result<u64, StoreError>,
     },
     Searched {
@@ -73,7 +75,7 @@ impl StatementOutcome {
 pub(super) struct ReadOutcome {
     pub(super) start: ReadStart,
     pub(super) source: RowSource,
-    /// The numbers of the held rows that were requeued just before the read.
+    /// The `seq` values of the rows that were moved from `outbox_held` back to the outbox just before the read.
     pub(super) requeued: HashSet<i64>,
     pub(super) result: Result<ReadRows, StoreError>,
 }
@@ -89,7 +91,8 @@ pub(super) enum RowSource {
 
 pub(super) struct ReadRows {
     pub(super) rows: Vec<OutboxRow>,
-    /// The lowest held number of each key of `rows` that has held rows.
+    /// For each ordering key in `rows`, the lowest `seq` of that key in `outbox_held`. Rows with a higher `seq` must
+    /// wait for that held row. A key without held rows has no entry.
     pub(super) lowest_held: HashMap<String, i64>,
 }
 
@@ -105,7 +108,8 @@ pub(super) struct PrunedEvents {
     pub(super) unchecked_streams: Vec<UncheckedStream>,
 }
 
-/// A stream whose kept events were not pruned, because the stream could not be checked for a loss.
+/// A stream that could not be checked for lost events. Its old rows stay in `outbox_confirmed`, because the relay may
+/// have to publish them again.
 pub(super) struct UncheckedStream {
     pub(super) name: String,
     pub(super) reason: String,

@@ -16,7 +16,8 @@ use crate::{
 };
 
 impl<S: RelayStore> Engine<S> {
-    /// Sends `first` together with the rows of its key that wait behind it.
+    /// Passes `first` to the queue writer, together with the later rows of its ordering key that wait in memory. These
+    /// rows form a *run*, which one commit stores.
     pub(super) fn send_run(
         &mut self,
         writer: &dyn QueueWriter,
@@ -59,7 +60,8 @@ impl<S: RelayStore> Engine<S> {
                 self.scheduler.on_run_stored(run, now);
                 self.skipped.on_deleted(run.iter().copied());
             }
-            // Another relay has moved rows, or the answer to an earlier commit was lost.
+            // A row is no longer in the outbox: another relay has moved it, or an earlier write has committed although
+            // its answer was lost. The rows in memory are outdated, so a new engine reads the tables again.
             (Ok(WriteOutcome::RowMissing), _) => return Err(EngineExit::Rebuild),
             (Err(failure), [first, followers @ ..]) => {
                 self.scheduler.return_followers(followers);
@@ -70,7 +72,9 @@ impl<S: RelayStore> Engine<S> {
         Ok(())
     }
 
-    /// Admits the rows that transactions of this process have committed, or lets the next read find them.
+    /// Gives the scheduler the rows that this process's transactions have committed and passed on in memory, which
+    /// saves a read. If a read is due anyway, or the rows could overtake earlier rows, drops the rows and schedules a
+    /// read.
     pub(super) fn admit_offered(&mut self, now: Instant) {
         if !self.can_start(StatementKind::ReadOrMove) || self.stopping || !self.has_room() {
             return;
@@ -90,7 +94,8 @@ impl<S: RelayStore> Engine<S> {
         self.scheduler.admit(rows, &HashMap::new(), &HashSet::new());
     }
 
-    /// Returns whether `rows`, which are sorted by number, are new and cannot overtake an earlier row of their key.
+    /// Returns whether `rows` can be published without a read of the outbox. The relay must not have finished any of
+    /// the rows already, and no row may overtake an earlier row of its ordering key. `rows` must be sorted by `seq`.
     fn can_skip_read(&self, rows: &[OutboxRow]) -> bool {
         if rows.iter().any(|row| self.skipped.contains(row.seq)) {
             return false;
@@ -100,7 +105,8 @@ impl<S: RelayStore> Engine<S> {
         };
         let is_offered = |seq| rows.binary_search_by_key(&seq, |row| row.seq).is_ok();
         let is_known = |seq| is_offered(seq) || self.scheduler.contains(seq);
-        // An unknown number can be an earlier event of the key, from another process or from a slower task.
+        // A lower `seq` that the engine has not seen can belong to an earlier event of the same key. Another process or
+        // a slower task may have committed that event.
         !self.requeuer.keys_may_be_held()
             && !self.skipped.has_unknown_before(last_with_key.seq, is_known)
     }

@@ -21,13 +21,16 @@ use crate::{
 /// The pause of all statements after a statement has failed.
 const STORE_RETRY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
-/// The usual time between two probes of the low watermark.
+/// The usual time between two probes. A probe is a query that checks whether the low watermark can rise, which is the
+/// `seq` up to which reads skip the outbox.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time until a new candidate for the low watermark is probed again. Most open transactions have ended by then.
+/// The delay of the second probe, after a first probe has proposed a new low watermark. The new value is safe once the
+/// transactions that were open at the first probe have ended, and most of them end within this time.
 const NEW_CANDIDATE_DELAY: Duration = Duration::from_millis(20);
-/// The shortest pause between two prunings of kept events.
+/// The shortest pause between two prunings. A pruning deletes old rows from `outbox_confirmed`.
 const MIN_PRUNING_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause between two prunings. Each pruning also checks the streams, so an idle relay notices a loss.
+/// The longest pause between two prunings of `outbox_confirmed`. Each pruning also checks the broker's streams for lost
+/// events, so this limit makes even an idle relay notice a loss soon.
 const MAX_PRUNING_PAUSE: Duration = Duration::from_secs(5);
 
 impl<S: RelayStore> Engine<S> {
@@ -57,7 +60,8 @@ impl<S: RelayStore> Engine<S> {
         };
         if read.source == RowSource::Table {
             self.skipped.on_read(read.start, &rows, now);
-            // The read's limits can cut off rows that were just requeued. The next read must find them in the table.
+            // The read's limits on rows and bytes can leave out rows that were just requeued. The next read must then
+            // query the table for these rows, instead of taking rows from replication.
             let found = rows.iter().filter(|row| read.requeued.contains(&row.seq));
             self.must_read_table = found.count() < read.requeued.len();
         }
@@ -87,7 +91,8 @@ impl<S: RelayStore> Engine<S> {
         if rows.len() >= self.parts.options.batch as usize {
             return true;
         }
-        // A read stops before the row that would exceed the limit, so a read that was cut can be well below the limit.
+        // A read stops before the row that would exceed the limit on bytes. So a read can be incomplete although its
+        // size is well below the limit, and half of the limit already counts.
         let bytes: usize = rows.iter().map(|row| row.payload.len()).sum();
         bytes > 0 && bytes >= self.parts.options.read_bytes() / 2
     }
@@ -117,7 +122,8 @@ impl<S: RelayStore> Engine<S> {
             self.scheduler.on_deletion_failed(rows);
             return Ok(());
         };
-        // If the statement has missed a row, that row's number may now belong to another event. Reads must not skip it.
+        // Later reads skip the `seq` values of deleted rows. If a row was not found, the database may have reused its
+        // `seq` for another event, so none of these values is skipped.
         if deleted == rows.len() as u64 {
             self.skipped.on_deleted(rows.iter().map(|row| row.seq));
         }
@@ -142,7 +148,8 @@ impl<S: RelayStore> Engine<S> {
         let limits = self.parts.options.requeue_limits();
         self.requeuer
             .on_found(search, found.rows, limits, &mut self.scheduler, now);
-        // A search can close circuits, which the relay's status lists.
+        // A search can close the circuits of paused subjects. The relay's status lists those subjects, so it is
+        // updated.
         self.report();
         Ok(())
     }
@@ -220,7 +227,8 @@ impl<S: RelayStore> Engine<S> {
     }
 
     fn back_off(&mut self, error: &StoreError, now: Instant) {
-        // The error can come from a failover, after which the database may reuse numbers that reads skip.
+        // The error can come from a failover, after which the database may assign old `seq` values again. Reads would
+        // skip the new rows with these values, so the engine forgets what to skip.
         self.skipped.reset();
         self.store_outage.failed(&self.lease.target, error);
         self.parts

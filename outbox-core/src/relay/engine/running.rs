@@ -10,7 +10,8 @@ pub(super) enum StatementKind {
     Search,
     /// The renewal of the lease.
     Renewal,
-    /// One step of proving a low watermark.
+    /// A query that checks whether the low watermark can rise. The low watermark is the `seq` up to which reads skip
+    /// the outbox, because no new row can appear there.
     WatermarkProbe,
     /// The deletion of old events that `keep_confirmed` has kept.
     Pruning,

@@ -81,7 +81,7 @@ impl<S: RelayStore> Engine<S> {
             .map(move |result| BrokerAnswer::Published { seq, result })
     }
 
-    /// Applies all answers that have arrived together, and reports once for all of them.
+    /// Applies all answers of the broker that have arrived together, and then updates the metrics and the status once.
     pub(super) fn apply_answers(
         &mut self,
         mut answers: impl Iterator<Item = BrokerAnswer>,
@@ -112,7 +112,8 @@ impl<S: RelayStore> Engine<S> {
         }
     }
 
-    /// Widens the window of slow start, and records the row's lag. The scheduler must still have the row.
+    /// Lets slow start allow one more row in flight, and records the time from the row's INSERT to its confirmation as
+    /// a metric. Call this method before the scheduler removes the row.
     pub(super) fn count_confirmation(&mut self, seq: i64) {
         self.slow_start.on_confirmed();
         if cfg!(feature = "metrics")

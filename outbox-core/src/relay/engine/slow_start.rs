@@ -1,4 +1,4 @@
-//! Limits the window after a reconnect to the broker.
+//! Limits the window, which is the number of messages in flight, after a reconnect to the broker.
 //!
 //! The window starts at one message, and grows by one with each confirmation. This isolates a message that breaks the
 //! connection. Without slow start, that message would fail together with a whole window of others, again and again.
@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The duration of slow start. It has a limit, because the first message may go to a stream that never answers.
+/// The time after which slow start ends, even without confirmations. The first message may go to a stream that never
+/// answers, and would otherwise keep all other messages waiting until its time-out.
 const SLOW_START: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -22,7 +23,7 @@ pub(super) struct SlowStart {
 #[derive(Debug, Clone, Copy)]
 struct SoleInFlight {
     seq: i64,
-    /// The publisher's number for the connection that carried the row.
+    /// The value of `Publisher::connection` when the row was sent. The value changes with each reconnect.
     connection: u64,
 }
 

@@ -34,7 +34,7 @@ use crate::{
 const MAX_MOVED_ROWS: usize = 1000;
 /// The usual time between two deletions. Without this pause, each event of steady traffic would cost a commit.
 const DELETION_INTERVAL: Duration = Duration::from_millis(50);
-/// A deletion starts early when this number of confirmed rows waits.
+/// A deletion starts before `DELETION_INTERVAL` has passed if this many confirmed rows wait for it.
 const URGENT_DELETION_ROWS: usize = 500;
 
 impl<S: RelayStore> Engine<S> {
@@ -110,8 +110,8 @@ impl<S: RelayStore> Engine<S> {
         });
     }
 
-    /// Returns whether a deletion starts before its deadline: many rows wait, or the engine waits for the deletion to end or to
-    /// read again.
+    /// Returns whether the confirmed rows are deleted now, before `DELETION_INTERVAL` has passed. That is the case if
+    /// many rows wait, or if the engine needs the deletion before it can finish or has memory for another read.
     fn is_deletion_urgent(&self) -> bool {
         let blocks_progress =
             !self.scheduler.has_ready() && (self.mode == EngineMode::OneBatch || !self.has_room());
@@ -142,7 +142,8 @@ impl<S: RelayStore> Engine<S> {
 
     /// Returns whether sending will soon free memory, so that no waiting rows need to move to the held table.
     fn is_draining(&self) -> bool {
-        // A queue writer takes the waiting rows of a key together, so even a long queue behind a row in flight empties fast.
+        // A queue writer takes the waiting rows of an ordering key in one call. So even if many rows wait behind a row
+        // in flight, they leave memory soon.
         self.scheduler.has_ready() || self.queue_writer.is_some() && self.in_flight > 0
     }
 
@@ -165,7 +166,7 @@ impl<S: RelayStore> Engine<S> {
         });
     }
 
-    /// Requeues the held rows that a search has chosen, and then reads the outbox.
+    /// Moves the rows that a search has chosen from `outbox_held` back to the outbox, and then reads the outbox.
     fn start_read(&mut self, now: Instant) {
         if !is_due(self.read_due(now), now) {
             return;
@@ -236,11 +237,11 @@ struct ReadTask<S> {
     store: S,
     lease: Lease,
     to_requeue: Vec<HeldSummary>,
-    /// The numbers that the rows of `to_requeue` keep in the outbox.
+    /// The `seq` values that the rows of `to_requeue` had before they were held, and get again in the outbox.
     requeued: HashSet<i64>,
     query: ReadQuery,
     start: ReadStart,
-    /// `true` if rows from replication cannot replace the query.
+    /// `true` if the read must query the outbox's table, even if logical replication has delivered rows.
     needs_table: bool,
     keys_may_be_held: bool,
 }
@@ -284,8 +285,8 @@ impl<S: RelayStore> ReadTask<S> {
         })
     }
 
-    /// Adds the lowest held number of each key of `rows`. These numbers stay valid until the engine admits the rows, because
-    /// only this engine moves rows, and never during a read.
+    /// Looks up the lowest `seq` in `outbox_held` for each ordering key of `rows`. The result is still valid when the
+    /// scheduler gets the rows, because only this engine moves rows to or from `outbox_held`, and never during a read.
     async fn with_lowest_held(&self, rows: Vec<OutboxRow>) -> Result<ReadRows, StoreError> {
         let mut lowest_held = HashMap::new();
         if self.keys_may_be_held {
@@ -327,7 +328,8 @@ async fn search_held<S: RelayStore>(
     Ok(FoundHeldRows { rows, next_due })
 }
 
-/// Checks each stream that has kept events. If the stream has lost nothing, deletes its kept events that are older than `age`.
+/// Deletes the rows of `outbox_confirmed` that are older than `age`, stream by stream. The broker must first show that
+/// the stream has lost no event, because the relay needs these rows to publish lost events again.
 async fn prune<S: RelayStore>(
     store: &S,
     target: &str,
@@ -336,8 +338,8 @@ async fn prune<S: RelayStore>(
     cancel_checks: &CancellationToken,
 ) -> Result<PrunedEvents, StoreError> {
     let streams = store.kept_streams(target).await?;
-    // The loss check owns the publisher. The task holds the check only between its statements, because a slow statement must
-    // not keep the publisher alive after the lease has ended.
+    // The loss check owns the publisher, which must be dropped when the lease ends. So this task has a strong reference
+    // to the check only while it asks the broker, and not during an SQL statement, which can be slow.
     let Some(loss_check) = loss_check.upgrade() else {
         return Ok(PrunedEvents::default());
     };

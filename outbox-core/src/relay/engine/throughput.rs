@@ -36,7 +36,8 @@ impl ThroughputMeter {
         let Some(oldest) = self.0.front() else {
             return 0;
         };
-        // With a long lease, the oldest sample is much older than a minute. The count is then scaled down to one minute.
+        // Samples are taken at each renewal of the lease. With a long lease, the oldest sample is therefore much older
+        // than a minute, and the count is scaled down to one minute.
         let millis = (now - oldest.at).max(MINUTE).as_millis();
         let per_minute = u128::from(published - oldest.published) * MINUTE.as_millis() / millis;
         per_minute.try_into().unwrap_or(u32::MAX)

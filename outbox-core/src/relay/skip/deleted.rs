@@ -1,14 +1,16 @@
-//! Remembers the numbers of the rows that this relay has deleted, so that its reads do not scan the dead row versions.
+//! Remembers the numbers (`seq`) of the rows that this relay has deleted, as *runs* of consecutive numbers. Reads skip
+//! these runs, so that they do not scan the old row versions that the database has not cleaned up yet.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use crate::store::SeqRuns;
 
-/// The shortest run that is worth a condition in a read.
+/// The fewest consecutive deleted numbers for which a read gets an extra SQL condition that skips them.
 const MIN_SKIPPED_LENGTH: i64 = 32;
-/// The most runs that a read skips. The longest runs are preferred.
+/// The most runs of deleted numbers that a read skips. The longest runs are preferred.
 const MAX_SKIPPED_RUNS: usize = 256;
-/// The most runs in memory. Transactions that were rolled back leave gaps, each of which ends a run.
+/// The most runs of deleted numbers in memory. A limit is needed, because each transaction that is rolled back leaves
+/// unused numbers, and such a gap ends a run.
 const MAX_RUNS: usize = 4_096;
 
 /// The runs of consecutive deleted numbers. These numbers never get a row again, unless the database reuses numbers.
@@ -41,8 +43,8 @@ impl DeletedRanges {
         self.runs.insert(first, last);
     }
 
-    /// Drops runs if there are too many. The highest runs stay, because they may still grow together. Of the other runs, the
-    /// longest ones stay.
+    /// Forgets runs if there are more than `MAX_RUNS`. The runs with the highest numbers stay, because later deletions
+    /// may still join them into longer runs. Of the other runs, the longest ones stay.
     fn limit_runs(&mut self) {
         if self.runs.len() <= MAX_RUNS {
             return;

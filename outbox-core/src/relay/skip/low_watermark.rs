@@ -1,12 +1,14 @@
-//! Tracks the low watermark: a number at or below which no new row can appear, and all rows have been read.
+//! Tracks the low watermark: a `seq` of the outbox at or below which no new row can appear, and all rows have been
+//! read. Reads begin above the low watermark.
 
 use crate::store::WatermarkProbe;
 
 /// The low watermark, and the progress of the proof that raises it.
 ///
-/// A probe takes the highest assigned number as a candidate. The candidate is proved when all transactions that were open at
-/// that time have ended. A read that begins afterwards sees every row up to the candidate. Such a read raises the low watermark
-/// to its last row, or to the candidate if that is lower.
+/// A *probe* is a query. The first probe takes the highest `seq` that the database has assigned as the *candidate* for
+/// the next low watermark. The candidate is *proved* when a probe finds that all transactions that were open at that
+/// time have ended. A read that begins afterwards sees every row up to the candidate. Such a read raises the low
+/// watermark to the `seq` of its last row, or to the candidate if that is lower.
 #[derive(Debug, Default)]
 pub(super) struct LowWatermark {
     low_watermark: i64,
@@ -35,8 +37,10 @@ impl LowWatermark {
         }
     }
 
-    /// Raises the low watermark after a read that has returned all new rows up to `complete_to`. The read counts only if the
-    /// candidate was already proved when the read began, as `begun_with` says.
+    /// Raises the low watermark after a read that has returned all new rows up to the `seq` `complete_to`.
+    ///
+    /// `begun_with` is the value of [`Self::proved_candidate`] when the read began. A read that began before the proof
+    /// raises nothing, because it may have missed rows of transactions that were still open.
     pub(super) fn on_read(&mut self, begun_with: Option<i64>, complete_to: i64) {
         if let Some(candidate) = begun_with
             && self.proved_candidate == Some(candidate)

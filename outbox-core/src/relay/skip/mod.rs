@@ -1,4 +1,4 @@
-//! Decides which numbers a read of the outbox skips.
+//! Decides which numbers a read of the outbox skips. The number of a row is its `seq`.
 //!
 //! Skipping serves only speed. While an old snapshot is open, the database keeps the dead versions of deleted rows, and a read
 //! that scans them is slow. So reads skip the numbers that the relay has deleted. On PostgreSQL, they also skip the numbers up
@@ -14,19 +14,21 @@ use tokio::time::Instant;
 use self::{deleted::DeletedRanges, low_watermark::LowWatermark};
 use crate::store::{OutboxRow, SeqRuns, WatermarkProbe};
 
-/// The interval at which a read checks that the skipped numbers have no rows.
+/// The interval between two checks. A check is a read that includes `seq` values that reads normally skip. It finds new
+/// rows if the database has reused these values.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The count of numbers that a check reads at each end of the skipped numbers.
+/// How many of the lowest and of the highest skipped `seq` values a read with [`ReadExtent::Ends`] includes.
 const CHECKED_PER_END: i64 = 1_000;
-/// The pause after a full read lasts this many times as long as the read. Behind millions of deleted rows, a full read takes
-/// seconds.
+/// A full read skips no deleted rows, and takes seconds if millions of them are not cleaned up yet. So the pause until
+/// the next full read lasts this many times as long as the last one took.
 const FULL_READ_PAUSE_FACTOR: u32 = 1_000;
 
-/// The numbers that reads skip: those below the low watermark, and those that this relay has deleted.
+/// The numbers (`seq`) that reads skip: those up to the low watermark, and those that this relay has deleted.
 ///
-/// The database reuses numbers after a backup is restored, or after the table is emptied with its sequence. The relay's
-/// connection can survive both. The reused numbers begin at the lowest number, or grow through the highest skipped numbers. So a
-/// periodic check reads both ends. Only a full read finds a row between the ends.
+/// The database reuses numbers after a backup is restored, or after the table is emptied and its sequence is reset. The
+/// relay's connection can survive both, so no error warns the relay. New rows then get the lowest numbers again, or
+/// their numbers pass through the highest skipped numbers as they grow. So a periodic read, the *check*, includes both
+/// ends of the skipped numbers. Only a *full read*, which includes all of them, finds a row between the ends.
 #[derive(Debug, Default)]
 pub(super) struct SkippedRanges {
     low_watermark: LowWatermark,
@@ -35,7 +37,7 @@ pub(super) struct SkippedRanges {
     requeued: BTreeSet<i64>,
     /// The time of the next check. `None` means that the check is due at once.
     check_at: Option<Instant>,
-    /// The time from which a check reads all numbers. `None` means that the next check does.
+    /// The time from which the next check is a full read, which includes all skipped numbers. `None` means at once.
     full_read_at: Option<Instant>,
     /// The highest number that was read or deleted.
     highest: i64,
@@ -43,9 +45,10 @@ pub(super) struct SkippedRanges {
     highest_at_check: i64,
     /// The number up to which the last read has returned all rows.
     read_to: i64,
-    /// `true` after the reads have reached a proved candidate for the low watermark.
+    /// `true` once the reads have raised the low watermark all the way to a proved candidate. Until then, even an idle
+    /// relay probes for a low watermark.
     has_proved_once: bool,
-    /// The highest number that was read, or admitted without a read.
+    /// The highest number of a row that the engine has read, or has taken from a transaction of this process.
     highest_admitted: i64,
 }
 
@@ -57,14 +60,15 @@ pub(super) struct ReadPlan {
     pub(super) start: ReadStart,
 }
 
-/// The part of the skipped numbers that a read checks.
+/// How many of the normally skipped `seq` values a read includes, to find out whether the database has reused them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadExtent {
-    /// The read checks no skipped number.
+    /// A normal read, which includes none of the skipped values.
     Unskipped,
-    /// The read checks the lowest numbers, and all numbers from shortly before the last check on.
+    /// The read includes the lowest values, and all values from `CHECKED_PER_END` below the highest value that was
+    /// known at the last check.
     Ends,
-    /// The read checks all skipped numbers.
+    /// The read includes all skipped values.
     Full,
 }
 
@@ -100,7 +104,8 @@ impl SkippedRanges {
             self.exclude_gaps_between_requeued(*first_requeued, &mut exclude);
         }
         if start.extent == ReadExtent::Ends {
-            // The numbers up to the low watermark become an excluded run, so that both ends can be cut off all runs.
+            // The read must include the lowest and the highest numbers. So the low watermark is expressed as one more
+            // excluded run, and each excluded run is then trimmed to the range between these two ends.
             exclude.push((1, low_watermark));
             low_watermark = 0;
             exclude.retain_mut(|(first, last)| {
@@ -130,8 +135,9 @@ impl SkippedRanges {
     /// Returns the runs of deleted numbers that a read skips: the longest runs, and the runs next to the rows in memory.
     fn deleted_runs(&self, in_memory: &SeqRuns) -> Vec<(i64, i64)> {
         let mut runs = self.deleted.longest();
-        // Rows with keys are confirmed out of order, so short runs of deleted numbers lie between the rows in memory. The read
-        // would scan each such gap separately, which is slow on MariaDB.
+        // Rows of different ordering keys are confirmed out of order, so short runs of deleted numbers lie between the
+        // rows in memory. Unless these runs are excluded too, the read scans each of them separately, which is slow on
+        // MariaDB.
         for (first, last) in in_memory.as_slice() {
             runs.extend(self.deleted.run_of(first.saturating_sub(1)));
             runs.extend(self.deleted.run_of(last.saturating_add(1)));
@@ -139,7 +145,7 @@ impl SkippedRanges {
         runs
     }
 
-    /// Adds the runs between the requeued numbers to `exclude`, and the run from the last of them to the low watermark.
+    /// Adds all numbers from `first_requeued` to the low watermark to `exclude`, except the numbers of requeued rows.
     fn exclude_gaps_between_requeued(&self, first_requeued: i64, exclude: &mut Vec<(i64, i64)>) {
         let above_low_watermark = self.low_watermark.get().saturating_add(1);
         let mut previous = first_requeued - 1;
@@ -198,7 +204,8 @@ impl SkippedRanges {
         self.deleted.forget_to(self.low_watermark.get());
     }
 
-    /// Records rows that the engine has admitted without a read. The rows must be sorted by number.
+    /// Records rows that the engine has taken from transactions of this process, without a read. The rows must be
+    /// sorted by `seq`.
     pub(super) fn on_admitted(&mut self, rows: &[OutboxRow]) {
         self.highest_admitted = rows
             .last()
@@ -212,8 +219,8 @@ impl SkippedRanges {
         is_below || self.deleted.contains(seq)
     }
 
-    /// Returns whether a number below `seq` is neither skipped nor known to the caller, or a requeued row is unread. The outbox
-    /// can then have an earlier row that the caller has not seen.
+    /// Returns whether the outbox can have a row before `seq` that the caller has not seen. That is the case if a lower
+    /// number is neither skipped nor accepted by `is_known`, or if a requeued row has not been read yet.
     pub(super) fn has_unknown_before(&self, seq: i64, is_known: impl Fn(i64) -> bool) -> bool {
         let mut next = self.low_watermark.get().saturating_add(1);
         while next < seq {
@@ -232,7 +239,8 @@ impl SkippedRanges {
         self.deleted.add(seqs.into_iter().inspect(note));
     }
 
-    /// Returns the last probe of a candidate for the low watermark that is not proved yet.
+    /// Returns the result of the last probe, if its candidate for the next low watermark is not proved yet. The next
+    /// probe continues from this result. [`LowWatermark`] explains the proof.
     pub(super) const fn last_probe(&self) -> Option<WatermarkProbe> {
         self.low_watermark.last_probe()
     }
@@ -249,7 +257,8 @@ impl SkippedRanges {
     }
 
     pub(super) fn on_probed(&mut self, probe: Option<WatermarkProbe>) {
-        // A candidate below the low watermark shows that the table's sequence has gone back.
+        // The candidate is the highest `seq` that the database has assigned. If it is below the low watermark, the
+        // table's sequence has been set back, and new rows will get numbers that reads skip.
         if probe.is_some_and(|probe| probe.candidate < self.low_watermark.get()) {
             return self.reset();
         }
