@@ -1,4 +1,5 @@
-//! Tracks the application's calls of a bus. Failed calls become a metric, a log line and a problem in the health report.
+//! Tracks the application's calls of `begin`, `publish`, `cancel` and `commit`. Failed calls become a metric, a log
+//! line and a problem in the health report.
 
 use std::{error::Error, time::Duration};
 
@@ -11,8 +12,9 @@ use crate::{
     text::rough,
 };
 
-/// A call counts as failed if its caller drops it after at least this time. The time-out of an HTTP request is often shorter
-/// than the pool's time-out, so such a call never gets to return its error.
+/// A call counts as failed if its caller drops the future after waiting at least this long. For example, an HTTP
+/// request often times out before the wait for a database connection does. The call is then dropped before it can
+/// return an error, and the failure would go unnoticed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 /// The shortest time between two warnings about one kind of call.
 const LOG_EVERY: Duration = Duration::from_secs(30);

@@ -1,7 +1,8 @@
 //! Decides whether this process publishes so few events that their rows should go to the relay without a read.
 //!
-//! An INSERT that returns its row costs the database twice as much as a plain INSERT, and saves the relay a round trip. At a
-//! high rate, one read serves dozens of events, so the read is cheaper.
+//! To pass a row to the relay in memory, the INSERT must return the row. That costs the database twice as much as a
+//! plain INSERT, but saves the relay the round trip of a read. At a high rate, one read serves dozens of events, so
+//! plain INSERTs and a read are cheaper.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// The rate is low up to this number of events per window, which makes 400 events per second.
 const MAX_EVENTS: u32 = 40;
 
-/// The numbers of events in the current window of time and in the previous window.
+/// How many events this process has published in the current `WINDOW` of time, and in the previous one.
 #[derive(Debug, Default)]
 pub(super) struct PublishRate {
     window_end: Option<Instant>,

@@ -21,7 +21,8 @@ use super::{
 };
 use crate::message::row::OutboxRow;
 
-/// The most offered rows that can wait for the relay. The relay reads further rows from the table.
+/// The most committed rows that can wait in memory for the relay (see [`WakeSignal::offer`]). The relay reads further
+/// rows from the table.
 const MAX_OFFERED_ROWS: usize = 256;
 
 /// The state that the publishers of one target share with the target's relay in this process.
@@ -52,7 +53,8 @@ pub(crate) struct SignalCounts {
     pub(crate) silent_writes: u64,
 }
 
-/// Where the leading relay runs. The larger value wins when a commit concerns several relays.
+/// Where the leading relay runs. If a commit has written to several targets, the maximum of their values counts. So one
+/// leader that runs `Elsewhere` is enough to cause a notification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[must_use = "a leader in another process needs a notification"]
 pub(crate) enum LeaderLocation {
@@ -97,7 +99,8 @@ impl WakeSignal {
         OfferGuard(Arc::clone(self))
     }
 
-    /// Counts an event that is about to be inserted, and returns whether the relay wants to be offered its row.
+    /// Counts an event that is about to be inserted. Returns `true` if the transaction should pass the inserted row to
+    /// [`Self::offer`] after its commit: the relay accepts such rows, and this process publishes at a low rate.
     pub(crate) fn wants_row(&self) -> bool {
         let accepts_offers = self.offered.lock().is_some();
         accepts_offers && self.publish_rate.lock().is_low_after_event(Instant::now())
@@ -138,7 +141,8 @@ impl WakeSignal {
         self.notify.notify_one();
     }
 
-    /// Records that an open transaction writes these events. If its commit is silent, the relay begins to poll for them.
+    /// Records that an open transaction writes these events. If the transaction's commit will not wake the relay
+    /// ([`CommitKind::Silent`]), the relay begins to poll for the events.
     pub(crate) fn record_write(&self, ids: impl Iterator<Item = Uuid>, commit: CommitKind) {
         self.writes.fetch_add(1, Ordering::Release);
         if self.is_leader.load(Ordering::Relaxed) {
@@ -191,8 +195,8 @@ impl WakeSignals {
     }
 }
 
-/// The number of writes to each outbox when a transaction began. At the commit, a higher number shows that the transaction
-/// may have written to that outbox.
+/// How many writes this process had made to each outbox when a transaction began. If a count is higher at the commit,
+/// the transaction may have written to that outbox, so its relay is woken.
 pub(crate) struct WriteSnapshot(Vec<WriteCount>);
 
 struct WriteCount {

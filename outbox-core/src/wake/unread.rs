@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 /// The most events that are tracked individually.
 const CAPACITY: usize = 1024;
-/// An event that stays unread for this time was probably rolled back.
+/// The time after which an unread event is forgotten, because its transaction was probably rolled back.
 const EXPIRY: Duration = Duration::from_secs(5);
 
 /// How the relay learns that a transaction has committed.
@@ -51,7 +51,8 @@ impl UnreadEvents {
         }
     }
 
-    /// Removes the events that the relay has read, and returns how many of them this process has written.
+    /// Forgets the events `ids`, which the relay has read, and all events older than `EXPIRY`. Returns how many of
+    /// `ids` were tracked here, which means that this process has written them.
     pub(crate) fn remove(&mut self, ids: impl Iterator<Item = Uuid>, now: Instant) -> usize {
         self.events
             .retain(|_, event| now < event.written_at + EXPIRY);
