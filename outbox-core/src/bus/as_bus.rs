@@ -1,9 +1,10 @@
-//! Defines the bound with which the engine's public types accept the bus of users.
+//! Defines the trait bound that lets public functions of this crate accept `outbox::Bus`, which wraps this crate's
+//! `Bus`.
 
 use super::Bus;
 use crate::store::Store;
 
-/// A bus whose store is `S`. [`Bus`](../struct.Bus.html) implements this trait, and its store is `SeaOrm`.
+/// A bus that uses the database layer `S`. [`Bus`](../struct.Bus.html) implements this trait, with `SeaOrm` as `S`.
 pub trait AsBus<S: Store> {
     /// Returns the engine's bus.
     #[doc(hidden)]

@@ -29,7 +29,8 @@ pub struct BusBuilder<S: Store> {
 }
 
 impl<S: Store> BusBuilder<S> {
-    /// Creates a builder. `store` must see only what belongs to `service`.
+    /// Creates a builder. `store` is the database layer, and must already be limited to the data of `service`, because
+    /// several services can share the tables.
     pub fn new(service: String, store: S, hooks: TestHooks) -> Self {
         Self {
             store,

@@ -27,7 +27,8 @@ use crate::{
 pub(crate) const MAX_KEY: usize = 255;
 /// The longest event type in bytes.
 const MAX_TYPE: usize = 255;
-/// The most bytes of the `ce-` headers and `Nats-Msg-Id` that the relay adds, without their values.
+/// The bytes that the size check reserves for the headers that the relay adds later: the `ce-` headers and
+/// `Nats-Msg-Id`. The event's type and ordering key vary in length, and are counted separately.
 const ADDED_HEADERS: usize = 320;
 /// Percent-encoding turns one byte of an ordering key into at most three bytes of its header.
 const MAX_KEY_EXPANSION: usize = 3;
@@ -140,8 +141,8 @@ impl EventEncoder {
         Ok(record)
     }
 
-    /// Returns the first trace context that exists: from the user's function, from the publish's span, or from the handled
-    /// message.
+    /// Returns the trace context for an event. The first of these that is not empty is used: the result of the function
+    /// from `BusBuilder::trace_context`, the context of the span for this publish, the context of the handled message.
     fn current_trace(
         &self,
         event_type: &str,
@@ -231,7 +232,8 @@ impl EventEncoder {
     }
 }
 
-/// Adds the media type unless it is JSON, and the subject's filter if the subject has fields.
+/// Adds a header with the media type, unless the type is JSON. If the subject contains values of the event's fields,
+/// also adds a header with the subject's filter, such as `shop.*.orders.placed`.
 fn push_event_headers<E: IntegrationEvent>(lines: &mut String, subject: &str) {
     let content_type = <E::Codec as Codec<E>>::CONTENT_TYPE;
     if content_type != media_type::JSON {
@@ -433,9 +435,9 @@ mod tests {
         Numbers(Numbers),
     }
 
-    /// Flattened and tagged types cannot carry all numbers, because serde's buffer has no 128-bit integers.
-    /// If any crate switches
-    /// on `arbitrary_precision` of `serde_json`, no buffered number can be read.
+    /// serde reads flattened and tagged types through a buffer, which has no 128-bit integers. If any crate switches on
+    /// `arbitrary_precision` of `serde_json`, that buffer can carry no number at all. `publish` must refuse such
+    /// events.
     #[test]
     fn numbers_arrive_exactly_or_are_refused() {
         fn exact<T>(event: T) -> bool

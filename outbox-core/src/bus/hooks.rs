@@ -9,13 +9,14 @@ use tokio::time::sleep;
 
 use crate::store::MessageKey;
 
-/// A function of a consumer's name and its handled messages, which returns whether to roll the success back.
+/// A function that gets a consumer's name and the messages that its handler has just handled successfully. If the
+/// function returns `true`, the handler's transaction is rolled back, so that a test sees the handler run again.
 type LosesSuccess = Box<dyn Fn(&str, &[MessageKey]) -> bool + Send + Sync>;
 
 /// The hooks of the test kit. The default value changes nothing.
 #[derive(Default)]
 pub struct TestHooks {
-    /// Reads the store's clock, if a test sets that clock.
+    /// Returns the current time of the database layer's clock. The hook is set only if a test controls that clock.
     pub clock: Option<Box<dyn Fn() -> SystemTime + Send + Sync>>,
     /// Decides whether a consumer's successful call is rolled back, as after a crash before the commit.
     pub loses_success: Option<LosesSuccess>,

@@ -45,7 +45,8 @@ pub use future::Publishing;
 pub use hooks::TestHooks;
 pub use options::PublishOptions;
 
-/// The bus for any store. `outbox::Bus` has the documentation of its methods.
+/// The bus, generic over the database layer `S`. Users see its wrapper `outbox::Bus`, which has the full documentation
+/// of the methods.
 pub struct Bus<S: Store> {
     inner: Arc<Inner<S>>,
     /// The outbox for the events that no route matches.
@@ -55,8 +56,8 @@ pub struct Bus<S: Store> {
 
 struct Inner<S> {
     service: Arc<str>,
-    /// The reason why the name of the service or of a forwarded header is not allowed. Building a bus cannot fail, so the
-    /// calls of the bus report the reason.
+    /// The reason why the name of the service or of a forwarded header is not allowed. `BusBuilder::build` returns no
+    /// error, so the bus's methods return this reason as their error.
     name_error: Option<String>,
     version: Option<String>,
     environment: Option<String>,
@@ -109,13 +110,13 @@ impl<S: Store> Bus<S> {
         self.encoder().source()
     }
 
-    /// The name of the environment.
+    /// The environment that the builder was given, such as `production`.
     #[must_use]
     pub fn environment(&self) -> Option<&str> {
         self.inner.environment.as_deref()
     }
 
-    /// Refuses a service or a forwarded header whose name is not allowed.
+    /// Returns an error if the builder was given an invalid name for the service or for a forwarded header.
     pub fn check_service(&self) -> Result<(), StoreError> {
         match &self.inner.name_error {
             Some(why) => Err(StoreError::new(
@@ -127,7 +128,7 @@ impl<S: Store> Bus<S> {
         }
     }
 
-    /// The store.
+    /// The database layer through which the bus reads and writes its tables.
     #[must_use]
     pub fn store(&self) -> &S {
         &self.inner.store
@@ -166,7 +167,8 @@ impl<S: Store> Bus<S> {
         self.inner.id
     }
 
-    /// Returns the budget of the handlers' connections, which all runtimes of this bus share.
+    /// Returns the budget that divides the handlers' database connections among the consumers. All runtimes of this bus
+    /// use the same budget.
     pub(crate) fn budget(&self) -> &ConnectionBudget
     where
         S: InboxStore,
@@ -190,7 +192,8 @@ impl<S: Store> Bus<S> {
         &self.own.signal
     }
 
-    /// Checks that the tables exist in the version that this build needs, and that the database's settings are suitable.
+    /// Checks that the tables exist in the version that this release of outbox needs, and that the database's settings
+    /// are suitable.
     pub async fn check_schema(&self) -> Result<(), StoreError> {
         self.check_service()?;
         self.store().check_schema().await
@@ -248,7 +251,8 @@ impl<S: Store> Bus<S> {
         let timer = timer.into();
         async move {
             self.check_service()?;
-            // `publish` refuses such a name, so no event of the caller has it. This also protects the timers of schedules.
+            // `publish` refuses an invalid name, so no event of the caller can have it, and there is nothing to cancel.
+            // Names that begin with `schedule:` are invalid too, so the caller cannot cancel a schedule's timer.
             if let TimerRef::Name(name) = &timer
                 && !timer_name::is_allowed(name)
             {
@@ -353,7 +357,8 @@ impl<S: Store> Bus<S> {
             Some(_) => CommitKind::Notifying,
             None => CommitKind::Silent,
         };
-        // The write is recorded before the INSERT, because this future can be dropped after the database has got the row.
+        // The write is recorded before the INSERT. If this future is dropped during the INSERT, the database may still
+        // get the row, and the relay must learn of that row after the commit.
         signal.record_write(records.iter().map(|record| record.id), commit);
         let row = match (bus_tx.unit, records) {
             (Some(unit), [record]) if unit.can_keep(signal, record) => {
@@ -372,7 +377,8 @@ impl<S: Store> Bus<S> {
         Ok(())
     }
 
-    /// Awaits the store's `begin` of a transaction for the application, and adds the bus's part.
+    /// Awaits `begin`, which opens a transaction for the application. Returns the transaction with a `UnitOfWork`,
+    /// which tracks the transaction's events and wakes the relay after the commit.
     pub async fn begin<T>(
         &self,
         begin: impl Future<Output = Result<T, StoreError>>,

@@ -50,17 +50,19 @@ impl PublishOptions {
 
     /// Publishes the event this long after its row is written. The delay is measured by the database's clock.
     ///
-    /// The event is published after the events of its key that were written before it is due.
+    /// The event takes its place in the order of its ordering key when it becomes due. So it is published after the
+    /// events of that key that were written during the delay.
     pub const fn delay(mut self, delay: Duration) -> Self {
         self.delay = Some(delay);
         self
     }
 
-    /// Names a delayed event, so that [`Bus::cancel`](struct.Bus.html#method.cancel) finds it. The event replaces the waiting
-    /// event of the same name. Without a delay, the event cancels the waiting event and is published at once.
+    /// Names a delayed event, so that [`Bus::cancel`](struct.Bus.html#method.cancel) finds it. If a delayed event with
+    /// the same name is still waiting, the new event replaces it. Without a delay, the new event cancels the waiting
+    /// event and is published at once.
     ///
-    /// A name belongs to the service, and not to one type of event. It has 1 to 255 bytes without control characters, and
-    /// does not begin with `schedule:`. Operators see it. Consumers do not.
+    /// All types of events in a service share one set of names. A name has 1 to 255 bytes without control characters,
+    /// and does not begin with `schedule:`. Operators see the name, but consumers do not.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -72,7 +74,8 @@ impl PublishOptions {
         self
     }
 
-    /// The correlation id. Default: in handlers that of the handled message, otherwise the event's own id.
+    /// Sets the correlation id, which all messages with the same original cause share. In a handler, the default is the
+    /// correlation id of the handled message. Elsewhere, the default is the event's own id.
     pub fn correlation_id(mut self, id: impl Into<String>) -> Self {
         self.correlation_id = Some(id.into());
         self

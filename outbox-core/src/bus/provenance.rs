@@ -14,8 +14,8 @@ use crate::{
 };
 
 tokio::task_local! {
-    /// The provenance of the handler that is being polled. It gives events of `Bus::publish` the same links as events of
-    /// `Context::publish`.
+    /// The provenance of the handler that is being polled. `Bus::publish` reads it, so that an event inherits from the
+    /// handled message even if the handler does not use `Context::publish`.
     static CURRENT: Provenance;
 }
 
@@ -53,7 +53,8 @@ impl Provenance {
         CURRENT.scope(self, handler)
     }
 
-    /// Returns the message that gives the correlation id, the causation id and the trace context.
+    /// Returns the handled message from which a published event gets its correlation id, its causation id and its trace
+    /// context. In a batch, that is the first message.
     pub(super) fn cause(&self) -> Option<&Envelope<Bytes>> {
         self.messages.first().map(Arc::as_ref)
     }
@@ -66,8 +67,8 @@ impl Provenance {
 
     /// Returns the values of a forwarded header in the handled messages.
     ///
-    /// If the messages of a batch have different values, no value is right. The error fails the batch, and the consumer runs
-    /// the messages again in smaller batches.
+    /// Returns an error if the messages of a batch have different values, because no value would be right for the
+    /// event. The error fails the batch, and the consumer runs the messages again in smaller batches.
     pub(super) fn header<'a>(&'a self, name: &str) -> Result<Vec<&'a str>, PublishError> {
         let mut values = self.messages.iter().map(|message| {
             let headers = message.headers.iter();

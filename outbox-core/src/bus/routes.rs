@@ -31,7 +31,8 @@ pub(super) struct RoutedRecords<'a> {
 #[derive(Default)]
 pub(super) struct TargetRoutes {
     routes: Vec<TargetRoute>,
-    /// The reason why the routes are invalid. Building a bus cannot fail, so each use of the routes reports the reason.
+    /// The reason why the routes are invalid. `BusBuilder::build` returns no error, so each use of the routes returns
+    /// this reason as its error.
     problem: Option<String>,
 }
 
@@ -66,7 +67,8 @@ impl TargetRoutes {
 
     /// Groups `records` by outbox, and keeps their order. A record without a route goes to `own`.
     ///
-    /// Events of one type can have different routes, if their subject has fields.
+    /// Each record is routed separately. Events of one type can have different routes, because their subjects can
+    /// contain values of their fields.
     pub(super) fn divide<'a>(
         &'a self,
         records: &'a [OutboxRecord],
@@ -120,7 +122,7 @@ fn find_problem(specs: &[RouteSpec], known_targets: &[String]) -> Option<String>
         .or_else(|| targets.find_map(|target| unknown_target(target, known_targets)))
 }
 
-/// Describes a route that has no target, or whose filter matches no subject.
+/// Returns an error text if the route has no target, or if its filter matches no subject.
 fn unusable_route(spec: &RouteSpec) -> Option<String> {
     let filter = &spec.filter;
     if spec.targets.is_empty() {
@@ -132,7 +134,7 @@ fn unusable_route(spec: &RouteSpec) -> Option<String> {
     }
 }
 
-/// Describes the first route whose subjects all match an earlier route.
+/// Returns an error text for the first route that can never apply, because an earlier route matches all its subjects.
 fn shadowed_route(specs: &[RouteSpec]) -> Option<String> {
     let filters = || specs.iter().map(|spec| &spec.filter);
     filters().enumerate().find_map(|(position, narrow)| {
@@ -145,7 +147,8 @@ fn shadowed_route(specs: &[RouteSpec]) -> Option<String> {
     })
 }
 
-/// Describes a target for which the store has no outbox. A store that cannot list its targets accepts any target.
+/// Returns an error text if `target` is not among `known_targets`, the targets that have an outbox table. An empty list
+/// means that the store cannot list its targets, so any target is accepted.
 pub(super) fn unknown_target(target: &str, known_targets: &[String]) -> Option<String> {
     if known_targets.is_empty() || known_targets.iter().any(|known| known == target) {
         return None;
