@@ -21,7 +21,8 @@ pub const CONTENT_TYPE: &str = wire::CONTENT_TYPE;
 /// The prefixes of attributes in the bindings for NATS and HTTP, Kafka, and AMQP.
 const PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
 
-/// Debezium cannot split the outbox's column `headers`, so it sends the whole column in this header.
+/// The header in which Debezium sends the outbox's whole column `headers`. Debezium is a change-data-capture tool that
+/// can publish the outbox instead of the relay, but it cannot split that column into separate headers.
 const HEADERS_COLUMN: &str = "outbox-headers";
 
 /// Returns the headers of a message, with `prefix` before each CloudEvents attribute, such as `ce_`. The publisher's headers
@@ -60,7 +61,8 @@ fn decoded(value: &str) -> Cow<'_, str> {
     wire::decode("", value).map_or(value.into(), Cow::Owned)
 }
 
-/// Converts the names and values of a broker's headers. Accepts the attributes of each binding, in any case.
+/// Converts the headers of a message from another broker into the headers of a `WireMessage`. A CloudEvents attribute
+/// is recognised by the prefix of any binding, in upper or lower case, and gets the prefix `ce-`.
 ///
 /// The result can be stored as lines of text. Characters that would break a line, and bytes that are not UTF-8, are
 /// percent-encoded.
@@ -113,7 +115,8 @@ fn with_column(others: Headers, column: &str) -> Headers {
             row.headers.append(name.to_owned(), value.to_owned());
         }
     }
-    // Debezium sends the service's name as the source. The bus can have another source, so the column's source wins.
+    // Debezium sends the service's name as `ce-source`. But `BusBuilder::source` can set another source, which the
+    // column has. So a `ce-source` in the column replaces Debezium's.
     let has_source = row.headers.get(SOURCE).is_some();
     let mut imported = Headers::with_capacity(others.len() + row.headers.len());
     for (name, value) in others {
@@ -127,7 +130,7 @@ fn with_column(others: Headers, column: &str) -> Headers {
     imported
 }
 
-/// Percent-encodes the characters that are not plain, and the bytes that are not UTF-8.
+/// Percent-encodes the characters for which `is_plain` returns `false`, and the bytes that are not UTF-8.
 fn escape(bytes: &[u8], is_plain: impl Fn(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

@@ -64,7 +64,8 @@ pub struct CodecError(pub(crate) CodecFailure);
 #[derive(Debug)]
 pub(crate) enum CodecFailure {
     Text(String),
-    /// An error of `serde_json`. Its text can quote values of the payload, so outbox reports only parts of the error.
+    /// An error of `serde_json`. Its text can quote values of the payload, which must stay out of logs. So outbox
+    /// reports only parts of the error.
     Json(serde_json::Error),
 }
 

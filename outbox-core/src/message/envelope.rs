@@ -25,10 +25,11 @@ pub struct Envelope<T> {
     /// The name of the program that published the message (the CloudEvents `source`). If the message is not a
     /// CloudEvent, its subject.
     pub source: String,
-    /// The ordering key. If the message is not a CloudEvent, its subject.
+    /// The ordering key. A message that is not a CloudEvent and has no key gets its subject as the key.
     pub key: Option<String>,
-    /// When the event's row was written, or when a delayed event was due, by the database's clock. A recurring event has
-    /// the time of its period. A message of another program has its `ce-time`, or else the time at which the stream stored it.
+    /// When the event's row was written, or when a delayed event was due, by the database's clock. An event of a
+    /// schedule has the time of its period. A message of another program has its `ce-time`, or else the time at which
+    /// the stream stored it.
     pub occurred_at: SystemTime,
     /// The id that all messages with the same original cause share. The first message has its own id here.
     pub correlation_id: String,

@@ -35,21 +35,24 @@ pub trait IntegrationEvent: Sized + Send + Sync + 'static {
     /// The format of the payload. The derive's default is [`Json`](crate::message::codec::Json).
     type Codec: Codec<Self>;
 
-    /// The name of the event on the wire (the CloudEvents `type`). Defaults to the subject, without its fields.
+    /// The name of the event on the wire (the CloudEvents `type`). The derive's default is the subject without its
+    /// placeholders for fields, such as `{tenant}`.
     const TYPE: &'static str;
     /// The version of the payload's shape, from 1.
     const VERSION: u16;
-    /// The NATS subject that the event is published on. For a subject with fields, the filter that matches all of them:
-    /// `shop.*.orders.placed`.
+    /// The NATS subject that the event is published on. If the subject contains values of the event's fields, this is
+    /// the filter with `*` for each value: `shop.*.orders.placed`.
     const SUBJECT: &'static str;
-    /// The subject with the names of its fields, for contracts: `shop.{tenant}.orders.placed`.
+    /// The subject with the names of its fields, as it appears in descriptions of the event:
+    /// `shop.{tenant}.orders.placed`.
     const SUBJECT_TEMPLATE: &'static str = Self::SUBJECT;
 
     /// The subject of this event, with the values of its fields: `shop.acme.orders.placed`.
     ///
     /// # Errors
     ///
-    /// A value cannot be a token of a subject. The error names the field.
+    /// A field's value cannot be part of a subject, for example because it is empty or has a dot. The error names the
+    /// field.
     fn subject(&self) -> Result<Cow<'_, str>, PublishError> {
         Ok(Cow::Borrowed(Self::SUBJECT))
     }

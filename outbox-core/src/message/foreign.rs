@@ -1,4 +1,6 @@
-//! Converts the messages of other programs that are not CloudEvents in binary mode.
+//! Converts messages from other programs into the form that outbox reads. outbox itself sends CloudEvents in *binary
+//! mode*, where the attributes are headers. Other programs may send CloudEvents in *structured mode*, where the
+//! attributes are in a JSON body, or messages that are not CloudEvents.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +24,8 @@ use super::{
 /// The attributes that each CloudEvent has.
 const REQUIRED_ATTRIBUTES: [&str; 4] = ["specversion", "id", "source", "type"];
 
-/// The most bytes of headers that a conversion makes. JetStream stores no dead letter with over 64 KiB of headers.
+/// The most bytes of headers that a CloudEvent may have after its attributes have moved from the body into headers. The
+/// limit exists because JetStream stores no dead letter with over 64 KiB of headers.
 const MAX_HEADER_BYTES: usize = 60 * 1024;
 
 /// The members of a JSON object. The values stay raw, so that large numbers keep all their digits.
@@ -56,10 +59,12 @@ pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     );
 }
 
-/// Gives a CloudEvent of a [`Source`](crate::broker::Source) the id under which operators search for it.
+/// Sets `message.id` from the header `ce-id`, for a CloudEvent from a [`Source`](crate::broker::Source) such as
+/// RabbitMQ or Kafka. Operators search for the message by this id.
 ///
-/// Any other message without an id gets a marker. Its position changes with each delivery, so the position cannot identify its
-/// copies. Call this function before [`normalize`].
+/// A message that is not a CloudEvent and has no id gets the header `outbox-no-id`. [`normalize`] derives an id from
+/// the message's position, but a source's message gets a new position with each delivery. The header tells the consumer
+/// that this id cannot identify copies. Call this function before `normalize`.
 pub fn identify(message: &mut WireMessage) {
     if header(message, SPEC_VERSION).is_some() {
         message.id = header(message, "ce-id").and_then(|id| id.parse().ok());
@@ -71,7 +76,7 @@ pub fn identify(message: &mut WireMessage) {
 /// The function that `#[handler(..)]` names as `id` or as `key`. The function returns `None` if the payload cannot be decoded.
 pub type UserFunction = fn(&Envelope<Bytes>) -> Option<String>;
 
-/// Calls a function of the user. The error says what the function did wrong.
+/// Calls a handler's `id` or `key` function. The error says what the function did wrong.
 pub(crate) fn call(
     function: UserFunction,
     message: &Envelope<Bytes>,
@@ -84,14 +89,16 @@ pub(crate) fn call(
     }
 }
 
-/// The `key` functions of a consumer's handlers. The default has none.
+/// The functions from `#[handler(key = ..)]` of a consumer's handlers, which compute a message's ordering key. The
+/// default value has no functions.
 #[derive(Debug, Clone, Default)]
 pub struct KeyFunctions(pub(crate) Routes<Option<UserFunction>>);
 
 impl KeyFunctions {
     /// Replaces the ordering key of a [normalized](normalize) message, if its handler has a function.
     ///
-    /// If the function fails, the key stays. The consumer calls the function again, and makes the message a dead letter.
+    /// If the function fails, the message keeps its old key. The consumer later calls the function again, sees the
+    /// failure, and makes the message a dead letter.
     pub fn apply(&self, message: &mut WireMessage, origin: &StreamPosition) {
         if !self.is_empty()
             && let Ok(envelope) = wire::incoming(message, origin.stored_at)

@@ -7,7 +7,8 @@ use super::subject;
 /// The messages that a handler takes. At least one field is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Route<'a> {
-    /// The type of the handler's event. A handler of `Json` or `Bytes` has none, and takes any type.
+    /// The type of the handler's event. The value is `None` for a handler whose argument is `Json` or `Bytes`, which
+    /// takes messages of any type.
     pub(crate) event_type: Option<&'a str>,
     /// The subject filter from `#[handler(subject = ..)]`.
     pub(crate) filter: Option<&'a str>,
@@ -70,7 +71,8 @@ impl<T> FromIterator<(Route<'static>, T)> for Routes<T> {
             .iter()
             .filter_map(|(route, _)| route.filter)
             .collect();
-        // The more filters cover a filter, the narrower that filter is.
+        // A filter covers another filter if it matches all subjects of that filter. So the count of filters that cover
+        // a filter measures how narrow it is.
         let covered_by = |narrow| {
             filters
                 .iter()

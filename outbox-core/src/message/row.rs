@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::headers;
 
-/// The name of the header that stores the filter of a subject with fields. The relay reads this header, and does not send it.
+/// The header that stores a subject's filter, such as `shop.*.orders.placed` for `shop.acme.orders.placed`. Only a
+/// subject with values of the event's fields has this header. The relay reads the header, and does not send it.
 pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
 
 /// An event on its way into the outbox: the columns that the publisher fills.
@@ -24,7 +25,7 @@ pub struct OutboxRecord {
     pub event_type: String,
     /// The version of the payload's shape.
     pub version: u16,
-    /// The subject, already checked.
+    /// The subject, which the bus has already validated.
     pub subject: String,
     /// The ordering key.
     pub key: Option<String>,
@@ -34,7 +35,7 @@ pub struct OutboxRecord {
     pub payload: Bytes,
     /// The delay until the event is published. `None` means no delay.
     pub delay: Option<Duration>,
-    /// The name of the event's timer, already checked.
+    /// The name by which a delayed event can be cancelled or replaced. The bus has already validated the name.
     pub name: Option<String>,
 }
 
@@ -83,7 +84,7 @@ pub struct OutboxRow {
     pub event_type: String,
     /// The version of the payload's shape, as stored. A row that was edited by hand can have an invalid version.
     pub version: i32,
-    /// The subject, as stored.
+    /// The subject, as stored. A row that was edited by hand can have an invalid subject.
     pub subject: String,
     /// The ordering key.
     pub key: Option<String>,
@@ -112,8 +113,8 @@ impl fmt::Debug for OutboxRow {
 }
 
 impl OutboxRow {
-    /// Returns the subject with `*` for its fields. Limits and reports use this filter, because there are few filters and any
-    /// number of subjects.
+    /// Returns the subject with `*` for the values of the event's fields, such as `shop.*.orders.placed`. The relay's
+    /// limits and status group rows by this filter, because there are few filters and any number of subjects.
     pub(crate) fn subject_filter(&self) -> &str {
         headers::find_line(&self.headers, SUBJECT_FILTER).unwrap_or(&self.subject)
     }
@@ -125,7 +126,7 @@ impl OutboxRow {
     }
 }
 
-/// A row that the broker has confirmed.
+/// A row of the outbox whose message the broker has confirmed, so that the relay can delete the row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settled {
     /// The row's number in the outbox.

@@ -44,7 +44,8 @@ pub fn validate(subject: &str) -> Result<(), PublishError> {
 /// The longest value of a field in a subject, in bytes.
 const MAX_FIELD: usize = 255;
 
-/// Replaces each `*` of `filter` with the value of a field. The derive calls it with the names and the values.
+/// Replaces each `*` of `filter` with the value of the next field. The code of `#[derive(IntegrationEvent)]` calls this
+/// function with the name and the value of each field in the event's subject.
 ///
 /// # Errors
 ///
@@ -134,7 +135,7 @@ pub fn overlaps(one: &str, other: &str) -> bool {
     }
 }
 
-/// Returns the filters in sorted order, without the filters that another filter covers.
+/// Returns the filters in sorted order. A filter is left out if another filter matches all its subjects.
 #[must_use]
 pub fn union<'a>(filters: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut filters: Vec<&str> = filters.into_iter().collect();

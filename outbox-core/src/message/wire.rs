@@ -44,8 +44,8 @@ pub(crate) const CONTENT_TYPE: &str = "content-type";
 /// in base64.
 pub const RAW_HEADERS: &str = "outbox-raw-headers";
 
-/// The header that marks a message whose broker gave it no id. The message's copies cannot be recognised without an
-/// `id` function.
+/// The header that marks a message to which neither its publisher nor its broker gave an id. The inbox can recognise
+/// copies of such a message only if the handler derives an id with `#[handler(id = ..)]`.
 pub(crate) const NO_ID: &str = "outbox-no-id";
 
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
@@ -66,8 +66,9 @@ pub fn decode_event<E: IntegrationEvent>(message: &Envelope<Bytes>) -> Result<E,
     let version = message.version;
     let found = &message.content_type;
     let expected = E::content_type(version);
-    // The content type of a newer version is not checked, because that version can have another codec. Such a message must
-    // fail as a newer version, so that it waits for the newer build.
+    // The content type of a newer version is not checked, because that version can have another codec. Such a message
+    // must fail with `NewerVersion` instead, so that it waits until a release of the service that knows the version is
+    // deployed.
     if version <= E::VERSION && !found.is_empty() && !media_type::is_same(found, expected) {
         let found: String = media_type::format(found).chars().take(80).collect();
         return Err(DecodeError::content_type(
@@ -80,7 +81,7 @@ pub fn decode_event<E: IntegrationEvent>(message: &Envelope<Bytes>) -> Result<E,
     decode_payload(version, &message.payload)
 }
 
-/// Reads `payload` as version `version` of the event `E`, upcasting where it is older.
+/// Reads `payload` as version `version` of the event `E`. An older version is converted with `E::upcast`.
 ///
 /// # Errors
 ///
@@ -174,7 +175,8 @@ fn check_row(row: &OutboxRow) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Returns whether a header of a row may be sent. Headers that begin with `Nats-` are instructions to the server.
+/// Returns whether a header of a row may be sent. A header that begins with `Nats-` is refused, because the NATS server
+/// would take it as an instruction.
 fn is_allowed_in_row(name: &str, value: &str) -> bool {
     let is_for_nats = name
         .get(..5)
@@ -326,7 +328,8 @@ pub fn ordering_key(message: &WireMessage) -> Result<Option<String>, DecodeError
     if header(message, SPEC_VERSION).is_some() {
         return Ok(None);
     }
-    // This key is never stored as a header, because the message's dead letter could then be too large for its broker.
+    // The subject serves as the key, but is never copied into a `ce-partitionkey` header. The extra header could make
+    // the message's dead letter too large for the broker.
     Ok(Some(message.subject.clone()))
 }
 
@@ -571,7 +574,7 @@ mod tests {
         assert_eq!(message_id("a", &uuid.to_string()), uuid);
     }
 
-    /// An empty id would make every later message without one a copy.
+    /// If an empty id were accepted, the inbox would drop all later messages with an empty id as copies of the first.
     #[test]
     fn a_message_without_an_id_is_refused() {
         let complete = outgoing(&row(), "svc").unwrap();

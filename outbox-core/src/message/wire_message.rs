@@ -14,11 +14,11 @@ use crate::serde_time;
 pub struct WireMessage {
     /// The message's id, if it is known. The broker can use the id to detect duplicates.
     pub id: Option<Uuid>,
-    /// The subject.
+    /// The subject that the message is published on, such as `shop.orders.placed`.
     pub subject: String,
-    /// The headers.
+    /// All headers, including the CloudEvents attributes, whose names begin with `ce-`.
     pub headers: Headers,
-    /// The body.
+    /// The body, which is the encoded event.
     pub payload: Bytes,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Debug for WireMessage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StreamPosition {
-    /// The stream. For a replayed dead letter, the original stream.
+    /// The name of the stream. For a replayed dead letter, this is the stream that first stored the message.
     pub stream: String,
     /// The message's sequence in the stream.
     pub sequence: u64,
