@@ -1,4 +1,7 @@
-//! Admission decides whether a message of a durable consumer runs now. It reads the message's attempt log for that.
+//! Admission decides whether a message runs now, by the message's attempt log: its earlier failures and starts.
+//!
+//! This file has the rules for a durable consumer, which is any consumer that does not run on every instance. The
+//! executor calls `admit` in `mode.rs`, which chooses between these rules and those of `every_instance.rs`.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ use crate::{
 };
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Decides whether a message runs now, and stores the message's log in `attempt`.
+    /// Decides whether a message runs now, and puts the message's attempt log into `attempt.log`.
     pub(super) async fn admit_durable(
         &self,
         attempt: &mut Attempt<'_>,
@@ -38,7 +41,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if let Some(delay) = self.remaining_delay(attempt, &log) {
             return Admission::Settle(Settlement::Retry(delay));
         }
-        // Another delivery holds an exclusive start. Only its end or its expiry shows whether its process has crashed.
+        // Another delivery of this message has locked it in the attempt log (an exclusive start, see `start.rs`). That
+        // handler still runs, or its process has crashed. This delivery waits until the lock is released or expires,
+        // because only then the log shows which of the two is true.
         if log.running {
             return Admission::Settle(Settlement::blocked(attempt.in_flight));
         }
@@ -60,7 +65,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Returns the message's attempt log, or `None` if the runtime stops first. A first delivery needs no statement.
+    /// Returns the message's attempt log, or `None` if the runtime stops first.
+    ///
+    /// At a first delivery, the log is taken to be empty, and is not read from the database.
     pub(super) async fn read_log(&self, attempt: &Attempt<'_>) -> Option<AttemptLog> {
         let consumer = &self.settings.name;
         let id = attempt.log_id();
@@ -71,7 +78,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             let read = || self.store.attempt_log(consumer, id);
             return self.until_database_works(read).await;
         }
-        // A replay gets all its attempts anew. A crash can have left the log of the dead letter behind.
+        // A replayed dead letter starts again with zero attempts. Its old log still exists if a process has crashed
+        // between storing the dead letter and clearing the log.
         if attempt.message.is_replayed() {
             let clear = || self.store.clear(consumer, id, None);
             self.until_database_works(clear).await?;
@@ -79,9 +87,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         Some(AttemptLog::default())
     }
 
-    /// Returns the next step of a retry's delay, if the delay was too long to give to the broker at once.
+    /// Returns how much longer a redelivered message must wait, or `None` if it can run. While many messages fail,
+    /// retries get long delays, which are given to the broker in parts (`status/retries.rs`).
     ///
-    /// A request of an operator ends the delay.
+    /// The wait ends early if an operator has asked to retry or dead-letter the message.
     fn remaining_delay(&self, attempt: &Attempt<'_>, log: &AttemptLog) -> Option<Duration> {
         let can_wait =
             attempt.message.deliveries > 1 && log.request.is_none() && !attempt.rejoins_batch;

@@ -23,8 +23,8 @@ use crate::{
     store::{ConnectionShare, InboxStore, largest_share},
 };
 
-/// The most messages of a shared transaction, each of which takes a savepoint. PostgreSQL keeps 64 savepoints of a
-/// transaction in memory. With more, all other sessions get slower.
+/// The most messages of a shared transaction, each of which takes a savepoint. PostgreSQL keeps up to 64 savepoints per
+/// transaction in shared memory. A transaction with more savepoints slows down all other sessions.
 const MOST_SAVEPOINTS: u32 = 50;
 
 // These are the defaults of a consumer's options.
@@ -76,8 +76,8 @@ pub struct Consumer {
     filters: Option<Vec<String>>,
     change_options: Vec<OptionsOverride>,
     concurrency: Option<u32>,
-    /// The time between two calls for each call of `rate_limit`. Zero stands for an invalid limit, which `build`
-    /// refuses.
+    /// One entry per rate limit that the user has set: the least time between two calls of a handler. Zero stands for
+    /// an invalid limit, which `build` refuses.
     call_intervals: Vec<Duration>,
     batch_size: Option<u32>,
     linger: Option<Duration>,
@@ -90,7 +90,7 @@ pub struct Consumer {
     on_dead_event: Option<DeadKeyPolicy>,
     outer: Vec<Box<dyn DeliveryLayer>>,
     inner: Vec<Box<dyn TransactionLayer>>,
-    /// The result of each call of `stack`. `build` refuses more than one.
+    /// The stacks that the user has composed with `stack`. `build` refuses a consumer with more than one.
     stacks: Vec<BuiltStack>,
 }
 
@@ -177,7 +177,7 @@ impl Consumer {
         self
     }
 
-    /// The consumer's name: that of [`named`](Self::named), or the one in the attributes of its handlers.
+    /// Returns the name that [`named`](Self::named) has set, or else the name in `#[handler(consumer = "..")]`.
     #[must_use]
     pub fn name(&self) -> &str {
         let declared = self.handlers.first().map(|handler| handler.info.consumer);
@@ -210,8 +210,8 @@ impl Consumer {
     /// ```
     ///
     /// Give all processes of a consumer the same filters. Deploy a new filter before its first event is published,
-    /// because RabbitMQ and Kafka may not deliver earlier events.
-    /// If a deploy removes a filter, its messages become dead letters until an operator runs `outbox remove-subject`.
+    /// because RabbitMQ and Kafka may not deliver earlier events. If a deploy removes a filter, the messages that match
+    /// only that filter become dead letters until an operator runs `outbox remove-subject`.
     ///
     /// The runtime refuses a filter that matches no handler, a handler that no filter matches, and two filters that
     /// overlap in part.
@@ -223,7 +223,7 @@ impl Consumer {
     }
 
     /// Overrides the options that the handlers' attributes set, for example in tests. `change` is called for each
-    /// handler. If you call this method several times, the changes are applied in this order.
+    /// handler. If you call this method several times, the changes are applied in the order of the calls.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -240,12 +240,12 @@ impl Consumer {
         self
     }
 
-    /// How many messages this process handles at the same time. Default 16. For handlers that take a `Vec`: how many
-    /// batches, by default 2.
+    /// How many messages this process handles at the same time. Default 16. For handlers that take a `Vec`, this is the
+    /// number of batches, by default 2.
     ///
-    /// If all handlers take a transaction, the default is at most the number of connections that the consumer can get:
-    /// 10 with the default store, less one for each other consumer, but at least 5. With a higher value, messages wait
-    /// for a connection before their handler starts.
+    /// If all handlers take a transaction, the default is at most the number of database connections that the consumer
+    /// can get. By default, the handlers share 10 connections. A consumer can get these less one for each other
+    /// consumer, but at least 5. With a higher value, messages wait for a connection before their handler starts.
     pub const fn concurrency(mut self, messages: u32) -> Self {
         self.concurrency = Some(messages);
         self
@@ -254,11 +254,12 @@ impl Consumer {
     /// Starts at most `calls` handlers per `period`, in all processes together. Retries and replays count, and a batch
     /// is one call. Default: no limit. Of several limits, the lowest rate applies.
     ///
-    /// The calls are evenly spaced, at 91 % of this rate. A message that waits uses no connection, no attempt, and none
-    /// of its time-out.
+    /// The calls are evenly spaced, at 91 % of this rate, so that variations in latency do not exceed another service's
+    /// limit. A message that waits uses no connection, no attempt, and none of its time-out.
     ///
-    /// Each live process gets an equal share, and notices within two seconds that another one has started. The share of
-    /// a killed process stays unused for 50 seconds. With the clock of a test, calls do not wait.
+    /// Each running process gets an equal share of the rate, and notices within two seconds that another one has
+    /// started. The share of a killed process stays unused for 50 seconds. In a test with a simulated clock, the limit
+    /// does not apply.
     ///
     /// The runtime refuses zero, and a combination with [`messages_per_transaction`](Self::messages_per_transaction) or
     /// [`on_every_instance`](Self::on_every_instance).
@@ -283,15 +284,16 @@ impl Consumer {
 
     /// Handles up to this many waiting messages in one transaction, one after the other. Default 1, at most 50.
     ///
-    /// A commit waits for the disk, so short handlers become several times as fast. A message does not wait for others.
-    /// If a handler fails, the transaction is rolled back. Its message runs again alone, and only that run counts as an
-    /// attempt. The other messages run again without it.
+    /// Each commit waits for the disk, so fewer commits make short handlers several times as fast. A transaction takes
+    /// only the messages that are already there, and does not wait for more. If a handler fails, the transaction is
+    /// rolled back. The failed message runs again alone, and only that run counts as an attempt. The other messages run
+    /// again without it.
     ///
     /// [`concurrency`](Self::concurrency) is the number of such transactions, by default 4. Each message has the whole
     /// time-out. After a deadlock or a call of more than 0.4 s, messages run alone for the next 10 s.
     ///
-    /// Do not use it for handlers that change the session only for some messages, for example with `SET LOCAL`. The
-    /// setting stays for the next message.
+    /// Do not use this option if a handler changes a setting of the database session only for some messages, for
+    /// example with `SET LOCAL`. The setting would also apply to the next message in the transaction.
     pub const fn messages_per_transaction(mut self, messages: u32) -> Self {
         self.per_transaction = messages;
         self
@@ -304,18 +306,19 @@ impl Consumer {
         self
     }
 
-    /// The delay before a message is retried if no running process has a handler for its type, or if this build does
-    /// not know its version yet. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message
+    /// The delay before a message is retried if no running process has a handler for its type, or if its version is
+    /// newer than this program knows. The delay gives a deploy time to finish. Default 60 s. After 15 tries the message
     /// becomes a dead letter. These tries do not count as attempts.
     pub const fn unsupported_retry_delay(mut self, delay: Duration) -> Self {
         self.unsupported_retry_delay = Some(delay);
         self
     }
 
-    /// Which messages a new consumer starts with, and a handler that is added later. Default: the oldest message that
-    /// the stream still has.
+    /// Where in the stream a new consumer starts. This also applies to a handler that is added to the consumer later.
+    /// Default: the oldest message that the stream still has.
     ///
-    /// The runtime refuses a renamed consumer without this option, because it would handle old messages again.
+    /// The runtime refuses a renamed consumer without this option, because a renamed consumer is a new one, and would
+    /// handle old messages again.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = Some(start);
         self
@@ -334,8 +337,8 @@ impl Consumer {
         self
     }
 
-    /// The policy for later events of an ordering key, after one of its events became a dead letter. Default: they are
-    /// handled. Only for an [`ordered`](Self::ordered) consumer.
+    /// The policy for later events of an ordering key, after one of its events became a dead letter. By default, the
+    /// later events are handled. Only for an [`ordered`](Self::ordered) consumer.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = Some(policy);
         self
@@ -376,8 +379,8 @@ impl Consumer {
         self
     }
 
-    /// Adds a layer around the handlers, inside the inbox. It sees only new messages, with their transaction. A handler
-    /// that takes no transaction gets none through this layer either.
+    /// Adds a layer around the handlers, inside the inbox. It sees only new messages, with their transaction. If the
+    /// handler takes no transaction, the layer sees no open transaction either.
     pub fn layer_in_transaction(mut self, layer: impl TransactionLayer) -> Self {
         self.inner.push(Box::new(layer));
         self
@@ -470,7 +473,8 @@ impl Consumer {
         })
     }
 
-    /// Describes the first option or handler that needs state in the database or the broker, if there is one.
+    /// Describes the first option or handler that a consumer on every instance cannot have, because it needs state in
+    /// the database or the broker. The text is a part of an error message.
     fn needs_shared_state(&self) -> Option<String> {
         let default = HandlerOptions::new();
         let options = [
@@ -547,7 +551,8 @@ impl Consumer {
         }
     }
 
-    /// Fills in the defaults of the options. `connections` is the most connections that the consumer can get.
+    /// Fills in the defaults of the options. `connections` is the largest number of database connections that the
+    /// consumer can get.
     fn settings(&self, subjects: Vec<String>, connections: usize) -> ConsumerSettings {
         let concurrency = match self.concurrency {
             Some(concurrency) => concurrency as usize,

@@ -29,7 +29,7 @@ use crate::{
 const LAYER_GRACE: Duration = Duration::from_secs(2);
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Waits for the layers and for a connection, records the starts, and calls the stack.
+    /// Waits for the layers and for a connection, records the start of each attempt (`start.rs`), and calls the stack.
     ///
     /// Messages that could not start are settled, and removed from `group`.
     pub(super) async fn call(
@@ -96,7 +96,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     /// Waits until the layers are ready, and reserves a connection for a handler that takes a transaction.
     ///
-    /// The connection is reserved before the call, so that a user's time-out layer does not count the wait.
+    /// The connection is reserved before the call, so that a user's time-out layer does not count the wait for the
+    /// connection.
     async fn ready_service(
         &self,
         handler: &HandlerSettings,
@@ -110,7 +111,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         Ok(ready)
     }
 
-    /// Waits for the threads of a cancelled handler. An earlier redelivery would run beside those threads.
+    /// Waits for the threads that a cancelled handler has started with `Context::run_blocking`. If the message were
+    /// redelivered before they end, its next attempt would run at the same time as these threads.
     async fn wait_for_blocking_work(&self, group: &[Attempt<'_>], call_state: &CallState) {
         let ended = self
             .abandon
@@ -125,7 +127,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Finds the cause of a failed call. `epoch` is the store's epoch from before the call.
+    /// Finds the cause of a failed call. `epoch` is the value of `Store::epoch` from before the call. That value
+    /// changes after each outage of the database.
     async fn classify_call(
         &self,
         call_state: &CallState,
@@ -135,8 +138,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let phase = call_state.phase();
         let is_overdue = call_state.timer.has_expired(IDLE_MARGIN);
         let failure = classify(&self.store, epoch, phase, error).await;
-        // A handler that blocks its thread cannot be cancelled, so the server ends its idle transaction. The resulting
-        // error looks like a conflict, and must count as the time-out that it is.
+        // A handler that blocks its thread cannot be cancelled, so the database server ends the handler's idle
+        // transaction. The resulting error looks like a conflict with another transaction. The real cause is the
+        // time-out, so the failure must count as one.
         if is_overdue && failure.class == FailureClass::Busy {
             return AttemptFailure {
                 class: FailureClass::TimedOut,
@@ -161,7 +165,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Waits until the call's timer expires. Meanwhile, reports the errors of statements that the inbox repeats.
+    /// Waits until the call's timer expires. If the inbox is retrying a failed statement meanwhile, the consumer's
+    /// status shows the statement's error.
     async fn until_expired(&self, call_state: &CallState) {
         let mut report = self.status.store_error();
         let grace = || match call_state.phase() {

@@ -16,7 +16,8 @@ use crate::{
 /// The longest error text that is kept, in characters.
 const ERROR_TEXT: usize = 1000;
 
-/// The epoch that stands for "not known". No later epoch shows an interruption when it is compared with this one.
+/// The value for a `Store::epoch` that is not known. With this value, [`classify`] does not check whether the database
+/// was unavailable during the attempt.
 pub(super) const UNKNOWN_EPOCH: u64 = 0;
 
 /// The cause of a failed attempt, with the text that logs and operators see.
@@ -52,15 +53,18 @@ impl AttemptFailure {
 /// Classifies the error of a stack.
 ///
 /// A database error alone does not prove an outage, because the handler may have broken its own connection. So this
-/// function pings the database on a separate connection. A failed ping shows an outage. A connection that was replaced
-/// since `epoch` shows that the database was unavailable during the attempt.
+/// function pings the database on a separate connection. A failed ping shows an outage.
+///
+/// `epoch` is the value of `Store::epoch` from before the attempt. If the ping returns another value, the separate
+/// connection had to be replaced, so the database was unavailable during the attempt.
 pub(super) async fn classify<S: InboxStore>(
     store: &S,
     epoch: u64,
     phase: Phase,
     error: &BoxError,
 ) -> AttemptFailure {
-    // The store must see each error, because it also learns from the error which connections to replace.
+    // `store.classify` must be called for each error, because it has a side effect: the store learns from the error
+    // which connections to replace.
     let database = store.classify(error.as_ref());
     let apparent = match by_error(error, database, phase) {
         FailureClass::Failed(None) | FailureClass::Busy
@@ -102,14 +106,16 @@ const fn after_interruption(class: FailureClass) -> FailureClass {
     }
 }
 
-/// Returns the class of an error, assuming that the database is available. `database` is the store's view of the error.
+/// Returns the class of an error, assuming that the database is available. `database` is the kind of database error
+/// that the store has found in `error`, if any.
 fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) -> FailureClass {
     use DeliveryErrorKind as D;
     use FailureClass as F;
     use HandlerErrorKind as H;
     let error = error.as_ref();
     let reported = find::<DeliveryError>(error).map(DeliveryError::kind);
-    // A layer can return or add a `Rejection` or an `Unavailable`, which then counts like the handler's own.
+    // A layer can return or add a `Rejection` or an `Unavailable`, which then has the same effect as if the handler had
+    // returned it.
     let kind = match (reported, marked_kind(error)) {
         (None | Some(D::Handler(H::Retry)), Some(marked)) => Some(D::Handler(marked)),
         (kind, _) => kind,
@@ -138,7 +144,7 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
         )) => F::Busy,
         _ if refused || find::<Contended>(error).is_some() => F::Busy,
         _ if database == Some(StoreErrorKind::Busy) => F::Busy,
-        // A layer's time-out has ended the wait for a connection.
+        // A time-out layer has cancelled the handler while it waited in `Context::begin`. The message is not at fault.
         _ if phase == Phase::Beginning => F::Busy,
         _ => F::Failed(None),
     }

@@ -1,21 +1,24 @@
-//! The collector gathers fetched messages into deliveries of up to a given size.
+//! The collector gathers fetched messages into *collections*. The fetch loop starts one executor per collection.
+//!
+//! A collection has one message, unless the consumer takes batches or shares transactions. The executor sorts a
+//! collection into groups, one per call of a handler (`group.rs`).
 
 use tokio::time::Instant;
 
 use super::settings::Grouping;
 use crate::broker::{BrokerError, Delivered, Subscription};
 
-/// The group of messages that a fetcher is collecting.
+/// Gathers the messages for the next executor, up to the size of a batch or of a shared transaction.
 ///
-/// The collector requests only the messages that fit into the group. Further messages would wait here while another
-/// process is idle.
+/// The collector requests only the messages that fit into the collection. Further messages would wait here while
+/// another process is idle.
 pub(super) struct Collector {
     grouping: Grouping,
     collected: Vec<Delivered>,
-    /// The time at which the group is delivered even if it is not full. It is `None` while the first message is
+    /// The time at which the collection is returned even if it is not full. It is `None` while the first message is
     /// awaited.
     deadline: Option<Instant>,
-    /// The last group was full, so more messages probably wait.
+    /// The last collection was full, so more messages probably wait in the broker.
     was_full: bool,
 }
 
@@ -29,7 +32,7 @@ impl Collector {
         }
     }
 
-    /// Waits for at least one group, and returns at most `groups`. This method is cancel safe.
+    /// Waits for at least one collection, and returns at most `groups` collections. This method is cancel safe.
     pub(super) async fn next(
         &mut self,
         subscription: &mut dyn Subscription,
@@ -40,7 +43,8 @@ impl Collector {
             let messages = subscription.pull(groups).await?;
             return Ok(messages.into_iter().map(|message| vec![message]).collect());
         }
-        // After a full group, the next group is requested at once, without first waiting for a single message.
+        // An idle collector first waits for one message, and then asks for the rest. After a full collection, more
+        // messages probably wait, so the collector asks for all of them at once.
         if self.was_full {
             self.was_full = false;
             self.deadline = Some(Instant::now() + linger);
@@ -69,7 +73,7 @@ impl Collector {
         Ok(vec![std::mem::take(&mut self.collected)])
     }
 
-    /// Returns the messages of the incomplete group.
+    /// Returns the messages of the incomplete collection.
     pub(super) fn into_rest(self) -> Vec<Delivered> {
         self.collected
     }

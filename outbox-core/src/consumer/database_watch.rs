@@ -107,8 +107,9 @@ impl DatabaseWatch {
             tokio::select! {
                 down = watch.wait_for(Option::is_some) => if down.is_err() { return },
                 () = stop.cancelled() => return,
-                // A regular ping keeps the connection in use. If it were cut for being idle, the next failure of a
-                // handler would look like an outage.
+                // A regular ping keeps the ping's connection in use, so that it is not closed for being idle.
+                // `classify` takes a replaced connection as a sign of an outage, and would misjudge a handler's next
+                // failure.
                 () = sleep(Periods::current().database_ping) => {}
             }
             while let Err(error) = store.ping().await {

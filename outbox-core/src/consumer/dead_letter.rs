@@ -61,8 +61,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             return InboxCheck::Cancelled;
         };
         match recorded.as_slice() {
-            // The handler has committed a part of its work. A successful copy can have repeated that part, so an
-            // operator must see the dead letter in any case.
+            // The handler has ended its transaction, and may have committed a part of its work. If a copy of the
+            // message has succeeded, that part can exist twice. So an operator must see the dead letter even then.
             _ if cause.reason == DeadReason::TransactionEnded => {}
             [Recorded::Duplicate] => return InboxCheck::Handled,
             [Recorded::Unfinished] => {
@@ -74,7 +74,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         InboxCheck::NotHandled(cause)
     }
 
-    /// Stores the dead letter, terminates the original, and clears the attempt log.
+    /// Stores the dead letter, tells the broker not to deliver the message again, and clears the attempt log.
     ///
     /// In this order, a crash repeats a step and loses nothing.
     async fn store_dead_letter(
@@ -105,7 +105,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         self.retries().totals.dead += 1;
         self.report_dead_letter(letter, key, number);
         let terminate = in_flight.delivered.handle.terminate(letter.reason.as_str());
-        // Most messages without a handler have no attempt log. There can be very many of them, so they save the DELETE.
+        // Most messages without a handler have no attempt log. There can be very many such messages, so the log's
+        // DELETE is left out for them.
         let has_log = key.is_some()
             && (!letter.reason.is_missing_handler() || letter.first_failed_at.is_some());
         if self.answer(in_flight, terminate).await && has_log {
@@ -129,7 +130,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let delay = STORE_RETRY.delay(in_flight.deliveries());
         self.retries().failed(Duration::ZERO, error);
         let retry = Retry {
-            // With the highest count, health reports the message at once.
+            // The health report lists a message only after several failures. This value makes it list the message at
+            // once.
             failures: u32::MAX,
             replayed: letter.replays > 0,
             ..Retry::after(delay)

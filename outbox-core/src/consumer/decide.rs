@@ -9,24 +9,27 @@ use crate::{
     store::{AttemptLog, Charge},
 };
 
-/// This many conflicts in a row count as one attempt, because the message may be their cause.
+/// A conflict with another transaction, such as a deadlock, uses no attempt. But this many conflicts in a row count as
+/// one attempt, because the message may be their cause.
 const CONFLICTS_PER_ATTEMPT: u32 = 20;
-/// The number of deliveries for which a message waits for a build that can handle it. Then it becomes a dead letter.
+/// The number of deliveries for which a message waits for the deploy of a program that can handle it. Then the message
+/// becomes a dead letter.
 const DEPLOY_TRIES: u32 = 15;
-/// A message is isolated after this many starts without an end. A single such start is usual after a process was
-/// killed.
+/// A message is isolated (`isolation.rs`) after this many attempts that have started and never ended. One such attempt
+/// proves little, because a killed process leaves one for each message that it was running.
 const CRASHES_BEFORE_ISOLATION: u32 = 2;
 
 const BUSY: Backoff = Backoff::exponential(Duration::from_millis(50), Duration::from_secs(2));
-/// The delay during a partial outage. Each try can wait a second for a lock, so the delays must leave most of the
-/// consumer's time to other messages.
+/// The delay after a [`FailureClass::PartialOutage`]. Each try can occupy the consumer for a second while it waits for
+/// a lock. So the delays must be long enough to leave most of the consumer's time to other messages.
 const DURING_PARTIAL_OUTAGE: Backoff =
     Backoff::exponential(Duration::from_millis(200), Duration::from_secs(5));
 
 /// The delay after an outage. It grows, so that a message that brings the database down returns less and less often.
 pub(super) const AFTER_OUTAGE: Backoff =
     Backoff::exponential(Duration::from_millis(200), Duration::from_secs(60));
-/// The expected time to apply one version of an entity.
+/// The expected time to apply one version of an entity. A message that waits for earlier versions (`Context::is_next`)
+/// is first delayed by this time per missing version.
 const PER_VERSION: Duration = Duration::from_millis(20);
 /// The longest delay of a message that waits for earlier versions.
 const LONGEST_VERSION_WAIT: Duration = Duration::from_secs(60);
@@ -55,14 +58,15 @@ pub(super) enum FailureClass {
     GroupDelayed(Duration),
     /// This many earlier versions of the entity are missing.
     MissingVersions(u64),
-    /// Only another build can handle the message.
+    /// This program does not know the message's type or version. Only another version of the program can handle it.
     Unsupported(DeadReason),
     /// Another attempt cannot help.
     Fatal(DeadReason),
 }
 
 impl FailureClass {
-    /// Returns whether the handler expects this wait. Health does not count such a wait as a failure.
+    /// Returns whether the handler has asked for a delay, or waits for an earlier version. The health report does not
+    /// count such a wait as a failure.
     pub(super) const fn is_wait(self) -> bool {
         matches!(
             self,
@@ -102,7 +106,7 @@ pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Ch
         // The error's text names the first missing version. A new text shows that the entity makes progress, so the
         // count of waits starts again.
         F::MissingVersions(_) if log.last_error.as_deref() != Some(error) => Charge::Wait(1),
-        // The count of waits stays as it is, so only the error's text is recorded.
+        // `Charge::Wait` sets the count of waits. With the current count, only the error's text is recorded.
         F::NotStarted | F::PartialOutage | F::GroupDelayed(_) => Charge::Wait(log.waits),
         F::Unavailable(_) | F::MissingVersions(_) => Charge::Wait(log.waits + 1),
         F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
@@ -123,7 +127,8 @@ pub(super) fn decide(
     match failure {
         F::Cancelled => Decision::Nak(Duration::ZERO),
         F::Outage => Decision::Backoff(AFTER_OUTAGE.base(deliveries)),
-        // Bisecting would repeat the long wait for each half, so the messages run alone at once.
+        // These failures can take long. Halving the group again and again would repeat that wait for each half, so each
+        // message runs alone at once.
         F::TimedOut | F::NotStarted | F::PartialOutage if size > 1 => Decision::Separate,
         _ if size > 1 => Decision::Bisect,
         F::Fatal(reason) => Decision::DeadLetter(reason),
@@ -144,7 +149,8 @@ pub(super) fn decide(
             Decision::Nak(delay.max(BUSY.base(1)))
         }
         F::Unavailable(None) => Decision::Backoff(options.backoff.base(log.waits)),
-        // The delay is proportional to the gap and has no jitter, so that the versions return in their order.
+        // The delay is proportional to the number of missing versions, and has no jitter. So the waiting messages of an
+        // entity are redelivered in the order of their versions.
         F::MissingVersions(missing) => {
             let expected = PER_VERSION.saturating_mul(missing.try_into().unwrap_or(u32::MAX));
             Decision::Nak(Backoff::exponential(expected, LONGEST_VERSION_WAIT).base(log.waits))
@@ -159,8 +165,8 @@ pub(super) fn decide(
     }
 }
 
-/// Returns why a message with this log must not run again. Such a message is delivered if its dead letter could not be
-/// stored yet, if it crashes its process, or if a deploy has lowered a limit.
+/// Returns why a message with this log must not run again. The broker still delivers such a message if its dead letter
+/// could not be stored yet, if it crashes its process, or if a deploy has lowered a limit.
 pub(super) fn exhausted(log: &AttemptLog, options: &HandlerOptions) -> Option<DeadReason> {
     if log.transaction_ended {
         return Some(DeadReason::TransactionEnded);

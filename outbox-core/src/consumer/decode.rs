@@ -70,7 +70,8 @@ fn apply_id_and_key(
             envelope.id = wire::message_id(&envelope.source, &id);
             envelope.correlation_id = envelope.id.to_string();
         }
-        // The source of a CloudEvent does not identify its subject. The subject keeps equal ids of two subjects apart.
+        // The inbox identifies a message by its source and id. One source can publish CloudEvents on several subjects,
+        // and the `id` function can return the same value for two of them. So the subject becomes a part of the id.
         Some(id) => {
             envelope.id = wire::message_id(&envelope.source, &format!("{} {id}", envelope.subject));
         }

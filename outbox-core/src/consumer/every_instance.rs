@@ -1,7 +1,8 @@
 //! This module has the rules for admission and failure of a consumer that runs on every instance.
 //!
-//! Such a consumer writes nothing to the database. All instances would share one attempt log, and the rows of a killed
-//! instance would stay. So each delivery counts as an attempt, and a message that cannot succeed is skipped.
+//! Such a consumer writes nothing to the database. It cannot use the attempt log: all instances would share a message's
+//! row there, and the rows of a killed instance would stay. So each delivery counts as an attempt, and a message that
+//! cannot succeed is skipped.
 
 use std::time::Duration;
 
@@ -59,7 +60,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 fn retry_delay(class: FailureClass, attempts: u32, options: &HandlerOptions) -> Option<Duration> {
     match class {
         FailureClass::Fatal(_) => None,
-        // Only this process gets the delivery, so waiting for a newer build cannot help.
+        // Only this process gets the delivery, so the message cannot wait for a process with a newer version of the
+        // program.
         FailureClass::Unsupported(_) => None,
         _ if attempts >= options.max_attempts => None,
         FailureClass::Failed(Some(delay))

@@ -1,17 +1,27 @@
-//! The executor takes the messages of one fetch through their handler to their settlement.
+//! An executor is a task that takes messages through their handler, and then settles them: it tells the broker to
+//! acknowledge or redeliver each message.
 //!
-//! The messages are decoded and sorted into groups. A group is one call of the consumer's stack, and most groups have
-//! one message. Each group passes these steps:
+//! The fetch loop starts one executor per collection of messages (`collect.rs`). A collection has one message, unless
+//! the consumer takes batches or shares transactions.
+//!
+//! The executor sorts its messages into groups. A group is the messages of one call of the consumer's stack, whose
+//! layers get the group as a `Delivery`. After the first two steps, each group continues separately.
 //!
 //! | step | file | what the step decides |
 //! |---|---|---|
+//! | decode the headers | `decode.rs` | continue, or give the message up |
+//! | form groups | `group.rs` | which messages run in one call |
 //! | wait for a run permit | `permits.rs` | run, or cancel |
-//! | admit | `admit.rs` | run, skip, redeliver, retry or dead-letter |
+//! | admit | `admit` in `mode.rs`, which calls `admit.rs` or `every_instance.rs` | run, or settle without a call |
 //! | wait for the rate limit and for isolation | `wait.rs` | run, redeliver or cancel |
-//! | record the starts, and call the stack | `start.rs`, `call.rs` | a success, or the class of the failure |
+//! | record the starts, and call the stack | `start.rs`, `call.rs` | a success, or an error |
+//! | classify an error | `classify.rs` | the cause: the message, the database or a layer |
 //! | evaluate the call | `outcome.rs` | acknowledge, fail or split |
+//! | record a failure | `fail.rs` with the rules of `decide.rs`, or `every_instance.rs` | retry, or give up |
+//! | settle | `settle.rs`, `dead_letter.rs` | nothing: it answers the broker |
 //!
-//! A failure counts only for a message that ran alone. A group that fails is split, and its parts pass the steps again.
+//! If several messages fail together, the failure usually counts for none of them. Their group is split, and the parts
+//! continue at the run permit.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -38,7 +48,8 @@ use crate::{
     store::RuntimeStore,
 };
 
-/// The wait for a rollback during an outage or a stop. It is short, because another process may be able to continue.
+/// The wait for a rollback during an outage or a stop. It is short, so that the message soon returns to the broker.
+/// Another process may be able to handle it.
 const SHORT_ROLLBACK_WAIT: Duration = Duration::from_millis(100);
 
 /// Groups that have yet to run, with the fetch permit that they share.
@@ -48,7 +59,8 @@ struct PendingGroups<'a> {
     fetch_permit: Option<FetchPermit>,
 }
 
-/// Handles and settles the messages of one fetch, and sends their heartbeats meanwhile.
+/// Handles and settles one collection of messages, which is usually a single message, and sends their heartbeats
+/// meanwhile.
 pub(super) async fn execute<S: RuntimeStore>(
     consumer: Arc<RunningConsumer<S>>,
     fetched: Vec<Delivered>,
@@ -70,7 +82,8 @@ pub(super) async fn execute<S: RuntimeStore>(
 }
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Runs the groups of one fetch concurrently, and the parts of split groups, until all messages are settled.
+    /// Sorts the executor's messages into groups, and runs the groups concurrently until all messages are settled. The
+    /// parts of a group that was split run here, too.
     async fn run_all(
         &self,
         deliveries: &[InFlightDelivery],
@@ -91,7 +104,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             for group in groups {
                 running.push(self.run_group(group, permits, fetch_permit.clone()));
             }
-            // Only the groups may hold the permit, so that a commit can release it for the next fetch.
+            // The fetch permit is released with its last clone. If this clone stayed, the groups could not release the
+            // permit when they commit, and the next fetch would wait until the executor ends.
             drop(fetch_permit);
             next = running.next().await;
         }
@@ -140,8 +154,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             return PendingGroups::default();
         };
         let run_permit = permits.run().await;
-        // A message joins a group only if nothing in its history can keep it from running. So the first message stands
-        // for its group, and `Settle` occurs only for a message that is alone.
+        // Only the first message is checked. That is enough, because a group of several messages has only messages that
+        // have a handler and no earlier failures (`group.rs`), and all of those are admitted. For the same reason,
+        // `Admission::Settle` below occurs only for a group of one message.
         let admission = match run_permit {
             Some(_) => self.admit_and_wait(first).await,
             None => Admission::CANCELLED,
@@ -158,7 +173,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         PendingGroups::default()
     }
 
-    /// Runs the steps between the run permit and the call.
+    /// Admits a message, and then waits for the rate limit and the isolation lock.
     async fn admit_and_wait(&self, attempt: &mut Attempt<'_>) -> Admission<Turn<'_>> {
         let began = Instant::now();
         match self.admit(attempt).await {
@@ -192,7 +207,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         };
         let outcome = evaluate(&self.settings, group, call);
         if let GroupOutcome::Succeeded { outcome, .. } = &outcome {
-            // The next handler and the next fetch need not wait for the acknowledgements.
+            // The permits are released now, so that the next handler and the next fetch need not wait for the
+            // acknowledgements. Messages that a shared transaction did not reach still have to run, and keep the fetch
+            // permit.
             drop(run_permit.take());
             if !outcome.messages().contains(&MessageOutcome::Skipped) {
                 fetch_permit = None;
@@ -209,7 +226,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Calls the stack, and waits for the rollback of a failed call. The rollback completes the call's report.
+    /// Calls the stack, and waits for the rollback of a failed call. The rollback adds facts to the `CallReport`, such
+    /// as whether the handler had ended its transaction.
     async fn call_and_roll_back(
         &self,
         group: &mut AttemptGroup<'_>,
@@ -262,7 +280,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Logs that a group is split. After a conflict in the database, later messages do not share transactions either.
+    /// Logs that a group is split. After a conflict in the database, the consumer also stops sharing transactions for
+    /// some time.
     fn prepare_split(&self, group: &[Attempt<'_>], failure: &AttemptFailure) {
         self.report_split(group, failure);
         if matches!(

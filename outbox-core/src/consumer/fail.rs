@@ -1,6 +1,7 @@
 //! When a message fails, this step records the failure in the attempt log, and chooses a retry or a dead letter.
 //!
-//! The rules are in `decide.rs`. This module supplies them with the log, and paces the retries.
+//! The rules are in `decide.rs`. This module applies them to the message's log. It also paces the retries: it lengthens
+//! their delays while many messages fail.
 
 use std::time::Duration;
 
@@ -53,7 +54,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         Box::pin(async move {
             match failure.class {
                 FailureClass::Cancelled | FailureClass::Outage => {}
-                // The database is at fault. So health must not report failing handlers, whose pause would not help.
+                // The database is at fault, so this counts as a wait. Failures would make the health report blame the
+                // handlers, and pausing the consumer would not help.
                 FailureClass::PartialOutage => self.retries().waits(&failure.text),
                 class if class.is_wait() => self.retries().waits(&failure.text),
                 _ => self.retries().failed(cost, &failure.text),
@@ -81,7 +83,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let will_retry = !matches!(settlement, Settlement::DeadLetter(_));
         self.settle(attempt, settlement).await;
         if will_retry {
-            // With a slow database, recording a failure takes longer than the attempt. The pacing must include both.
+            // With a slow database, recording a failure takes longer than the attempt. The delays of retries grow with
+            // the time that failures take (`Retries::least_delay`), so that time must include the recording.
             let timeout = self
                 .settings
                 .limits(&attempt.message.envelope)
@@ -166,7 +169,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             Decision::Bisect | Decision::Separate => Duration::ZERO,
         };
         if failure.class == FailureClass::Outage {
-            // A retry would be recorded in the database, which is down.
+            // `Settlement::Retry` would write the time of the retry to the database, which is down. `Redeliver` writes
+            // no such note.
             self.report_retry(attempt, failure, delay);
             return Settlement::Redeliver(delay);
         }
@@ -204,17 +208,18 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     }
 }
 
-/// Returns the number of failures by which health judges whether a retried message is a problem.
+/// Returns the number of failures by which the health report judges whether a retried message is a problem.
 const fn reported_failures(class: FailureClass, log: &AttemptLog, deliveries: u32) -> u32 {
     match class {
         FailureClass::Failed(_) | FailureClass::TimedOut => log.attempts,
-        // The count of waits starts again when the entity makes progress.
+        // The count of waits starts again when one of the missing versions has been applied.
         FailureClass::MissingVersions(_) => log.waits,
         // The handler has asked for this delay, so the wait is expected.
         FailureClass::Unavailable(Some(_)) | FailureClass::GroupDelayed(_) => 0,
         FailureClass::Unavailable(None) => log.attempts + log.waits,
         FailureClass::PartialOutage => deliveries,
-        // Conflicts are retried within milliseconds at first, so a few of them are no problem.
+        // Conflicts with other transactions are retried within milliseconds at first, so three of them count as one
+        // failure.
         _ => deliveries / 3,
     }
 }
@@ -222,7 +227,7 @@ const fn reported_failures(class: FailureClass, log: &AttemptLog, deliveries: u3
 /// Returns the time from a message's first failure to its latest failure, by the database's clock.
 fn failing_for(class: FailureClass, log: &AttemptLog) -> Duration {
     let since = match class {
-        // The time starts again when the entity makes progress.
+        // `waiting_since` starts again when one of the missing versions has been applied.
         FailureClass::MissingVersions(_) => log.waiting_since,
         _ => log.first_failed_at,
     };

@@ -1,4 +1,5 @@
-//! The fetch loop requests as many deliveries as there are free permits, and starts an executor task for each.
+//! The fetch loop pulls messages, and starts one executor task per collection of messages (`collect.rs`). A collection
+//! is usually one message. Each collection needs a free fetch permit (`permits.rs`).
 //!
 //! | state | what the fetcher does | next state |
 //! |---|---|---|
@@ -57,7 +58,8 @@ pub(super) enum FeedKind {
 }
 
 impl FeedKind {
-    /// Returns whether the messages come from the broker. Such a feed reports the consumer's state and backlog.
+    /// Returns whether the messages come from the broker. Only the fetcher of such a feed reports the consumer's state
+    /// and backlog.
     pub(super) const fn is_from_broker(self) -> bool {
         matches!(self, Self::Durable | Self::Instance)
     }
@@ -71,7 +73,7 @@ pub(super) enum Opening {
     Later,
 }
 
-/// Fetches the messages of one feed, and starts an executor task for each delivery.
+/// Fetches the messages of one feed, and starts an executor task for each collection of messages.
 pub(super) struct Fetcher<S: RuntimeStore> {
     pub(super) consumer: Arc<RunningConsumer<S>>,
     pub(super) feed: FeedKind,
@@ -153,7 +155,8 @@ impl<S: RuntimeStore> Fetcher<S> {
         self.report_state(ConsumerState::Stopped);
     }
 
-    /// Records the messages that the stream has lost while the consumer did not read. A fetch would hide the gap.
+    /// Records the messages that the stream has lost while the consumer did not read. This must precede the first
+    /// fetch, which moves the consumer's position past the lost messages.
     ///
     /// If this check fails, the runtime's periodic check still finds most losses.
     async fn record_loss(&self) {
@@ -221,7 +224,8 @@ impl<S: RuntimeStore> Fetcher<S> {
                 }
                 () = &mut paused => break FetchEnd::Paused,
                 () = backlog.due(), if is_from_broker => {
-                    // A consumer with long handlers fetches nothing for a while, and must not look idle.
+                    // While slow handlers hold all permits, the consumer fetches nothing. The health report must not
+                    // take that for a consumer that has stalled.
                     if permits.any_in_flight() {
                         consumer.status.mark_active();
                     }
@@ -237,16 +241,19 @@ impl<S: RuntimeStore> Fetcher<S> {
                     }
                     Err(error) => break FetchEnd::Failed(error),
                 },
-                // A free permit restarts the loop, which then asks for more messages. It does not interrupt the
-                // collection of a group.
+                // When a fetch permit is released, the loop starts again and asks for more messages. That cancels the
+                // running `collector.next`. So this branch is off while the collector gathers several messages for a
+                // batch or a shared transaction.
                 () = permits.released(), if available == 0 || grouping.size == 1 => {}
-                // The rate limit wants more messages at the latest when no call waits for a slot.
+                // `demand` is zero while enough calls already wait for the rate limit, and nothing is fetched then.
+                // When no call waits any more, the loop starts again and computes a new demand.
                 _ = OptionFuture::from(limiter.map(RateLimiter::until_idle)), if demand == 0 => {}
             }
         };
         drop(backlog);
         if is_from_broker {
-            // No backlog report follows that could clear these errors.
+            // Only `BacklogReport` updates these errors, and it has ended. Otherwise the status would keep showing
+            // them.
             consumer.status.update(|status| {
                 status.broker_error = None;
                 status.stream_error = None;
@@ -256,8 +263,8 @@ impl<S: RuntimeStore> Fetcher<S> {
         end
     }
 
-    /// Closes the subscription, and redelivers the messages that have not started. `unstarted` has those collected so
-    /// far.
+    /// Closes the subscription, and redelivers the messages that have not started. `unstarted` has the messages that
+    /// were already pulled from the subscription.
     async fn close(&self, subscription: &mut dyn Subscription, mut unstarted: Vec<Delivered>) {
         let closing = async {
             unstarted.extend(subscription.close().await);
@@ -342,8 +349,8 @@ struct BacklogReport {
 }
 
 impl BacklogReport {
-    /// Creates a report whose ticks count from the runtime's start. All consumers then ask at the same time, and can
-    /// share one statement.
+    /// Creates a report whose ticks count from the runtime's start. All consumers then ask for their backlog at the
+    /// same time, so one statement can count all queues in the database.
     fn new(started: Instant) -> Self {
         let mut every = tokio::time::interval_at(started, Periods::current().consumer_backlog);
         every.set_missed_tick_behavior(MissedTickBehavior::Skip);

@@ -1,6 +1,7 @@
 //! A group is the messages that run in one call: a batch, or a shared transaction. This module forms and splits groups.
 //!
-//! A message with a history runs alone, so that its next failure can be counted for it.
+//! A redelivered or replayed message usually runs alone. It may have failed before, and a failure of several messages
+//! does not show which one is the cause.
 
 use super::{
     in_flight::Attempt, overlap::exclusive_schedule, running_consumer::RunningConsumer,
@@ -12,7 +13,8 @@ use crate::{
     store::{AttemptLog, RuntimeStore},
 };
 
-/// After this many deliveries a message runs alone, because it may be the cause of each delay of its batches.
+/// After this many deliveries, a message no longer rejoins a batch. It may be the reason why the handler has asked to
+/// delay each batch that it was in.
 const MOST_GROUPED_DELIVERIES: u64 = 5;
 
 /// Messages that run in one call of the stack. They have the same handler.
@@ -72,10 +74,11 @@ pub(super) fn bisect<'a>(
 }
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Lets a redelivered message join a batch again, if only a stop or the delay of a whole batch has returned it.
+    /// Lets a redelivered message join a batch again, if the message itself has not failed. Such a message was
+    /// redelivered because of a stop, or because the handler has asked to delay its whole batch.
     ///
-    /// This costs a read of the attempt log, so it is done only under a rate limit. There, each single message would
-    /// take the slot of a whole batch.
+    /// This costs a read of the attempt log, so it is done only under a rate limit. A rate limit counts calls, so each
+    /// message that ran alone would use as much of the limit as a whole batch.
     pub(super) async fn check_rejoining(&self, attempt: &mut Attempt<'_>) {
         if self.rate_limiter.is_some()
             && self.settings.grouping.size > 1
@@ -88,7 +91,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     }
 }
 
-/// Returns whether the log has no failure of the message itself, no open start, and no request of an operator.
+/// Returns whether the log has no failure of the message itself, no attempt that has started and not ended, and no
+/// request of an operator.
 const fn has_no_history(log: &AttemptLog) -> bool {
     log.attempts == 0
         && log.waits == 0

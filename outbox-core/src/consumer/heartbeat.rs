@@ -26,8 +26,8 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
     let period = running.settings.ack_wait / 3;
     let overdue = Instant::now() + running.settings.longest_timeout() + GRACE;
     sleep(period).await;
-    // The broker and the attempt log have separate loops. Otherwise a broker that hangs would let the locks in the
-    // database expire.
+    // The broker and the attempt log have separate loops. In one loop, a broker that hangs would delay the renewal of
+    // the exclusive starts (`start.rs`), and these locks would expire.
     let broker = repeat(period, deliveries, |in_flight| async move {
         // An overdue message that waits for the database gets no heartbeat. The broker then gives it to another
         // process, which may be able to use the database.

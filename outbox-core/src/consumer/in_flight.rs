@@ -14,15 +14,16 @@ use crate::{
 
 /// A message that was fetched and is not settled yet.
 ///
-/// The heartbeats hold a field's lock while they send. Otherwise a heartbeat could reach the broker after a request for
-/// redelivery, and replace the requested delay.
+/// A heartbeat holds the mutex of `settled` or of a start while it is sent, so settling waits for it. Otherwise a
+/// heartbeat could reach the broker after a request for redelivery, and replace the requested delay.
 pub(super) struct InFlightDelivery {
     pub(super) delivered: Delivered,
     /// The executor has answered the broker, so no further heartbeat is sent.
     pub(super) settled: Mutex<bool>,
     /// The start of the message's current attempt, if one was recorded in the attempt log.
     pub(super) start: Mutex<Option<OpenStart>>,
-    /// The lock of the message's schedule, which keeps other periods from running. The lock is an exclusive start.
+    /// If the message is a period of a schedule without overlap, this is the lock that keeps the other periods from
+    /// running (`overlap.rs`). The attempt log stores the lock as an exclusive start with the schedule's id.
     pub(super) schedule_lock: Mutex<Option<OpenStart>>,
 }
 
@@ -54,7 +55,8 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Stores the message's log, and gives the message the facts from the log that the inbox and the handler need.
+    /// Keeps the message's attempt log, and copies two facts into `message` for the inbox and the handler: the number
+    /// of this attempt, and whether an earlier attempt has not ended.
     pub(super) fn adopt_log(&mut self, log: AttemptLog) {
         self.message.attempt = log.attempts + 1;
         self.message.has_open_start = log.open_starts > 0;
@@ -72,18 +74,18 @@ impl Attempt<'_> {
     }
 }
 
-/// The ids of a consumer's messages that have an exclusive start in this process.
+/// The ids of a consumer's messages that this process has locked with an exclusive start (`start.rs`).
 ///
-/// During an outage, the start in the database cannot be renewed and expires. This set still keeps a copy from running
-/// in the same process.
+/// During an outage, the lock in the database cannot be renewed, and expires. This set still keeps a copy of the
+/// message from running in the same process.
 pub(super) type ExclusiveStarts = Arc<parking_lot::Mutex<HashSet<Uuid>>>;
 
-/// A start of this process that has no end yet.
+/// The start of an attempt that this process records in the attempt log, and that has not ended yet.
 pub(super) struct OpenStart {
     /// The message's id in the attempt log.
     pub(super) id: Uuid,
     pub(super) start: AttemptStart,
-    /// The set from which an exclusive start removes its message when it is dropped.
+    /// For an exclusive start, the set that contains `id`. Dropping this value removes `id` from the set.
     exclusive: Option<ExclusiveStarts>,
 }
 

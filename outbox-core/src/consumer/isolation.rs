@@ -11,7 +11,8 @@ use tokio::{
     time::{error::Elapsed, timeout},
 };
 
-/// The lock that each handler of a runtime holds while it runs.
+/// The lock that each handler of a runtime holds while it runs: as a writer if its message is isolated, and otherwise
+/// as a reader.
 #[derive(Debug, Clone)]
 pub(super) struct IsolationLock {
     lock: Arc<RwLock<()>>,

@@ -31,12 +31,13 @@ use crate::{
     telemetry::Chain,
 };
 
-/// The least time that abandoned handlers get to roll back and to return their messages.
+/// Handlers that still run at the deadline of a stop are abandoned. This is the least time that they get to roll back
+/// and to return their messages to the broker.
 const SHORTEST_ABANDON_WAIT: Duration = Duration::from_millis(500);
 /// The most time that abandoned handlers get to roll back and to return their messages.
 const LONGEST_ABANDON_WAIT: Duration = Duration::from_secs(2);
 
-/// How long the start waits for the number of waiting messages.
+/// How long a starting consumer waits for the broker to count its backlog. The count is only for the log.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The running consumers of a runtime, with their tasks.
@@ -141,7 +142,8 @@ impl ConsumerSet {
         status: SharedConsumerStatus,
     ) -> RunningConsumer<S> {
         let bus = environment.bus;
-        // A test with its own clock skips all delays. So it has no rate limit, and does not wait for a missing handler.
+        // A test with a simulated clock skips all delays. So its consumer has no rate limit, and does not wait for a
+        // missing handler.
         let has_test_clock = bus.hooks().clock.is_some();
         let call_interval = built.settings.call_interval.filter(|_| !has_test_clock);
         let unhandled = if has_test_clock {
@@ -177,7 +179,7 @@ impl ConsumerSet {
     /// Stops pulling, returns the messages that have not started, and waits for the running handlers until `deadline`.
     ///
     /// Handlers that still run then are abandoned: they roll back, and their messages are redelivered. `end` is the
-    /// time at which the runtime's whole stop must be over. Returns the number of abandoned deliveries.
+    /// time at which the runtime's whole stop must be over. Returns the number of executor tasks that were abandoned.
     pub(crate) async fn stop(mut self, deadline: impl Future<Output = ()>, end: Instant) -> usize {
         self.stop.cancel();
         self.tasks.close();

@@ -1,13 +1,8 @@
 //! A consumer takes each message from its broker to its handler, and then to its acknowledgement.
 //!
-//! ```text
-//! fetch ──► decode ──► group ──► admit ──► wait ──► call ──► classify ──► outcome ──► decide ──► settle
-//!                                  ▲                                         │
-//!                                  └── several messages have failed: split ◄─┘
-//! ```
-//!
-//! Start with `execute.rs`, which lists these steps. A step returns what it has decided, as a type of `settlement.rs`
-//! or `outcome.rs`. `settle.rs` carries the decision out. `mode.rs` has the differences between the kinds of consumers.
+//! The fetch loop (`fetch.rs`) pulls messages, and starts executor tasks for them. Start reading at `execute.rs`, which
+//! lists the executor's steps with their files. A step returns what it has decided, as a type of `settlement.rs` or
+//! `outcome.rs`. `settle.rs` carries the decision out. `mode.rs` has the differences between the kinds of consumers.
 
 mod admit;
 mod builder;

@@ -1,6 +1,8 @@
-//! This module decides everything that differs between a durable consumer and a consumer that runs on every instance.
+//! This module decides everything that differs between a durable consumer and a consumer that runs on every instance. A
+//! consumer is durable unless it runs on every instance: its position in the stream outlasts its processes.
 //!
-//! The builder, the fetch loop and the executor ask the methods below. No other file matches on the mode.
+//! The builder, the fetch loop and the executor ask the methods below. No other file matches on the mode. That is why
+//! `admit` and `settle_failure` are here: they only choose the file that has the rules.
 //!
 //! | | durable, with or without an inbox | on every instance |
 //! |---|---|---|
@@ -52,7 +54,7 @@ impl ConsumerMode {
     pub(super) const fn default_concurrency(self, usual: usize) -> usize {
         match self {
             Self::WithInbox | Self::WithoutInbox => usual,
-            // A cache needs the events in the order of their stream.
+            // Such a consumer typically updates a cache, which needs the events in the order of their stream.
             Self::EveryInstance => 1,
         }
     }
@@ -73,7 +75,7 @@ impl ConsumerMode {
         }
     }
 
-    /// Returns which starts of a handler are recorded in the attempt log.
+    /// Returns for which attempts a start is recorded in the attempt log before the handler runs.
     pub(super) const fn start_policy(self, inbox_mode: InboxMode) -> StartPolicy {
         match (self, inbox_mode) {
             (Self::WithInbox, InboxMode::Deferred) => StartPolicy::Exclusive,
@@ -84,7 +86,8 @@ impl ConsumerMode {
 }
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Decides whether a message runs now, and finds its handler.
+    /// Decides whether a message runs now, and finds its handler. The rules are in `admit.rs` for a durable consumer,
+    /// and otherwise in `every_instance.rs`.
     pub(super) async fn admit(&self, attempt: &mut Attempt<'_>) -> Admission<&HandlerSettings> {
         if self.settings.mode.is_durable() {
             self.admit_durable(attempt).await

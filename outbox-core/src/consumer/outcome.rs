@@ -27,7 +27,8 @@ pub(super) struct FinishedCall {
 /// What happens to the messages of a group after their call.
 #[must_use]
 pub(super) enum GroupOutcome<'a> {
-    /// The messages are acknowledged, except those that a shared transaction has skipped.
+    /// The messages are acknowledged, except those that a shared transaction did not reach before its commit. Those run
+    /// again.
     Succeeded {
         group: AttemptGroup<'a>,
         outcome: DeliveryOutcome,
@@ -78,7 +79,8 @@ pub(super) fn evaluate<'a>(
     if report.waited_for_lock {
         result = result.map_err(AttemptFailure::after_lock_wait);
     }
-    // An ended transaction comes before the result, because a layer can have hidden the error.
+    // A handler may have ended its transaction, for example with COMMIT. That is checked before `result`, because a
+    // layer can have replaced or ignored the error.
     if !report.ended_transaction.is_empty() {
         return after_ended_transaction(group, &report.ended_transaction, result.err());
     }
@@ -135,7 +137,8 @@ fn after_failure<'a>(
             None => delay_all(group, failure, delay, limits.options.max_wait),
         };
     }
-    // The number of deliveries changes only a delay, which `fail.rs` computes for each message.
+    // `decide` uses the number of deliveries only for the length of a delay. That length is ignored here, because
+    // `fail.rs` computes it again for each message. So any number will do.
     let deliveries = 1;
     match decide(failure.class, &first.log, &limits, deliveries, group.len()) {
         Decision::Bisect => GroupOutcome::Bisect {

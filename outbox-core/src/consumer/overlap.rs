@@ -1,8 +1,11 @@
 //! For a schedule without overlap, a consumer runs one period at a time, and skips a period when it has received a
 //! later one.
 //!
-//! Each event names its schedule, so the consumer can be in any service. The latest period is stored as the version of
-//! an entity. The schedule's lock is an exclusive start in the attempt log.
+//! A period is one event of a recurring schedule. Each event names its schedule, so the consumer can be in any service.
+//!
+//! Two existing tables hold the state. The time of the latest period is stored as the version of an entity. The
+//! schedule's lock is an exclusive start (`start.rs`) in the attempt log, with the schedule's id in place of a
+//! message's id.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,8 +23,9 @@ use crate::{
     store::{AttemptStart, PoolKind, RuntimeStore, TxGuard},
 };
 
-/// The delay of a period that waits. The first delay lets the later periods of a backlog arrive. It must be shorter
-/// than any period, or each period would be superseded before it runs.
+/// The delay of a period that waits. During the first delay, later periods that wait in the broker can arrive, and
+/// supersede this one. That delay must be shorter than the interval of any schedule, or each period would be superseded
+/// before it runs.
 const WAIT: Backoff = Backoff::exponential(Duration::from_millis(500), Duration::from_secs(8));
 
 /// Returns the id of the message's schedule, if the periods of that schedule must not overlap.
@@ -52,7 +56,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         schedule: Uuid,
     ) -> PeriodAdmission {
         let message = &attempt.message;
-        // An operator can publish a period before its time. Its future time would supersede the periods in between.
+        // An operator can publish a period before its time. Its `occurred_at` is then in the future, and would
+        // supersede all periods until then. So the time at which the broker has stored the event is the upper limit.
         let period = message.envelope.occurred_at.min(message.origin.stored_at);
         let is_latest = self
             .until_database_works(|| self.record_period(schedule, period))

@@ -1,13 +1,14 @@
-//! Permits limit how many deliveries of a consumer are fetched, and how many run.
+//! Permits limit how many collections of messages (`collect.rs`) a consumer fetches, and how many handlers it runs.
 
 use std::sync::Arc;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// The fetch permits and the run permits of one fetcher. Each delivery needs one of each.
+/// The fetch permits and the run permits of one fetcher. Each collection of messages needs a fetch permit, and each
+/// call of the stack needs a run permit. Usually, both are for one message.
 ///
-/// A delivery releases its fetch permit when its commit begins, so the next message arrives during the commit. It
-/// releases its run permit after the commit. Only then does the next handler start.
+/// The fetch permit is released when the handler's commit begins, so the next message arrives during the commit. The
+/// run permit is released after the commit. Only then does the next handler start.
 #[derive(Debug)]
 pub(super) struct Permits {
     fetch: Arc<Semaphore>,
@@ -16,8 +17,8 @@ pub(super) struct Permits {
     released: Notify,
 }
 
-/// The permit of one fetched delivery. Each part of a split delivery has a clone, and the last clone releases the
-/// permit.
+/// The fetch permit of one collection of messages. Each group of these messages has a clone, and the last clone
+/// releases the permit.
 pub(super) type FetchPermit = Arc<dyn Send + Sync>;
 
 impl Permits {
@@ -29,14 +30,14 @@ impl Permits {
         })
     }
 
-    /// Returns how many further deliveries can be fetched.
+    /// Returns how many further collections of messages can be fetched.
     pub(super) fn available(&self) -> usize {
         self.fetch.available_permits()
     }
 
-    /// Returns whether a delivery that was fetched with these permits is still in flight.
+    /// Returns whether a message that was fetched with these permits is still in flight.
     pub(super) fn any_in_flight(self: &Arc<Self>) -> bool {
-        // The fetcher has one reference, and the task of each delivery has another.
+        // The fetcher has one reference, and each executor task has at least one more.
         Arc::strong_count(self) > 1
     }
 
@@ -58,7 +59,7 @@ impl Permits {
         self.run.acquire().await.ok()
     }
 
-    /// Lets no further delivery run.
+    /// Lets no further handler start.
     pub(super) fn close(&self) {
         self.run.close();
     }

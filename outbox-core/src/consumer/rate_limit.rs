@@ -1,7 +1,7 @@
 //! The rate limiter spaces the calls of a consumer across all its processes.
 //!
 //! Time is divided into slots of one call each, and the live processes take the slots in turn. So the calls of all
-//! processes are evenly spaced, and the processes need to agree only on the clock and on their order.
+//! processes are evenly spaced, and the processes need to agree only on the clock, and on the order of their turns.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +15,8 @@ use crate::store::{Process, RuntimeStore};
 
 /// The processes are counted again when the last count is older than this.
 const SHARE_AGE: Duration = Duration::from_secs(1);
-/// The longest sleep before the processes are counted again. If a process has ended, an earlier slot can be free.
+/// The longest sleep before the processes are counted again. If another process has ended meanwhile, this process can
+/// get an earlier slot.
 const LONGEST_SLEEP: Duration = Duration::from_secs(20);
 /// A slot can still be used this long after its start, because timers are too coarse for high rates.
 const LATE: Duration = Duration::from_millis(10);
@@ -73,8 +74,9 @@ impl SlotState {
 }
 
 impl RateLimiter {
-    /// Creates a limiter whose slots are a tenth longer than `interval`. Calls take different times to reach the other
-    /// service, and would otherwise exceed its limit.
+    /// Creates a limiter whose slots are a tenth longer than `interval`. A handler's requests take different times to
+    /// reach the service that has the limit. Without this margin, they could arrive there closer together than
+    /// `interval`.
     pub(super) fn new(interval: Duration) -> Self {
         Self {
             slot: (interval.as_nanos() * 11 / 10).max(1),
@@ -83,7 +85,8 @@ impl RateLimiter {
         }
     }
 
-    /// Returns how many further deliveries should be fetched.
+    /// Returns for how many further calls the consumer should fetch messages: the slots within [`PREFETCH`], less the
+    /// calls that already wait for a slot.
     pub(super) fn demand(&self) -> usize {
         let slots = usize::try_from(PREFETCH.as_nanos().div_ceil(self.slot)).unwrap_or(usize::MAX);
         slots.saturating_sub(self.waiting.receiver_count())

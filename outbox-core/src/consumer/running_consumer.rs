@@ -1,5 +1,5 @@
-//! A [`RunningConsumer`] is the state that the fetchers and all deliveries of one consumer share. The executor's steps
-//! are its methods, and each step has its own file.
+//! A [`RunningConsumer`] is the state that the fetchers and all executor tasks of one consumer share. The executor's
+//! steps are its methods, and each step has its own file.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ use crate::{
     telemetry::Chain,
 };
 
-/// How long messages run alone after a shared transaction was slow or met a deadlock.
+/// How long each message gets a separate transaction after a shared transaction was slow or met a deadlock.
 const SUSPENSION: Duration = Duration::from_secs(10);
 
 /// One consumer in one runtime.
@@ -83,7 +83,7 @@ impl<S: Store> RunningConsumer<S> {
             .is_some_and(|at| at.elapsed() < SUSPENSION)
     }
 
-    /// Returns whether the database is up, and no delivery is repeating a failed statement.
+    /// Returns whether the database is up, and no executor of this consumer is retrying a failed statement.
     pub(super) fn can_write(&self) -> bool {
         self.database.is_up() && self.status.get().store_error.is_none()
     }
@@ -122,7 +122,8 @@ impl<S: Store> RunningConsumer<S> {
         let mut failures = 0;
         let mut report = self.status.store_error();
         loop {
-            // The future is boxed, because most deliveries need no such statement and should not carry its size.
+            // The future is boxed, because it would otherwise enlarge each executor's future. Most messages need no
+            // such statement.
             match Box::pin(statement()).await {
                 Ok(value) => return Some(value),
                 Err(error) => {

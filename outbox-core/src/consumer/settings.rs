@@ -51,10 +51,10 @@ pub(super) enum ConsumerMode {
     EveryInstance,
 }
 
-/// How messages are collected into deliveries.
+/// How many messages the fetch loop collects for one executor, and for how long (`collect.rs`).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grouping {
-    /// The most messages of one delivery.
+    /// The size of a batch or of a shared transaction. It is 1 for all other consumers.
     pub(crate) size: usize,
     /// How long the first message waits for others.
     pub(crate) linger: Duration,
@@ -70,8 +70,8 @@ pub(crate) struct ConsumerSettings {
     pub(crate) concurrency: usize,
     /// The least time between two calls across all processes, if the consumer has a rate limit.
     pub(crate) call_interval: Option<Duration>,
-    /// The program sets the name at run time, or says where a new consumer starts. It expects a new consumer, so the
-    /// runtime does not refuse the consumer as renamed.
+    /// The program sets the name at run time, or says where a new consumer starts. A new consumer is then probably
+    /// intended, so the runtime does not refuse it as an accidental renaming of an older consumer.
     pub(crate) may_be_new: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
@@ -94,7 +94,7 @@ pub(crate) struct HandlerSettings {
     pub(crate) key: Option<UserFunction>,
     pub(crate) options: HandlerOptions,
     pub(crate) inbox_mode: InboxMode,
-    /// The handler takes batches or shares transactions, so one delivery can have several messages.
+    /// The handler takes batches or shares transactions, so one call of the stack can have several messages.
     pub(crate) takes_groups: bool,
 }
 
@@ -143,8 +143,9 @@ impl ConsumerSettings {
 
     /// Returns whether [`Consumer::subjects`](super::Consumer::subjects) leaves this subject out.
     pub(super) fn excludes(&self, subject: &str) -> bool {
-        // The subject must also match a handler. If the broker transforms subjects, a wanted message matches neither a
-        // filter nor a handler's subject, and must not count as excluded.
+        // A subject is excluded only if it matches no filter, and does match a handler's subject. The second condition
+        // is for a broker that rewrites subjects: a wanted message then matches neither, and must not count as
+        // excluded.
         !self.subjects.iter().any(|filter| matches(filter, subject))
             && self
                 .handlers

@@ -1,4 +1,5 @@
-//! Settling carries out what the executor's steps have decided, and answers the broker.
+//! Settling carries out what the executor's steps have decided, and answers the broker: it acknowledges a message, or
+//! asks for a redelivery.
 
 use std::time::Duration;
 
@@ -35,7 +36,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Acknowledges the messages of a successful call. Returns the messages that a shared transaction has skipped.
+    /// Acknowledges the messages of a successful call. Returns the messages that a shared transaction did not reach
+    /// before its commit (`MessageOutcome::Skipped`). These still have to run.
     pub(super) async fn ack_handled<'a>(
         &self,
         group: AttemptGroup<'a>,
@@ -53,7 +55,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 }
             }
         }
-        // A transaction skips messages after a slow call, and the next calls will probably be slow, too.
+        // A shared transaction commits early after a slow call. The next calls will probably be slow, too, so the
+        // consumer stops sharing transactions for some time.
         if !skipped.is_empty() {
             self.suspend_sharing();
         }
@@ -64,7 +67,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         skipped
     }
 
-    /// Gives a message up in this process, without a dead letter.
+    /// Reports and acknowledges a message that a consumer on every instance gives up. There is no dead letter.
     pub(super) async fn skip(&self, in_flight: &InFlightDelivery, error: &str) {
         self.report_skipped(in_flight, error);
         self.ack(in_flight).await;
@@ -83,7 +86,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     /// Records the time of a retry for operators, and redelivers the message after `delay`.
     ///
-    /// The record is written first. After the redelivery, it could overwrite the record of the next attempt.
+    /// The time is written before the redelivery is requested. Otherwise the next attempt could fail first, and this
+    /// late write would overwrite the time of that attempt's retry.
     async fn retry(&self, attempt: &Attempt<'_>, delay: Duration) {
         let consumer = &self.settings.name;
         let envelope = &attempt.message.envelope;
@@ -101,7 +105,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         self.nak(attempt.in_flight, delay).await;
     }
 
-    /// Removes a row of the attempt log, unless a start other than `own_start` is exclusive.
+    /// Removes the row `id` of the attempt log, unless another delivery has locked it with an exclusive start
+    /// (`start.rs`). `own_start` is the id of the caller's start, whose lock does not prevent the removal.
     pub(super) async fn clear_log(&self, id: Uuid, own_start: Option<Uuid>) {
         let consumer = &self.settings.name;
         if let Err(error) = self.store.clear(consumer, id, own_start).await {

@@ -1,4 +1,5 @@
-//! The executor's steps return these types to say what happens to a message. A step itself never answers the broker.
+//! The executor's steps return these types to say what happens to a message. `settle.rs` carries a [`Settlement`] out,
+//! and answers the broker.
 
 use std::time::{Duration, SystemTime};
 
@@ -24,10 +25,11 @@ impl<T> Admission<T> {
     pub(super) const CANCELLED: Self = Self::Fail(AttemptFailure::CANCELLED);
 }
 
-/// The end of a delivery whose handler has not succeeded.
+/// What the broker is told about a message whose handler has failed, or has not run.
 #[must_use]
 pub(super) enum Settlement {
-    /// Acknowledges a message that a consumer on every instance gives up, and reports the error.
+    /// Acknowledges a message that a consumer on every instance gives up, and reports the error. The message does not
+    /// run again, unlike one with `MessageOutcome::Skipped`.
     Skip {
         error: String,
     },

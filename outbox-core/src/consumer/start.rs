@@ -1,7 +1,10 @@
 //! Right before a handler runs, this step records the start of its attempt in the attempt log.
 //!
-//! A start has two purposes. A start without an end shows a crash. An exclusive start also keeps copies of the message
-//! from running at the same time. A start costs a commit, so it is recorded only where [`StartPolicy`] asks for it.
+//! The record is called a *start*, and has two purposes. A start without a recorded end shows that a process has
+//! crashed. An *exclusive start* is also a lock: the log refuses other starts of the message, so copies of the message
+//! cannot run at the same time. Heartbeats renew the lock. After a crash, it expires within the ack wait.
+//!
+//! A start costs a commit, so it is recorded only where [`StartPolicy`] asks for it.
 
 use std::time::Duration;
 
@@ -22,13 +25,14 @@ use crate::{
     telemetry::Chain,
 };
 
-/// Which starts of a handler are recorded.
+/// For which attempts a start is recorded in the attempt log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StartPolicy {
     Never,
     /// Starts are recorded from the second delivery on, to detect a message that crashes its process.
     AfterRedelivery,
-    /// Each start is recorded as exclusive. The handler has no transaction, so no inbox row keeps copies out.
+    /// Each attempt records an exclusive start, which locks the message. This is for a handler without a transaction.
+    /// In a transaction, the uncommitted inbox row would keep copies of the message from running.
     Exclusive,
 }
 
@@ -70,7 +74,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let consumer = &self.settings.name;
         let id = attempt.log_id();
         let mut open = attempt.in_flight.start.lock().await;
-        // The messages of a split batch still have the starts of their first call.
+        // If a group has failed and was split, its messages run again with the starts that were recorded for the first
+        // call.
         if open.is_some() {
             return StartOutcome::Started;
         }
@@ -104,8 +109,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     /// Removes the start of a handled message, or the lock of its schedule, from the attempt log.
     ///
-    /// This follows the commit, and is not a part of the handler's transaction. If the database had ended that
-    /// transaction early, the DELETE would commit alone.
+    /// The DELETE runs after the handler's commit, and not in the handler's transaction. If the database had rolled
+    /// that transaction back early, a DELETE in it would commit alone, and erase the attempts of a message that has not
+    /// succeeded.
     pub(super) async fn clear_start(&self, start: &Mutex<Option<OpenStart>>) {
         let start = start.lock().await.take();
         if let Some(open) = start {
@@ -113,7 +119,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Closes the start of a message whose blocking work outlasts a stop, so that the exit does not count as a crash.
+    /// Records the end of an attempt whose `Context::run_blocking` work still runs when the runtime stops. Without an
+    /// end, the exit of the process would count as a crash.
     ///
     /// An exclusive start keeps its lock, because the work still runs.
     pub(super) async fn record_graceful_stop(&self, attempt: &Attempt<'_>) {
@@ -122,7 +129,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             return;
         };
         let end = AttemptEnd {
-            // An end with the start's own id would release the lock.
+            // The end gets a new id. With the id of the start, it would release the lock of an exclusive start.
             start: Uuid::now_v7(),
             opened: true,
             isolated: start.isolated,

@@ -1,8 +1,11 @@
-//! This module decides about messages for which this build has no handler.
+//! This module decides about messages for which this process has no handler. Other processes of the service can run
+//! another *build*, which is an older or newer version of the program, and can have the handler.
 //!
 //! Such a message waits while a process with the handler was alive in the last minute. Then the message becomes a dead
-//! letter, which a process with the handler replays. A missed heartbeat can cause only these two steps, and both can be
-//! undone. The subscription stays until an operator removes the subject.
+//! letter, which a process with the handler replays.
+//!
+//! A missing heartbeat does not prove that a handler is gone. So it causes only the wait and the dead letter, which can
+//! both be undone. The consumer stays subscribed to the subject until an operator removes it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -29,10 +32,11 @@ use crate::{
 const REDELIVERY: Backoff =
     Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
 
-/// A list of processes up to this age is recent enough to let a message wait. A dead letter needs a new list.
+/// A cached list of the service's processes is used up to this age to decide that a message waits. Before a message
+/// becomes a dead letter, the list is read again.
 const RECENT: Duration = Duration::from_secs(1);
 
-/// Where the handler of a message is, if this build does not have it.
+/// Where the handler of a message is, if this process does not have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HandlerLocation {
     /// Another process has the handler, or may only be restarting. The message is redelivered after this delay.
@@ -46,7 +50,7 @@ pub(super) enum HandlerLocation {
 pub(super) enum MissingHandler {
     /// The processes that had the handler have ended.
     Removed,
-    /// The processes that had the handler have ended, and another consumer now has the same function.
+    /// The processes that had the handler have ended, and another consumer now has a handler function of the same name.
     Moved,
     /// No known process has had the handler.
     Unknown,
@@ -60,8 +64,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             .processes_since(now.checked_sub(RECENT).unwrap_or(now))
             .await?;
         let mut location = self.location_among(attempt, &recent);
-        // A dead letter needs a list from after the delivery. A process registers before it subscribes, so such a list
-        // includes a new process whose subscription has caused this delivery.
+        // Before the message becomes a dead letter, the processes are read again. A new process with the handler can
+        // have subscribed to the subject a moment ago. A process registers before it subscribes, so a list that is read
+        // after the delivery includes that process.
         if let HandlerLocation::Missing(_) = location {
             location = self.location_among(attempt, &self.processes_since(now).await?);
         }
@@ -114,7 +119,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         // No process can send a heartbeat while the database is down, so the time of an outage does not count.
         let silence = heartbeat_age.min(self.database.uptime());
         match self.unhandled.patience.checked_sub(silence) {
-            // The delay grows with the silence: a process that has been away for long is unlikely to return in a moment.
+            // The delay grows with the time since the last heartbeat: a process that has been away for long is unlikely
+            // to return in a moment.
             Some(left) if !left.is_zero() => {
                 HandlerLocation::Elsewhere(left.min(silence / 2).max(REDELIVERY.base(1)))
             }
@@ -167,7 +173,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Returns the failure of a message whose subject this build subscribes to, and whose type it does not know.
+    /// Returns the failure of a message whose subject this process subscribes to, and whose type none of its handlers
+    /// takes.
     fn unknown_type(&self, event_type: &str) -> AttemptFailure {
         let name = &self.settings.name;
         if event_type.is_empty() {
@@ -191,7 +198,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     }
 }
 
-/// Returns whether a function that handled this message in `consumer` belongs to another consumer in another build.
+/// Returns whether the handler function of this message has moved from `consumer` to another consumer. This compares
+/// the handlers' names in the processes that have the function in `consumer` with those in the other processes.
 fn has_moved(consumer: &str, envelope: &Envelope<Bytes>, processes: &[Process]) -> bool {
     let own_function = |process: &Process| function(process.consumer(consumer)?, envelope);
     let Some(moved) = processes.iter().rev().find_map(own_function) else {
@@ -207,7 +215,7 @@ fn has_moved(consumer: &str, envelope: &Envelope<Bytes>, processes: &[Process]) 
     let (before, after): (Vec<_>, Vec<_>) = processes
         .iter()
         .partition(|process| own_function(process).is_some());
-    // A consumer that already had the function in the same build as `consumer` is not the target of a move.
+    // One function can be in two consumers at once. So only a consumer that has newly got the function shows a move.
     !consumers_with_function(&after).is_subset(&consumers_with_function(&before))
 }
 

@@ -11,7 +11,7 @@ use crate::{periods::Periods, store::Process};
 /// new messages, which would otherwise starve.
 const PACE: Duration = Duration::from_millis(5);
 
-/// The longest delay that pacing gives to a message that waits for a handler.
+/// Keeping redeliveries [`PACE`] apart lengthens a message's delay to at most this time.
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 
 /// The most subjects for which the first dead letter is logged.

@@ -1,4 +1,5 @@
-//! An admitted message waits for its turn: first for a slot of the rate limit, and then for the isolation lock.
+//! An admitted message waits for its turn: first for a slot of the rate limit (`rate_limit.rs`), and then for the lock
+//! that lets a message run alone after crashes (`isolation.rs`).
 
 use tokio::time::Instant;
 
@@ -28,8 +29,8 @@ pub(super) struct Turn<'a> {
 impl Turn<'_> {
     /// Releases the isolation lock after the call, unless the message is isolated.
     ///
-    /// An isolated message keeps the lock until its end is recorded. Otherwise another handler could crash the process
-    /// before that, and the crash would count against the isolated message.
+    /// An isolated message keeps the lock until the end of its attempt is recorded in the attempt log. Otherwise
+    /// another handler could crash the process before that, and the crash would count against the isolated message.
     pub(super) fn end_call(&mut self) {
         if self.access == LockAccess::Shared {
             self.isolation = None;

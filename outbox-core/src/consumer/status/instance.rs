@@ -14,7 +14,7 @@ use crate::{
     text::counted,
 };
 
-/// The time for which health reports a skipped message.
+/// The time for which the health report shows a skipped message.
 const REPORTED: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Default)]

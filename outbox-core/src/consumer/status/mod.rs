@@ -29,7 +29,7 @@ use crate::{
 pub struct ConsumerStatus {
     /// The name of the consumer.
     pub name: String,
-    /// The maximum number of messages that this process handles at the same time, or of batches.
+    /// The maximum number of messages that this process handles at the same time. A batch counts as one.
     pub concurrency: usize,
     /// `true` if the consumer runs [on every instance](crate::Consumer::on_every_instance).
     pub every_instance: bool,
@@ -45,8 +45,8 @@ pub struct ConsumerStatus {
     pub store_error: Option<String>,
     /// Why the broker has not answered the last request for the consumer's backlog. `None` if it has answered.
     pub broker_error: Option<String>,
-    /// Why some of its messages do not arrive, for example because a stream cannot be read. `None` if there is no
-    /// problem.
+    /// Why some of the consumer's messages do not arrive, for example because a stream cannot be read. `None` if there
+    /// is no problem.
     pub stream_error: Option<String>,
     /// The messages whose handlers have been running for more than five seconds, the oldest first. At most 50.
     pub running: Vec<RunningMessage>,
@@ -136,8 +136,8 @@ impl SharedConsumerStatus {
         problems
     }
 
-    /// Returns whether the consumer has neither had work nor found its backlog empty for some time. A consumer that an
-    /// operator has paused is not idle.
+    /// Returns whether the consumer has neither had work nor found its backlog empty for some time. Messages may then
+    /// be waiting that the consumer does not get. A consumer that an operator has paused is not idle.
     pub(crate) fn is_idle(&self) -> bool {
         let at = *self.active_at.lock();
         at.is_some_and(|at| at.elapsed() > Periods::current().failing)
@@ -182,7 +182,8 @@ impl SharedConsumerStatus {
     }
 }
 
-/// A guard that shows the error of a repeated statement in the status, and clears the error when it is dropped.
+/// A guard that shows the error of a statement that is being retried in the consumer's status, and clears the error
+/// when it is dropped.
 pub(super) struct StoreErrorReport<'a> {
     status: &'a SharedConsumerStatus,
     is_set: bool,
@@ -192,7 +193,8 @@ impl StoreErrorReport<'_> {
     pub(super) fn set(&mut self, error: Option<String>) {
         let was_set = self.is_set;
         self.is_set = error.is_some();
-        // A report that has no error of its own must not clear the error of another delivery.
+        // All executors of the consumer share `store_error`. A guard that has set no error must not clear the error of
+        // another guard.
         if was_set || self.is_set {
             self.status.update(|status| status.store_error = error);
         }

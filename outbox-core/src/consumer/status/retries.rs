@@ -1,7 +1,7 @@
 //! This module tracks the messages of a consumer that have failed in this process and wait for a retry.
 //!
-//! Health reports these messages. Their cost also paces the retries: while many messages fail, the delays grow so that
-//! new messages still get time.
+//! The health report shows these messages. They also determine the *pacing* of retries: while many messages fail, the
+//! delays grow so that new messages still get time. The *cost* of a retry is the time that its failed attempt took.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -13,8 +13,8 @@ use crate::problem::{
     retries::{self, Retried},
 };
 
-/// The longest part of a paced delay that the broker gets at once. Between two parts, the delay can end early if the
-/// consumer has recovered.
+/// A delay that pacing has lengthened is given to the broker in parts of at most this length. The message is
+/// redelivered after each part, so the delay can end early if retries succeed again.
 const PACING_STEP: Duration = Duration::from_mins(5);
 /// If a retry is overdue by this time, another process has probably taken the message.
 const OVERDUE: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ pub(crate) struct Retries {
     pub(crate) totals: Totals,
 }
 
-/// The numbers of failed attempts and of dead letters since the start of the runtime.
+/// The counts of failed attempts and of dead letters since the start of the runtime.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
     pub(crate) failed: u64,
@@ -55,8 +55,8 @@ pub(crate) struct Retry {
     pub(crate) failures: u32,
     /// The time from the message's first failure to `failed_at`.
     pub(crate) age: Duration,
-    /// The message is a replay. The broker's backlog does not include replays, so an empty backlog says nothing about
-    /// it.
+    /// The message is a replay. The broker's backlog does not include replays, so an empty backlog does not show that
+    /// the replay is settled.
     pub(crate) replayed: bool,
 }
 
@@ -109,7 +109,8 @@ impl Retries {
         one_round.mul_f64(1.5 + 1.5 * fastrand::f64())
     }
 
-    /// Tracks a retry. Returns the delay for the broker, which includes the first step of a paced delay.
+    /// Tracks a retry. Returns the delay for the broker, which is at least the first part of `retry.paced` (see
+    /// [`PACING_STEP`]).
     pub(crate) fn insert(&mut self, id: Uuid, mut retry: Retry) -> Duration {
         self.retries_succeed = false;
         self.remove(id);
@@ -129,7 +130,7 @@ impl Retries {
         }
     }
 
-    /// Returns the next step of a redelivered message's paced delay, or `None` if the message can run.
+    /// Returns the next part of a redelivered message's delay (see [`PACING_STEP`]), or `None` if the message can run.
     pub(crate) fn postpone(&mut self, id: Uuid) -> Option<Duration> {
         let retry = self
             .waiting
@@ -146,7 +147,7 @@ impl Retries {
         }
     }
 
-    /// Removes the messages that other processes have taken.
+    /// Stops tracking the messages whose retry has probably gone to another process.
     ///
     /// `empty_at` is a time at which the broker had no unsettled message, so each message that had failed before is
     /// settled.

@@ -28,7 +28,7 @@ pub(crate) struct RunningCalls(Mutex<NumberedCalls>);
 #[derive(Debug, Default)]
 struct NumberedCalls {
     last_number: u64,
-    /// The calls by their numbers, which is the order of their starts.
+    /// The calls by their serial numbers, so the oldest call comes first.
     calls: BTreeMap<u64, ListedCall>,
 }
 
