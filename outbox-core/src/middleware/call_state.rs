@@ -22,7 +22,7 @@ use crate::{
     store::{Aborted, ConnectionPermit, ConnectionShare},
 };
 
-/// The server ends a transaction that is idle for this much longer than its handler's time-out.
+/// The database server ends a transaction that is idle for this much longer than its handler's time-out.
 pub(crate) const IDLE_MARGIN: Duration = Duration::from_secs(5);
 
 /// The longest wait for a rollback. A rollback can be slow, because it waits for the statement of a cancelled handler.
@@ -34,7 +34,7 @@ pub(crate) struct CallState {
     pub(crate) timer: Timer,
     /// The threads of `Context::run_blocking`, which continue after the handler's future is dropped.
     pub(crate) threads: TaskTracker,
-    /// The consumer's share of the connections. It is `None` in unit tests, and without an inbox.
+    /// The consumer's share of the handlers' database connections. It is `None` in unit tests, and without an inbox.
     connections: Option<ConnectionShare>,
     /// The tasks that roll back. A dropped future cannot await its own rollback.
     rollbacks: OnceLock<TaskTracker>,
@@ -45,9 +45,11 @@ pub(crate) struct CallState {
 struct Inner {
     /// The executor needs the phase during the call, and after a dropped future, to know what took too long.
     phase: Phase,
-    /// A connection that the executor has reserved. A layer can clone the delivery, and only one call gets the permit.
+    /// The permit for a connection that the executor has reserved before the call. If a layer calls the inbox several
+    /// times, only the first call gets this permit.
     reserved_connection: Option<ConnectionPermit>,
-    /// The latest error of a statement that the inbox repeats. Health shows the error while the inbox still tries.
+    /// The latest error of a statement that the inbox is retrying. The health report shows the error while the inbox
+    /// still tries.
     store_error: Option<String>,
     report: CallReport,
 }
@@ -55,14 +57,17 @@ struct Inner {
 /// What the executor learns about a call besides its result.
 #[derive(Default)]
 pub(crate) struct CallReport {
-    /// The delivery's fetch permit, unless the inbox has released it.
+    /// The permit whose release lets the consumer fetch another message (`consumer/permits.rs`). It is `None` once the
+    /// inbox has released it.
     ///
-    /// The inbox releases the permit before it commits, so that the next message arrives during the commit. A return
-    /// value would come after the commit.
+    /// The inbox releases the permit before it commits, so that the next message arrives during the commit. The
+    /// executor cannot do that, because the inbox returns only after the commit.
     pub(crate) fetch_permit: Option<Arc<dyn Send + Sync>>,
-    /// The messages whose handler has ended its transaction, so that later statements have committed one by one.
+    /// The messages whose handler has ended its transaction, for example with COMMIT. The handler's later statements
+    /// have then committed one by one.
     ///
-    /// Often only the rollback finds this out, after the call was dropped. A retry layer must not hide it either.
+    /// An error cannot report this. Often only the rollback finds it out, after the call's future was dropped. A retry
+    /// layer could also hide the error.
     pub(crate) ended_transaction: Vec<ReceivedMessage>,
     /// The handler was cancelled while its statement waited for a lock. The rollback finds this out after the call.
     pub(crate) waited_for_lock: bool,
@@ -87,7 +92,7 @@ pub(crate) enum Phase {
 impl CallState {
     pub(crate) fn new(timeout: Duration, connections: Option<ConnectionShare>) -> Arc<Self> {
         let threads = TaskTracker::new();
-        // A wait for a tracker ends only if the tracker is closed. A closed tracker still accepts threads.
+        // `TaskTracker::wait` returns only if the tracker is closed. A closed tracker still tracks new threads.
         threads.close();
         Arc::new(Self {
             timer: Timer::new(timeout),
@@ -174,7 +179,7 @@ impl CallState {
         }
     }
 
-    /// Waits up to `limit` until the rollbacks have ended and recorded their findings.
+    /// Waits up to `limit` until the rollbacks have ended, and have added to the [`CallReport`] what they found.
     ///
     /// The wait does not count towards the handler's time-out.
     pub(crate) async fn until_rolled_back(&self, limit: Duration) {

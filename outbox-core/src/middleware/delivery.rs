@@ -145,7 +145,8 @@ impl Delivery {
 
     /// Returns the delivery without its duplicates, or `None` if all messages are duplicates.
     ///
-    /// Fails if a handler's own COMMIT has saved an inbox row, because another call could repeat an effect.
+    /// Fails if an earlier attempt has ended its transaction with the handler's own COMMIT (`Recorded::Unfinished`). A
+    /// part of that attempt's work is saved, and another call could repeat it.
     pub(super) fn only_new(&self, recorded: &[Recorded]) -> Result<Option<Self>, TransactionEnded> {
         if recorded.contains(&Recorded::Unfinished) {
             return Err(TransactionEnded);
@@ -197,7 +198,8 @@ pub enum MessageOutcome {
     Handled,
     /// The message was handled before. The handler did not run.
     Duplicate,
-    /// A shared transaction was committed before this message's turn. The message follows in another delivery.
+    /// The handler has not run for this message yet, because the shared transaction was committed early, for example
+    /// after a slow call. The message is not lost: the consumer runs it next, in a separate [`Delivery`].
     Skipped,
 }
 

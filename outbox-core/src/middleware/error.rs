@@ -28,7 +28,7 @@ pub enum DeliveryErrorKind {
     Panicked,
     /// The handler took longer than its time-out.
     TimedOut(Duration),
-    /// A statement of outbox failed: begin, inbox, or commit.
+    /// One of outbox's own statements failed: the BEGIN, a statement on the inbox table, or the COMMIT.
     Store(StoreErrorKind),
     /// The consumer has already handled a different event with the same source and id.
     ReusedId,
@@ -128,7 +128,8 @@ pub(crate) struct NotReady(#[source] pub(crate) BoxError);
 #[error("a handler was too slow for a shared transaction, or waited for a lock")]
 pub(crate) struct Contended;
 
-/// An earlier call of the handler has ended its transaction. Another call could repeat an effect.
+/// The handler has ended its transaction, for example with COMMIT. A part of its work can be saved, so the handler must
+/// not be called again.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the handler ended its transaction, with COMMIT, ROLLBACK or a statement that commits implicitly. A part of its \

@@ -44,7 +44,8 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
         call_state.threads.wait().await;
         call_state.timer.start();
         let timed_out = || DeliveryError::timed_out(call_state.timer.timeout());
-        // All calls of a retry layer share one time-out, so an earlier call can have used it up.
+        // If a retry layer calls the handler several times, these calls share one time-out. An earlier call can have
+        // used it up.
         if call_state.timer.has_expired(Duration::ZERO) {
             return Err(timed_out());
         }

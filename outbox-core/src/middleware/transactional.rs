@@ -94,8 +94,8 @@ impl TransactionalDelivery {
 
     /// The open transaction. With SeaORM, `T` is `DatabaseTransaction`.
     ///
-    /// `None` if the handler takes no transaction: a layer does not change that. To write with every handler, call
-    /// `begin` on the [context of the response](HandledDelivery::context).
+    /// `None` if the handler takes no transaction, because none is begun for a layer alone. A layer that must write for
+    /// such handlers, too, can call `begin` on the [context of the response](HandledDelivery::context).
     #[must_use]
     pub fn tx<T: 'static>(&self) -> Option<&T> {
         self.transaction.get()?.downcast_ref()

@@ -2,8 +2,8 @@
 //! or after their success.
 //!
 //! A call to another service can take seconds. An open transaction would hold a connection meanwhile, and on SQLite
-//! block all other writers. Without a transaction, an exclusive start in the attempt log keeps copies of the message
-//! from running at the same time.
+//! block all other writers. Without a transaction, no uncommitted inbox row locks the message. Instead, a lock in the
+//! attempt log (an exclusive start, see `consumer/start.rs`) keeps copies of the message from running at the same time.
 
 use std::time::Duration;
 
@@ -60,9 +60,10 @@ async fn look_up<S: InboxStore>(
     Ok(session.store().look_up(&delivery.consumer, &keys).await?)
 }
 
-/// Fails while a frozen process holds the lock on the inbox row of a message.
+/// Fails if another transaction has inserted the inbox row of a message, and does not end. Such a transaction can
+/// belong to an earlier attempt whose process is frozen. The check inserts the rows, and rolls back.
 ///
-/// Without this check, the handler would repeat its effect first, and only then wait for that row.
+/// Without this check, the handler would repeat its effect outside the database first, and only then wait for that row.
 async fn check_unlocked<S: InboxStore>(
     session: &InboxSession<S>,
     delivery: &Delivery,
@@ -121,7 +122,8 @@ async fn record<S: InboxStore>(
 
 /// Repeats a write until it succeeds, while the handler's time-out is paused.
 ///
-/// The handler has had its effect outside the database, and an error would make the handler run again.
+/// The handler may already have had an effect outside the database. If the error were returned, the handler would run
+/// again and repeat that effect.
 async fn until_done<S: InboxStore, T, F>(session: &InboxSession<S>, write: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, StoreError>>,

@@ -22,7 +22,7 @@ use crate::{
     store::{InboxStore, Store},
 };
 
-/// Gives each message its effect once per consumer.
+/// Makes sure that each message has its effect only once per consumer.
 ///
 /// The inbox begins a transaction, inserts the message's inbox row, calls the inner service, and commits. A message
 /// that has a row is a duplicate, and the inner service is not called. After an error or a cancellation, the
@@ -31,7 +31,7 @@ use crate::{
 /// For a handler without a transaction, the inbox writes the row in `Context::begin`, or after the handler has
 /// succeeded.
 ///
-/// A consumer has this layer by default. Name it only in [`Consumer::stack`](crate::Consumer::stack).
+/// A consumer has this layer by default. You add it yourself only in [`Consumer::stack`](crate::Consumer::stack).
 #[derive(Clone)]
 pub struct InboxLayer<S: Store> {
     bus: Bus<S>,
@@ -78,7 +78,8 @@ impl BuiltStack {
 
 /// Builds a user's stack, and finds its inboxes, so that the runtime can refuse an inbox of another bus.
 ///
-/// The types of other layers hide an inbox. So each inbox registers in [`INBOXES`] when it is created.
+/// The finished stack is an opaque service, so the inboxes in it cannot be inspected. So each inbox registers in
+/// [`INBOXES`] when it is created.
 pub(crate) fn build_stack(build: impl FnOnce() -> DeliveryService) -> BuiltStack {
     INBOXES.sync_scope(RefCell::default(), || {
         let service = build();

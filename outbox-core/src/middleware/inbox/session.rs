@@ -59,7 +59,8 @@ impl<S: InboxStore> InboxSession<S> {
         &self.writer
     }
 
-    /// Waits for a connection of the consumer's share, and then awaits `begin`.
+    /// Waits until the consumer may use another database connection, and then awaits `begin`, which begins the
+    /// transaction and inserts the inbox rows.
     pub(super) async fn begin(
         &self,
         begin: impl Future<Output = Result<(S::Tx, Vec<Recorded>), StoreError>>,
@@ -79,8 +80,8 @@ impl<S: InboxStore> InboxSession<S> {
         delivery: Delivery,
         tx: TxGuard<S>,
     ) -> Result<TxGuard<S>, BoxError> {
-        // The transaction is idle while the inner layers wait. Their wait must time out before the server ends the idle
-        // transaction.
+        // The transaction is idle while the inner layers wait. The database server ends a transaction that is idle for
+        // too long, so the layers' wait must time out before that.
         let timer = &self.call_state.timer;
         timer.start_within(timer.timeout().max(IDLE_MARGIN));
         let tx = self
@@ -97,8 +98,9 @@ impl<S: InboxStore> InboxSession<S> {
         delivery: Delivery,
         slot: Arc<TransactionSlot>,
     ) -> Result<Option<TxGuard<S>>, BoxError> {
-        // A retry layer can call again after a failure. Only the rollback of the failed call shows whether its handler
-        // had ended the transaction. Another call could then repeat an effect.
+        // A retry layer can call again after a failure. The failed call's handler may have ended its transaction, and
+        // only the rollback shows that. So this call waits for the rollback, and then refuses to run a handler that
+        // could repeat an effect.
         self.call_state.until_rolled_back(ROLLBACK_WAIT).await;
         if self.call_state.has_ended_transaction() {
             return Err(TransactionEnded.into());
@@ -216,9 +218,12 @@ impl<S: InboxStore> Drop for AbortGuard<'_, S> {
     }
 }
 
-/// Gives a message a second inbox key, after the inbox has found that another message has used its id.
+/// Returns the delivery with another inbox key for its message, after the inbox has found a different message with the
+/// same source and id. The new key also depends on the content (`MessageKey::apart`), so both messages can have an
+/// inbox row.
 ///
-/// Only the replay of a `reused-id` dead letter gets a second key. Any other message fails.
+/// This is done only if an operator has replayed the message from a `reused-id` dead letter, and has thus confirmed
+/// that it is no copy. Any other message fails with `ReusedId`, and becomes such a dead letter.
 pub(super) fn with_second_key(delivery: &Delivery) -> Result<Delivery, DeliveryError> {
     let message = delivery.first();
     if !message.may_reuse_id() {

@@ -1,6 +1,6 @@
 //! In this mode of the inbox, several messages share one transaction, and the handler is called once per message.
 //!
-//! Any failure rolls back all messages, and the executor splits them.
+//! Any failure rolls back all messages, and the executor runs them again in smaller groups.
 //!
 //! From the second call on, the transaction holds the locks of earlier messages. A call that waits can then be in a
 //! deadlock with another transaction or with a layer. So the later calls must be quick, or the messages run alone.
@@ -33,8 +33,8 @@ const SLOW_CALL: Duration = Duration::from_millis(400);
 /// The time limit of each call after the first. It is below one second, after which PostgreSQL would report a deadlock
 /// to the handler.
 const LONGEST_CALL: Duration = Duration::from_millis(900);
-/// The longest wait of a statement for a lock. It ends the statement of a cancelled call, so that the transaction can
-/// roll back.
+/// The longest wait of a statement for a lock. When a call is cancelled, its statement still waits on the server. This
+/// limit ends that statement, so that the transaction can roll back.
 const LONGEST_LOCK_WAIT: Duration = Duration::from_millis(980);
 /// If the inner layers are not ready within this time, the transaction commits without the remaining messages.
 const LAYER_WAIT: Duration = Duration::from_millis(20);
@@ -53,7 +53,7 @@ pub(super) async fn handle<S: InboxStore>(
         mut recorded,
     } = begun.map_err(DeliveryError::from)?;
     let mut done = 0;
-    // All calls use one timer, because a reset is cheaper than a new timer.
+    // One `Sleep` serves as the limit of all calls, because a reset is cheaper than a new `Sleep`.
     let mut limit = pin!(sleep(LONGEST_CALL));
     let mut last_duration = None;
     let mut last_called: &[ReceivedMessage] = &[];
@@ -65,9 +65,10 @@ pub(super) async fn handle<S: InboxStore>(
             }
         }
         if done > 0 {
-            // Some stores insert only the first inbox row at the start, and each further row at a checkpoint.
+            // Between two messages, `checkpoint` checks that the last handler has not ended the transaction. If
+            // `begin_shared` has inserted only the first inbox row, `checkpoint` also inserts the row of this message.
             let unrecorded = (done == recorded.len()).then_some(message.key);
-            // The limit lasts until the transaction ends, so only the first checkpoint sets it.
+            // The limit on lock waits lasts until the transaction ends, so it is set only once.
             let lock_wait = (done == 1).then_some(LONGEST_LOCK_WAIT);
             let checked = store
                 .checkpoint(tx.get(), writer, unrecorded, lock_wait)
@@ -135,7 +136,8 @@ async fn call<S: InboxStore>(
     let single = delivery.with_messages(Arc::new([message.clone()]));
     let calling = session.call_in(inner, single, tx).instrument(span);
     let result = if let Some(limit) = limit {
-        // A busy process can see the expired limit and the deadlock's error at the same time. The limit wins.
+        // In a busy process, the limit can have expired and the call can have failed with a deadlock at the same poll.
+        // `biased` then reports the limit.
         tokio::select! {
             biased;
             () = limit => Err(Contended.into()),
