@@ -51,8 +51,9 @@ use crate::{
 /// returns the context of another message.
 pub struct Context {
     inner: Arc<Inner>,
-    /// Keeps the transaction alive while the reference that `begin` has returned can be used. A clone of the context
-    /// starts without the transaction, so that the inbox can commit while clones exist.
+    /// Keeps the transaction alive while the reference that `begin` has returned can be used. The inbox can commit only
+    /// as the sole owner of the transaction. So a clone of the context starts with this field empty, and does not
+    /// prevent the commit.
     borrowed: OnceLock<Arc<TransactionSlot>>,
 }
 
@@ -193,7 +194,7 @@ impl Context {
     /// ```
     ///
     /// This waits for a free connection, and for a database that is unavailable. The wait does not count towards the
-    /// handler's time-out. A time-out layer does end it: the handler then runs again, without using an attempt.
+    /// handler's time-out. A time-out layer does end the wait: the handler then runs again, without using an attempt.
     ///
     /// # Errors
     ///
@@ -288,7 +289,7 @@ impl Context {
         &self.inner.consumer
     }
 
-    /// The event's stable name.
+    /// The event's type: the stable name that identifies this kind of event in messages.
     #[must_use]
     pub fn event_type(&self) -> &str {
         &self.inner.message.event_type
@@ -306,7 +307,8 @@ impl Context {
         &self.inner.message.subject
     }
 
-    /// When the event was written, or when a delayed event was due. For a recurring event, the time of its period.
+    /// When the event was written, or when a delayed event was due. For a recurring event, the time for which this
+    /// occurrence was scheduled.
     #[must_use]
     pub fn occurred_at(&self) -> SystemTime {
         self.inner.message.occurred_at
@@ -318,7 +320,8 @@ impl Context {
         self.inner.message.key.as_deref()
     }
 
-    /// The id that all messages with the same original cause share.
+    /// The id that connects a chain of messages. An event that a handler publishes gets the correlation id of the
+    /// handled message.
     #[must_use]
     pub fn correlation_id(&self) -> &str {
         &self.inner.message.correlation_id
@@ -348,7 +351,8 @@ impl Context {
         self.inner.message.attribute(name)
     }
 
-    /// Where the message is stored. `None` for [`Context::test`], and for all messages of a batch except the first.
+    /// The message's position in the broker's stream. `None` for [`Context::test`], and for all messages of a batch
+    /// except the first.
     #[must_use]
     pub fn origin(&self) -> Option<&StreamPosition> {
         self.inner.origin.as_deref()
@@ -389,8 +393,8 @@ impl Context {
         let running = self.inner.threads.token();
         let span = tracing::Span::current();
         let runtime = Handle::try_current();
-        // A thread of tokio's `spawn_blocking` would delay the exit of the process. The heartbeats have ended by then,
-        // so another process would handle the message while `work` still runs.
+        // Tokio's `spawn_blocking` is not used, because the process would wait for its thread before it exits. The
+        // heartbeats have ended by then, so another process would handle the message while `work` still runs.
         thread::Builder::new()
             .name("outbox-blocking".to_owned())
             .spawn(move || {
@@ -443,8 +447,9 @@ impl Context {
     /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
     ///
     /// The event gets the correlation id, the trace context and the [forwarded
-    /// headers](struct.BusBuilder.html#method.forward_header) of the handled message. Unlike with
-    /// [`Bus::publish`](struct.Bus.html#method.publish), this is also true in a task that the handler has spawned.
+    /// headers](struct.BusBuilder.html#method.forward_header) of the handled message. This also works in a task that
+    /// the handler has spawned, where [`Bus::publish`](struct.Bus.html#method.publish) does not know the handled
+    /// message.
     ///
     /// # Errors
     ///
@@ -502,7 +507,8 @@ impl Context {
     /// Cancels a delayed event of this service in the handler's transaction `tx`, as
     /// [`Bus::cancel`](struct.Bus.html#method.cancel) does.
     ///
-    /// With [`Context::test`], this removes the event from [`published`](Self::published), and is never too late.
+    /// With [`Context::test`], this removes the event from [`published`](Self::published), and always returns
+    /// `Cancellation::Cancelled`.
     ///
     /// # Errors
     ///

@@ -31,8 +31,8 @@ use crate::error::{BoxError, DecodeError, find};
 /// A handler can also return another error type, for example `anyhow::Result<()>`. To reject a message there, return a
 /// [`Rejection`]. To wait for another service, return an [`Unavailable`].
 ///
-/// `HandlerError` does not implement [`std::error::Error`]. Otherwise the conversion from all error types would not be
-/// possible.
+/// `HandlerError` does not implement [`std::error::Error`]. If it did, its `From` for all error types would conflict
+/// with the standard library's `From<T> for T`.
 pub struct HandlerError {
     kind: HandlerErrorKind,
     source: BoxError,
@@ -54,7 +54,8 @@ pub enum HandlerErrorKind {
     Reject,
     /// The payload cannot be decoded. Becomes a dead letter at once.
     Undecodable,
-    /// The event has a newer version than this build knows. Retried every minute, then becomes a dead letter.
+    /// The event has a newer version than this program knows. The message waits for a deploy: it is retried after each
+    /// `unsupported_retry_delay` of its consumer, and becomes a dead letter after 15 tries.
     NewerVersion,
 }
 
@@ -233,7 +234,7 @@ impl Rejection {
 }
 
 /// An error with the effect of [`HandlerError::unavailable`], for layers and for handlers that do not return
-/// [`HandlerError`]. It has this effect also as the cause of another error.
+/// [`HandlerError`]. It also has this effect if it is the cause of another error.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.0)]
 pub struct Unavailable(#[source] Marker);

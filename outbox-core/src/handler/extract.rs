@@ -104,8 +104,8 @@ impl FromDelivery<'_> for Context {
 
 /// The transaction that a handler borrows.
 ///
-/// Every type implements this trait, and the runtime checks at its start that the type is the store's transaction. The
-/// crate `outbox` has its own trait for SeaORM's transaction only, so that the compiler checks the type.
+/// Every type implements this trait, so a wrong transaction type is found only when the runtime starts. The crate
+/// `outbox` uses another trait, which only SeaORM's transaction implements, so that the compiler finds a wrong type.
 pub trait AnyTransaction: Sized + 'static {
     /// Borrows the transaction from the call.
     ///

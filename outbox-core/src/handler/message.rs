@@ -22,7 +22,8 @@ pub(crate) struct ReceivedMessage {
     pub(crate) deliveries: u64,
     /// Why the message was a dead letter, if this delivery is a replay.
     pub(crate) replayed_after: Option<DeadReason>,
-    /// An earlier attempt has started and not ended. Its process can be frozen, and still have its transaction open.
+    /// An earlier attempt has started and not ended. The process of that attempt may have crashed. It may also be
+    /// frozen, with its transaction still open.
     pub(crate) has_open_start: bool,
 }
 
@@ -45,7 +46,8 @@ impl ReceivedMessage {
         self.replayed_after.is_some()
     }
 
-    /// Returns whether an operator has replayed the message although another message had its id.
+    /// Returns whether the message is the replay of a `reused-id` dead letter. It is then handled although the inbox
+    /// has a different message with the same id.
     pub(crate) fn may_reuse_id(&self) -> bool {
         self.replayed_after == Some(DeadReason::ReusedId)
     }

@@ -44,8 +44,8 @@ impl HandlerOptions {
         self
     }
 
-    /// The number of crashes after which a message becomes a dead letter. Only crashes while the runtime handles no
-    /// other message count. Default 3.
+    /// The number of crashes after which a message becomes a dead letter. A message that was running during two crashes
+    /// of a process then runs alone, and only the crashes of these runs count. Default 3.
     #[must_use]
     pub const fn max_crashes(mut self, crashes: u32) -> Self {
         self.max_crashes = crashes;
@@ -75,8 +75,8 @@ impl HandlerOptions {
     /// It applies at `.await` points: a handler that blocks its thread cannot be cancelled. Use
     /// [`Context::run_blocking`](crate::Context::run_blocking) for such work.
     ///
-    /// PostgreSQL, MariaDB and MySQL end the handler's transaction when it has been idle for five seconds more than
-    /// this. That counts as a time-out.
+    /// PostgreSQL, MariaDB and MySQL end the handler's transaction when the transaction has been idle for five seconds
+    /// longer than this time-out. That counts as a time-out.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

@@ -14,7 +14,7 @@ const SHORTEST_TICK: Duration = Duration::from_millis(10);
 /// The longest time between two checks of a timer.
 const LONGEST_TICK: Duration = Duration::from_secs(1);
 
-/// The time-out of one delivery. All clones share one deadline.
+/// The time-out of one call of a consumer's stack. All clones share one deadline.
 #[derive(Debug, Clone)]
 pub(crate) struct Timer(Arc<Mutex<TimerState>>);
 
@@ -22,7 +22,8 @@ pub(crate) struct Timer(Arc<Mutex<TimerState>>);
 struct TimerState {
     timeout: Duration,
     deadline: Instant,
-    /// The handler has started. Until then, `deadline` limits the layers and the inbox.
+    /// The handler has started. Until then, `deadline` is the time by which the layers and the inbox must start the
+    /// handler.
     started: bool,
     paused_at: Option<Instant>,
     /// The number of pauses that have not ended. Pauses can be nested.
@@ -83,7 +84,8 @@ impl Timer {
 
     /// Sleeps until the timer should be checked again. Callers check repeatedly, because the deadline can move.
     pub(crate) async fn tick(&self) {
-        // When the handler starts, the deadline can move closer, to `timeout` from then. A longer sleep would miss it.
+        // When the handler starts, the deadline is set to `timeout` from then, which can be earlier than the current
+        // deadline. A sleep longer than `timeout` could miss the new deadline.
         let pause = self.remaining().min(self.timeout());
         tokio::time::sleep(pause.clamp(SHORTEST_TICK, LONGEST_TICK)).await;
     }

@@ -14,8 +14,8 @@ use crate::{
 type BeginTransaction =
     Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn AnyTxGuard>, StoreError>> + Send + Sync>;
 
-/// The place of a call's transaction, which is open or begins on demand. The default slot is empty and cannot begin
-/// one.
+/// Holds the transaction of one call of a handler. The transaction is either open from the start, or begins in
+/// `Context::begin`. The default slot is for a call without an inbox: it is empty, and cannot begin a transaction.
 #[derive(Default)]
 pub(crate) struct TransactionSlot {
     open: OnceCell<Box<dyn AnyTxGuard>>,

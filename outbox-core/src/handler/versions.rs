@@ -75,9 +75,10 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// [`VersionError::Missing`] if an earlier version has not been applied. Return it: the message waits without using
-    /// an attempt, for up to the handler's `max_wait`. A consumer that cannot get version 1, because it started later,
-    /// must first apply an event with the whole state of the entity: see [`is_newer`](Self::is_newer).
+    /// [`VersionError::Missing`] if an earlier version has not been applied. Return this error from the handler: the
+    /// message then waits without using an attempt, for up to the handler's `max_wait`. A consumer that cannot get
+    /// version 1, because it started later, must first apply an event with the whole state of the entity: see
+    /// [`is_newer`](Self::is_newer).
     pub fn is_next<'a, S: InboxStore>(
         &'a self,
         tx: &'a impl OpenTx<S>,
