@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum DeadLetterId {
-    /// An event that could not be published, or another held event. The value is the event's id in the held table.
+    /// An event that could not be published. Events that are held for another reason, such as a delay, have this kind
+    /// of id too. The value is the id of the event's row in `outbox_held`.
     Outbox(i64),
     /// A message that a consumer could not handle. The value is the number of its dead letter.
     Consumer(u64),

@@ -4,16 +4,17 @@ use std::{fmt, time::SystemTime};
 
 use crate::message::wire_message::{StreamPosition, WireMessage};
 
-/// The dead letter that a delivery replays.
+/// Describes the dead letter from which a delivery comes, if the delivery is a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replayed {
-    /// The dead letter's number.
+    /// The number that identifies the dead letter, such as 42 in `consumer:42`.
     pub number: u64,
-    /// The number of replays of the dead letter, including this replay.
+    /// How often the dead letter has been replayed, including this replay.
     pub count: u32,
     /// The reason for which the message became a dead letter.
     pub reason: DeadReason,
-    /// The [fingerprint](crate::store::MessageKey::fingerprint) of the original message, from before any edit.
+    /// The [fingerprint](crate::store::MessageKey::fingerprint) of the original message, from before an operator edited
+    /// it. With this hash, the inbox recognises the replay and the original as one message.
     pub fingerprint: uuid::Uuid,
 }
 
@@ -52,7 +53,7 @@ pub enum DeadReason {
     Undecodable,
     /// No handler of this consumer takes an event of this type.
     UnknownType,
-    /// The event's version is newer than the versions that this build knows.
+    /// The event's version is newer than the versions that the consumer's program can read.
     NewerVersion,
     /// The handler has rejected the message.
     Rejected,
@@ -60,22 +61,25 @@ pub enum DeadReason {
     OutOfAttempts,
     /// The message has crashed its process as often as the handler's options allow.
     Crashed,
-    /// The handler ended the transaction itself, so its effect may be half done.
+    /// The handler has committed or rolled back the inbox's transaction, which only outbox may do. A part of the
+    /// handler's changes may be saved.
     TransactionEnded,
-    /// Another message of the same source was handled with the same id.
+    /// The publisher has used one id for two different messages, and the consumer has already handled the other
+    /// message.
     ReusedId,
     /// The message has waited as long as allowed for another service, or for an earlier version of its entity.
     Unavailable,
     /// An operator has ended the message's retries.
     Operator,
 
-    /// No running build has the message's handler. A process with the handler replays the message.
+    /// No running process has a handler for the message. When a process with the handler runs again, that process
+    /// replays the message.
     HandlerRemoved,
-    /// The message's handler has moved to another consumer. Only an operator replays the message, because that consumer
-    /// may have handled it.
+    /// The message's handler has moved to another consumer. Only an operator replays the message, because the other
+    /// consumer may have handled the message already.
     HandlerMoved,
-    /// The consumer's `subjects` exclude the message. Only an operator replays the message, because another database
-    /// may have handled it.
+    /// The consumer's `subjects` exclude the message. Only an operator replays the message, because a consumer with
+    /// another database may be responsible for the subject, and may have handled the message.
     SubjectExcluded,
 }
 

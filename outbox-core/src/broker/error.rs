@@ -24,9 +24,9 @@ pub enum BrokerErrorKind {
     Configuration,
     /// The broker refused this message, for example because it is too large. Trying again does not help.
     Refused,
-    /// The broker has no position for the consumer. Either the consumer is new, or its position was lost. The caller
-    /// subscribes again with the consumer's history from its inbox, which distinguishes the two
-    /// cases.
+    /// The broker has no record of how far the consumer has read. Either the consumer is new, or its position was lost.
+    /// The caller subscribes again with the consumer's history from the inbox, which shows whether the consumer has
+    /// handled messages before.
     PositionLost,
     /// The error has none of the other kinds.
     Other,

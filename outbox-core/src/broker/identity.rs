@@ -13,7 +13,8 @@ const DATABASE: &str = "the database";
 pub struct Owner {
     /// The service's name: 1 to 64 ASCII letters, digits, `-` and `_`.
     pub service: String,
-    /// Identifies the tables that have the service's inbox. Tables that are created again have another id.
+    /// The id of the set of outbox's tables that contains the service's inbox. Tables that are dropped and created
+    /// again get another id.
     pub installation: Uuid,
     /// The name of the database, for errors. It contains no host and no credentials.
     pub database: String,
@@ -39,7 +40,8 @@ pub struct BrokerInfo {
     pub kind: String,
     /// The configured servers, such as `nats-1:4222`. Empty if the broker has none.
     pub addresses: Vec<String>,
-    /// The namespace of the broker's subjects and streams.
+    /// The name that separates this deployment's subjects and streams from those of other deployments on the same
+    /// servers. `None` if the broker is used without such a name.
     pub namespace: Option<String>,
     /// Further settings that tools need to find a service's consumers and dead letters. Their names depend on the broker.
     #[serde(default)]

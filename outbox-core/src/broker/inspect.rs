@@ -69,8 +69,9 @@ pub struct FoundMessage {
 /// The requests that operators and health checks send to a broker that has its own consumers.
 #[async_trait]
 pub trait Inspect: Send + Sync {
-    /// Records the [owner](super::SubscribingBroker::owned_by)'s installation in its service's consumers and dead
-    /// letters. Returns the names of the objects that had another installation, or no installation.
+    /// Makes the service's consumers and dead letters in the broker belong to the
+    /// [owner](super::SubscribingBroker::owned_by)'s installation, which is its set of tables. Returns the names of the
+    /// objects that belonged to another installation before, or to none.
     ///
     /// # Errors
     ///
@@ -100,7 +101,7 @@ pub trait Inspect: Send + Sync {
     async fn has_consumer(&self, subject: &str) -> Result<bool, BrokerError>;
 
     /// Returns the progress of a consumer that handles `subjects`, or `None` if the broker does not have the consumer.
-    /// Replayed dead letters need not count.
+    /// The counts do not have to include replayed dead letters.
     ///
     /// A runtime calls this method for its own consumers, so the method should need only the permissions of those
     /// consumers.
@@ -114,8 +115,9 @@ pub trait Inspect: Send + Sync {
         subjects: &[String],
     ) -> Result<Option<ConsumerProgress>, BrokerError>;
 
-    /// Ends the delay of a [`nak`](super::DeliveryHandle::nak) that any process has sent. `receipt` is the delivery's
-    /// [receipt](super::DeliveryHandle::receipt). Returns `false` if the broker cannot end a delay.
+    /// Makes the broker redeliver a message now, although a [`nak`](super::DeliveryHandle::nak) of any process has
+    /// asked for a delay. `receipt` is the delivery's [receipt](super::DeliveryHandle::receipt). Returns `false` if the
+    /// broker cannot end a delay.
     ///
     /// # Errors
     ///
@@ -153,7 +155,7 @@ pub trait Inspect: Send + Sync {
         reads: &[(String, String)],
     ) -> Result<Vec<String>, BrokerError>;
 
-    /// Compares a stream with an earlier observation.
+    /// Returns whether a stream was deleted, created again or truncated after the observation `since`.
     ///
     /// # Errors
     ///

@@ -27,7 +27,7 @@ pub struct ConsumerProgress {
     /// The age of the oldest message that is not acknowledged. `None` if there is none.
     #[serde(with = "serde_time")]
     pub oldest: Option<Duration>,
-    /// Whether a process asks for messages. `None` if that is not known.
+    /// Whether any process currently asks the broker for this consumer's messages. `None` if that is not known.
     pub read: Option<bool>,
     /// Whether a stream rewrites the subjects of the messages that it stores. `subjects` then has the rewritten
     /// subjects.
@@ -39,7 +39,8 @@ pub struct ConsumerProgress {
     pub windows: Vec<StreamWindow>,
 }
 
-/// A consumer's backlog in a stream that deletes old messages. Replayed dead letters do not count.
+/// One observation of a stream that deletes old messages, and of a consumer's position in that stream. A comparison of
+/// two such windows shows whether the consumer has lost messages. The counts do not include replayed dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamWindow {
@@ -52,7 +53,7 @@ pub struct StreamWindow {
     /// A value that changes when the consumer is created again or gets other subjects. The counts of two windows can be
     /// compared only if their generations are equal.
     pub generation: String,
-    /// After this time the stream deletes a message. `None` if it has no age limit.
+    /// The age at which the stream deletes a message. `None` if the stream has no age limit.
     pub max_age: Option<Duration>,
     /// The age of the oldest message that is not acknowledged.
     pub oldest: Option<Duration>,
@@ -66,13 +67,14 @@ pub struct StreamWindow {
     pub messages: u64,
     /// The most messages that the stream keeps per subject.
     pub max_per_subject: Option<u64>,
-    /// Whether the consumer gets each message that the stream stores.
+    /// Whether the consumer's subjects cover all subjects of the stream, so that each stored message is for the
+    /// consumer.
     pub is_unfiltered: bool,
     /// The sequence up to which the consumer has read the stream.
     pub delivered_sequence: u64,
     /// The sequence of the oldest message that is not acknowledged. `None` if there is none, or if it cannot be read.
     pub oldest_sequence: Option<u64>,
-    /// All deliveries to the consumer, including redeliveries.
+    /// The total number of deliveries to the consumer, including redeliveries.
     pub deliveries: u64,
     /// Messages that are not delivered yet.
     pub pending: u64,
@@ -83,7 +85,7 @@ pub struct StreamWindow {
 /// The change of a stream since an earlier [`StreamWindow`] was observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamChange {
-    /// The stream continues with the messages that it had.
+    /// The stream is still the observed one: it was neither created again nor truncated.
     Continued,
     /// The server does not find the stream. A server that is still starting can give this answer, too.
     Missing,

@@ -21,7 +21,7 @@ pub trait PublishingBroker: Send + Sync + 'static {
     async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError>;
 
     /// Identifies the broker, without a request to the server. The runtime refuses to start if another service uses a
-    /// different broker for the same outbox. The default has only the name of the type.
+    /// different broker for the same outbox. The default implementation returns only the name of the Rust type.
     fn describe(&self) -> BrokerInfo {
         BrokerInfo::new(std::any::type_name::<Self>())
     }
@@ -37,8 +37,8 @@ pub trait Publisher: Any + fmt::Debug + Send + Sync {
         message: WireMessage,
     ) -> BoxFuture<'static, Result<PublishAck, PublishFailure>>;
 
-    /// Returns the number of the current connection, or `None` while there is no connection. Each reconnect changes the
-    /// number.
+    /// Returns a number that identifies the current connection, or `None` while there is no connection. Each reconnect
+    /// changes the number, so the relay notices a reconnect between two calls.
     fn connection(&self) -> Option<u64>;
 
     /// Returns whether a stream has lost a message that the stream had confirmed. The default suits brokers that lose
@@ -112,7 +112,8 @@ pub enum FailureKind {
     Unavailable,
     /// No stream carries the subject, or no stream answers for the subject.
     NoStream,
-    /// The broker has no queue or topic for the subject. The relay holds the event with this reason, and counts no attempt.
+    /// The broker has no queue or topic for the subject. The relay moves the event to `outbox_held` with the failure's
+    /// text. The failure does not count as an attempt.
     Unroutable,
     /// The broker has not answered in time. It may have stored the message.
     TimedOut,

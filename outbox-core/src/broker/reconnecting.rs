@@ -64,13 +64,13 @@ impl PublishRequest {
     }
 }
 
-/// The number of the open session, or the reason why no session is open.
+/// The serial number that identifies the open session, or the reason why no session is open.
 type SessionState = Result<u64, PublishFailure>;
 
 /// A [`Publisher`] that runs one [`Session`] after another. Dropping it drops the session.
 ///
-/// The publisher numbers connections and confirmations, and limits the wait for an answer. While no session is open,
-/// each call fails at once.
+/// The publisher gives each connection and each confirmation a serial number, and limits the wait for an answer. While
+/// no session is open, each call fails at once.
 #[derive(Debug)]
 pub struct ReconnectingPublisher {
     requests: mpsc::UnboundedSender<PublishRequest>,
@@ -127,8 +127,9 @@ impl Publisher for ReconnectingPublisher {
                 if let Ok(answer) = answer.await {
                     return answer;
                 }
-                // The session has dropped the request. The failure waits for the end of the session, because the relay
-                // must already see the lost connection when it gets the failure.
+                // The session has dropped the request, so the session is ending. The failure is returned only after
+                // `state` shows that end. Otherwise the relay would get the failure while `connection()` still reports
+                // a working connection.
                 let ended = state.wait_for(|state| *state != Ok(number)).await;
                 let failure = ended.ok().and_then(|state| state.clone().err());
                 let unknown =
@@ -148,7 +149,8 @@ impl Publisher for ReconnectingPublisher {
     }
 
     fn connection(&self) -> Option<u64> {
-        // The task ends only if a session has panicked. The relay then starts another publisher.
+        // `has_changed` fails if the task that runs the sessions has ended, which happens only after a panic. The relay
+        // then sees no connection, and starts another publisher.
         self.state.has_changed().ok()?;
         self.state.borrow().as_ref().ok().copied()
     }

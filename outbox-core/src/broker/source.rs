@@ -8,16 +8,19 @@ use uuid::Uuid;
 use super::{error::BrokerError, publishing::PublishingBroker, subscribing::StartAt};
 use crate::message::wire_message::WireMessage;
 
-/// A broker that only has to keep messages until they are acknowledged. The store moves them into its queues, and
-/// provides retries, order, dead letters and replay.
+/// A broker that only has to keep messages until they are acknowledged. The *store*, which is outbox's database layer,
+/// moves the messages into queues in the database, and provides retries, order, dead letters and replay.
 ///
-/// The store limits each call to 10 s. It repeats a failed call, and health shows the error. The kind
-/// [`Unavailable`](super::BrokerErrorKind::Unavailable) lets a runtime start. Each other kind refuses the start.
+/// The store limits each call to 10 s. It repeats a failed call, and the health report shows the error. A runtime
+/// starts despite an error of the kind [`Unavailable`](super::BrokerErrorKind::Unavailable). An error of any other kind
+/// makes the runtime's start fail.
 #[async_trait]
 pub trait SourceBroker: PublishingBroker {
-    /// Refuses a consumer whose promises the broker cannot keep. Each runtime calls it at its start, with the subjects
-    /// of the handlers in its build. The other methods can also get the subjects of other builds. The default refuses
-    /// nothing.
+    /// Refuses a consumer that needs a guarantee which the broker cannot give, such as the order of messages. The
+    /// default refuses nothing.
+    ///
+    /// Each runtime calls this method at its start, with only the subjects of its own handlers. The other methods can
+    /// also get subjects that only other releases of the service handle.
     ///
     /// # Errors
     ///
@@ -32,14 +35,16 @@ pub trait SourceBroker: PublishingBroker {
     ///
     /// # Errors
     ///
-    /// [`Configuration`](super::BrokerErrorKind::Configuration) if the broker has recorded another installation. Each
-    /// database would get only a part of the messages. The text says how to change the owner.
+    /// [`Configuration`](super::BrokerErrorKind::Configuration) if the broker has recorded another installation. If two
+    /// databases read one consumer, each would get only a part of the messages. The error's text says how to change the
+    /// owner.
     async fn claim(&self, spec: &SourceSpec, installation: Uuid) -> Result<(), BrokerError> {
         let _ = (spec, installation);
         Ok(())
     }
 
-    /// Makes the broker keep the messages of `spec.subjects` for the consumer. Other subjects of the consumer stay.
+    /// Makes the broker keep the messages of `spec.subjects` for the consumer. Subjects that were declared for the
+    /// consumer earlier must stay declared.
     ///
     /// Each runtime calls this method at its start. The process that reads the consumer repeats the call before each
     /// `open`, and every 10 s. So this method is the place to refuse settings that can lose messages.
@@ -51,8 +56,9 @@ pub trait SourceBroker: PublishingBroker {
 
     /// Starts to read a [declared](Self::declare) consumer.
     ///
-    /// A lease chooses one process per consumer. A frozen process can still have a source after its lease has ended.
-    /// The new source must get that source's unacknowledged messages before later messages of their ordering keys.
+    /// Only the process that has the consumer's lease calls this method. But a frozen process can still have an open
+    /// source after its lease has expired. The new source must get the old source's unacknowledged messages before any
+    /// later message with the same ordering key.
     ///
     /// # Errors
     ///
@@ -97,22 +103,23 @@ pub trait Source: Send + 'static {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the next call returns the messages that it had.
+    /// If the future is dropped, the next call returns the messages that the dropped future had already received.
     ///
     /// # Errors
     ///
     /// The connection has ended, or the consumer was deleted.
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError>;
 
-    /// Acknowledges all messages that [`receive`](Self::receive) has returned. The store calls it after its commit, and
-    /// every few seconds without new messages.
+    /// Acknowledges all messages that [`receive`](Self::receive) has returned. The store calls this method after it has
+    /// committed these messages to the database, and every few seconds without new messages.
     ///
     /// # Errors
     ///
     /// The connection has ended. The messages come again, and the inbox drops the copies.
     async fn ack(&mut self) -> Result<(), BrokerError>;
 
-    /// Returns the unacknowledged messages to the broker. The store waits for half a second, and then drops the future.
+    /// Returns the unacknowledged messages to the broker. The store waits at most half a second for this method, and
+    /// then drops the future.
     async fn close(self: Box<Self>);
 }
 
@@ -124,22 +131,27 @@ pub struct SourceSpec {
     pub name: String,
     /// The subjects that the consumer's processes handle. They can have the wildcards `*` and `>`.
     pub subjects: Vec<String>,
-    /// Which messages a new consumer starts with. It is `Beginning` for a consumer that the database knows, so that a
-    /// broker that has forgotten the consumer skips nothing.
+    /// Which messages a new consumer starts with. The value is always `Beginning` if the database knows the consumer
+    /// from an earlier run. So no message is skipped if the broker has forgotten the consumer's position.
     pub start: StartAt,
     /// Whether the messages of each ordering key must arrive in the order in which they were published.
     pub ordered: bool,
-    /// Whether the [backlog](SourceBacklog::is_missing) has just found the consumer. `declare` must then fail if the
-    /// consumer is missing, and not create it. Otherwise a deletion between the two calls would go unreported.
+    /// Whether the last call of `backlog` has [found](SourceBacklog::is_missing) the consumer in the broker. If so,
+    /// `declare` must not create a missing consumer, and must fail instead. Otherwise a deletion of the consumer
+    /// between the two calls, and the loss of its messages, would go unreported.
     pub exists: bool,
     /// An upper bound of the time for which the consumer has not read. It is set only for the `declare` before reading
     /// begins, and only if the consumer has read one of the subjects from this broker before.
     ///
-    /// The inbox forgets old messages. So a broker that has forgotten the consumer's position meanwhile must not
-    /// deliver the old messages again.
+    /// After a long time, the broker can have forgotten the consumer's position, and the inbox can have forgotten the
+    /// handled messages. The adapter must then not deliver the old messages again, because they would be handled twice.
     pub idle_for: Option<Duration>,
-    /// The last [checkpoint](SourceBacklog::checkpoint) that the store has recorded. It can be that of another kind of
-    /// broker.
+    /// The [checkpoint](SourceBacklog::checkpoint) that an earlier call of `backlog` has returned, such as Kafka's
+    /// offsets at that time. `backlog` compares it with the broker's present state to find messages that were deleted
+    /// unread.
+    ///
+    /// If the service has changed its broker, another adapter has written the text. Ignore a text that you cannot
+    /// parse.
     pub checkpoint: Option<String>,
 }
 
@@ -149,17 +161,22 @@ pub struct SourceSpec {
 pub struct SourceBacklog {
     /// Messages that wait in the broker.
     pub pending: u64,
-    /// The open sources of all processes, and other programs that read the consumer. `None` if that is not known.
+    /// The number of readers of the consumer: each open [`Source`] in any process, and each other program that reads
+    /// it. `None` if the number is not known.
     pub readers: Option<u32>,
     /// Whether the consumer does not exist in the broker, which therefore keeps no messages for it. If the consumer has
     /// existed before, the store reports a loss. The field is `false` for a broker that keeps all messages for all
     /// consumers.
     pub is_missing: bool,
-    /// Why the consumer misses messages although no call fails, such as a missing topic. Health shows it.
+    /// Why the consumer misses messages although no call fails, such as a missing topic. The health report shows the
+    /// text.
     pub problem: Option<String>,
-    /// What the broker has deleted since the [checkpoint](SourceSpec::checkpoint), perhaps before the consumer read it.
-    /// The store records the loss before its next call of `declare`, and reports it until an operator acknowledges it.
+    /// A description of the messages that the broker has deleted since the [checkpoint](SourceSpec::checkpoint),
+    /// perhaps before the consumer read them. The store records the loss before its next call of `declare`. The health
+    /// report shows the loss until an operator acknowledges it.
     pub loss: Option<String>,
-    /// The state that the next call needs to find a loss, in any format.
+    /// The broker's present state in a format of the adapter's choice, such as Kafka's offsets. The store saves the
+    /// text, and passes it to the next call of `backlog` in `SourceSpec::checkpoint`. That call compares the two states
+    /// to find lost messages.
     pub checkpoint: Option<String>,
 }

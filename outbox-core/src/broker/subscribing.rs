@@ -64,10 +64,12 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
         instance: &Instance,
     ) -> Result<Box<dyn Subscription>, BrokerError>;
 
-    /// Stops the delivery of `subject`, at an operator's command. `spec.subjects` are the subjects that the consumer keeps.
+    /// Stops the delivery of `subject` to a consumer, at an operator's command. `spec.subjects` are the subjects that
+    /// the consumer keeps.
     ///
-    /// Returns `false` if the consumer needs `subject` to receive one of `spec.subjects`, or if the broker may not be
-    /// changed. Otherwise removes all subjects except `spec.subjects` from the consumer, and returns `true`.
+    /// Returns `false` if one of `spec.subjects` reaches the consumer only through `subject`, or if outbox is not
+    /// allowed to change the broker. Otherwise removes all subjects except `spec.subjects` from the consumer, and
+    /// returns `true`.
     ///
     /// # Errors
     ///
@@ -75,7 +77,8 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError>;
 
     /// Returns the longest time after which a stream of the consumer can still redeliver a message, or `None` if there
-    /// is no limit. The inbox must keep its rows for longer, or it would not recognise such a redelivery.
+    /// is no limit. The inbox must keep its rows for longer than this time. Otherwise the inbox would not recognise
+    /// such a redelivery as a copy.
     ///
     /// # Errors
     ///
@@ -88,7 +91,7 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
     /// Returns the age of the oldest message that the consumer has not settled, whether it was delivered or not.
     /// Returns `None` if there is no such message, or if the permission to ask the broker is missing.
     ///
-    /// Younger inbox rows are not pruned, because the broker may deliver their messages again.
+    /// Inbox rows that are younger than this age are not pruned, because the broker may deliver their messages again.
     ///
     /// # Errors
     ///
@@ -130,14 +133,17 @@ pub struct ConsumerSpec {
     /// policy says whether later messages of the key wait for a dead letter. The consumer's queue in the database
     /// enforces the order.
     pub order: Option<DeadKeyPolicy>,
-    /// The consumer's history in the inbox: [`Unknown`](History::Unknown) until the broker has returned
+    /// What the inbox knows about the consumer's earlier work. The broker uses it to choose where a consumer without a
+    /// position starts. The value is [`Unknown`](History::Unknown) until the broker has returned
     /// [`BrokerErrorKind::PositionLost`](super::BrokerErrorKind::PositionLost).
     pub history: History,
-    /// The `key` functions of the handlers. The consumer's queue applies them.
+    /// The functions from `#[handler(key = ..)]`, which compute a message's ordering key. The consumer's queue in the
+    /// database calls them.
     pub keys: KeyFunctions,
 }
 
-/// One runtime, as the reader of a consumer that runs on every instance.
+/// Identifies one runtime for a consumer with `on_every_instance`. Such a consumer gets each message once in each
+/// runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Instance {
     /// The runtime's id.
@@ -181,7 +187,8 @@ pub enum StartAt {
 #[async_trait]
 pub trait Subscription: fmt::Debug + Send + 'static {
     /// Waits for at least one message, and returns at most `demand` messages. Messages that an earlier call has
-    /// requested and not returned count towards `demand`. The subscription recovers from outages, and logs them.
+    /// requested from the broker, and has not returned, count towards `demand`. The subscription recovers from outages,
+    /// and logs them.
     ///
     /// # Cancel safety
     ///
@@ -229,11 +236,13 @@ pub trait Subscription: fmt::Debug + Send + 'static {
         self.pull_within(demand, Duration::from_millis(1)).await
     }
 
-    /// Returns up to `max` messages that the consumer had passed before their subject was added to the consumer, in the
-    /// order of the stream. Call this method while [`ConsumerBacklog::needs_backfill`] is set.
+    /// Returns up to `max` older messages of a subject that was added to the consumer later, in the order of the
+    /// stream. The consumer's position is already beyond these messages, so `pull` does not deliver them. Call this
+    /// method while [`ConsumerBacklog::needs_backfill`] is set.
     ///
-    /// The next call confirms these messages, so store them first. After [`close`](Self::close), unconfirmed messages are
-    /// returned again. An empty result ends the backfill, and is the default.
+    /// The next call marks the returned messages as copied, so save them in the database first. After
+    /// [`close`](Self::close), messages without that mark are returned again. An empty result ends the backfill, and is
+    /// the default.
     ///
     /// With `in_order`, the result also has the unsettled messages of the consumer's other subjects that lie between
     /// the returned messages.
@@ -254,8 +263,8 @@ pub trait Subscription: fmt::Debug + Send + 'static {
         Ok(Vec::new())
     }
 
-    /// Stops asking for messages and returns those that have already arrived, for the caller to redeliver. A later
-    /// [`pull`](Self::pull) asks again.
+    /// Stops asking for messages and returns those that have already arrived, so that the caller can ask the broker to
+    /// redeliver them. A later [`pull`](Self::pull) asks again.
     async fn close(&mut self) -> Vec<Delivered>;
 
     /// Counts the messages that wait for the consumer, and the messages that are delivered and unsettled. The future
@@ -276,8 +285,8 @@ pub trait Subscription: fmt::Debug + Send + 'static {
     /// by time. Call this method before the first [`pull`](Self::pull). Only the subscription of a direct broker has
     /// streams.
     ///
-    /// If another stream can later have messages for the consumer, [`pending`](Self::pending) and the next pull of each
-    /// returned subscription must fail.
+    /// If a further stream begins to carry the consumer's subjects later, [`pending`](Self::pending) and the next pull
+    /// of each returned subscription must fail. The caller then subscribes again, and so gets the further stream too.
     ///
     /// # Errors
     ///
@@ -299,7 +308,8 @@ pub struct ConsumerBacklog {
     pub blocked_keys: u64,
     /// The remaining time for which the consumer is paused at the broker. `None` if it is not paused.
     pub paused_for: Option<Duration>,
-    /// Whether older messages of an added subject are still to be copied for the consumer.
+    /// Whether a subject was added to the consumer, and the older messages of that subject still have to be copied into
+    /// the consumer's queue.
     pub needs_backfill: bool,
 }
 
@@ -321,7 +331,8 @@ pub struct Delivered {
 /// A handle that settles one delivery. Each method resolves when the broker has confirmed the request.
 #[async_trait]
 pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
-    /// Identifies this delivery for [`Inspect::redeliver`]. The default is `None`.
+    /// Returns a text that identifies this delivery. Any process can pass the text to [`Inspect::redeliver`] to end the
+    /// delay of a retry. The default is `None`.
     fn receipt(&self) -> Option<String> {
         None
     }
