@@ -20,7 +20,7 @@ use crate::{broker::WireMessage, message::headers::Headers};
 pub mod publishing;
 pub mod source;
 
-/// The time for which a check waits, so that a faulty broker can show its fault.
+/// How long a check waits for something that must not happen, such as a delivery out of order.
 const MOMENT: Duration = Duration::from_millis(400);
 
 /// The broker that is tested.

@@ -95,8 +95,8 @@ pub async fn a_message_arrives_unchanged<B: SourceBroker>(setup: Setup<B>) {
     assert_eq!(headers(&got), headers(&sent));
 }
 
-/// After a close or a drop, the unacknowledged messages come again in their order, and the acknowledged ones do not. `ack`
-/// leaves out the messages that the source has only fetched.
+/// After a close or a drop, the unacknowledged messages come again in their order, and the acknowledged ones do not.
+/// `ack` must not acknowledge messages that the source has fetched ahead and `receive` has not returned.
 pub async fn only_unacknowledged_messages_come_again<B: SourceBroker>(setup: Setup<B>) {
     let spec = setup.declare().await;
     setup.publish_numbers(0..100).await;
@@ -136,7 +136,8 @@ pub async fn a_dropped_receive_loses_nothing<B: SourceBroker>(setup: Setup<B>) {
     assert_eq!(seen, (0..100).collect::<Vec<_>>());
 }
 
-/// A second source does not overtake the unacknowledged messages of the first one, which a frozen process can have.
+/// A second source gets the unacknowledged messages of the first source before any later message. This case occurs when
+/// a frozen process still has its source open.
 pub async fn a_second_source_keeps_the_order<B: SourceBroker>(setup: Setup<B>) {
     let spec = setup.declare().await;
     setup.publish_numbers(0..50).await;
