@@ -21,7 +21,8 @@ pub(super) struct BacklogMeasurement {
     pub(super) backlog: Backlog,
     pub(super) at: Instant,
     /// The time since which each measurement has found waiting events, and no progress of the relay. The age of an
-    /// event cannot show a stall, because the event's transaction can have been open for long.
+    /// event cannot show a stall: the age counts from the INSERT, but the relay sees the event only after the commit,
+    /// which can be much later.
     stalled_since: Option<Instant>,
     /// Whether a leader exists, or this process runs a relay for the target.
     has_process: bool,
@@ -60,7 +61,8 @@ impl BacklogMeasurement {
         }
     }
 
-    /// Returns a problem if the oldest event is late, unless an operator has paused the relay.
+    /// Returns a problem if the oldest event has waited for at least `Periods::late`, unless an operator has paused the
+    /// relay.
     pub(super) fn problem(&self, target: &str) -> Option<Problem> {
         let periods = Periods::current();
         let oldest = self.backlog.oldest_age?;

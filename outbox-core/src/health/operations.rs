@@ -10,8 +10,8 @@ use crate::{
 
 /// Returns the problem of the consumer's first failing step.
 ///
-/// A consumer has at most one such problem. A cause that makes different steps fail in turn then counts as one lasting
-/// failure.
+/// A consumer has at most one such problem. So if one cause makes different steps fail in turn, the report shows one
+/// lasting failure instead of several short ones.
 pub(super) fn of_consumer(status: &ConsumerStatus) -> Option<Problem> {
     let subscription = match &status.state {
         ConsumerState::Failing(error) => Some(error.clone()),

@@ -36,7 +36,7 @@ struct HealthState {
     running: bool,
     /// The reason why the runtime could not start.
     start_error: Option<String>,
-    /// The runtime's own target.
+    /// The name of the target that the runtime's bus publishes to.
     target: String,
     relay: Option<SharedStatus>,
     /// The relays of the runtime's other targets.
@@ -66,9 +66,9 @@ pub struct HealthReport {
     /// Whether the runtime runs and its database can be reached. A broker outage does not change this, because events
     /// wait in the outbox.
     pub ready: bool,
-    /// The problems that this process sees, the most urgent first. Some are only [notices](Problem::is_notice).
-    /// Dead letters are among them only if they block a key. The
-    /// operators' overview has the problems of all processes.
+    /// The problems that this process sees, the most urgent first. Some are only [notices](Problem::is_notice). A dead
+    /// letter is listed only if later messages of its ordering key wait for it. The operators' overview has the
+    /// problems of all processes.
     pub problems: Vec<Problem>,
     /// The relay, if this runtime has one.
     pub relay: Option<RelayStatus>,
@@ -184,7 +184,8 @@ impl Health {
         }
     }
 
-    /// Adds the present counts to the samples, and returns the state for a heartbeat.
+    /// Records the current backlogs and failures in the statistics per minute, and returns the status that the next
+    /// heartbeat writes to the database.
     pub(crate) fn sample(&self) -> ProcessStatus {
         let report = self.report();
         let mut state = self.lock();
@@ -193,8 +194,8 @@ impl Health {
             if shared.is_idle() {
                 idle.insert(consumer.name.clone());
             }
-            // A paused consumer does not count its backlog, so its last count is stale. The consumer watch samples that
-            // backlog.
+            // A paused consumer does not count its backlog, so its last count is stale. The periodic job
+            // `ConsumerWatch` records the backlog of such a consumer instead.
             let backlog = consumer.backlog.filter(|_| !consumer.paused);
             let pending = backlog.map_or(0, |backlog| backlog.pending + backlog.ack_pending);
             state.samples.record_backlog(Some(&consumer.name), pending);
@@ -216,7 +217,8 @@ impl Health {
         }
     }
 
-    /// Adds the backlog of a consumer to the samples, if the consumer does not count its backlog in this process.
+    /// Records a consumer's backlog in the statistics per minute. `ConsumerWatch` calls this method for the consumers
+    /// that are paused or do not run in this process, because `sample` has no count for them.
     pub(crate) fn sample_backlog(&self, consumer: &str, pending: u64) {
         self.lock().samples.record_backlog(Some(consumer), pending);
     }
