@@ -25,7 +25,8 @@ use crate::{
     text::counted,
 };
 
-/// One observation of a consumer's streams.
+/// One observation of a consumer's position in its streams. The database keeps the latest checkpoint as JSON, and the
+/// next observation is compared with it to find lost messages.
 #[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
     /// The time of the observation, in seconds since 1970.
@@ -76,10 +77,12 @@ pub(crate) async fn record_before_reading(
     Ok(())
 }
 
-/// Returns the next checkpoint, with the loss since the `stored` checkpoint. Returns `None` if there is no loss, and
-/// too little has changed to justify a write.
+/// Compares the consumer's `progress` with `stored`, the checkpoint of the previous observation. Returns the record to
+/// save, which has the next checkpoint and any loss since `stored`. Returns `None` if there is no loss, and too little
+/// has changed to justify a write.
 ///
-/// Read `stored` before `progress`, so that `stored` is the earlier observation.
+/// Read `stored` from the database before you ask the broker for `progress`, so that `stored` is the earlier
+/// observation.
 pub async fn observe(
     broker: &dyn SubscribingBroker,
     consumer: &str,
@@ -118,8 +121,9 @@ pub async fn observe(
         }
     }
 
-    // The messages of other consumers change the stream's sequences, too. Such a change is written only once per period,
-    // across all processes. A change of the consumer's own backlog is written at once.
+    // The messages of other consumers change the stream's sequences, too. To limit writes, such a change is saved only
+    // once per `Periods::consumer_watch`, across all processes. A change of the consumer's own backlog is written at
+    // once.
     let backlog = |window: &StreamWindow| {
         (
             window.generation.clone(),
@@ -146,7 +150,8 @@ pub async fn observe(
     }))
 }
 
-/// The current observation of a consumer, with which each window of the checkpoint is compared.
+/// The current observation of a consumer's streams. Each stream's earlier observation in the stored checkpoint is
+/// compared with it.
 struct WindowComparison<'a> {
     present: &'a [StreamWindow],
     /// Whether the consumer now reads a stream that the checkpoint does not have.
@@ -157,9 +162,10 @@ struct WindowComparison<'a> {
 
 /// The result of the comparison for one stream.
 enum StreamVerdict {
-    /// The stream has lost nothing, or the consumer has left the stream.
+    /// The stream has lost nothing, or the consumer no longer reads this stream.
     NoLoss,
-    /// The stream or the durable consumer is missing, and can come back. The next checkpoint keeps the old window.
+    /// The stream or the durable consumer is missing, and can come back. The next checkpoint keeps the stream's old
+    /// observation, so that the comparison can be repeated.
     Undecided,
     /// The stream has lost messages, or may have. `event` continues a sentence that begins with the stream's name.
     Lost { at_least: u64, event: &'static str },
@@ -173,7 +179,8 @@ impl WindowComparison<'_> {
         then: &StreamWindow,
     ) -> Result<StreamVerdict, BrokerError> {
         let now = self.present.iter().find(|now| now.stream == then.stream);
-        // A stream that still ends with the same message was neither recreated nor truncated, which saves a request.
+        // A stream that still ends with the same message was neither recreated nor truncated. The broker then need not
+        // be asked.
         let end =
             |window: &StreamWindow| (window.created, window.last_sequence, window.last_stored);
         let change = if now.map(end) == Some(end(then)) {

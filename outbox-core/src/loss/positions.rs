@@ -1,8 +1,8 @@
 //! This module compares two observations of a consumer's position in a stream. All functions are pure.
 //!
-//! A broker does not report that a limit has deleted a message. But a consumer's position passes each of its messages
-//! either by a delivery, or because the message was deleted. So passed messages without a delivery are lost. The size
-//! of the backlog does not show a loss, because new messages replace the lost ones.
+//! A broker does not report that a stream's limit on age or size has deleted a message. But a consumer's position
+//! passes each of its messages either by a delivery, or because the message was deleted. So passed messages without a
+//! delivery are lost. The size of the backlog does not show a loss, because new messages replace the lost ones.
 
 use std::time::Duration;
 
@@ -69,8 +69,8 @@ impl Interval<'_> {
     fn passed(&self) -> u64 {
         let Self { then, now, .. } = self;
         let start = position(then);
-        // Messages that arrived after the first observation certainly belong to the consumer only if the stream has no
-        // other subjects.
+        // Messages that arrived after the first observation can be for other consumers. They are counted only if the
+        // consumer gets all subjects of the stream.
         let counts_arrivals = then.is_unfiltered && now.is_unfiltered && !now.deletes_handled;
         let end = if counts_arrivals {
             position(now)
@@ -82,14 +82,16 @@ impl Interval<'_> {
         end.saturating_sub(start + of_others)
     }
 
-    /// Returns the loss of a consumer that got no delivery, although its next message has left the stream.
+    /// Returns a lower bound of the lost messages in one case: the consumer got no delivery between the observations,
+    /// but the message that it would have got next has left the stream. Returns 0 in all other cases.
     fn lost_at_standstill(&self) -> u64 {
         let Self { then, now, .. } = self;
         let Some(next) = then.oldest_sequence.filter(|_| then.ack_pending == 0) else {
             return 0;
         };
         let is_next_deleted = now.pending == 0 || now.oldest_sequence > Some(next);
-        // In a work queue, the message can have been handled between the two requests of one observation.
+        // A work queue is a stream that deletes acknowledged messages. An observation reads the consumer and the stream
+        // with two requests. So a message that was handled between these requests looks deleted without a delivery.
         let is_certain = !now.deletes_handled || self.has_expired() || now.pending == 0;
         if self.deliveries() == Some(0) && is_next_deleted && is_certain {
             return then.pending.saturating_sub(now.pending).max(1);
@@ -113,7 +115,8 @@ impl Interval<'_> {
         expiry::time_left(self.then).is_some_and(|left| left <= self.elapsed)
     }
 
-    /// Returns whether the stream has deleted the oldest message of a consumer that was behind.
+    /// Returns whether the stream has deleted the oldest message of a consumer that was too far behind to have handled
+    /// that message in time.
     fn is_overtaken(&self, deliveries: u64) -> bool {
         let Self { then, now, .. } = self;
         let is_deleted = then
@@ -126,8 +129,8 @@ impl Interval<'_> {
         is_deleted && !is_exact && (is_behind || self.has_expired())
     }
 
-    /// Returns whether a limit per subject may have deleted unread messages. The sign is a backlog that has not grown
-    /// with the stream.
+    /// Returns whether the stream's limit on messages per subject may have deleted unread messages. The sign is that
+    /// the consumer's deliveries and backlog together have grown by less than the stream has received.
     const fn is_thinned_out(&self, deliveries: u64) -> bool {
         let Self { then, now, .. } = self;
         let Some(limit) = now.max_per_subject else {
@@ -135,7 +138,7 @@ impl Interval<'_> {
         };
         let arrivals = now.last_sequence.saturating_sub(then.last_sequence);
         let is_incomplete = then.pending + arrivals > deliveries + now.pending;
-        // A subject loses an unread message only when it has `limit` later ones.
+        // A subject loses an unread message only when the stream has `limit` later messages of that subject.
         let is_slow = then.pending > deliveries && deliveries + now.pending >= limit;
         let was_unread_at_limit = self.was_unread() && now.pending >= limit;
         is_incomplete && (is_slow || was_unread_at_limit)
@@ -153,8 +156,9 @@ impl Interval<'_> {
 
 /// Returns the sequence up to which each message was either delivered to the consumer or deleted.
 fn position(window: &StreamWindow) -> u64 {
-    // A work queue deletes acknowledged messages, so its first sequence also moves without a loss. That sequence is
-    // read later than the deliveries, so it can be ahead of them.
+    // A work queue deletes acknowledged messages, so its first sequence also advances without a loss. An observation
+    // reads the first sequence later than the count of deliveries. A message that was handled in between would look
+    // lost, so the first sequence is not used here.
     if window.deletes_handled {
         return window.delivered_sequence;
     }

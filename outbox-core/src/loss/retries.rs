@@ -30,8 +30,9 @@ pub(crate) async fn record_deleted(
     let Some(oldest) = oldest_unsettled(windows).filter(|_| has_deleted) else {
         return Ok(false);
     };
-    // A message that failed before the oldest unsettled message was stored is older than every unsettled message. So
-    // the broker no longer has it.
+    // If a message failed before the broker stored its oldest unsettled message, the failed message is the older one.
+    // So it is not among the unsettled messages, although it was never handled: the stream has deleted it. The margin
+    // allows for the time since `windows` was read.
     let margin = observed_at.elapsed() + Periods::current().consumer_watch;
     let deleted = store.broker_retries(consumer, oldest + margin).await?;
     if deleted.is_empty() {
@@ -47,7 +48,8 @@ pub(crate) async fn record_deleted(
         reason: Some(format!(
             "a stream has deleted {messages} that waited for a retry"
         )),
-        // The count stays 0, because the comparison of the positions can have counted these messages already.
+        // The count stays 0, because `loss::observe`, which compares the consumer's positions, can have counted these
+        // messages already.
         count: 0,
         ..stored
     };
