@@ -48,7 +48,8 @@ impl Backoff {
         }
     }
 
-    /// The delay after `failures` failures, starting at 1, without the random part.
+    /// Returns the delay after this number of failures, without the random part. Pass 1 for the delay after the first
+    /// failure.
     #[must_use]
     pub fn base(&self, failures: u32) -> Duration {
         let doublings = failures.saturating_sub(1);
@@ -60,8 +61,8 @@ impl Backoff {
             .min(LONGEST)
     }
 
-    /// The delay after `failures` failures, starting at 1. It is random, between half of [`base`](Self::base) and all
-    /// of it.
+    /// Returns the delay after this number of failures. Pass 1 for the delay after the first failure. The delay is
+    /// random, between half of [`base`](Self::base) and all of it.
     #[must_use]
     pub fn delay(&self, failures: u32) -> Duration {
         let base = self.base(failures);
