@@ -1,7 +1,8 @@
 //! This module decides how to report an operation that is repeated until it works, such as connecting.
 //!
-//! A failure is a notice at first, because a restart of a server needs no person. A failure that has lasted is still
-//! reported for some time after its end, because the operation often seems to work at the start of each try.
+//! A failure is a notice at first, because a short outage, such as a server's restart, needs no action from an
+//! operator. A failure that has lasted is still reported for some time after its end, because the operation often seems
+//! to work at the start of each try. The problem would otherwise disappear and return with each try.
 //!
 //! | the failure | is present | has ended less than `Periods::recovery` ago |
 //! |---|---|---|

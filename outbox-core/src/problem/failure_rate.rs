@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::{Problem, ProblemKind, retries::REPEATED};
 use crate::periods::Periods;
 
-/// The share of failures counts only from this number of failures on. A smaller sample proves nothing.
+/// The rule "more than half of the recent calls have failed" applies only if at least this many calls have failed. A
+/// smaller sample proves nothing.
 const MIN_FAILURES: u64 = 5;
 /// If the last calls have failed and no call follows, the problem stays for this time.
 const REMEMBERED: Duration = Duration::from_mins(10);
@@ -36,7 +37,8 @@ pub(crate) struct FailureRate {
     last: Option<LastFailure>,
 }
 
-/// The calls from one failure until the next bucket.
+/// The counts of consecutive calls. A bucket begins with a failure, and ends before the first failure that comes at
+/// least a second later.
 #[derive(Debug)]
 struct CallBucket {
     /// The time at which the bucket's first call failed.
@@ -64,7 +66,7 @@ struct LastFailure {
     error: String,
 }
 
-/// The numbers of recent calls.
+/// How many recent calls have failed, and how many there were in all.
 struct CallCounts {
     failed: u64,
     all: u64,
@@ -124,9 +126,9 @@ impl FailureRate {
         let CallCounts { failed, all } = self.refresh(now);
         let since = self.since?;
         let last = self.last.as_ref()?;
-        // Without recent failures or a pending retry, a handler's problem is only a notice, because its messages can
-        // have become dead letters. A failing operation of the application stays current, because its next call
-        // probably fails, too.
+        // Without recent failures or a pending retry, a handler's problem is only a notice: the failing messages can
+        // have become dead letters, so that nothing fails any more. A failing call of the application, such as
+        // `publish`, stays an error, because its next call probably fails, too.
         let is_current = failed > 0 || will_retry || kind == ProblemKind::OperationFailing;
         let summary = match self.long_streak() {
             _ if failed == 0 && !will_retry && now - last.at > REMEMBERED => return None,
@@ -164,8 +166,8 @@ impl FailureRate {
             .since
             .zip(self.last.as_ref())
             .is_some_and(|(since, last)| last.at - since >= Periods::current().failing);
-        // A problem that has only been a notice ends as soon as half of the calls succeed. Otherwise one late failure would
-        // turn the notice into an error.
+        // A problem that has only been a notice ends as soon as half of the calls succeed. With the stricter limit of a
+        // tenth, the notice would linger, and one later failure would make it last long enough to become an error.
         let has_recovered = if has_lasted {
             failed * 10 <= all
         } else {

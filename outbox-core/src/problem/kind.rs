@@ -14,21 +14,21 @@ pub enum ProblemKind {
     DeadLetters,
     /// The stream will soon delete messages that wait for a consumer.
     MessagesExpiring,
-    /// An overview finds no tables, or tables of another version.
+    /// The operators' overview finds none of outbox's tables, or tables of another version.
     Schema,
-    /// An overview cannot read the database.
+    /// The operators' overview cannot read the database.
     Database,
-    /// An overview cannot read the broker.
+    /// The operators' overview cannot read the broker.
     Broker,
-    /// The database says that statements wait, for example for a lock or a standby.
+    /// The database says that statements wait, for example for a lock or for a standby database server.
     DatabaseWait,
     /// An operation of outbox fails: a call of the application, the relay, a consumer, a schedule, or maintenance.
     OperationFailing,
     /// Most attempts of a consumer fail in a process.
     HandlersFailing,
-    /// Work waits and no process does it, or a process sends no heartbeat.
+    /// Events or messages wait and no process runs their relay or consumer, or a process sends no heartbeat.
     NoProcess,
-    /// Work waits, and its process makes no progress.
+    /// Events or messages wait, and their relay or consumer runs but makes no progress.
     Stalled,
     /// A setting can cause duplicates or outages.
     Settings,
@@ -36,7 +36,7 @@ pub enum ProblemKind {
     Paused,
     /// Messages wait for another attempt.
     Retrying,
-    /// Work has been waiting for more than a minute, although its process makes progress.
+    /// Events or messages have been waiting for more than a minute, although their relay or consumer makes progress.
     Behind,
     /// A part of the state cannot be read, or a newer version of outbox reports another kind.
     #[serde(other)]
@@ -58,7 +58,7 @@ impl ProblemKind {
     }
 }
 
-/// How urgent a [`Problem`](super::Problem) is. The most urgent one is the first.
+/// How urgent a [`Problem`](super::Problem) is. The variants are ordered from the most urgent to the least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]

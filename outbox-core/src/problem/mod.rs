@@ -1,7 +1,7 @@
 //! This module defines the problems that health reports and overviews name, and the rules that both share.
 //!
-//! A problem states what was observed. Its cause is only in its error, which a server or a handler has written.
-//! The rules are pure functions.
+//! A problem's summary states what was observed, and guesses no cause. Only the problem's error, which a server or a
+//! handler has written, names a cause. The rules are pure functions.
 
 mod debounce;
 mod failure_rate;
@@ -108,7 +108,8 @@ impl Problem {
         self.dead_letter
     }
 
-    /// Returns the subscribed subject that no running build handles, if that is the problem.
+    /// Returns the subject, if the problem is that a consumer is subscribed to a subject for which no running process
+    /// has a handler.
     #[must_use]
     pub fn subject(&self) -> Option<&str> {
         self.subject.as_deref()

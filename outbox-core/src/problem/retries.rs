@@ -8,7 +8,7 @@ use crate::{periods::Periods, text::counted};
 /// The number of failures from which one message counts as failing repeatedly.
 pub(super) const REPEATED: u32 = 3;
 
-/// The observations of one message.
+/// The state of one message that waits for another attempt.
 #[derive(Debug, Clone, Copy)]
 pub struct Retried {
     /// The number of failed attempts. A wait that the handler has asked for does not count as a failure.
@@ -19,8 +19,9 @@ pub struct Retried {
     pub delay: Duration,
 }
 
-/// Returns the problem of a consumer's retries. A message that has failed repeatedly, or is late, causes a notice. If a
-/// message is both, a person must act.
+/// Returns the problem of a consumer's retries. A message causes a notice if it has failed `REPEATED` times, or will
+/// have waited for `Periods::late` by its next attempt. The problem is an error if a message has failed that often, and
+/// has already waited that long.
 pub fn problem(
     consumer: &str,
     messages: impl Iterator<Item = Retried>,

@@ -13,7 +13,8 @@ use crate::{
 /// minutes before them for comparison, and the current minute.
 pub const MINUTES: usize = 14;
 
-/// The work that waits for a relay or a consumer that is not paused.
+/// The backlog at one stage of a message's path: the events that wait for a relay, or the messages that wait for a
+/// consumer. Paused relays and consumers have no `Stage`.
 #[derive(Debug)]
 pub struct Stage {
     component: Component,
@@ -21,7 +22,7 @@ pub struct Stage {
     oldest: Duration,
 }
 
-/// Whether the work of a stage is being done.
+/// Whether a process is working on the backlog of a relay or a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flow {
     /// A process makes progress with the work.

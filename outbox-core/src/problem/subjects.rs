@@ -1,4 +1,5 @@
-//! This module reports the subjects that a consumer is subscribed to, and that none of its builds handles.
+//! This module reports the subjects that a consumer is subscribed to, and for which none of its running processes has a
+//! handler.
 
 use super::{Problem, ProblemKind};
 use crate::{broker::ConsumerProgress, message::subject::covers};
