@@ -18,8 +18,11 @@ use crate::{
 /// many of them.
 const STANDBY_TICKS: u32 = 6;
 /// The next measurement waits for this multiple of the last measurement's duration, so that a slow query takes only a
-/// twentieth of the time. The query is slow if an old snapshot keeps deleted rows that it has to scan: without a
-/// leader, or above an event that is stuck.
+/// twentieth of the time.
+///
+/// The query is slow if it has to scan many deleted rows, which the database keeps while an old snapshot is open. The
+/// query normally skips such rows by starting at the number that the leader stores in its lease. That does not help if
+/// there is no leader, or if a stuck event keeps that number low.
 const PAUSE_FACTOR: u32 = 20;
 
 pub(super) struct BacklogWatch<S: RuntimeStore> {

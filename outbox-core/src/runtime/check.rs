@@ -20,7 +20,7 @@ pub(super) struct CheckedParts<S: RuntimeStore> {
 }
 
 impl<S: RuntimeStore> Runtime<S> {
-    /// Checks the configuration. The consumers and the schedules move out of the runtime, and are built.
+    /// Checks the configuration. Takes the consumers and the schedules out of `self`, and returns them ready to start.
     pub(super) fn check(&mut self) -> Result<CheckedParts<S>, RuntimeError> {
         self.bus.check_service()?;
         if let Some(name) = self.duplicate_states.first() {
@@ -79,7 +79,8 @@ impl<S: RuntimeStore> Runtime<S> {
         ])
     }
 
-    /// Returns the description for the runtime's entry in the database.
+    /// Returns the description of this runtime for its row in `outbox_process`, which operators and other runtimes
+    /// read.
     fn describe(
         &self,
         built: &[(BuiltConsumer, SharedConsumerStatus)],

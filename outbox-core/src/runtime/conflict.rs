@@ -42,8 +42,9 @@ pub(super) fn find(
     pairs.find_map(|(own, other)| {
         let uses = uses_of(other, &own.name, processes);
         let agrees = |usage: &TargetUse<'_>| usage.target.broker.is_same(&own.broker);
-        // A runtime without a relay may read a broker that the services are leaving. So if any runtime of the other service
-        // has the same broker, only two relays with different brokers conflict.
+        // During a move to another broker, a runtime without a relay may still read from the old broker. So if any
+        // runtime of the other service has our broker, a different broker is a conflict only if both runtimes have a
+        // relay.
         let shares_broker = uses.iter().any(agrees);
         let conflicting = uses
             .into_iter()

@@ -1,5 +1,5 @@
-//! This periodic job watches a service's consumers for lost messages. It also counts the backlogs that no consumer of
-//! this process counts.
+//! This periodic job watches a service's consumers for lost messages. A running consumer counts its own backlog, so
+//! this job counts the backlogs of consumers that are paused or have no process.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,14 +28,15 @@ pub(super) struct ConsumerWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) broker: Broker,
     pub(super) health: Health,
-    /// The durable consumers of this runtime.
+    /// The consumers of this runtime that the broker remembers across restarts: all except those that run on every
+    /// instance.
     pub(super) own: Vec<ConsumerSpec>,
     /// The time since which each consumer without a process has had messages. RabbitMQ and Kafka do not report the age
     /// of a message, so this time replaces the age.
     pub(super) waiting_since: BTreeMap<String, Instant>,
     /// The consumers that this process was reading at the last observation.
     pub(super) previously_read: Vec<String>,
-    /// Whether the subscribed subjects that this build does not handle have been logged. They are logged once per
+    /// Whether the subscribed subjects for which this runtime has no handler have been logged. They are logged once per
     /// start.
     pub(super) has_logged_subjects: bool,
 }
@@ -97,8 +98,10 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             .collect()
     }
 
-    /// Fetches the progress of all consumers of the service if this tick needs that list, and otherwise at most the progress
-    /// of this runtime's consumers.
+    /// Fetches the progress of consumers from the broker.
+    ///
+    /// All consumers of the service are listed only if this tick needs the list, for example because a consumer has no
+    /// process. Otherwise a direct broker is asked about this runtime's consumers, and other brokers are not asked.
     async fn fetch_progress(
         &self,
         direct: Option<&dyn SubscribingBroker>,
@@ -111,8 +114,8 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             !unattended.is_empty() || direct.is_none() && (has_paused || must_log_subjects);
         if needs_list {
             let list = self.bus.store().consumers(&self.broker).await;
-            // In NATS, the list needs another permission, which the service can lack. So a direct broker gets a second
-            // chance below, with one request per consumer.
+            // In NATS, the list needs another permission, which the service can lack. So if the list fails with a
+            // direct broker, the code below asks for each of this runtime's consumers separately.
             if list.is_ok() || direct.is_none() {
                 return Ok(list?);
             }
@@ -131,7 +134,8 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             .collect())
     }
 
-    /// Compares a consumer's progress with its stored checkpoint, saves the next checkpoint, and reports a new loss.
+    /// Looks for lost messages by comparing a consumer's progress with its checkpoint, the previous observation in the
+    /// database. Saves the progress as the next checkpoint, and reports a new loss.
     async fn update_checkpoint(
         &self,
         broker: &dyn SubscribingBroker,
@@ -155,7 +159,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         Ok(())
     }
 
-    /// Logs the subscribed subjects that this build does not handle.
+    /// Logs the subjects that this runtime's consumers are subscribed to, and for which this runtime has no handler.
     fn log_unhandled_subjects(&self, all: &[ConsumerProgress], processes: &[Process]) {
         for progress in all {
             let consumer = &progress.name;

@@ -40,8 +40,9 @@ impl<S: RuntimeStore> DeadLetterWatch<S> {
         let count = counted?;
         telemetry::dead_letter_count(count);
 
-        // The search reads all dead letters, so it is skipped while their count is unchanged. The count stops at a
-        // limit and can hide new dead letters, so the search is still repeated after some time.
+        // The search for dead letters to replay reads all dead letters, so it is skipped while their count is
+        // unchanged. But counting stops at `Backlog::COUNT_LIMIT`, so an unchanged count can hide new dead letters. The
+        // search is therefore still repeated after some time.
         let is_current = |search: EmptySearch| {
             search.count == count && search.at.elapsed() < Periods::current().queue_repair
         };

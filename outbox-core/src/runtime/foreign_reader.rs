@@ -1,7 +1,8 @@
 //! This module recognises a copy of the database whose original is still in use.
 //!
-//! A copy on another server has the original's installation id, and so has the database after a failover. Only in the
-//! case of a copy, the original's runtimes still read the consumers, while their heartbeats go to another database.
+//! A copy on another server has the original's installation id. The database after a failover has the same id, too, so
+//! the id cannot tell the two cases apart. The difference is that the original of a copy still has runtimes. They read
+//! the broker's consumers, but this database gets no heartbeats from them. Such a runtime is a *foreign reader*.
 
 use std::time::Duration;
 
@@ -18,16 +19,16 @@ use crate::{
 /// A runtime with a younger heartbeat than this can be the consumer's reader, even if the runtime has just stopped.
 const RECENT: Duration = Duration::from_secs(50);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of polls in a row that may miss a reader that was seen before. The reader can be between two pulls, or
-/// the broker can answer late.
+/// The number of polls in a row in which the broker may show no reader, before a reader that was seen earlier counts as
+/// gone. The reader can be between two pulls, or the broker can answer late.
 const ALLOWED_MISSES: u32 = 2;
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns an error if a consumer of `description` is read by a process that this database does not know. An
 /// unavailable broker counts as having no such reader.
 ///
-/// Call this function before the runtime registers. Otherwise two runtimes of the copy would take each other for the
-/// reader.
+/// Call this function before the runtime registers. Otherwise two runtimes that start on the copy would each see the
+/// other's entry, and would mistake the foreign reader for that runtime.
 pub(super) async fn find_foreign_reader(
     store: &impl RuntimeStore,
     service: &str,
@@ -82,7 +83,7 @@ async fn first_read<'a>(
     consumers.get(index).copied()
 }
 
-/// Returns the error for the consumer `name`, which a foreign process reads.
+/// Returns the error for the consumer `name`, which is read by a process that this database does not know.
 fn refusal(broker: &Broker, service: &str, name: &str) -> BrokerError {
     let place = match broker {
         Broker::Source(_) => format!(

@@ -1,4 +1,5 @@
-//! This module lists the messages that a runtime handles, for the service's contract.
+//! This module lists the messages that a runtime handles, for `Contract`, the description of the events that a service
+//! publishes and handles.
 
 use super::{AddedConsumer, Runtime};
 use crate::store::RuntimeStore;

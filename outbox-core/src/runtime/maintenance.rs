@@ -25,7 +25,8 @@ use crate::{
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_RETENTION_EVERY: Duration = Duration::from_secs(10);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
-/// The number of rows that one statement deletes. Small steps leave the table to the handlers.
+/// The number of rows that one statement deletes. Small steps keep locks short, so that the handlers' own writes to the
+/// inbox are not delayed.
 const PRUNE_ROWS: u32 = 1000;
 /// The pause between two statements that delete rows.
 const PRUNE_PAUSE: Duration = Duration::from_millis(100);
@@ -172,7 +173,8 @@ impl<S: RuntimeStore> Maintenance<S> {
     }
 
     /// Warns if a consumer's stream keeps messages for longer than its inbox does. A consumer stays in `unchecked`
-    /// until the broker answers, since the warning must not depend on the moment of the start.
+    /// until the broker has answered for it. So the warning also appears if the broker was unavailable when the runtime
+    /// started.
     async fn check_retention(&self, unchecked: &mut Vec<ConsumerSpec>) -> Result<(), BoxError> {
         let Some(broker) = self.bus.store().direct_broker(&self.broker).await? else {
             return Ok(());
@@ -197,8 +199,9 @@ impl<S: RuntimeStore> Maintenance<S> {
         let specs = &self.with_inbox;
         let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
         let age = match required_retention(store, &self.broker, specs, self.retention).await {
-            // Without the age, no row is safe to delete. This is no failure of the job: the broker cannot report the
-            // age while a consumer is paused, and the consumers report an outage.
+            // Without the age of the oldest unsettled message, no row is safe to delete. The job does not report a
+            // failure: the age is normally unknown while a consumer is paused, and the consumers already report a real
+            // outage.
             Err(error) if is_outage(&error) => return Ok(()),
             age => age?,
         };

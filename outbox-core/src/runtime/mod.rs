@@ -58,13 +58,15 @@ pub struct Runtime<S: RuntimeStore> {
     health: Health,
 }
 
-/// A consumer that is not built yet. The health report already has its status.
+/// A consumer as the user has added it. `Runtime::check` later validates it and builds its tower stack. The health
+/// report shows its status from the moment it is added.
 struct AddedConsumer {
     consumer: Consumer,
     status: SharedConsumerStatus,
 }
 
-/// A target besides that of the runtime's bus.
+/// A further outbox with its own broker and relay, which `Runtime::target` has added besides the target of the
+/// runtime's bus.
 struct OtherTarget<S: RuntimeStore> {
     bus: Bus<S>,
     broker: BrokerInfo,

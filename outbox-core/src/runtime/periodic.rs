@@ -30,8 +30,8 @@ impl PeriodicJobs<'_> {
     /// Calls `run` now, and then once per `period`. A failed run is repeated within seconds. Two runs of a job never
     /// overlap.
     ///
-    /// A run has no time-out here. Cancelling a run would leave its statement running in the database, and the next run
-    /// would take another connection. The store's time-out limits each statement.
+    /// This function sets no time-out for a run. Cancelling a run would leave its statement running in the database,
+    /// and the next run would take another connection. The store's time-out limits each statement.
     pub(super) fn add<T: Send + 'static>(
         &mut self,
         name: &'static str,

@@ -1,4 +1,5 @@
-//! This module keeps a runtime's entry in the database up to date, and compares it with the entries of other runtimes.
+//! This module keeps a runtime's *entry*, its row in `outbox_process`, up to date, and compares it with the entries of
+//! other runtimes.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::{
     telemetry::{Chain, OutageLog},
 };
 
-/// How often the runtime's state is compared with that of its last heartbeat.
+/// How often the runtime compares its health with the status in its last heartbeat. A change causes an early heartbeat.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 /// How long the entry of an ended runtime stays. The entry shows which handlers a deploy has removed, and has the
 /// samples of the runtime's last hour.
@@ -30,14 +31,14 @@ const RETENTION: Duration = Duration::from_hours(1);
 /// How long a stop waits for the database to mark the entry as stopped. An entry without that mark expires.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The entry of this runtime.
+/// This runtime's entry in `outbox_process`, which tells operators and other runtimes what the runtime runs.
 #[derive(Clone)]
 pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     bus: Bus<S>,
     description: ProcessDescription,
-    /// The consumers whose name or start position the program sets explicitly. The program expects that they can be
-    /// new, so the check for renames accepts them.
+    /// The consumers whose name or start position the program sets explicitly. Such a setting shows that the user
+    /// expects a new consumer. So `rename::check` does not refuse these consumers as renamed by accident.
     may_be_new: Vec<String>,
 }
 
@@ -90,7 +91,8 @@ impl<S: RuntimeStore> Registration<S> {
         })
     }
 
-    /// Deletes the entry after a refused start, so that it does not count as the service's latest one.
+    /// Deletes the entry after a refused start, so that other runtimes do not take its refused configuration for the
+    /// service's latest one.
     pub(super) async fn withdraw(&self) {
         let _ = timeout(STOP_TIMEOUT * 5, self.bus.store().delete_process(self.id)).await;
     }
@@ -165,8 +167,8 @@ impl<S: RuntimeStore> Registration<S> {
     }
 }
 
-/// Returns whether the new status shows operators other problems, other running messages, or a consumer that works
-/// again.
+/// Returns whether operators should see `new` before the next regular heartbeat. That is the case if the problems or
+/// the long-running messages differ from `old`, or if an idle consumer works again.
 fn needs_early_heartbeat(new: &ProcessStatus, old: &ProcessStatus) -> bool {
     let is_same =
         |(new, old): (&Problem, &Problem)| new.is_same(old) && new.severity() == old.severity();

@@ -11,7 +11,8 @@ use crate::{
     store::{ConsumerDescription, Process},
 };
 
-/// Returns whether two consumers have a handler with the same path and the same messages.
+/// Returns whether two consumers have a handler with the same Rust path, such as `shop::mails::send`, that takes the
+/// same messages.
 fn share_a_function(a: &ConsumerDescription, b: &ConsumerDescription) -> bool {
     a.handlers.iter().any(|a| {
         b.handlers
@@ -70,9 +71,11 @@ fn registered(processes: &[Process]) -> impl Iterator<Item = RegisteredConsumer<
     })
 }
 
-/// Returns the consumer without the handlers that it has had before.
+/// Returns a copy of `consumer` with only its new handlers. A handler is new if no registered runtime of the service
+/// has a consumer of this name with a handler for the same messages.
 ///
-/// A check of the name alone would miss a known consumer that has taken over the handlers of another consumer.
+/// The search for renames uses these handlers. A search for new consumer names alone would miss a known consumer that
+/// has taken over the handlers of another consumer.
 fn with_new_handlers(
     consumer: &ConsumerDescription,
     service: &str,
@@ -92,8 +95,8 @@ fn with_new_handlers(
 /// Refuses a renamed or merged consumer, unless `may_be_new` has its name. Warns if a new consumer only resembles a
 /// known one.
 ///
-/// Call this function before the runtime registers. Otherwise two new runtimes would make the new name known to each
-/// other.
+/// Call this function before the runtime registers. Otherwise a runtime would find the new name in the entry of another
+/// starting runtime, and would not recognise the rename.
 pub(super) fn check(
     service: &str,
     own: &[ConsumerDescription],

@@ -55,8 +55,8 @@ impl Running {
             let signals = signals.clone();
             let stopping = signals.stop.clone().drop_guard();
             async move {
-                // These guards resolve `stopping()` and end the liveness when the task ends, even if it is dropped or
-                // panics.
+                // When the task ends, these guards resolve the future of `stopping()`, and set `HealthReport::live` to
+                // `false`. They also do so if the task is dropped or panics.
                 let _stopping = stopping;
                 let _stopped = health.clone().stopped_when_dropped();
                 let ended = tokio::select! {

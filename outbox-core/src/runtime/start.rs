@@ -31,7 +31,7 @@ const START_RETRY: Backoff =
 
 /// How the wait for the database has ended.
 enum DatabaseWait {
-    /// The tables are usable, and the runtime has its entry.
+    /// The tables are usable, and the runtime has written its row in `outbox_process`.
     Registered,
     /// A stop was requested first.
     Stopped,
@@ -148,7 +148,8 @@ impl<S: RuntimeStore> Runtime<S> {
             () = shutdown.cancelled() => {}
         }
 
-        // The schedules start after the consumers, because a start that the broker refuses must not change a schedule.
+        // The schedules start after the consumers, because the broker can still refuse a consumer. A runtime that then
+        // fails to start must not have changed the stored schedules.
         shutdown
             .run_until_cancelled(schedules.start().boxed())
             .await;

@@ -1,4 +1,4 @@
-//! This module stops a runtime. All phases share one time-out, and a second signal ends each wait.
+//! This module stops a runtime. All phases share one time-out, and a second ctrl-c or SIGTERM ends each wait.
 //!
 //! | phase | ends at the latest |
 //! |---|---|
@@ -20,7 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{RuntimeError, registration::Registration};
 use crate::{Health, consumer::ConsumerSet, store::RuntimeStore};
 
-/// How long a refused start waits for the relays to release their leases.
+/// How long a runtime whose start has failed waits for the relays to release their leases.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a stop.
@@ -97,7 +97,8 @@ pub(super) struct StartedParts<S: RuntimeStore> {
 }
 
 impl<S: RuntimeStore> StartedParts<S> {
-    /// Stops the parts that were started before the consumers were refused, and deletes the runtime's entry.
+    /// Cleans up after the consumers have failed to start. Stops the parts that already run, and deletes the runtime's
+    /// row in `outbox_process`.
     pub(super) async fn undo_start(mut self) {
         self.health.mark_stopped();
         drop(self.relay_stop);
