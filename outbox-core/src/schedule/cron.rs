@@ -18,15 +18,17 @@ use crate::{
     telemetry::Chain,
 };
 
-/// When a recurring event is published. Pass it to [`Runtime::schedule`](struct.Runtime.html#method.schedule).
+/// The times at which a recurring event is published. Each such time is a *period*. Pass it to
+/// [`Runtime::schedule`](struct.Runtime.html#method.schedule).
 ///
 /// # Daylight saving time
 ///
-/// A schedule with fixed times of day, such as `30 2 * * *` or `0 2,14 * * *`, has each of them once per day. A time
-/// that the clock skips moves to the end of the gap. A time that occurs twice counts the first time.
+/// A schedule with fixed times of day, such as `30 2 * * *` or `0 2,14 * * *`, has each of these times once per day. If
+/// the clock skips such a time, the event is published at the end of the skipped hour. If such a time occurs twice, the
+/// event is published only at the first occurrence.
 ///
 /// A schedule with `*` or a step in its seconds, minutes or hours, such as `*/15 * * * *`, follows the clock: it has no
-/// periods in the gap, and has periods in both passes of the repeated hour.
+/// periods in the skipped hour, and has periods in both passes of the repeated hour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "a schedule does nothing until it is passed to `Runtime::schedule`"]
 pub struct Schedule {
@@ -52,7 +54,8 @@ impl Schedule {
 
     /// The IANA time zone of the expression, such as `Europe/Berlin`. Default: UTC, and never the zone of the host.
     ///
-    /// The rules come from the host's time zone database. A host without one uses the copy in the program.
+    /// The rules come from the host's time zone database. A host without one uses a copy that is compiled into the
+    /// program.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = name.into();
         self
@@ -61,9 +64,9 @@ impl Schedule {
     /// Lets each consumer handle one period at a time, across its processes. Of the periods that wait, a consumer
     /// handles only the latest one that it has received. Default: each period is handled, and periods can overlap.
     ///
-    /// A later period also replaces one that waits for a retry, but not a replayed dead letter. Each run begins half a
-    /// second later. A consumer that runs [on every instance](crate::Consumer::on_every_instance) still handles each
-    /// period.
+    /// A later period also replaces a period that waits for a retry. It does not replace a replayed dead letter. With
+    /// this option, each run of the handler begins half a second later. A consumer that runs [on every
+    /// instance](crate::Consumer::on_every_instance) still handles each period.
     ///
     /// The runtime refuses an event with an ordering key, because an ordered consumer would not see the later periods.
     pub const fn without_overlap(mut self) -> Self {

@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 use super::recurring::Recurring;
 use crate::store::{PeriodState, StoredSchedule};
 
-/// A schedule that no process has is deleted this long after its last period. Until then, a process with the schedule
-/// can return and publish that period.
+/// If no running process defines a schedule any more, the schedule's row is deleted this long after its last period.
+/// Until then, a process that defines the schedule can start again, and publish the missed period.
 const FORGET_AFTER: Duration = Duration::from_hours(7 * 24);
 
 /// If the clock is set back by less than this time, the schedule keeps waiting for its stored period. No period is then
@@ -31,7 +31,8 @@ pub(super) enum ScheduleStep {
     Wait(Duration),
 }
 
-/// Decides the step for a schedule that this process has, with the definition that is in effect.
+/// Decides the next step for a schedule that this process defines. The caller has checked that the newest live process
+/// with this schedule defines it in the same way.
 pub(super) fn for_own_schedule(
     schedule: &Recurring,
     stored: &StoredSchedule,
@@ -44,8 +45,8 @@ pub(super) fn for_own_schedule(
         .filter(|ahead| !ahead.is_zero());
     let period_after = &schedule.period_after;
     let next = match (stored.state, ahead) {
-        // The period was set while the database's clock was ahead. Waiting for that period would skip the periods
-        // before it.
+        // An earlier period than the stored one is still to come. This happens if the timer was set while the
+        // database's clock was ahead. Waiting for the stored period would skip the earlier ones.
         (PeriodState::Set, Some(_))
             if period_after(now + CLOCK_STEP).is_some_and(|next| next < stored.period) =>
         {
@@ -67,7 +68,8 @@ pub(super) fn for_own_schedule(
     next.map_or(ScheduleStep::Wait(Duration::MAX), ScheduleStep::Set)
 }
 
-/// Decides the step for a schedule that no live process has.
+/// Decides the next step for a stored schedule that no live process defines, for example because a deploy has removed
+/// it.
 pub(super) fn for_abandoned_schedule(stored: &StoredSchedule, now: SystemTime) -> ScheduleStep {
     let age = now.duration_since(stored.period).unwrap_or_default();
     match stored.state {

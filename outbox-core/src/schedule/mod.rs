@@ -2,7 +2,8 @@
 //! schedule is a timer, which is a delayed event with a name.
 //!
 //! Each runtime with the schedule tries to replace the schedule's row. The runtime that succeeds sets the next timer in
-//! the same transaction. The relay knows nothing of schedules, because it can belong to another service or release.
+//! the same transaction. The relay knows nothing of schedules, because the relay can run in another service, or in a
+//! release that lacks the schedule.
 
 #[cfg(feature = "cron")]
 mod cron;

@@ -116,7 +116,8 @@ impl<S: RuntimeStore> ScheduleKeeper<S> {
                     report(None);
                     pause
                 }
-                // This process has no schedule that could miss a period, and other tasks report an outage.
+                // The error is not reported as a problem: this process has no schedule that could miss a period, and
+                // other tasks already report an outage.
                 Err(ReconcileError { error, .. }) if self.schedules.is_empty() => {
                     tracing::debug!(error = %Chain(&error), "the schedules could not be checked");
                     CHECK_EVERY
@@ -136,11 +137,13 @@ impl<S: RuntimeStore> ScheduleKeeper<S> {
         }
     }
 
-    /// Takes one step for each schedule, and returns the time until the next step.
+    /// Takes one `ScheduleStep` for each schedule, such as setting its next timer, and returns the time until the next
+    /// step.
     async fn reconcile(&self) -> Result<Duration, ReconcileError> {
         let store = self.bus.store();
-        // The schedules are read before the processes. A process registers before it changes a schedule. So each change
-        // that is read here has its process in the list, and is not undone.
+        // The schedules are read before the processes. A process registers before it changes a schedule. So the process
+        // behind each change that is read here is in the list. In the opposite order, a new process could be missing
+        // from the list, and its change would be undone.
         let stored = store.schedules().await?;
         if stored.is_empty() && self.schedules.is_empty() {
             return Ok(CHECK_EVERY);
