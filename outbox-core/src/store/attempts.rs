@@ -10,19 +10,25 @@ use uuid::Uuid;
 pub struct AttemptLog {
     /// The number of failures that count towards `max_attempts`.
     pub attempts: u32,
-    /// The number of starts without a recorded end. The process of such a start has died, or still runs the handler.
+    /// The number of *open starts*: calls of the handler whose start was recorded, and whose end was not. The process
+    /// of such a call has died, or still runs the handler.
     pub open_starts: u32,
-    /// The number of open starts during which the message was isolated. They count towards `max_crashes`.
+    /// The number of open starts during which no other handler ran in the runtime. Only this message can have caused
+    /// such a crash, so these starts count towards `max_crashes`.
     pub isolated_starts: u32,
-    /// An open start is still exclusive. Its handler is running, or its process has died within the last ack wait.
+    /// Whether an unfinished call of the handler still keeps other calls for this message from starting. That handler
+    /// is running, or its process has died less than `ack_wait` ago.
     pub running: bool,
-    /// The number of failures with [`Charge::Uncounted`] since the last failure that counted as an attempt.
+    /// The number of failures with [`Charge::Uncounted`] since the last failure that counted as an attempt. A deadlock
+    /// is such a failure.
     pub uncounted: u32,
-    /// How often the message has waited for a service or an earlier version. [`Charge::Wait`] sets this number.
+    /// How often the message has waited for an unavailable service, or for an earlier version of its entity.
+    /// [`Charge::Wait`] sets this number.
     pub waits: u32,
     /// The time at which the current series of waits began, which is when `waits` was last set to 1.
     pub waiting_since: Option<SystemTime>,
-    /// The handler has ended its transaction, so the message must become a dead letter.
+    /// Whether the handler has committed or rolled back the inbox's transaction. A retry could repeat saved changes, so
+    /// the message must become a dead letter.
     pub transaction_ended: bool,
     /// The first failure's text.
     pub first_error: Option<String>,
@@ -39,7 +45,7 @@ pub struct AttemptLog {
 /// An operator's request for the next delivery of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperatorRequest {
-    /// Run the handler without further delay. The next start ends this request.
+    /// Run the handler without further delay. The request is cleared when the handler next starts.
     Retry,
     /// Make the message a dead letter.
     DeadLetter,
@@ -60,12 +66,14 @@ pub struct RetryNote {
     pub receipt: Option<String>,
 }
 
-/// A start that is recorded before the handler runs.
+/// The record that a handler is about to run for a message. If no end is recorded later, the record shows that the
+/// process has crashed during the attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AttemptStart {
-    /// The id of the start. Recording a start with this id again changes only its expiry.
+    /// The id of this attempt's start. Recording a start with the same id again only renews `exclusive_for`.
     pub start: Uuid,
-    /// This is a first delivery, so the log probably has nothing about the message.
+    /// Whether this is the message's first delivery. The log then probably has no row for the message, so the store
+    /// tries a cheaper INSERT first.
     pub first: bool,
     /// The message is isolated: no other handler of the runtime runs during this attempt.
     pub isolated: bool,
@@ -77,14 +85,15 @@ pub struct AttemptStart {
 /// The end of an attempt that has not succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttemptEnd {
-    /// The id of the start, or a new id if no start was recorded. Recording an end with this id again changes nothing.
+    /// The id from the attempt's `AttemptStart`, or a new id if no start was recorded. Recording an end with this id
+    /// again changes nothing.
     pub start: Uuid,
-    /// The start was recorded, so this end closes it.
+    /// Whether the attempt's start was recorded. If so, this end lowers `AttemptLog::open_starts`.
     pub opened: bool,
-    /// The message was isolated and has not crashed the process. So it did not cause the earlier crashes either, and
-    /// this end closes all its open starts.
+    /// Whether the handler ran while no other handler of the runtime did. The process has survived that run, so the
+    /// message did not cause the earlier crashes either. This end then closes all open starts of the message.
     pub isolated: bool,
-    /// How the failure counts.
+    /// Which counter of the attempt log the failure changes.
     pub charge: Charge,
     /// The failure's text.
     pub error: Option<String>,
@@ -95,9 +104,9 @@ pub struct AttemptEnd {
 pub enum Charge {
     /// No counter changes.
     Nothing,
-    /// Adds one to `uncounted`.
+    /// Adds one to `uncounted`. The failure, such as a deadlock, does not count towards `max_attempts`.
     Uncounted,
-    /// Sets `waits` to this value, and uses no attempt.
+    /// Sets `waits` to this value. The wait does not count towards `max_attempts`.
     Wait(u32),
     /// Adds one to `attempts`, and resets `uncounted`.
     Attempt,

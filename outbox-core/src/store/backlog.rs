@@ -59,8 +59,8 @@ impl Backlog {
         held.map_or(0, |(_, count)| *count)
     }
 
-    /// Returns the number of events that should have been published by now. Delayed events that are due count as one at
-    /// most.
+    /// Returns the number of events that should have been published by now. Delayed events that are due are not
+    /// counted, but the result is 1 if only such events wait.
     #[must_use]
     pub fn waiting(&self) -> u64 {
         let counted =

@@ -1,7 +1,8 @@
 //! The budget divides the handlers' connections among the consumers of a bus, so that a slow consumer cannot take all.
 //!
-//! A consumer can use the connections that the others do not need, except a reserve: one for each consumer that has
-//! none, and at most half of all. A free connection goes to the waiting consumer that has the fewest.
+//! A consumer can use the connections that the others do not need, except a reserve. The reserve has one connection for
+//! each consumer that currently uses none, and is at most half of all connections. A free connection goes to the
+//! waiting consumer that has the fewest.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -19,14 +20,16 @@ pub(crate) struct ConnectionBudget(Arc<Mutex<BudgetState>>);
 struct BudgetState {
     total: usize,
     accounts: HashMap<u64, ConsumerAccount>,
-    /// A counter that gives each account its id, and each grant its place in time.
+    /// A counter that only grows. Its next value becomes the id of a new account, or the `last_grant` of an account
+    /// that gets a connection.
     sequence: u64,
 }
 
 #[derive(Debug, Default)]
 struct ConsumerAccount {
     in_use: usize,
-    /// The sequence number of the account's last grant. Consumers with equally many connections take turns by it.
+    /// The value of `BudgetState::sequence` when the consumer last got a connection. Of consumers with equally many
+    /// connections, the one with the lowest value gets the next connection.
     last_grant: u64,
     waiting: VecDeque<PermitRequest>,
 }
@@ -38,7 +41,7 @@ struct PermitRequest {
     waiter: oneshot::Sender<ConnectionPermit>,
 }
 
-/// One consumer's access to the budget. The consumer leaves the budget with the last clone.
+/// One consumer's access to the budget. Dropping the last clone removes the consumer from the budget.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionShare(Arc<Membership>);
 
@@ -52,7 +55,8 @@ struct Membership {
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit(ConnectionShare);
 
-/// Returns how many of `total` connections can be in use while `idle` consumers keep their reserve.
+/// Returns how many of `total` connections can be in use while one connection is reserved for each of `idle` consumers.
+/// The reserve is at most half of `total`.
 pub(crate) fn largest_share(total: usize, idle: usize) -> usize {
     total - idle.min(total / 2)
 }

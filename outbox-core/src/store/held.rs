@@ -16,9 +16,11 @@ use crate::message::row::OutboxRow;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum HeldReason {
-    /// The broker refused the event, or the connection ended when it was sent. It is tried again later.
+    /// The broker refused the event, or the connection ended while the event was being sent. The relay tries again
+    /// later.
     Retrying,
-    /// An earlier event of its key is held, its stream is unavailable, or the relay's memory was full.
+    /// The event has not failed, but has to wait: an earlier event of its ordering key is held, its stream is
+    /// unavailable, or the relay had no room for it in memory.
     Blocked,
     /// The event was published with a delay.
     Scheduled,
@@ -29,7 +31,7 @@ pub enum HeldReason {
 }
 
 impl HeldReason {
-    /// The reasons of events that still wait.
+    /// All reasons except `Discarded`, because a discarded event no longer waits to be published.
     pub const ALL: [Self; 4] = [Self::Retrying, Self::Blocked, Self::Scheduled, Self::Dead];
 
     /// The name in the table and in metrics.
@@ -63,7 +65,7 @@ impl FromStr for HeldReason {
     }
 }
 
-/// The held table has a reason that this build does not know.
+/// The held table has a reason that this release of outbox does not know.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown reason {0:?} in the held table")]
 pub struct UnknownHeldReason(String);
@@ -75,13 +77,13 @@ pub struct HeldRow {
     pub id: i64,
     /// The target whose outbox the event belongs to.
     pub target: String,
-    /// The event. Its number is valid only if it [blocks its key](Self::blocks_key).
+    /// The event. Its sequence number in the outbox is valid only if the event [blocks its key](Self::blocks_key).
     pub row: OutboxRow,
     /// `true` if the later events of the event's key wait for it. A scheduled event never blocks its key.
     pub blocks_key: bool,
     /// The reason why the event is held.
     pub reason: HeldReason,
-    /// The name of a scheduled event.
+    /// The name by which the application can cancel or replace a scheduled event, if the event has one.
     pub name: Option<String>,
     /// The number of failed attempts to publish the event.
     pub attempts: u32,
@@ -100,9 +102,10 @@ pub struct HeldRow {
 /// A move from the outbox to the held table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldMove {
-    /// The row's number.
+    /// The row's sequence number in the outbox.
     pub seq: i64,
-    /// The row's message id. The row is moved only if both its number and its id match.
+    /// The row's message id. The row is moved only if both its sequence number and its id match, because a database can
+    /// reuse a sequence number.
     pub id: Uuid,
     /// The reason why the row is held.
     pub reason: HeldReason,
@@ -119,7 +122,8 @@ pub struct HoldMove {
 pub struct HeldSummary {
     /// The row's id in the held table.
     pub id: i64,
-    /// The number under which the row returns to the outbox. A row without a number gets a new number.
+    /// The sequence number that the row had in the outbox. The row returns under this number, and so keeps its place
+    /// among the events of its key. With `None`, the row gets a new number.
     pub seq: Option<i64>,
     /// The ordering key.
     pub key: Option<String>,
@@ -135,10 +139,11 @@ pub struct HeldSummary {
     pub size: usize,
 }
 
-/// A position among the held rows that have a number. Rows without a key are ordered by number, and the other rows by key.
+/// The position at which the relay continues its scan of the held rows that have kept their sequence number. Rows
+/// without an ordering key are scanned by sequence number, and the other rows by key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HeldFrom {
-    /// Rows without a key, from this number on.
+    /// Rows without an ordering key, from this sequence number on.
     Number(i64),
     /// Rows with a key, from this key on.
     Key(String),

@@ -25,7 +25,7 @@ pub struct PruneProgress {
     pub attempts: Option<PruneCursor>,
 }
 
-/// The position of a row in the order of pruning.
+/// The position at which pruning continues in a table. Pruning reads the oldest rows first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PruneCursor {
     /// The time at which the row was written.
@@ -68,8 +68,8 @@ pub struct Aborted {
 /// A [`Store`] that also records handled messages, in the transactions of their handlers.
 ///
 /// `SeaOrm` is the only implementation. Name this trait only as a bound: its methods are internal.
-// Methods without a transaction run on connections outside the handlers' pool, so that hung handlers cannot starve them.
-// In the methods of the attempt log, `id` is `MessageKey::id_in_source`.
+// Methods without a transaction run on connections outside the handlers' pool, so that they still get a connection
+// while hung handlers occupy that pool. In the methods of the attempt log, `id` is `MessageKey::id_in_source`.
 #[async_trait]
 pub trait InboxStore: Store {
     /// Inserts the inbox rows of `messages` in `tx`, and returns for each message whether it is new. If a message is in
@@ -89,11 +89,11 @@ pub trait InboxStore: Store {
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError>;
 
-    /// Begins a guarded transaction on the handlers' connections, and [records](Self::record) `messages` in it. The two
-    /// steps are one method, so that a store can save round trips.
+    /// Begins a guarded transaction (see `Store::begin`) on the handlers' connections, and [records](Self::record)
+    /// `messages` in it. The two steps are one method, so that a store can save round trips.
     ///
-    /// Only [`commit_recorded`](Self::commit_recorded) completes the transaction. A handler's own COMMIT must fail, or
-    /// leave the rows [`Unfinished`](Recorded::Unfinished).
+    /// Only [`commit_recorded`](Self::commit_recorded) completes the transaction. If a handler runs COMMIT itself, the
+    /// store must either make that COMMIT fail, or leave the rows [`Unfinished`](Recorded::Unfinished).
     ///
     /// # Cancel safety
     ///
@@ -135,13 +135,14 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
-    /// Returns whether the `error` of a checkpoint or a commit shows that the handler has ended its transaction, so
-    /// that its last statements have committed one by one.
+    /// Returns whether an `error` of `checkpoint` or `commit_recorded` shows that the handler has ended its
+    /// transaction, so that its last statements have committed one by one.
     #[doc(hidden)]
     fn is_autocommit(&self, error: &StoreError) -> bool;
 
-    /// Tries to record handled messages without a transaction, and returns `true` if all were new and are recorded.
-    /// After `false`, some messages may be recorded, and the caller uses [`begin_recorded`](Self::begin_recorded).
+    /// Tries to insert the inbox rows of handled messages without a transaction, for a handler that has begun none.
+    /// Returns `true` if all messages were new and are recorded. After `false`, some messages may be recorded, and the
+    /// caller uses [`begin_recorded`](Self::begin_recorded).
     #[doc(hidden)]
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool;
 
@@ -201,8 +202,9 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn handled(&self, consumer: &str) -> Result<Option<HandledAges>, StoreError>;
 
-    /// Begins a guarded transaction on the handlers' connections, and [records](super::InboxStore::record) the first
-    /// of `messages`. Returns one result per recorded message.
+    /// Begins a guarded transaction on the handlers' connections, in which the handlers of several messages run one
+    /// after another. [Records](super::InboxStore::record) the first of `messages`, or all of them. Returns one result
+    /// per recorded message.
     ///
     /// A store can record all messages at once only if it prevents a handler's COMMIT. Otherwise that COMMIT would save
     /// the inbox rows of messages that were not handled.
@@ -217,8 +219,9 @@ pub trait InboxStore: Store {
         messages: &[MessageKey],
     ) -> Result<(Self::Tx, Vec<Recorded>), StoreError>;
 
-    /// Checks that a guarded transaction is still open and has no error. Then marks the rows of `writer` as finished,
-    /// and records `next`, if it is given.
+    /// Runs after a handler, in a transaction that several messages share. Checks that the transaction is still open
+    /// and has no error. Then marks the inbox rows of `writer` as finished, and inserts the inbox row of the `next`
+    /// message, if there is one.
     ///
     /// `lock_wait` limits how long the later statements of `tx` wait for a lock, if the database can do that.
     ///
@@ -255,8 +258,9 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn attempt_log(&self, consumer: &str, id: Uuid) -> Result<AttemptLog, StoreError>;
 
-    /// Records a start before the handler runs: adds one to `open_starts`, and to `isolated_starts` if it is isolated.
-    /// Returns `false` and records nothing while another start is exclusive.
+    /// Records that the handler is about to run: adds one to `open_starts`, and also to `isolated_starts` if
+    /// `start.isolated` is set. Returns `false` and records nothing while the `exclusive_for` of another start of the
+    /// message lasts.
     ///
     /// # Errors
     ///
@@ -269,7 +273,8 @@ pub trait InboxStore: Store {
         start: &AttemptStart,
     ) -> Result<bool, StoreError>;
 
-    /// Makes a recorded start exclusive for `exclusive_for` from now.
+    /// Extends a recorded start of a handler that still runs. The log refuses other starts of the message for
+    /// `start.exclusive_for` from now.
     ///
     /// # Errors
     ///
@@ -308,8 +313,9 @@ pub trait InboxStore: Store {
         note: &RetryNote,
     ) -> Result<(), StoreError>;
 
-    /// Removes a message from the attempt log, after a success, a duplicate or a dead letter, or before a replay. The
-    /// message stays while a start other than `own` is exclusive.
+    /// Removes a message from the attempt log, after a success, a duplicate or a dead letter, or before a replay. `own`
+    /// is the id of the caller's start. The message stays in the log while the `exclusive_for` of another start lasts,
+    /// because that start's handler may still run.
     ///
     /// # Errors
     ///
@@ -318,7 +324,8 @@ pub trait InboxStore: Store {
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError>;
 
     /// Returns the last version of `entity` that `consumer` has applied, or 0 if there is none. Until `tx` ends, no
-    /// other transaction changes a version above 0.
+    /// other transaction can change that version. An entity without a version has no row to lock, so `set_version`
+    /// detects a conflict instead.
     ///
     /// # Errors
     ///
@@ -327,8 +334,8 @@ pub trait InboxStore: Store {
     async fn version(&self, tx: &Self::Tx, consumer: &str, entity: &str)
     -> Result<u64, StoreError>;
 
-    /// Records inside `tx` the last version that `consumer` has applied. `applied` is the result of
-    /// [`version`](Self::version).
+    /// Records inside `tx` that `consumer` has applied `version` of `entity`. `applied` is the previous version, which
+    /// is the result of [`version`](Self::version).
     ///
     /// # Errors
     ///

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-/// The consumer of an inbox transaction, and the rows that the transaction has still to mark as finished.
+/// The state of one inbox transaction: its consumer, and the inbox rows that it has inserted as *unfinished*.
+///
+/// The store marks these rows as finished just before its own commit. So a saved row that is still unfinished shows
+/// that the handler has committed the transaction early.
 #[derive(Debug)]
 pub struct InboxWriter {
     consumer: Arc<str>,
@@ -43,8 +46,8 @@ impl InboxWriter {
         &self.consumer
     }
 
-    /// Notes how the store finds the transaction's session on the server. The store needs the session to cancel a
-    /// statement of the handler.
+    /// Notes a text by which the store finds the transaction's session on the database server. The store needs the
+    /// session to cancel a statement of the handler.
     pub fn set_session(&self, session: Option<String>) {
         *self.session.lock() = session;
     }

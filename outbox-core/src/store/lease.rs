@@ -13,9 +13,11 @@ pub struct Lease {
     pub owner: Uuid,
     /// The time from a renewal until the lease expires.
     pub length: Duration,
-    /// The number of events that the relay has published in the last minute. Each renewal stores the number for operators.
+    /// The number of events that the relay has published in the last minute. Each renewal writes this count to the
+    /// lease's row, for operators.
     pub per_minute: u32,
-    /// The lowest number that can still have a row, as far as the relay knows. Each renewal stores the number, so that a count
-    /// of the outbox need not scan the deleted rows below it.
+    /// The lowest sequence number that a row in the outbox can still have, as far as the relay knows. Each renewal
+    /// writes it to the lease's row. A query that counts the outbox starts there, and so need not scan the deleted rows
+    /// with lower numbers.
     pub first_seq: i64,
 }

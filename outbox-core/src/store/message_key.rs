@@ -7,8 +7,8 @@ use crate::message::envelope::Envelope;
 
 /// Identifies a message.
 ///
-/// An id is unique only within its source, and publishers reuse ids by mistake. So the inbox keeps a
-/// [fingerprint](Self::fingerprint) of source and content beside the id.
+/// A message's *source* is the program that has published it. An id is unique only within its source, and publishers
+/// reuse ids by mistake. So the inbox keeps a [fingerprint](Self::fingerprint) of source and content beside the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct MessageKey {
     id: Uuid,
@@ -45,14 +45,15 @@ impl MessageKey {
         self.id
     }
 
-    /// Returns the UUIDv5 of source and id. The attempt log always uses this id. The inbox uses it if another source
-    /// has used the message's own id.
+    /// Returns an id that is unique across publishers: the UUIDv5 of the message's source and id. The attempt log
+    /// always uses this id. The inbox uses it if another source has used the message's own id.
     #[must_use]
     pub const fn id_in_source(&self) -> Uuid {
         self.in_source
     }
 
-    /// Returns a hash of source and id in the first eight bytes, and a hash of type and payload in the last eight.
+    /// Returns the value by which the inbox tells a copy of this message from another message with the same id. The
+    /// first eight bytes are a hash of source and id. The last eight bytes are a hash of type and payload.
     #[must_use]
     pub fn fingerprint(&self) -> Uuid {
         let mut bytes = *self.in_source.as_bytes();
@@ -88,8 +89,11 @@ impl MessageKey {
         }
     }
 
-    /// Returns a second key for a message whose id another message has used. A replay records the message under this
-    /// key, whose id is made of source, id and content.
+    /// Returns a key with a new id, which is a hash of this message's source, id and content.
+    ///
+    /// If a publisher has used one id for two different messages, the second message becomes a dead letter, because the
+    /// inbox already has a row with that id. When an operator replays that dead letter, the inbox records the message
+    /// under the new id, apart from the first message.
     #[must_use]
     pub fn apart(&self) -> Self {
         Self {
@@ -126,6 +130,7 @@ pub enum Recorded {
     Duplicate,
     /// Another message of the same source was recorded with the same id.
     ReusedId,
-    /// The handler's own COMMIT has saved the row. A part of the handler's work can be missing.
+    /// The inbox row was saved by a COMMIT that the handler ran itself, before outbox had marked the row as finished. A
+    /// part of the handler's work can be missing.
     Unfinished,
 }

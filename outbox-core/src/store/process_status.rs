@@ -18,11 +18,12 @@ use crate::{problem::Problem, serde_time};
 pub struct ProcessStatus {
     /// The problems in the runtime's health report.
     pub problems: Vec<Problem>,
-    /// The consumers that have neither had a message in flight nor found their backlog empty for 30 seconds.
+    /// The consumers that seem stalled. In the last 30 seconds, they have had no message in flight, and have not found
+    /// their backlog empty either.
     pub idle: BTreeSet<String>,
     /// The messages whose handlers have been running for more than five seconds: the oldest 50 per consumer.
     pub running: Vec<RunningMessage>,
-    /// The minutes of the last hour that had a backlog or a failure.
+    /// The statistics of the last hour, per minute. Minutes without a backlog or a failure are left out.
     pub samples: Vec<Sample>,
     /// The first 100 subjects that the relay of the bus's own target has published in this process.
     pub subjects: BTreeSet<String>,
@@ -50,7 +51,7 @@ pub struct RunningMessage {
     pub timeout: Duration,
 }
 
-/// One minute of a consumer or of the outbox, as one process has seen it.
+/// The backlog and the failures of a consumer or of the outbox during one minute, as one process has seen it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -89,7 +89,7 @@ pub struct ProcessDescription {
     /// The runtime's targets. The first target is that of the runtime's bus, and the consumers read from that target's
     /// broker.
     pub targets: Vec<TargetDescription>,
-    /// The consumers that share their messages with other runtimes.
+    /// The ordinary consumers. All runtimes with such a consumer divide its messages among them.
     pub consumers: Vec<ConsumerDescription>,
     /// The consumers that run [on every instance](crate::Consumer::on_every_instance). They end with the runtime.
     pub instance_consumers: Vec<ConsumerDescription>,
@@ -107,7 +107,8 @@ pub struct TargetDescription {
     pub broker: BrokerInfo,
     /// Whether the runtime has a relay for the target, as leader or standby.
     pub relay: bool,
-    /// Whether the later events of a key wait for a dead one.
+    /// Whether the relay holds back the later events of an ordering key after one of its events has become a dead
+    /// letter.
     pub dead_blocks_key: bool,
 }
 

@@ -43,7 +43,8 @@ pub trait Store: Clone + Send + Sync + 'static {
         records: &[OutboxRecord],
     ) -> Result<(), StoreError>;
 
-    /// Writes one record without a delay. Returns its row, if the store learns the row's number in the same round trip.
+    /// Writes one record without a delay. Returns its row, if the store learns the row's sequence number in the same
+    /// round trip. The relay can then publish the row without reading it.
     ///
     /// # Errors
     ///
@@ -60,7 +61,8 @@ pub trait Store: Clone + Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Writes a delayed event for each of `targets` inside `tx`, and cancels the earlier event of its name.
+    /// Writes a delayed event for each of `targets` inside `tx`, and cancels an earlier delayed event with the same
+    /// name.
     ///
     /// # Errors
     ///
@@ -73,7 +75,8 @@ pub trait Store: Clone + Send + Sync + 'static {
         record: &OutboxRecord,
     ) -> Result<(), StoreError>;
 
-    /// Deletes a delayed event of this service inside `tx`: for all its targets, or for none if a relay has taken it.
+    /// Deletes a delayed event of this service inside `tx`, for all its targets. Deletes nothing if the relay of any
+    /// target has already begun to publish the event.
     ///
     /// # Errors
     ///
@@ -85,7 +88,8 @@ pub trait Store: Clone + Send + Sync + 'static {
         timer: &TimerRef,
     ) -> Result<Cancellation, StoreError>;
 
-    /// Begins a guarded transaction on the connections of `pool`.
+    /// Begins a *guarded* transaction on the connections of `pool`. The guard is a savepoint, by which `commit` detects
+    /// that the transaction has failed or ended early.
     ///
     /// # Cancel safety
     ///
@@ -163,7 +167,8 @@ pub trait Store: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Checks that the tables exist in the version that this build needs, and that the server's settings are suitable.
+    /// Checks that the tables exist in the version that this release of outbox needs, and that the server's settings
+    /// are suitable.
     ///
     /// # Errors
     ///
@@ -257,8 +262,9 @@ pub(crate) struct TxGuard<S: Store> {
     store: S,
     tx: Option<S::Tx>,
     runtime: Handle,
-    /// The connection's share of the budget. The guard holds it until the transaction has ended, because the rollback can wait
-    /// for a cancelled statement, and the connection is busy until then.
+    /// The permit for this connection from the `ConnectionBudget` of the handlers. The guard keeps the permit until the
+    /// transaction has ended, because the rollback can wait for a cancelled statement, and the connection is busy until
+    /// then.
     permit: Option<ConnectionPermit>,
 }
 

@@ -30,6 +30,7 @@ pub struct EncodedRow {
 pub enum WriteOutcome {
     /// The queues have the messages, and the rows are deleted.
     Moved,
-    /// Nothing was moved, because a row is no longer in the outbox. The missing row can belong to a concurrent call.
+    /// Nothing was moved, because a row is no longer in the outbox. A concurrent call of `write` may have moved that
+    /// row.
     RowMissing,
 }

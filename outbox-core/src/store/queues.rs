@@ -54,7 +54,8 @@ pub trait QueueStore: Store {
         max_age: Duration,
     ) -> Result<u64, StoreError>;
 
-    /// Returns the age of the consumer's oldest message that can be delivered again. Younger inbox rows are not pruned.
+    /// Returns the age of the consumer's oldest message that can be delivered again. Inbox rows that are younger than
+    /// this age must not be pruned, because they identify such a delivery as a copy.
     async fn oldest_unsettled(
         &self,
         broker: &Broker,
@@ -64,10 +65,11 @@ pub trait QueueStore: Store {
     /// Returns the backlogs of the service's consumers, including their replays.
     async fn consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError>;
 
-    /// Stores a dead letter, and returns its number. All copies of a message have one dead letter.
+    /// Saves a dead letter, and returns the number that identifies it. If a message was delivered several times, all
+    /// its deliveries share one dead letter.
     ///
-    /// An undecodable message has no `key`. `replayed` is the number of the dead letter whose replay has failed.
-    /// If the broker's DLQ does not take its copy now, [`update_copies`](Self::update_copies) tries again.
+    /// An undecodable message has no `key`. `replayed` is the number of the dead letter whose replay has failed. If the
+    /// broker's DLQ does not accept a copy of the dead letter now, [`update_copies`](Self::update_copies) tries again.
     async fn dead_letter(
         &self,
         broker: &Broker,
@@ -76,6 +78,7 @@ pub trait QueueStore: Store {
         replayed: Option<u64>,
     ) -> Result<u64, StoreError>;
 
-    /// Publishes or deletes the copy of each dead letter that has changed, if the broker has a DLQ.
+    /// Brings the broker's DLQ up to date, if the broker has one. Publishes or deletes the DLQ's copy of each dead
+    /// letter whose row has changed.
     async fn update_copies(&self, broker: &Broker) -> Result<(), BrokerError>;
 }

@@ -18,7 +18,8 @@ use crate::{
     policy::DeadKeyPolicy,
 };
 
-/// Sorted, disjoint, inclusive runs of sequence numbers.
+/// A set of sequence numbers of outbox rows, kept as *runs* of consecutive numbers. For example, 1, 2, 3 and 7 are the
+/// runs `(1, 3)` and `(7, 7)`. The runs are sorted, and do not overlap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SeqRuns(Vec<(i64, i64)>);
 
@@ -56,31 +57,38 @@ impl SeqRuns {
     }
 }
 
-/// A read of the relay: the lowest rows above the low watermark that are not excluded.
+/// The parameters of one read of the outbox. The read returns the rows with the lowest sequence numbers above
+/// `low_watermark`, except those in `exclude`.
 #[derive(Debug, Clone)]
 pub struct ReadQuery {
-    /// The number above which the read begins. No unread row can appear at or below it, so the bound only saves time.
+    /// The sequence number above which the read begins. No unread row can appear at or below this number, so the bound
+    /// only saves time.
     pub low_watermark: i64,
-    /// The numbers to leave out: rows that the relay has in memory, and runs of rows that it has deleted. The query should
-    /// skip these runs without scanning their dead row versions.
+    /// The sequence numbers to leave out: rows that the relay has in memory, and runs of rows that it has deleted. The
+    /// query should skip these runs without scanning the old versions of deleted rows, which the database keeps for
+    /// some time.
     pub exclude: SeqRuns,
     /// The most rows to return.
     pub limit: u32,
     /// The most bytes of payloads to return. The first row is returned even if it is larger.
     pub max_bytes: usize,
-    /// `true` if the relay may have lost rows that [`received`](RelayStore::received) returned, for example after an error.
-    /// `received` then returns `None` until a read finds no rows.
+    /// `true` if the relay may have dropped rows from its memory that [`received`](RelayStore::received) returned, for
+    /// example after an error. The store does not return these rows again. So `received` returns `None`, and the relay
+    /// reads the table, until a read finds no rows.
     pub all: bool,
 }
 
-/// A step of proving that no row at or below a number can appear any more.
+/// The state of a proof that no new row can appear in the outbox at or below a sequence number. A transaction that
+/// commits late can add a row with a low number. So reads may skip low numbers only after this proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatermarkProbe {
-    /// The highest number that the database had assigned when the proof began.
+    /// The highest sequence number that the database had assigned when the proof began. The low watermark can rise to
+    /// this number when the proof has passed.
     pub candidate: i64,
-    /// A transaction id that was taken after the candidate.
+    /// A transaction id that the database assigned after `candidate` was read. Transactions with higher ids cannot
+    /// insert a row at or below `candidate`.
     pub marker: i64,
-    /// `true` if every transaction up to the marker has ended, which proves the candidate.
+    /// `true` if every transaction up to the marker has ended. No new row can then appear at or below `candidate`.
     pub passed: bool,
 }
 
@@ -91,15 +99,17 @@ pub struct WatermarkProbe {
 /// it is no longer held.
 #[async_trait]
 pub trait RelayStore: Store {
-    /// Reads rows in the order of their numbers. The read is one statement, sees one snapshot, and takes no lock.
+    /// Reads rows of the outbox in the order of their sequence numbers. The read is one statement, sees one snapshot,
+    /// and takes no lock.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn read(&self, target: &str, query: &ReadQuery) -> Result<Vec<OutboxRow>, StoreError>;
 
-    /// Returns rows that the database has sent to the store, in commit order: at most `limit` rows and `max_bytes` of payload.
-    /// A first row that is larger is returned alone. `None` if the relay must [`read`](Self::read) the outbox.
+    /// Returns new rows that the database has pushed to this process through PostgreSQL's logical replication, in
+    /// commit order: at most `limit` rows and `max_bytes` of payload. A first row that is larger is returned alone.
+    /// `None` if the relay must [`read`](Self::read) the outbox.
     ///
     /// The store starts to return rows after a `read` has found no rows. It never returns a row that a `read` has returned,
     /// or a row that other transactions cannot see yet. The relay still calls `read` every few seconds.
@@ -132,18 +142,20 @@ pub trait RelayStore: Store {
         None
     }
 
-    /// Deletes confirmed rows by number and id, and returns how many it has found. This method is not fenced, because any relay
-    /// may delete a row that the broker has confirmed.
+    /// Deletes rows that the broker has confirmed, by sequence number and id. Returns how many of them were still in
+    /// the outbox. This method does not check the lease, because any relay may delete a row that the broker has
+    /// confirmed.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError>;
 
-    /// Moves rows from the outbox to the held table, all or none. This method is fenced.
+    /// Moves rows from the outbox to the held table, all or none. The same transaction first renews `lease`, so only
+    /// the leader can move rows.
     ///
-    /// The rows keep their numbers, so that later rows of their keys wait for them. A dead row keeps its number only if
-    /// `on_dead_event` is `Block`.
+    /// The rows keep their sequence numbers, so that later rows of their ordering keys wait for them. A dead row keeps
+    /// its number only if `on_dead_event` is `Block`.
     ///
     /// # Errors
     ///
@@ -155,10 +167,12 @@ pub trait RelayStore: Store {
         on_dead_event: DeadKeyPolicy,
     ) -> Result<(), StoreError>;
 
-    /// Moves held rows back to the outbox, all or none. This method is fenced.
+    /// Moves held rows back to the outbox, all or none. The same transaction first renews `lease`, so only the leader
+    /// can move rows.
     ///
-    /// A row gets its old number. It gets a new number if it has none, or if the database has reused the old number. A scheduled
-    /// row is skipped if it is missing, is no longer due, or is locked by another transaction.
+    /// A row gets its old sequence number back. It gets a new number if it has not kept the old one, or if the database
+    /// has reused the old number. A scheduled row is skipped if it is missing, is no longer due, or is locked by
+    /// another transaction.
     ///
     /// # Errors
     ///
@@ -178,8 +192,8 @@ pub trait RelayStore: Store {
         limit: u32,
     ) -> Result<Vec<HeldSummary>, StoreError>;
 
-    /// Returns up to `limit` held rows that have a number, in their order from the position `from` on. One call returns either
-    /// rows with a key or rows without one.
+    /// Returns up to `limit` held rows that have kept their sequence number, in their order from the position `from`
+    /// on. One call returns either rows with a key or rows without one.
     ///
     /// # Errors
     ///
@@ -191,7 +205,8 @@ pub trait RelayStore: Store {
         limit: u32,
     ) -> Result<Vec<HeldSummary>, StoreError>;
 
-    /// Returns the lowest held number of each of these keys. Keys without a held number are left out.
+    /// Returns, for each of these ordering keys, the lowest sequence number among its held rows. Events of the key with
+    /// a higher number must wait. A key is left out if none of its held rows has kept a sequence number.
     ///
     /// # Errors
     ///
@@ -209,7 +224,8 @@ pub trait RelayStore: Store {
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn next_due(&self, target: &str) -> Result<Option<Duration>, StoreError>;
 
-    /// Takes the next step of proving a low watermark, after the step `last`. Returns `None` if the database offers no proof.
+    /// Begins or continues the proof of a low watermark, which is a sequence number at or below which no new row can
+    /// appear. `last` is the result of the previous call. Returns `None` if the database offers no proof.
     ///
     /// # Errors
     ///
@@ -252,8 +268,9 @@ pub trait RelayStore: Store {
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     async fn release(&self, lease: &Lease) -> Result<(), StoreError>;
 
-    /// Moves confirmed rows to the table of confirmed events, by number and id, instead of deleting them as
-    /// [`settle`](super::RelayStore::settle) does. Returns how many rows it has found. This method is not fenced.
+    /// Moves confirmed rows to the table of confirmed events, by sequence number and id, instead of deleting them as
+    /// [`settle`](super::RelayStore::settle) does. The relay can then publish them again if the broker loses them.
+    /// Returns how many rows were still in the outbox. This method does not check the lease.
     ///
     /// # Errors
     ///
@@ -285,7 +302,7 @@ pub trait RelayStore: Store {
         Ok(0)
     }
 
-    /// Returns the streams that have confirmed the kept events.
+    /// Returns the names of the broker's streams for which `keep` has saved confirmed events.
     ///
     /// # Errors
     ///
@@ -295,7 +312,8 @@ pub trait RelayStore: Store {
         Ok(Vec::new())
     }
 
-    /// Returns the sequence and the message id of a stream's last kept event at or below the sequence `up_to`.
+    /// Finds the last event that `keep` has saved for `stream` at or below the stream's sequence `up_to`. Returns the
+    /// event's sequence in the stream, and its message id.
     ///
     /// # Errors
     ///
@@ -310,9 +328,11 @@ pub trait RelayStore: Store {
         Ok(None)
     }
 
-    /// Moves up to `limit` kept events of a stream back to the outbox, from a sequence on, in the order of their
-    /// sequences. The events get their old numbers, as in [`requeue`](super::RelayStore::requeue). Returns the number of moved
-    /// events. This method is fenced.
+    /// Moves up to `limit` events that `keep` has saved back to the outbox, because `stream` has lost them. Takes the
+    /// events in the stream's order, beginning at the stream's sequence `from`. Returns how many events were moved.
+    ///
+    /// The events get their old places in the outbox, as in [`requeue`](super::RelayStore::requeue). The same
+    /// transaction first renews `lease`.
     ///
     /// # Errors
     ///

@@ -16,16 +16,16 @@ use crate::error::StoreError;
 
 /// A store with all that a runtime needs.
 ///
-/// Each change of a schedule takes the schedule as it was read. If another process has changed it since, nothing
-/// happens, and the result is `false`.
+/// The methods that change a schedule take `old`, the schedule's row as the caller has read it. If another process has
+/// changed the row since, the method changes nothing and returns `false`.
 ///
 /// # Errors
 ///
 /// Each method returns an error if the database is unavailable or refuses a statement.
 #[async_trait]
 pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
-    /// Records that a runtime of this service runs. Adds its entry if that is missing. The first problem of `status`
-    /// replaces the last error.
+    /// Records that a runtime of this service is alive, in the runtime's row of `outbox_process`. Adds the row if it is
+    /// missing. If `status` has problems, the first one becomes the row's `last_error`.
     async fn heartbeat(
         &self,
         id: Uuid,
@@ -45,12 +45,16 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Returns the schedules of this service.
     async fn schedules(&self) -> Result<Vec<StoredSchedule>, StoreError>;
 
-    /// Adds a schedule, unless one with this name exists. The new schedule has a spent period in the distant past, so
-    /// the scheduler sets its first timer next.
+    /// Adds the row of a schedule. Returns `false` and changes nothing if the service has a schedule with this name.
+    ///
+    /// The new row has no timer. Its period lies in the distant past and is `Spent`, so the scheduler's next step sets
+    /// the first timer.
     async fn add_schedule(&self, name: &str) -> Result<bool, StoreError>;
 
-    /// Stores `definition` and `period`, and sets a timer for `period`, in one transaction. The timer of the earlier
-    /// period stays.
+    /// Saves `definition` and `period` in the schedule's row, and sets a timer that publishes `record` at the time
+    /// `period`, in one transaction. The timer of the earlier period is not cancelled.
+    ///
+    /// Returns `false` and changes nothing if the row no longer equals `old`.
     async fn set_period(
         &self,
         old: &StoredSchedule,
@@ -60,20 +64,27 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
         record: &OutboxRecord,
     ) -> Result<bool, StoreError>;
 
-    /// Cancels the timer of the period, and stores in the same transaction whether the timer was still there to cancel.
+    /// Cancels the timer of the schedule's stored period. The same transaction sets the period's state: `Withdrawn` if
+    /// the timer was cancelled in time, and `Spent` if the timer no longer existed.
+    ///
+    /// Returns `true` in both cases. Returns `false` and changes nothing if the schedule's row no longer equals `old`,
+    /// because another process has changed it.
     async fn withdraw_period(&self, old: &StoredSchedule) -> Result<bool, StoreError>;
 
-    /// Deletes a schedule that has no timer.
+    /// Deletes the row of a schedule that has no timer. Returns `false` and changes nothing if the row no longer equals
+    /// `old`.
     async fn delete_schedule(&self, old: &StoredSchedule) -> Result<bool, StoreError>;
 
     /// Returns the current time by the store's clock.
     async fn current_time(&self) -> Result<SystemTime, StoreError>;
 
-    /// Returns the record of each consumer that has a checkpoint, with or without a loss.
+    /// Returns the service's rows of `outbox_loss`. Each row has the last observation of a consumer's broker, called
+    /// the checkpoint. A row also describes a loss of messages, if one was found.
     async fn losses(&self) -> Result<Vec<Loss>, StoreError>;
 
-    /// Replaces the checkpoint `old` with that of `new`, and adds the loss of `new` if it has a reason. Returns `false`
-    /// and changes nothing if another process has already replaced `old`, so that each loss is counted once.
+    /// Replaces `old`, the saved observation of a consumer's broker, with `new.checkpoint`. If `new.reason` is set,
+    /// also adds that loss of messages to the consumer's row. Returns `false` and changes nothing if another process
+    /// has already replaced `old`, so that each loss is counted once.
     async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError>;
 
     /// Returns the messages in a consumer's attempt log that the broker should redeliver, and whose last attempt ended

@@ -4,14 +4,15 @@ use std::time::SystemTime;
 
 use uuid::Uuid;
 
-/// A schedule, and the latest period for which a timer was set.
+/// The row of a schedule, with the latest period for which a timer was set. A period is one time at which the schedule
+/// is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredSchedule {
     /// The schedule's name.
     pub name: String,
     /// A hash of the schedule's expression, time zone, event and targets.
     pub definition: Uuid,
-    /// The time of the period.
+    /// The time at which the latest timer is or was due.
     pub period: SystemTime,
     /// The state of the period's timer.
     pub state: PeriodState,

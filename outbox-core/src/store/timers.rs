@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-/// The names of the timers of schedules begin with this text. Other names must not.
+/// The names of the timers of schedules begin with this text. The application's own timers must not use this prefix.
 pub const SCHEDULE_PREFIX: &str = "schedule:";
 
 /// The delayed event to cancel. It converts from a name (`&str`, `String`) and from a message id (`Uuid`).
@@ -45,7 +45,8 @@ impl From<Uuid> for TimerRef {
 pub enum Cancellation {
     /// The event is never published if the transaction commits.
     Cancelled,
-    /// No such event waits. A relay has taken it and publishes it, or it was cancelled or replaced before, or it never existed.
+    /// No such event waits. A relay has already begun to publish it, or it was cancelled or replaced before, or it
+    /// never existed.
     TooLate,
 }
 

@@ -23,11 +23,12 @@ const KEPT_ROWS: usize = 100;
 /// The largest payload, in bytes, of a row that a transaction keeps in memory for the relay.
 const KEPT_PAYLOAD: usize = 64 << 10;
 
-/// The bus's part of a transaction. The store's transaction type owns it.
+/// Records the events that one transaction of `bus.begin()` has inserted, and whether its statements have succeeded.
+/// The commit uses this record to pass the events to the relay. The store's transaction type owns it.
 pub struct UnitOfWork {
     writes_at_begin: WriteSnapshot,
     calls: Arc<BusCalls>,
-    /// The number of watched statements that have failed, were cancelled, or still run.
+    /// The number of calls of `watch` that have failed, were cancelled, or still run.
     unfinished: AtomicUsize,
     inserts: Mutex<Vec<Insert>>,
 }
@@ -39,7 +40,8 @@ struct Insert {
     row: Option<OutboxRow>,
 }
 
-/// How much of a transaction its [`UnitOfWork`] has seen.
+/// Whether a [`UnitOfWork`] knows exactly which events its transaction commits. Only then may the relay take the events
+/// from memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Coverage {
     /// The unit of work has seen each event, and no savepoint can have rolled an event back.
@@ -72,7 +74,11 @@ impl UnitOfWork {
         self.unfinished.load(Ordering::SeqCst) == 0
     }
 
-    /// Returns whether the transaction should keep the row of this event, so that the relay needs no read.
+    /// Returns whether the transaction should keep the row of this event in memory. The commit passes a kept row to the
+    /// relay, which then need not read the row from the table.
+    ///
+    /// Call this method once per event. It also counts the event towards the publish rate in `signal`, because the
+    /// relay takes rows from memory only while that rate is low.
     pub(crate) fn can_keep(&self, signal: &WakeSignal, record: &OutboxRecord) -> bool {
         signal.wants_row()
             && record.payload.len() <= KEPT_PAYLOAD
@@ -84,7 +90,8 @@ impl UnitOfWork {
         self.inserts.lock().push(Insert { signal, row });
     }
 
-    /// Awaits the store's `commit`, and wakes the relays of this process. Calls `notify` if the leader is in another process.
+    /// Awaits the store's `commit`, and wakes the relays of this process. Calls `notify` if the leading relay of a
+    /// written outbox is in another process, so that the store can wake that process.
     pub async fn commit(
         &self,
         coverage: Coverage,
@@ -98,9 +105,12 @@ impl UnitOfWork {
         Ok(())
     }
 
-    /// Offers the kept rows to the relays, and wakes the relays for all other rows.
+    /// Passes the rows that were kept in memory to their relays. For all other rows, wakes the relay to read the table.
+    /// Returns `Elsewhere` if a leader in another process has to be notified.
     fn wake_relays(&self, coverage: Coverage) -> LeaderLocation {
-        // Without complete knowledge, a kept row may have been rolled back, and other outboxes may have got rows.
+        // If the coverage is partial or a statement has failed, `inserts` is unreliable: a kept row may have been
+        // rolled back, and the transaction may have written to other outboxes. No row is then passed from memory, and
+        // each outbox that was written to since the transaction began has its relay woken.
         let is_complete = coverage == Coverage::Complete && self.has_succeeded();
         let mut leaders = if is_complete {
             LeaderLocation::ThisProcess
