@@ -1,6 +1,7 @@
 //! These functions record metrics. Without the feature `metrics`, they do nothing.
 //!
-//! The guide lists the names and labels. Each label has few values, so it is never a message id, a key or a tenant.
+//! The guide lists the names and labels. Each value of a label creates a time series, so a label must have few values.
+//! A label is never a message id, a key or a tenant.
 
 #![cfg_attr(
     not(feature = "metrics"),
@@ -16,7 +17,7 @@ pub(crate) fn published(target: &str, count: u64) {
         .increment(count);
 }
 
-/// Counts events whose failure to publish has used an attempt.
+/// Counts the failures to publish that count as an attempt of their event. Failures during an outage do not count.
 pub(crate) fn publish_failed(target: &str, count: u64) {
     #[cfg(feature = "metrics")]
     metrics::counter!("outbox_publishes_total", "target" => target.to_owned(), "result" => "failed")
@@ -127,7 +128,7 @@ pub(crate) fn operation_failed(operation: &'static str) {
     metrics::counter!("outbox_operation_failures_total", "operation" => operation).increment(1);
 }
 
-/// Records how many problems of one kind need a person.
+/// Records how many problems of one kind the health report has, without those that are only notices.
 pub(crate) fn problems(code: &str, count: u32) {
     #[cfg(feature = "metrics")]
     metrics::gauge!("outbox_problems", "code" => code.to_owned()).set(count);

@@ -80,8 +80,8 @@ impl fmt::Display for Chain<'_> {
     }
 }
 
-/// Shortens a foreign text for a field of a log line. The text is not escaped here, because `tracing`'s subscribers
-/// escape fields.
+/// Shortens a text from another program, such as a message's subject, for a field of a log line. The text is not
+/// escaped here, because `tracing`'s subscribers escape fields.
 pub(crate) fn short(text: &str) -> Box<str> {
     const MAX_BYTES: usize = 200;
     if text.len() <= MAX_BYTES {

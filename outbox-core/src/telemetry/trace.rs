@@ -30,7 +30,7 @@ pub(crate) fn handling<T>(
     span
 }
 
-/// Creates the span of a call with several messages.
+/// Creates the span in which several messages are handled together.
 #[cfg_attr(
     not(feature = "opentelemetry"),
     allow(clippy::needless_pass_by_value, reason = "the feature consumes it")
@@ -123,8 +123,8 @@ mod otel {
 
     /// Sets the span's name and attributes by OpenTelemetry's conventions for messaging.
     ///
-    /// The name has the event's type, and not the subject. Collectors turn span names into labels, and a subject with
-    /// fields has too many values for a label.
+    /// The name has the event's type, and not the subject. Collectors turn span names into labels, and a subject such
+    /// as `shop.{tenant}.orders` has too many values for a label.
     fn describe(
         span: &Span,
         operation: &'static str,
@@ -190,8 +190,8 @@ mod otel {
         if context.span().span_context().is_valid() {
             return format(context.span().span_context());
         }
-        // A filter can drop outbox's spans and keep the service's spans. The event then continues the service's current
-        // span.
+        // The application's `tracing` filter can disable outbox's spans and keep the service's spans. The event then
+        // carries the context of the service's current span.
         format(Span::current().context().span().span_context())
     }
 
