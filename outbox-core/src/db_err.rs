@@ -10,8 +10,9 @@ use crate::{
     telemetry::Chain,
 };
 
-/// Carries a `StoreError` as its source. `DbErr` keeps this wrapper in an `Arc`, which hides the wrapper's type from a
-/// downcast. A search through the sources still finds the `StoreError`.
+/// Wraps a `StoreError` for `DbErr::TryIntoErr`. That variant keeps its error in an `Arc`, and a downcast sees only the
+/// `Arc`. So a `StoreError` directly in the `Arc` could not be found. As this wrapper's source, the `StoreError` is
+/// found by a search through the error's sources.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct BusyError(#[source] StoreError);
@@ -27,8 +28,9 @@ impl From<StoreError> for DbErr {
             StoreErrorKind::Unavailable | StoreErrorKind::CommitUnknown => {
                 Self::Conn(RuntimeErr::Internal(text))
             }
-            // A conflict must not count as an attempt of the handler, so the consumer must still find the `StoreError`.
-            // `TryIntoErr` is the only variant that keeps a source.
+            // A deadlock or a lock time-out must not count as a failed attempt of the handler. The consumer recognises
+            // these errors by the `StoreError`, so the `DbErr` must keep it. `TryIntoErr` is the only variant that
+            // keeps a source.
             StoreErrorKind::Busy => Self::TryIntoErr {
                 from: "StoreError",
                 into: "DbErr",
@@ -39,8 +41,8 @@ impl From<StoreError> for DbErr {
     }
 }
 
-/// A deadlock, an outage and what `sql_err()` recognises become the `DbErr` that SeaORM has returned. Other errors become
-/// `DbErr::Custom`, because the database's message can quote the payload.
+/// A deadlock, an outage, and a constraint violation that `sql_err()` recognises become the `DbErr` that SeaORM has
+/// returned. Other errors become `DbErr::Custom`, because the database's message can quote the payload.
 impl From<PublishError> for DbErr {
     fn from(error: PublishError) -> Self {
         let text = Chain(&error).to_string();

@@ -34,16 +34,19 @@ pub enum DecodeErrorKind {
     Payload,
     /// The message has another content type than the event's codec.
     ContentType,
-    /// The version is older than any that this build knows.
+    /// The event's version is older than any version that this program can read.
     UnknownVersion,
-    /// The version is newer than this build knows.
+    /// The event's version is newer than any version that this program can read.
     NewerVersion,
     /// The headers lack what an event needs, or contradict each other.
     Headers,
 }
 
-/// Returns whether another crate of the build has enabled the feature `arbitrary_precision` of `serde_json`. A number
-/// keeps its trailing zero only with that feature.
+/// Returns whether another crate of the build has enabled the feature `arbitrary_precision` of `serde_json`. The
+/// function tests that by parsing `0.10`, which keeps its trailing zero only with the feature.
+///
+/// With the feature, serde buffers each number as a map. Numbers inside `flatten`, `tag` or `untagged` then fail to
+/// decode.
 pub(crate) fn numbers_are_buffered_as_maps() -> bool {
     serde_json::from_str::<serde_json::Number>("0.10")
         .is_ok_and(|number| number.to_string() == "0.10")
@@ -52,7 +55,7 @@ pub(crate) fn numbers_are_buffered_as_maps() -> bool {
 /// Returns the part of serde's message that describes the Rust type. Drops the other parts, because they can quote the
 /// payload.
 ///
-/// The formats are those of the provided methods of [`serde::de::Error`].
+/// The recognised messages are those of the provided methods of [`serde::de::Error`].
 fn mismatch(error: &serde_json::Error) -> Option<String> {
     const WITH_NAME: [&str; 3] = [
         "missing field `",
@@ -74,7 +77,9 @@ fn mismatch(error: &serde_json::Error) -> Option<String> {
     }
     let kind = WITH_VALUE.iter().find(|kind| text.starts_with(*kind))?;
     let kind = kind.trim_end_matches([':', ' ', '`']);
-    // A value can contain ", expected", too. The last one is serde's, unless the type has no variants or fields.
+    // The quoted value of the payload can contain ", expected", too. Only the text after the last occurrence is
+    // certainly serde's. For a type without variants or fields, serde writes no ", expected", so each occurrence is
+    // from the payload.
     let expects_nothing =
         text.ends_with("there are no variants") || text.ends_with("there are no fields");
     Some(match text.rsplit_once(", expected ") {
@@ -93,8 +98,8 @@ impl DecodeError {
         Self::json(&format!("event `{event}` version {version}"), error)
     }
 
-    /// Creates the error for JSON that does not decode, without any value of the payload. `what` names the payload's
-    /// owner in the text.
+    /// Creates the error for JSON that does not decode, without any value of the payload. `what` follows "the payload
+    /// of" in the error's text, and names the event or the message.
     pub(crate) fn json(what: &str, error: &serde_json::Error) -> Self {
         let category = match error.classify() {
             serde_json::error::Category::Io => "unreadable bytes",
@@ -177,7 +182,7 @@ impl DecodeError {
         self.kind
     }
 
-    /// Returns whether the payload has a newer version than this build knows.
+    /// Returns whether the payload has a newer version than this program can read.
     #[must_use]
     pub const fn is_newer_version(&self) -> bool {
         matches!(self.kind, DecodeErrorKind::NewerVersion)
@@ -200,7 +205,8 @@ pub struct StoreError {
     kind: StoreErrorKind,
     operation: &'static str,
     source: BoxError,
-    /// The error of the database library. It can quote data, so it is neither printed nor a source.
+    /// The error of the database library. Its text can quote the application's data, so `Display` and `Error::source`
+    /// do not expose it.
     original: Option<Box<dyn Any + Send + Sync>>,
 }
 
@@ -216,9 +222,9 @@ pub enum StoreErrorKind {
     TransactionLost,
     /// The connection was lost during COMMIT. The transaction may or may not be committed.
     CommitUnknown,
-    /// The tables are missing, or of another version than this build needs.
+    /// The tables are missing, or of another version than this release of outbox needs.
     Schema,
-    /// A setting of the store or of the database server is wrong. The source says which one.
+    /// A setting of the store or of the database server is wrong. The error's `source()` names the setting.
     Configuration,
     /// The relay has lost its lease, so the statement changed nothing.
     Fenced,

@@ -1,7 +1,8 @@
 //! A failpoint is a named place between two effects, at which a test can kill or freeze its process.
 //!
-//! The stores and brokers of this workspace name each statement and each message, and report when it has taken effect.
-//! This code is compiled only with the feature `failpoints`, which only the tests of this workspace enable.
+//! An effect is an SQL statement, or a message to a broker. The stores and brokers of this workspace give each effect a
+//! name, and report when the effect has taken place. This code is compiled only with the feature `failpoints`, which
+//! only the tests of this workspace enable.
 
 #[cfg(feature = "failpoints")]
 static HOOK: std::sync::OnceLock<fn(&str)> = std::sync::OnceLock::new();
@@ -12,7 +13,8 @@ pub fn observe(hook: fn(&str)) {
     let _ = HOOK.set(hook);
 }
 
-/// The place after an effect.
+/// The point in the code right after a statement or a message has taken effect. A test can kill or freeze the process
+/// there.
 #[must_use]
 #[derive(Debug)]
 pub struct Failpoint {

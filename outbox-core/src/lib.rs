@@ -131,7 +131,7 @@ pub mod __private {
 
     pub use crate::message::{subject::with_fields, wire::decode_payload as decode};
 
-    /// For `handlers!`.
+    /// Returns a consumer without handlers. The macro `handlers!` adds its handlers to this value.
     pub fn consumer() -> crate::Consumer {
         crate::Consumer::empty()
     }

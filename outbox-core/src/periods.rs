@@ -8,21 +8,22 @@ use std::time::Duration;
 #[cfg(feature = "failpoints")]
 static HOOK: std::sync::OnceLock<fn() -> Periods> = std::sync::OnceLock::new();
 
-/// The periods of all crates.
+/// The intervals and thresholds that all crates of outbox use.
 #[derive(Debug, Clone, Copy)]
 pub struct Periods {
     /// How often a runtime renews its row in the database.
     pub heartbeat: Duration,
-    /// A change of a runtime's state causes a heartbeat, unless the last one is younger than this.
+    /// The shortest time between two heartbeats. A change of a runtime's state, such as a new problem, causes a
+    /// heartbeat before the regular one.
     pub early_heartbeat: Duration,
     /// A process is reported as silent when its last heartbeat is this old.
     pub silent: Duration,
-    /// A consumer is reported when none of its processes has sent a heartbeat for this time. Together with
-    /// `consumer_watch`, the report comes within a minute.
+    /// A consumer is reported when none of its processes has sent a heartbeat for this time. This time plus
+    /// `consumer_watch` is below a minute, so the report comes within a minute.
     pub inactive: Duration,
-    /// How long a starting runtime waits for the heartbeat of an unknown process that reads one of its consumers. A
-    /// runtime that cannot send heartbeats stops reading. So a reader that stays unknown uses another copy of the
-    /// database.
+    /// How long a starting runtime waits if the broker shows a reader of one of its consumers, and the database has no
+    /// heartbeat of that reader. A runtime that cannot send heartbeats stops reading. So a reader that is still unknown
+    /// after this time uses another copy of the database, and the start fails.
     pub copy_check: Duration,
     /// How often a runtime looks for losses, and counts the messages of consumers without a process.
     pub consumer_watch: Duration,
@@ -32,9 +33,10 @@ pub struct Periods {
     pub consumer_backlog: Duration,
     /// How often a runtime counts the dead letters, and updates their copies in the DLQ.
     pub dead_letter_count: Duration,
-    /// How often a runtime looks for pauses.
+    /// How often a runtime reads which consumers and relays the operators have paused.
     pub operator_requests: Duration,
-    /// Without notifications, a process polls frequently for this time after it has seen a message of another process.
+    /// How long a process keeps polling frequently after it has found a message that another process wrote without a
+    /// notification. More such messages are likely to follow.
     pub flow: Duration,
     /// How often a consumer looks for replayed dead letters.
     pub replay_poll: Duration,
@@ -42,37 +44,43 @@ pub struct Periods {
     pub settings_check: Duration,
     /// How often a consumer checks its queue in the database for missing rows.
     pub queue_repair: Duration,
-    /// The pause between two scans of the held events, if nothing else starts a scan.
+    /// The pause between two of the relay's scans of `outbox_held`, which look for events that can return to the
+    /// outbox. Some changes start a scan earlier.
     pub held_walk: Duration,
     /// How often a consumer asks NATS which streams carry its subjects.
     pub stream_watch: Duration,
     /// How often a consumer's objects in RabbitMQ or Kafka are declared again.
     pub source_check: Duration,
-    /// A replication stream is opened at most this often. Each failure doubles the pause, up to about ten minutes.
+    /// The shortest time between two attempts to open PostgreSQL's logical replication stream. Each failure doubles the
+    /// pause, up to about ten minutes.
     pub replication_retry: Duration,
     /// A connection of outbox is closed after it has been idle for this time.
     pub idle_connection: Duration,
-    /// An operation that has failed for this time needs a person. A relay or a consumer that has done no work for this
-    /// time counts as stalled.
+    /// An operation that has failed for this time is reported as an error, and no longer as a notice. A relay or a
+    /// consumer that has done no work for this time counts as stalled.
     pub failing: Duration,
     /// A failing operation counts as recovered when it has not failed for this time. The time is longer than the pause
     /// between two tries.
     pub recovery: Duration,
-    /// Work that has waited for this time counts as late.
+    /// An event or a message that has waited for this time counts as late, and can cause a problem in the health
+    /// report.
     pub late: Duration,
-    /// An ordered consumer is reported after it has waited this long for an earlier delivery.
+    /// An ordered consumer is reported after it has waited this long for an earlier message, which the broker has
+    /// delivered but this process has not received.
     pub gap: Duration,
     /// How often the consumers ping their database while it works.
     pub database_ping: Duration,
-    /// A durable consumer that starts at a computed time starts this much earlier. The clocks of broker and database
-    /// can differ, and the consumer would otherwise skip messages.
+    /// If outbox computes the time at which a JetStream consumer starts to read, the consumer starts this much earlier.
+    /// The clocks of broker and database can differ, and the consumer would otherwise skip messages.
     pub start_margin: Duration,
     /// The shortest time after which a broker forgets the position of a consumer that does not read. Kafka before 2.0
     /// does so after a day.
     pub position_expiry: Duration,
-    /// A message without a handler waits for this time after the last heartbeat of a process that has the handler.
+    /// If this process has no handler for a message, the message waits for a process that has one. The wait ends this
+    /// long after the last heartbeat of such a process.
     pub missing_handler: Duration,
-    /// `Test::settle` fails if it makes no progress for this time.
+    /// The test kit's `Test::settle`, which waits until all messages are handled, fails if nothing progresses for this
+    /// time.
     pub settle: Duration,
 }
 

@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// A value with another JSON form than serde's own.
+/// A time or a duration that is written to JSON as a text or a number. Serde's default would write an object with
+/// seconds and nanoseconds.
 pub trait Time: Sized {
     type Json: Serialize + for<'de> Deserialize<'de>;
 

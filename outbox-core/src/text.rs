@@ -1,4 +1,5 @@
-//! This module formats numbers, durations and foreign texts for the sentences that operators read.
+//! This module formats counts and durations for the sentences that operators read in logs and reports. It also makes
+//! text from other programs, such as a server's error, safe to print on one line.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ pub fn rough(duration: Duration) -> String {
 }
 
 /// Returns the first `limit` characters of `text` on one line. Control characters and bidirectional marks are escaped,
-/// so that a foreign text cannot forge or reorder a log line.
+/// so that text from another program cannot fake a log line, or change the direction in which a line is displayed.
 #[must_use]
 pub fn one_line(text: &str, limit: usize) -> String {
     let mut out = String::with_capacity(text.len().min(limit));
