@@ -13,7 +13,8 @@ use crate::{ctxt::Ctxt, suggest};
 pub(crate) struct Options<'a> {
     /// The names that may stand before `=`.
     known: &'a [&'a str],
-    /// The options that belong to `Consumer`. They are refused here, with a hint at the right place.
+    /// The options that belong to `Consumer`. They are refused here, with an error that tells the user to set them on
+    /// the consumer.
     consumer_options: &'a [&'a str],
     seen: Vec<String>,
 }

@@ -69,7 +69,8 @@ impl Root {
     /// Refuses to use `::outbox` if the manifest shows that there is no such dependency. The compiler's own error would
     /// not mention `crate = ".."`.
     pub(crate) fn check(&self, attribute: &str) -> syn::Result<()> {
-        // The package of `outbox_core` can have any name, so a manifest does not show that it is absent.
+        // The check is skipped for `outbox_core`. The package that provides that crate can have any name, so a manifest
+        // cannot show that the crate is absent.
         if self.path.is_some() || self.name == CORE.ident || !self.is_absent() {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use crate::{
 /// The checked options of `#[event(..)]`. An option with a mistake has its default value.
 pub(crate) struct EventAttr {
     pub(crate) subject: Subject,
-    /// The value of `type = ..`. The default is the fixed text of the subject.
+    /// The value of `type = ..`. The default is the subject without its `{field}` parts.
     pub(crate) event_type: Option<String>,
     /// The value of `version = ..`. The default is 1.
     pub(crate) version: Option<u16>,
@@ -57,7 +57,8 @@ impl EventAttr {
             };
             ctxt.ok(parser.parse2(list.tokens.clone()));
         }
-        // After another error, the subject may only be misspelt or invalid, and a second error would mislead.
+        // After another error, the user may have written a subject that is misspelt or invalid. An error about a
+        // missing subject would then mislead.
         if this.subject.is_empty() && ctxt.is_clean() {
             let message = "an event needs a subject: `#[event(subject = \"..\")]`";
             match first_attribute {

@@ -7,7 +7,7 @@ use crate::{ctxt::Ctxt, tokens};
 /// The longest subject and type in bytes.
 const MAX_BYTES: usize = 200;
 
-/// Checks a subject whose fields are replaced by text.
+/// Checks a subject. The caller has replaced each `{field}` in it by a placeholder text.
 pub(crate) fn subject(text: &str) -> Result<(), String> {
     let refuse = |why: &str| Err(format!("this subject is not allowed: {why}"));
     if text.is_empty() {
@@ -84,7 +84,7 @@ pub(crate) fn shape(input: &DeriveInput, ctxt: &Ctxt) -> bool {
 }
 
 /// Returns whether a field would be deserialised as a reference. A field with an attribute of serde does not count,
-/// because a `&'static str` is valid with `skip`, for example.
+/// because the attribute can make a reference valid, as `#[serde(skip)]` does for a `&'static str`.
 fn is_read_by_reference(field: &Field) -> bool {
     let reference = matches!(tokens::peel(&field.ty), Type::Reference(_));
     reference && !field.attrs.iter().any(|attr| attr.path().is_ident("serde"))

@@ -11,7 +11,7 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
     let private = attr.root.private();
     let name = &input.ident;
     let (impl_generics, ty_generics, _) = input.generics.split_for_impl();
-    // A missing derive of serde is reported at the type's name.
+    // The default codec gets the span of the type's name, so that the compiler reports a missing derive of serde there.
     let at_name = attr.root.private_at(name.span());
     let json = || quote_spanned!(name.span()=> #at_name::Json);
     let codec = attr
@@ -31,7 +31,8 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
     let older = attr.upcast_from.as_ref().filter(|_| ctxt.is_clean());
     let upcast_items = older.map(|older| upcast::items(older, input, attr, &where_clause));
     let upcast = older.map(|_| upcast::method(attr));
-    // A free constant cannot name the type's parameters, so a generic event runs the check in `VERSION`.
+    // `__check` verifies `upcast_from` at compile time. A constant outside the impl normally calls it, but such a
+    // constant cannot name the type's generic parameters. So a generic event calls `__check` in its constant `VERSION`.
     let version = if older.is_some() && !input.generics.params.is_empty() {
         quote!({ __check::<Self>(); #number })
     } else {

@@ -120,7 +120,8 @@ impl Field {
                     return Some(quote!(match *#this {}));
                 }
                 let value = Ident::new("value", self.span());
-                // The pattern binds a reference. Only a nested field or a method's result has to be borrowed.
+                // The generated `match` is on `&self`, so `value` is already a reference. Only a nested field or a
+                // method's result needs another `&`.
                 let taken = if rest.is_empty() && self.method.is_none() {
                     convert(quote!(#value))
                 } else {

@@ -6,8 +6,8 @@ use syn::{DeriveInput, Type, spanned::Spanned};
 
 use super::attr::EventAttr;
 
-/// Generates the items beside the impl. A private trait ties the event to its older version, so that each problem with
-/// that version is reported once, at the option.
+/// Generates the helper items that stand beside the impl of `IntegrationEvent`. The private trait `__Upcast` has all
+/// bounds on the older version's type. So the compiler reports each unmet bound once, at `upcast_from = ..`.
 pub(crate) fn items(
     older: &Type,
     input: &DeriveInput,
@@ -20,7 +20,8 @@ pub(crate) fn items(
     let mut name = input.ident.clone();
     name.set_span(span);
     let functions = functions(older, attr);
-    // A generic event runs the check in its constant `VERSION` instead.
+    // A constant outside the impl cannot name generic parameters. So a generic event calls `__check` in its constant
+    // `VERSION` instead.
     let is_concrete = input.generics.params.is_empty();
     let check = is_concrete
         .then(|| quote_spanned!(span=> #[allow(deprecated)] const _: () = __check::<#name>();));
@@ -59,8 +60,8 @@ pub(crate) fn method(attr: &EventAttr) -> TokenStream {
     }
 }
 
-/// Generates the functions that the methods call, and `__check`, which fails at compile time unless `E::Older` is an
-/// older version of the same event.
+/// Generates the functions that the methods `upcast` and `content_type` call, and `__check`, which fails at compile
+/// time unless `E::Older` is an older version of the same event.
 fn functions(older: &Type, attr: &EventAttr) -> TokenStream {
     let span = older.span();
     let private = attr.root.private_at(span);
@@ -79,7 +80,7 @@ fn functions(older: &Type, attr: &EventAttr) -> TokenStream {
     };
     let private = attr.root.private();
     // The functions are generic, so they compile for any older type. A type that misses a bound is then reported only
-    // once, at the impl.
+    // once, at the impl of `__Upcast`.
     quote! {
         fn __upcast<E: __Upcast>(
             version: #private::u16,
