@@ -59,7 +59,8 @@ impl HandlerAttr {
             Ok(())
         };
         ctxt.ok(parser.parse2(tokens));
-        // After another error, the consumer may only be misspelt or invalid, and a second error would mislead.
+        // After another error, the user may have written a `consumer` option that is misspelt or invalid. An error
+        // about a missing consumer would then mislead.
         if this.consumer.is_empty() && ctxt.is_clean() {
             let message =
                 "a handler needs the name of its consumer: `#[handler(consumer = \"..\")]`";
@@ -107,7 +108,8 @@ impl HandlerAttr {
         self.values.push(ValueOption { setter, value });
     }
 
-    /// Generates those of the constants `SUBJECT`, `ID` and `KEY` whose options are set.
+    /// Generates the constants `SUBJECT`, `ID` and `KEY` of the trait `Handler`. A constant is generated only if the
+    /// user has set its option.
     pub(crate) fn selection(&self) -> TokenStream {
         let private = self.root.private();
         let subject = self.subject.iter();
@@ -120,7 +122,8 @@ impl HandlerAttr {
         }
     }
 
-    /// Generates the function `options`. It is not a constant, so that an option's value can call any function.
+    /// Generates the function `options`. A constant would allow only calls of `const fn` in an option's value, and a
+    /// function allows any call.
     pub(crate) fn options(&self) -> TokenStream {
         let private = self.root.private();
         // The setter gets the value's span, so that the compiler reports a wrong type at the value.

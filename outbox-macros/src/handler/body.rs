@@ -1,7 +1,8 @@
 //! Generates the methods that take the arguments from a delivery and call the user's function.
 //!
-//! Code that depends on a type of the user has the span of that type, so that the compiler reports an error there. All
-//! other code has the span of the attribute, which lints ignore.
+//! Generated code that depends on one of the user's types has the span of that type, so that the compiler reports an
+//! error there. All other code has the span of the `#[handler]` attribute, so lints treat it as a macro's output and
+//! ignore it.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
@@ -14,8 +15,9 @@ use super::{
 };
 use crate::tokens;
 
-/// Generates the function that decodes the first argument. The function is generic, so a type that is no event gives
-/// one error at `type Event`, and no second error here.
+/// Generates the function `__take`, which decodes the handler's first argument. `__take` is generic over the handler,
+/// and so compiles for any type. If the argument's type is not an event, the compiler reports one error, at
+/// `type Event` in the impl of `Handler`.
 pub(crate) fn take(attr: &HandlerAttr, shape: &Shape<'_>, event: Event<'_>) -> TokenStream {
     let private = attr.root.private();
     let one = match event {
@@ -80,7 +82,8 @@ pub(crate) fn handle(
         let #result = #name(#first #(, #values)*).await;
         #converted
     }};
-    // A future that is not `Send` is reported at the function's name.
+    // The future gets the span of the user's function name, so that the compiler reports a future that is not `Send`
+    // there.
     let private = attr.root.private_at(name.span());
     let future = quote_spanned!(name.span()=> #private::Box::pin(async move #block));
     quote! {

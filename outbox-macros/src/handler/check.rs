@@ -122,8 +122,8 @@ fn event<'a>(
     usable(ty)
 }
 
-/// Looks for the event among the later arguments, after a wrong first argument. With an event the handler gets an impl,
-/// so `handlers!` reports no second error.
+/// Looks for the event among the later arguments, after a wrong first argument. If an event is found, the macro can
+/// still generate the impl of `Handler`. Without that impl, `handlers!` would report a second error.
 fn misplaced<'a>(mut arguments: impl Iterator<Item = &'a PatType>) -> Option<Event<'a>> {
     let is_event = |ty: &&Type| {
         let others = [CONTEXT_ARGUMENT, STATE_ARGUMENT, TRANSACTION_ARGUMENT];
@@ -138,7 +138,8 @@ fn element(ty: &Type) -> Option<&Type> {
     tokens::only_argument(ty, BATCH_ARGUMENT).map(tokens::peel)
 }
 
-/// Returns the event in `ty`, or `None` if an impl could not name the event's type.
+/// Returns the event in `ty`, which can be wrapped in `Vec` or `Envelope`. Returns `None` if `ty` has a lifetime or an
+/// `impl Trait`, because the generated impl of `Handler` could not name such a type.
 fn usable(ty: &Type) -> Option<Event<'_>> {
     if tokens::has_lifetime(ty) || tokens::has_impl_trait(ty) {
         return None;

@@ -15,7 +15,8 @@ use super::{
 #[derive(Clone, Copy)]
 pub(crate) enum HandleBody {
     CallFunction,
-    /// The signature has errors. A call would make the compiler report them again.
+    /// A body that does not call the user's function, because its signature has errors. A call would make the compiler
+    /// report these errors again.
     Stub,
 }
 

@@ -7,7 +7,8 @@ use syn::{
     parse::{Parse, ParseStream},
 };
 
-/// A function. Its body is not parsed, since the compiler reports what is wrong in it.
+/// The user's function, without its body. The macro does not parse the body, and leaves the errors in it to the
+/// compiler.
 pub(crate) struct Function {
     attrs: Vec<Attribute>,
     pub(crate) vis: Visibility,

@@ -29,8 +29,8 @@ fn expand(options: TokenStream, item: TokenStream, root: Root) -> syn::Result<To
     let ctxt = Ctxt::new();
     let attr = attr::HandlerAttr::read(options, root, &ctxt);
     attr.root.check(HANDLER)?;
-    // The signature's errors are collected separately. After a mistake in the options alone, the function is still
-    // called, so the compiler checks its types.
+    // The signature's errors are collected separately. If only the options have a mistake, the generated code still
+    // calls the function, so that the compiler checks the function's types.
     let signature_errors = Ctxt::new();
     let shape = check::shape(&function.sig, &signature_errors);
     let handle_body = if signature_errors.is_clean() {

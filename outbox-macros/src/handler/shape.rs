@@ -7,7 +7,8 @@ use crate::tokens;
 /// The valid arguments of a handler.
 #[derive(Default)]
 pub(crate) struct Shape<'a> {
-    /// The handler's event. It is `None` if no impl could compile.
+    /// The handler's event. It is `None` if the signature has no usable event type. The macro then generates no impl of
+    /// `Handler`.
     pub(crate) event: Option<Event<'a>>,
     /// The first argument is a `Vec` of events.
     pub(crate) takes_batches: bool,
@@ -22,7 +23,7 @@ pub(crate) struct Shape<'a> {
 pub(crate) enum Event<'a> {
     /// The event type `E` itself.
     Bare(&'a Type),
-    /// An `Envelope<E>`. The value is `E`.
+    /// An `Envelope<E>`. The variant holds the type `E`.
     Enveloped(&'a Type),
     /// A name such as `OrderPlacedEnvelope`. It can be the alias that the derive adds, or an event with such a name. Only
     /// the compiler can tell.
@@ -32,7 +33,7 @@ pub(crate) enum Event<'a> {
 /// An argument after the event.
 #[derive(Clone, Copy)]
 pub(crate) enum Argument<'a> {
-    /// A reference such as `&DatabaseTransaction`. The value is the type after the `&`.
+    /// A reference such as `&DatabaseTransaction`. The variant holds the type after the `&`.
     Transaction(&'a Type),
     /// An argument by value, whose type has to implement `FromDelivery`.
     Extractor(&'a Type),
