@@ -232,11 +232,11 @@ impl<S: RuntimeStore> Fetcher<S> {
                     backlog.request(subscription, name, &consumer.status);
                 }
                 fetched = collector.next(subscription, available), if available > 0 => match fetched {
-                    Ok(groups) => {
+                    Ok(collections) => {
                         outage.worked(name);
                         consumer.status.mark_active();
-                        for group in groups {
-                            self.tasks.spawn(execute(Arc::clone(consumer), group, Arc::clone(permits), permits.fetch()));
+                        for collection in collections {
+                            self.tasks.spawn(execute(Arc::clone(consumer), collection, Arc::clone(permits), permits.fetch()));
                         }
                     }
                     Err(error) => break FetchEnd::Failed(error),

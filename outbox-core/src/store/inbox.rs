@@ -138,7 +138,7 @@ pub trait InboxStore: Store {
     /// Returns whether an `error` of `checkpoint` or `commit_recorded` shows that the handler has ended its
     /// transaction, so that its last statements have committed one by one.
     #[doc(hidden)]
-    fn is_autocommit(&self, error: &StoreError) -> bool;
+    fn shows_ended_transaction(&self, error: &StoreError) -> bool;
 
     /// Tries to insert the inbox rows of handled messages without a transaction, for a handler that has begun none.
     /// Returns `true` if all messages were new and are recorded. After `false`, some messages may be recorded, and the

@@ -62,7 +62,7 @@ pub(crate) struct JetStreamSubscription {
     new_streams: Option<Arc<NewStreams>>,
     /// `true` if `take_streams` has split this subscription off, for a single stream. An ordered consumer then merges
     /// its messages with those of the other streams, and `pending` also checks for new streams.
-    is_merged: bool,
+    is_split_off: bool,
 }
 
 impl JetStreamSubscription {
@@ -149,7 +149,7 @@ impl JetStreamSubscription {
             watch: Arc::default(),
             open_error: None,
             new_streams: None,
-            is_merged: false,
+            is_split_off: false,
         }
     }
 
@@ -235,7 +235,7 @@ impl Subscription for JetStreamSubscription {
 
     fn pending(&self) -> BoxFuture<'static, Result<ConsumerBacklog, BrokerError>> {
         let backlog = total_backlog(self.queries.clone(), self.problems.clone());
-        let new_streams = self.new_streams.clone().filter(|_| self.is_merged);
+        let new_streams = self.new_streams.clone().filter(|_| self.is_split_off);
         Box::pin(async move {
             if let Some(new_streams) = new_streams {
                 Box::pin(new_streams.check()).await?;
@@ -261,7 +261,7 @@ impl Subscription for JetStreamSubscription {
             watch: Arc::clone(&self.watch),
             open_error: None,
             new_streams: self.new_streams.clone(),
-            is_merged: true,
+            is_split_off: true,
         };
         let streams = self.streams.drain(..).zip(self.queries.drain(..));
         Ok(streams

@@ -135,18 +135,24 @@ pub(crate) async fn begin(
 ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
     let BegunTransaction { tx, session } = store.begin_handling(isolation).await?;
     let tx = ResetOnDrop::new(store, tx);
-    let guard = handler_commit::after_begin(store, writer);
+    let opening = handler_commit::after_begin(store, writer);
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
         Box::pin(record_in_shared_session(
             store,
             tx.get()?,
-            guard,
+            opening,
             writer,
             messages,
         ))
     } else {
         writer.set_session(session.map(|session| session.0));
-        Box::pin(guard_and_record(store, tx.get()?, &guard, writer, messages))
+        Box::pin(guard_and_record(
+            store,
+            tx.get()?,
+            &opening,
+            writer,
+            messages,
+        ))
     };
     let recorded = recording.await?;
     Ok((tx.into_inner()?, recorded))
@@ -158,12 +164,12 @@ pub(crate) async fn begin(
 async fn record_in_shared_session(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    guard: String,
+    opening: String,
     writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, StoreError> {
     let pools = &store.connections;
-    let mut first_statements = pools.lock_timeout().unwrap_or_default() + &guard;
+    let mut first_statements = pools.lock_timeout().unwrap_or_default() + &opening;
     let find_session = SessionFilter::of_transaction(&pools.monitor, tx, &mut first_statements);
     let session = store.bounded(guard::BEGIN, find_session).await?;
     writer.set_session(session.map(|session| session.0));
@@ -173,20 +179,20 @@ async fn record_in_shared_session(
     recorded
 }
 
-/// Runs the statements of `guard`, and records `messages`. For a single new message, both take one round trip together.
+/// Runs the statements of `opening`, and records `messages`. For a single new message, both take one round trip together.
 async fn guard_and_record(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    guard: &str,
+    opening: &str,
     writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, StoreError> {
     let [message] = messages else {
-        let guarded = tx.execute_unprepared(guard).await;
+        let guarded = tx.execute_unprepared(opening).await;
         guarded.map_err(|error| failed(guard::BEGIN, &error))?;
         return store.record(tx, writer, messages).await;
     };
-    let recorded = guard_and_record_one(store, tx, guard, writer, *message).await;
+    let recorded = guard_and_record_one(store, tx, opening, writer, *message).await;
     Ok(vec![finish_recording(store, recorded)?])
 }
 
@@ -413,11 +419,11 @@ fn has_inserted(result: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
     }
 }
 
-/// Runs the statements of `guard`, and records one message.
+/// Runs the statements of `opening`, and records one message.
 pub(crate) async fn guard_and_record_one(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    guard: &str,
+    opening: &str,
     writer: &InboxWriter,
     message: MessageKey,
 ) -> Result<Recorded, DbErr> {
@@ -425,7 +431,7 @@ pub(crate) async fn guard_and_record_one(
         id: message.id(),
         fingerprint: message.fingerprint(),
     };
-    let inserting = guard_and_insert(store, tx, guard, writer, row);
+    let inserting = guard_and_insert(store, tx, opening, writer, row);
     let is_new = with_row_wait_limit(store, writer, inserting).await?;
     if is_new {
         note_inserted(store, writer, row.id);
@@ -436,20 +442,20 @@ pub(crate) async fn guard_and_record_one(
     Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
 }
 
-/// Runs the statements of `guard`, inserts `row`, and returns whether the row was new.
+/// Runs the statements of `opening`, inserts `row`, and returns whether the row was new.
 ///
 /// Except on SQLite, the guard and the INSERT take one round trip together. Only statements without parameters can be
 /// sent together, so the INSERT has literals.
 async fn guard_and_insert(
     store: &SeaOrm,
     tx: &DatabaseTransaction,
-    guard: &str,
+    opening: &str,
     writer: &InboxWriter,
     row: NewInboxRow,
 ) -> Result<bool, DbErr> {
     let dialect = store.dialect();
     if !dialect.has_server() {
-        tx.execute_unprepared(guard).await?;
+        tx.execute_unprepared(opening).await?;
         let inserted = insert(store, tx, writer, &[row]).await?;
         return Ok(inserted.contains(&row.id));
     }
@@ -461,7 +467,7 @@ async fn guard_and_insert(
     // it. The tag occurs twice, because PostgreSQL lists the whole text, and MySQL lists only the INSERT.
     let tag = store.connections.tag();
     let sql = format!(
-        "{tag}{guard}; {tag}INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
+        "{tag}{opening}; {tag}INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
          VALUES ({}, {}, {}, {}, {now}) {skip_duplicates}",
         literal::id(backend, row.id),
         literal::id(backend, row.fingerprint),

@@ -108,7 +108,7 @@ impl InboxStore for SeaOrm {
         find_code(error).is_some_and(|code| code.is_partial_outage())
     }
 
-    fn is_autocommit(&self, error: &StoreError) -> bool {
+    fn shows_ended_transaction(&self, error: &StoreError) -> bool {
         let code = cause(error).and_then(DatabaseError::code);
         // PostgreSQL, MySQL and SQLite report with these codes that a savepoint does not exist.
         let is_guard_missing = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));

@@ -1,17 +1,17 @@
 //! The input of an ordered consumer on JetStream. It returns the messages of a subscription in the order of their stream.
 //!
 //! JetStream delivers new messages in order. But a message that another process has received and not acknowledged comes
-//! again only later, after newer messages. So this input collects messages in `held`. It sorts and returns them only
-//! when `held` is *complete*: it has as many messages as the broker counts as unacknowledged.
+//! again only later, after newer messages. So this input collects messages in `buffer`. It sorts and returns them only
+//! when `buffer` is *complete*: it has as many messages as the broker counts as unacknowledged.
 //!
-//! After another process has crashed, `held` stays incomplete until the broker redelivers that process's messages,
+//! After another process has crashed, `buffer` stays incomplete until the broker redelivers that process's messages,
 //! which it does when their ack wait has passed.
 //!
 //! | state | `receive` |
 //! |---|---|
 //! | the consumer needs a backfill | returns the older messages of an added subject |
-//! | `held` is incomplete | collects messages, and sends heartbeats so that `held` is not redelivered |
-//! | `held` is complete | returns the next page of `held` |
+//! | `buffer` is incomplete | collects messages, and sends heartbeats so that `buffer` is not redelivered |
+//! | `buffer` is complete | returns the next page of `buffer` |
 
 use std::time::Duration;
 
@@ -44,17 +44,17 @@ pub(super) struct InOrder {
     problems: IngestProblems,
     ack_wait: Duration,
     /// The messages that this input has received and not acknowledged.
-    held: Vec<Delivered>,
-    /// If this flag is set, `held` has all unacknowledged messages of the consumer, in their order.
+    buffer: Vec<Delivered>,
+    /// If this flag is set, `buffer` has all unacknowledged messages of the consumer, in their order.
     is_complete: bool,
     /// If this flag is set, the log and the health report say that this input waits for missing messages.
     has_reported_gap: bool,
-    /// The number of messages from the front of `held` that the last `receive` has returned.
+    /// The number of messages from the front of `buffer` that the last `receive` has returned.
     returned: usize,
     /// The broker's last answer to a request for the backlog. It is `None` until the first `receive`, and after
     /// `close`.
     last_probe: Option<BacklogProbe>,
-    /// The time at which `held` was last empty.
+    /// The time at which `buffer` was last empty.
     empty_at: Instant,
 }
 
@@ -80,7 +80,7 @@ impl InOrder {
             subscription,
             consumer: spec.name.clone(),
             ack_wait: spec.ack_wait,
-            held: Vec::new(),
+            buffer: Vec::new(),
             is_complete: false,
             has_reported_gap: false,
             returned: 0,
@@ -89,20 +89,20 @@ impl InOrder {
         }
     }
 
-    /// Pulls messages into `held`, up to a total of `max`. Then checks whether `held` has all messages that the broker
+    /// Pulls messages into `buffer`, up to a total of `max`. Then checks whether `buffer` has all messages that the broker
     /// counts as unacknowledged. If some are missing, pulls their redeliveries.
     async fn collect(&mut self, max: usize) -> Result<(), BrokerError> {
-        if self.held.is_empty() {
-            self.held = self.subscription.pull(1).await?;
+        if self.buffer.is_empty() {
+            self.buffer = self.subscription.pull(1).await?;
             self.empty_at = Instant::now();
         }
-        let room = max.saturating_sub(self.held.len());
+        let room = max.saturating_sub(self.buffer.len());
         if room > 0 {
             let more = self.subscription.pull_waiting(room).await?;
             self.hold(more);
         }
         let backlog = self.probe_backlog().await;
-        if backlog.is_some_and(|backlog| backlog.ack_pending <= self.held.len() as u64) {
+        if backlog.is_some_and(|backlog| backlog.ack_pending <= self.buffer.len() as u64) {
             self.mark_complete();
             return Ok(());
         }
@@ -111,7 +111,8 @@ impl InOrder {
     }
 
     fn mark_complete(&mut self) {
-        self.held.sort_by_key(|delivered| delivered.origin.sequence);
+        self.buffer
+            .sort_by_key(|delivered| delivered.origin.sequence);
         self.is_complete = true;
         if self.has_reported_gap {
             self.has_reported_gap = false;
@@ -119,18 +120,18 @@ impl InOrder {
         }
     }
 
-    /// Pulls the redeliveries that the broker has ready. They are the unacknowledged messages that `held` lacks.
+    /// Pulls the redeliveries that the broker has ready. They are the unacknowledged messages that `buffer` lacks.
     ///
     /// The broker sends redeliveries before new messages. So the pulls begin small and stop at the first new message,
     /// because new messages would only fill the memory while earlier ones are missing.
     async fn collect_redeliveries(&mut self, max: usize) -> Result<(), BrokerError> {
         let mut demand = 1;
         loop {
-            let held_before = self.held.len();
+            let buffered_before = self.buffer.len();
             let more = self.subscription.pull_waiting(demand).await?;
             let has_new = more.iter().any(|delivered| delivered.deliveries == 1);
             self.hold(more);
-            if has_new || self.held.len() == held_before {
+            if has_new || self.buffer.len() == buffered_before {
                 return Ok(());
             }
             demand = max.min(demand * 2);
@@ -139,14 +140,14 @@ impl InOrder {
 
     fn hold(&mut self, deliveries: Vec<Delivered>) {
         for delivered in deliveries {
-            // The broker redelivers a held message if its ack wait has passed. The new delivery replaces the old one.
+            // The broker redelivers a buffered message if its ack wait has passed. The new delivery replaces the old one.
             match self
-                .held
+                .buffer
                 .iter_mut()
-                .find(|held| held.origin == delivered.origin)
+                .find(|buffered| buffered.origin == delivered.origin)
             {
-                Some(held) => *held = delivered,
-                None => self.held.push(delivered),
+                Some(buffered) => *buffered = delivered,
+                None => self.buffer.push(delivered),
             }
         }
     }
@@ -190,23 +191,23 @@ impl InOrder {
     }
 
     fn next_held_page(&mut self, max: usize) -> ReceivedPage {
-        self.returned = self.held.len().min(max);
-        let page = self.held.iter().take(max);
+        self.returned = self.buffer.len().min(max);
+        let page = self.buffer.iter().take(max);
         let broker_has_no_more = self
             .last_probe
             .is_some_and(|probe| probe.backlog.pending == 0);
         ReceivedPage {
             messages: page
-                .map(|held| (held.message.clone(), held.origin.clone()))
+                .map(|buffered| (buffered.message.clone(), buffered.origin.clone()))
                 .collect(),
-            caught_up: broker_has_no_more && self.returned == self.held.len(),
+            caught_up: broker_has_no_more && self.returned == self.buffer.len(),
         }
     }
 
     /// Returns the result of a `receive` that has had no messages to return for some seconds.
     ///
     /// The result is `Stalled` if the broker does not answer, and otherwise an empty page. If earlier messages have
-    /// been missing from `held` for long, this function also reports a problem.
+    /// been missing from `buffer` for long, this function also reports a problem.
     async fn diagnose_silence(&mut self) -> Received {
         let backlog = self.probe_backlog().await;
         if self.is_unreachable() {
@@ -217,9 +218,11 @@ impl InOrder {
             return Received::Stalled;
         }
         let missing = backlog.map_or(0, |backlog| {
-            backlog.ack_pending.saturating_sub(self.held.len() as u64)
+            backlog.ack_pending.saturating_sub(self.buffer.len() as u64)
         });
-        if !self.held.is_empty() && missing > 0 && self.empty_at.elapsed() > Periods::current().gap
+        if !self.buffer.is_empty()
+            && missing > 0
+            && self.empty_at.elapsed() > Periods::current().gap
         {
             self.report_gap(missing);
         }
@@ -260,7 +263,7 @@ impl Input for InOrder {
         let mut heartbeat_at = Instant::now();
         let deadline = next_tick(PROBE_INTERVAL);
         loop {
-            // The older messages of an added subject come before the held messages.
+            // The older messages of an added subject come before the buffered messages.
             if self.needs_backfill() {
                 return self.next_backfill_page(max).await.map(Received::Page);
             }
@@ -275,7 +278,12 @@ impl Input for InOrder {
                 continue;
             }
             heartbeat_at = Instant::now();
-            join_all(self.held.iter().map(|held| held.handle.in_progress())).await;
+            join_all(
+                self.buffer
+                    .iter()
+                    .map(|buffered| buffered.handle.in_progress()),
+            )
+            .await;
             if Instant::now() >= deadline {
                 return Ok(self.diagnose_silence().await);
             }
@@ -284,8 +292,8 @@ impl Input for InOrder {
 
     async fn ack(&mut self) {
         let returned = std::mem::take(&mut self.returned);
-        let stored: Vec<_> = self.held.drain(..returned).collect();
-        if self.held.is_empty() {
+        let stored: Vec<_> = self.buffer.drain(..returned).collect();
+        if self.buffer.is_empty() {
             self.is_complete = false;
         }
         let confirmed = join_all(stored.iter().map(|stored| stored.handle.ack())).await;
@@ -299,11 +307,11 @@ impl Input for InOrder {
         self.returned = 0;
         self.last_probe = None;
         let mut unacknowledged = self.subscription.close().await;
-        unacknowledged.append(&mut self.held);
+        unacknowledged.append(&mut self.buffer);
         join_all(
             unacknowledged
                 .iter()
-                .map(|held| held.handle.nak(Duration::ZERO)),
+                .map(|buffered| buffered.handle.nak(Duration::ZERO)),
         )
         .await;
     }

@@ -165,7 +165,7 @@ impl<S: InboxStore> InboxSession<S> {
         error: StoreError,
         called: &[ReceivedMessage],
     ) -> DeliveryError {
-        if self.store().is_autocommit(&error) {
+        if self.store().shows_ended_transaction(&error) {
             self.call_state.record_ended_transaction(called);
         }
         error.into()
