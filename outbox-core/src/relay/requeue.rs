@@ -161,8 +161,9 @@ impl Requeuer {
         self.next_due_search_at = self.next_due_search_at.min(due_at);
     }
 
-    /// Returns when the next search is due. Returns `None` while chosen rows are still in the held table, where a search would
-    /// find them again.
+    /// Returns when the relay next searches the held table for rows that can return to the outbox.
+    ///
+    /// Returns `None` while the rows of the last search have not moved yet, because a search would find them again.
     pub(super) fn search_due(&self, now: Instant) -> Option<Instant> {
         if self.has_chosen() || self.is_requeueing {
             return None;

@@ -51,8 +51,10 @@ pub(crate) fn before_commit(store: &SeaOrm, writer: &InboxWriter) -> String {
     }
 }
 
-/// Returns the statements that mark the unfinished rows of `writer` as finished. Each statement begins with a semicolon,
-/// so that the result can be appended to another statement.
+/// Returns the statements that mark the inbox rows of `writer` as finished. Until then, a row proves no effect, because
+/// a handler's own COMMIT can have saved it early.
+///
+/// Each statement begins with a semicolon, so that the result can be appended to another statement.
 pub(crate) fn finish_rows(store: &SeaOrm, writer: &InboxWriter) -> String {
     let backend = store.dialect().backend();
     let inbox = &store.tables().inbox;

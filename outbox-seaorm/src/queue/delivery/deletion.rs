@@ -27,7 +27,8 @@ use crate::{
 
 /// The largest number of messages that one commit deletes.
 const MAX_BATCH: usize = 500;
-/// The pause between two commits, in which the next batch grows. Handlers do not wait for the deletion.
+/// The pause between two commits, in which the next batch grows. An acknowledgement waits for its batch, but
+/// the executor has released its permits by then, so the next handler can run.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The place of a message in its queue.

@@ -8,11 +8,12 @@
 //!
 //! In each version of a row, PostgreSQL's column `xmin` names the transaction that wrote the version. `xmax` names the
 //! last transaction that locked or replaced the version, and is zero if there was none. A change that was committed
-//! before the snapshot is harmless, because the snapshot shows it. For any other transaction, the CTE `stream` covers
-//! each time at which that transaction can take the lock:
+//! before the snapshot is harmless, because the snapshot shows it. Any other transaction takes the lock at one of
+//! three moments, and the CTE `stream` detects each:
 //!
 //! - Before the statement reads the row: `xmax` is then neither zero nor equal to `xmin`, and the condition fails.
-//!   Equal values are accepted, because they mean that the writer itself had locked the row, as this statement does.
+//!   Equal values are accepted. They remain after one transaction has locked and then updated the row, as each earlier
+//!   run of this statement has done.
 //! - After that read, with a commit before the statement's own lock: PostgreSQL checks the condition again for the new
 //!   version, whose `xmin` differs from the `xmin` in the snapshot.
 //! - After that read, without a commit so far: `SKIP LOCKED` skips the row instead of waiting for it.
