@@ -17,15 +17,15 @@ use crate::database;
 #[derive(Debug, clap::Args)]
 #[group(id = "service")]
 pub struct Settings {
-    /// The address of the HTTP server
+    /// The address of the HTTP server.
     #[arg(long, env)]
     listen: SocketAddr,
-    /// The service's own database
+    /// The service's own database.
     #[arg(long, env, hide_env_values = true)]
     database_url: String,
     #[arg(long, env, hide_env_values = true)]
     nats_url: String,
-    /// Serves the dashboard at /outbox, for operators with this token
+    /// Serves the dashboard at /outbox, for operators with this token.
     #[arg(long, env, hide_env_values = true)]
     dashboard_token: Option<String>,
 }
@@ -102,6 +102,7 @@ async fn ready(State(health): State<Health>) -> (StatusCode, Json<Vec<String>>) 
     (status(report.ready), Json(problems))
 }
 
+#[expect(clippy::fn_params_excessive_bools, reason = "it converts the flag")]
 fn status(good: bool) -> StatusCode {
     if good {
         StatusCode::OK

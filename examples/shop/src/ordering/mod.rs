@@ -16,7 +16,7 @@ use crate::{
 pub struct Settings {
     #[command(flatten)]
     service: service::Settings,
-    /// How long a customer can cancel an order
+    /// How long a customer can cancel an order.
     #[arg(long, env, default_value_t = 10)]
     grace_seconds: u64,
 }

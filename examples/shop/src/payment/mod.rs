@@ -16,7 +16,7 @@ use crate::{
 pub struct Settings {
     #[command(flatten)]
     service: service::Settings,
-    /// The address of the payment provider, such as `http://127.0.0.1:3005`
+    /// The address of the payment provider, such as `http://127.0.0.1:3005`.
     #[arg(long, env)]
     provider_url: String,
 }

@@ -32,10 +32,10 @@ const LATENCY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub struct Settings {
-    /// The address of the HTTP server
+    /// The address of the HTTP server.
     #[arg(long, env)]
     listen: SocketAddr,
-    /// The provider's own database
+    /// The provider's own database.
     #[arg(long, env, hide_env_values = true)]
     database_url: String,
 }

@@ -19,7 +19,7 @@ use crate::service::{self, Service};
 pub struct Settings {
     #[command(flatten)]
     service: service::Settings,
-    /// The address of ordering, such as `http://127.0.0.1:3002`
+    /// The address of ordering, such as `http://127.0.0.1:3002`.
     #[arg(long, env)]
     ordering_url: String,
 }
