@@ -14,17 +14,17 @@ use tracing_subscriber::EnvFilter;
 /// A shop that shows outbox at work.
 #[derive(Debug, Parser)]
 enum Command {
-    /// Run all services, each as a process with its own database
+    /// Run all services, each as a process with its own database.
     Up(up::Settings),
-    /// Take orders, and lead them through their steps
+    /// Take orders, and lead them through their steps.
     Ordering(ordering::Settings),
-    /// Reserve and release products
+    /// Reserve and release products.
     Stock(shop::service::Settings),
-    /// Charge cards at the payment provider
+    /// Charge cards at the payment provider.
     Payment(payment::Settings),
-    /// Serve the page that shows an order's status
+    /// Serve the page that shows an order's status.
     Web(web::Settings),
-    /// Play the payment provider
+    /// Play the payment provider.
     Provider(provider::Settings),
 }
 

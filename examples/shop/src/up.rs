@@ -29,10 +29,10 @@ const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Settings {
-    /// The first of six ports
+    /// The first of six ports.
     #[arg(long, default_value_t = 3000, value_parser = clap::value_parser!(u16).range(1..=65000))]
     port: u16,
-    /// A PostgreSQL server, with a user that may create databases
+    /// A PostgreSQL server, with a user that may create databases.
     #[arg(long, env, hide_env_values = true)]
     database_url: String,
     #[arg(long, env, hide_env_values = true)]

@@ -35,10 +35,6 @@ struct Costs {
     connections: f64,
 }
 
-#[expect(
-    clippy::too_many_lines,
-    reason = "a measurement reads best in one piece"
-)]
 pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
     for &(name, broker) in BROKERS.iter().filter(|(name, _)| plan.includes(name)) {
         let mut measured = Vec::new();

@@ -116,10 +116,6 @@ pub(crate) async fn measure(report: &mut Report) -> Outcome {
     Ok(())
 }
 
-#[expect(
-    clippy::too_many_lines,
-    reason = "a measurement reads best in one piece"
-)]
 async fn per_second(case: Case) -> Outcome<f64> {
     let world = World::start(Database::Postgres).await?;
     let counter = Counter::start(&world.url).await?;
