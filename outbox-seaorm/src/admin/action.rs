@@ -13,7 +13,7 @@ use super::selection::{MessageRef, Selection};
 #[non_exhaustive]
 pub enum Action {
     /// Pauses a consumer or a relay in all processes, also after a restart. Processes notice it within five seconds.
-    /// Running handlers finish. [`Relay::dispatch_batch`](outbox_core::Relay::dispatch_batch) ignores pauses.
+    /// Running handlers finish. [`Relay::dispatch_batch`](crate::Relay::dispatch_batch) ignores pauses.
     Pause(Component),
     /// Ends a pause.
     Resume(Component),
