@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn the_shortest_default_delays_outlast_an_outage_of_twenty_minutes() {
-        let delays = (1..).map_while(|attempts| {
+        let delays = (1..100).map_while(|attempts| {
             match decide(F::Failed(None), &log([attempts, 0, 0, 0]), &LIMITS, 1, 1) {
                 Backoff(longest) => Some(longest / 2),
                 _ => None,

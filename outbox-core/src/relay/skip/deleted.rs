@@ -125,6 +125,17 @@ mod tests {
     }
 
     #[test]
+    fn runs_are_dropped_only_above_the_limit_and_the_highest_half_stays() {
+        let mut deleted = DeletedRanges::default();
+        let limit = MAX_RUNS as i64;
+        deleted.add((0..limit).map(|run| 2 * run));
+        assert_eq!(deleted.runs.len(), MAX_RUNS);
+        deleted.add([2 * limit]);
+        assert_eq!(deleted.runs.len(), MAX_RUNS / 2 + 1);
+        assert!(deleted.contains(limit));
+    }
+
+    #[test]
     fn many_gaps_cost_little_memory_and_the_longest_runs_are_told() {
         let mut deleted = of(&[(1, 5_000), (6_000, 6_999)]);
         for number in 0..20_000 {
