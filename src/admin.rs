@@ -1,5 +1,6 @@
-//! Administration: what waits, what fails and why, and the actions that operators can take. The command and the dashboard
-//! use this API.
+//! Administration: what waits, what fails and why, and the actions that operators can take.
+//!
+//! The command and the dashboard use this API.
 //!
 //! Each change takes one path. [`Admin::plan`] finds exactly the messages that an [`Action`] concerns, and changes nothing.
 //! [`Admin::apply`] changes these messages and no others, and records the result in the audit log.

@@ -33,7 +33,7 @@ pub use outbox_core::Schedule;
 
 // Handling.
 #[doc(no_inline)]
-pub use outbox_core::Bytes;
+pub use bytes::Bytes;
 pub use outbox_core::{
     Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
     InboxLayer, Json, State, broker::StartAt, handlers, middleware,
@@ -47,10 +47,12 @@ pub use outbox_core::{Broker, DeadKeyPolicy, RelayOptions, Running, listen_for_s
 pub use outbox_nats::{JetStream, StreamSpec};
 #[cfg(feature = "rabbitmq")]
 #[cfg_attr(docsrs, doc(cfg(feature = "rabbitmq")))]
+#[doc(inline)]
 pub use rabbitmq::RabbitMq;
 
 #[cfg(feature = "kafka")]
 #[cfg_attr(docsrs, doc(cfg(feature = "kafka")))]
+#[doc(inline)]
 pub use self::kafka::Kafka;
 
 pub mod admin;

@@ -1,4 +1,4 @@
-//! Provides a dashboard for operators, which you mount in an axum service.
+//! A dashboard for operators, which you mount in an axum service.
 //!
 //! ```no_run
 //! use outbox::{

@@ -1,4 +1,4 @@
-//! This module has the adapter for Kafka, and its settings.
+//! The adapter for Kafka, and its settings.
 
 mod client;
 mod compaction;

@@ -1,4 +1,4 @@
-//! This module has the adapter for RabbitMQ, and its settings.
+//! The adapter for RabbitMQ, and its settings.
 
 mod builder;
 mod confirms;

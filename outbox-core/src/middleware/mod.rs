@@ -1,4 +1,4 @@
-//! This module makes handlers [`tower`] services, and provides the layers around them.
+//! Handlers as [tower](https://docs.rs/tower) services, and the layers around them.
 //!
 //! ```text
 //! Delivery ──► outer layers ──► InboxLayer ──► inner layers ──► Router ──► handler

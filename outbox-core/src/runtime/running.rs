@@ -20,7 +20,9 @@ use crate::{Health, error::BoxError, store::RuntimeStore, telemetry::Chain};
 /// waiting in the background.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The relay and the consumers, running in the background. [`serve`](Self::serve),
+/// The relay and the consumers, running in the background.
+///
+/// [`serve`](Self::serve),
 /// [`until_signal`](Self::until_signal), [`until`](Self::until) and [`stop`](Self::stop) stop them gracefully: running
 /// handlers finish, all other messages return to the broker, and the relay releases its lease. So another process takes
 /// over at once.
