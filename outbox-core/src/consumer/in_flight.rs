@@ -50,7 +50,7 @@ pub(super) struct Attempt<'a> {
     pub(super) message: ReceivedMessage,
     /// The message's earlier attempts. The log is empty at a first delivery, and until it has been read.
     pub(super) log: AttemptLog,
-    /// The message was redelivered through no fault of its own, and can join a batch again. `log` has been read.
+    /// The message was redelivered without having failed, and can join a batch again. `log` then has its attempt log.
     pub(super) rejoins_batch: bool,
 }
 

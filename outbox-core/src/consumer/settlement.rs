@@ -25,7 +25,7 @@ impl<T> Admission<T> {
     pub(super) const CANCELLED: Self = Self::Fail(AttemptFailure::CANCELLED);
 }
 
-/// What the broker is told about a message whose handler has failed, or has not run.
+/// The answer to the broker for a message whose handler has failed, or has not run.
 #[must_use]
 pub(super) enum Settlement {
     /// Acknowledges a message that a consumer on every instance gives up, and reports the error. The message does not

@@ -17,7 +17,7 @@ const MIN_FAILURES: u64 = 5;
 /// If the last calls have failed and no call follows, the problem stays for this time.
 const REMEMBERED: Duration = Duration::from_mins(10);
 
-/// What is known about the call that follows the recorded calls.
+/// The state of the call that follows the recorded calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextCall {
     /// A failed call will be repeated, so a pause without calls is no recovery.

@@ -178,7 +178,7 @@ impl ConsumerReader {
             let carries_subjects = plan.located.streams.contains_key(&stream);
             match found {
                 DurableLookup::Found(durable) => drop(existing.insert(stream, *durable)),
-                // This stream carries subjects of the consumer, so it is opened whatever the lookup has found. If the
+                // This stream carries subjects of the consumer, so it is opened even without a durable. If the
                 // stream does not answer, opening it reports the failure.
                 _ if carries_subjects => {}
                 DurableLookup::Absent => self.positions.forget(&stream, &self.name()),

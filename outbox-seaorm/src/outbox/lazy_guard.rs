@@ -131,7 +131,7 @@ impl LazyGuard {
         }
     }
 
-    /// Returns what is known about a transaction without a guard. `None` if the transaction has a guard.
+    /// Returns the history of a transaction without a guard. Returns `None` if the transaction has a guard.
     ///
     /// `seen` describes the statements that have passed through outbox.
     fn unguarded_history(&self, seen: TransactionHistory) -> Option<TransactionHistory> {
