@@ -5,9 +5,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use outbox_tests::{TestDatabase, on_databases, on_every_database};
+use outbox_tests::{TestDatabase, eventually, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseConnection, Statement, TransactionTrait};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::support::{number, run, until_waiting};
 
@@ -50,15 +50,6 @@ async fn blocked_insert(
     let insert = tokio::spawn(async move { succeeds(&only, INSERT).await });
     until_waiting(db, "INSERT INTO things").await;
     insert
-}
-
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let polling = async {
-        while !condition() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, polling).await.expect(what);
 }
 
 on_every_database! {
@@ -178,7 +169,7 @@ on_databases! {
         assert_eq!(count!(only, size), 1);
         assert_eq!(count!(only, num_idle), 0);
         holder.rollback().await.expect("roll back");
-        until("the connection is idle", || count!(only, num_idle) == 1).await;
+        eventually("the connection is idle", PATIENCE, async || count!(only, num_idle) == 1).await;
     }
 
     async fn a_closed_pool_does_not_wait_for_an_answer(db: TestDatabase) {
@@ -190,7 +181,7 @@ on_databases! {
 
         assert!(only.close_by_ref().now_or_never().is_none(), "the connection is still in use");
         insert.abort();
-        until("the connection is closed", || count!(only, size) == 0).await;
+        eventually("the connection is closed", PATIENCE, async || count!(only, size) == 0).await;
         holder.rollback().await.expect("roll back");
     }
 }
