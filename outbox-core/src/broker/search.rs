@@ -11,7 +11,8 @@ use uuid::Uuid;
 use crate::{
     Envelope, Headers,
     message::{
-        wire::{CAUSATION_ID, CORRELATION_ID, decode_or_keep, encode},
+        percent,
+        wire::{CAUSATION_ID, CORRELATION_ID},
         wire_message::{ORDERING_KEY, StreamPosition},
     },
 };
@@ -52,10 +53,10 @@ impl MessageQuery {
     pub fn headers(&self) -> Vec<(&'static str, String)> {
         match self {
             Self::Id(_) => Vec::new(),
-            Self::Key(key) => vec![(ORDERING_KEY, encode(key).into_owned())],
+            Self::Key(key) => vec![(ORDERING_KEY, percent::encode(key).into_owned())],
             Self::Related { id, correlation_id } => vec![
                 (CAUSATION_ID, id.to_string()),
-                (CORRELATION_ID, encode(correlation_id).into_owned()),
+                (CORRELATION_ID, percent::encode(correlation_id).into_owned()),
             ],
         }
     }
@@ -123,7 +124,7 @@ impl Causality {
     /// Reads the ids from the headers of the message `id`.
     #[must_use]
     pub fn from_headers(id: Uuid, headers: &Headers) -> Self {
-        let correlation_id = headers.get(CORRELATION_ID).map(decode_or_keep);
+        let correlation_id = headers.get(CORRELATION_ID).map(percent::decode_or_keep);
         Self {
             correlation_id: correlation_id.unwrap_or_else(|| id.to_string()),
             causation_id: headers.get(CAUSATION_ID).and_then(|id| id.parse().ok()),

@@ -15,7 +15,7 @@ use crate::{
         codec::{Codec, CodecFailure},
         envelope::TraceContext,
         event::IntegrationEvent,
-        headers, media_type,
+        headers, media_type, percent,
         row::SUBJECT_FILTER,
         row::{MAX_KEY, MAX_TYPE},
         subject, wire,
@@ -89,7 +89,7 @@ impl EventEncoder {
         headers::push_line(
             &mut source_line,
             wire::SOURCE,
-            &wire::encode(&settings.source),
+            &percent::encode(&settings.source),
         );
         Self {
             settings,
@@ -153,7 +153,7 @@ impl EventEncoder {
         let mut headers = self.header_lines(options.headers, correlation_id, &trace, provenance)?;
         push_event_headers(&mut headers, &event);
         for (name, value) in &options.attributes {
-            headers::push_line(&mut headers, &format!("ce-{name}"), &wire::encode(value));
+            headers::push_line(&mut headers, &format!("ce-{name}"), &percent::encode(value));
         }
         let record = OutboxRecord {
             id,
@@ -209,16 +209,20 @@ impl EventEncoder {
         if let Some(correlation) =
             correlation_id.or(cause.map(|cause| cause.correlation_id.as_str()))
         {
-            headers::push_line(&mut lines, wire::CORRELATION_ID, &wire::encode(correlation));
+            headers::push_line(
+                &mut lines,
+                wire::CORRELATION_ID,
+                &percent::encode(correlation),
+            );
         }
         if let Some(cause) = cause {
             headers::push_line(&mut lines, wire::CAUSATION_ID, &cause.id.to_string());
         }
         if let Some(parent) = &trace.traceparent {
-            headers::push_line(&mut lines, wire::TRACEPARENT, &wire::encode(parent));
+            headers::push_line(&mut lines, wire::TRACEPARENT, &percent::encode(parent));
         }
         if let Some(state) = &trace.tracestate {
-            headers::push_line(&mut lines, wire::TRACESTATE, &wire::encode(state));
+            headers::push_line(&mut lines, wire::TRACESTATE, &percent::encode(state));
         }
         for name in &self.settings.forwarded_headers {
             // The publisher's own header replaces a forwarded header of the same name.
@@ -270,7 +274,7 @@ fn push_event_headers(lines: &mut String, event: &EncodedEvent<'_>) {
         headers::push_line(
             lines,
             wire::DATA_CONTENT_TYPE,
-            &wire::encode(event.content_type),
+            &percent::encode(event.content_type),
         );
     }
     if event.subject != event.subject_filter {

@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use super::{
     headers::{self, Headers},
     media_type::JSON,
+    percent,
     row::SUBJECT_FILTER,
     wire::{self, DATA_CONTENT_TYPE, SOURCE},
 };
@@ -58,7 +59,7 @@ fn decoded(value: &str) -> Cow<'_, str> {
     if !value.contains(['%', '"']) {
         return value.into();
     }
-    wire::decode("", value).map_or(value.into(), Cow::Owned)
+    percent::decode("", value).map_or(value.into(), Cow::Owned)
 }
 
 /// Converts the headers of a message from another broker into the headers of a `WireMessage`. A CloudEvents attribute
@@ -97,7 +98,7 @@ fn import_one(imported: &mut Headers, name: &[u8], value: &[u8]) {
     match attribute {
         Some(attribute) => imported.append(
             format!("ce-{}", as_name(attribute).to_ascii_lowercase()),
-            escape(value, wire::is_plain),
+            escape(value, percent::is_plain),
         ),
         None if name.is_empty() => {}
         None => imported.append(as_name(name), escape(value, |char| !char.is_control())),
@@ -138,10 +139,10 @@ fn escape(bytes: &[u8], is_plain: impl Fn(char) -> bool) -> String {
             if is_plain(char) {
                 text.push(char);
             } else {
-                wire::push_escaped(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes());
+                percent::push_escaped(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes());
             }
         }
-        wire::push_escaped(&mut text, chunk.invalid());
+        percent::push_escaped(&mut text, chunk.invalid());
     }
     text
 }
@@ -158,7 +159,9 @@ mod tests {
     fn attributes_keep_their_values_in_each_binding() {
         let key = "a \"b\" 100%41 🦀";
         let mut message = WireMessage::default();
-        message.headers.append("ce-partitionkey", wire::encode(key));
+        message
+            .headers
+            .append("ce-partitionkey", percent::encode(key));
         message.headers.append("tenant", "%41 ä");
         assert_eq!(ordering_key(&message).unwrap(), key);
         for prefix in ["ce_", "cloudEvents_", "cloudEvents:", "CE_"] {

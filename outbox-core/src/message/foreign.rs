@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::{
     envelope::Envelope,
     media_type::{essence, read_json},
+    percent,
     route::Routes,
     wire::{self, CONTENT_TYPE, header},
     wire_message::{ORDERING_KEY, SPEC_VERSION, StreamPosition, WireMessage},
@@ -114,7 +115,7 @@ impl KeyFunctions {
                 .collect();
             message
                 .headers
-                .append(ORDERING_KEY, wire::encode(&key).into_owned());
+                .append(ORDERING_KEY, percent::encode(&key).into_owned());
         }
     }
 
@@ -185,7 +186,7 @@ fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
         };
         binary
             .headers
-            .append(format!("ce-{name}"), wire::encode(&value).into_owned());
+            .append(format!("ce-{name}"), percent::encode(&value).into_owned());
     }
     (binary.headers.size() <= MAX_HEADER_BYTES).then_some(binary)
 }

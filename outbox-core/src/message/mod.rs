@@ -8,6 +8,7 @@ pub(crate) mod event;
 pub mod foreign;
 pub(crate) mod headers;
 pub mod media_type;
+pub(crate) mod percent;
 pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod row;

@@ -20,12 +20,10 @@
 //! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
-//! As the [binding](https://github.com/cloudevents/spec/blob/main/cloudevents/bindings/nats-protocol-binding.md)
-//! says, the values of `ce-` headers are percent-encoded: the blank, `"`, `%` and everything outside
-//! printable ASCII. `ce-` names are written in lower case and read in any case. The payload is the
-//! body, byte for byte.
+//! The values of `ce-` headers are percent-encoded. Their names are written in lower case and read in any case.
+//! The payload is the body, byte for byte.
 
-use std::{borrow::Cow, cmp::Ordering, sync::Arc, time::SystemTime};
+use std::{cmp::Ordering, sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -37,6 +35,7 @@ use super::{
     event::IntegrationEvent,
     headers::{self, Headers},
     media_type::{self, JSON, essence},
+    percent,
     row::{MAX_KEY, MAX_TYPE, OutboxRow, SUBJECT_FILTER},
     wire_message::{ORDERING_KEY, SPEC_VERSION, WireMessage},
 };
@@ -129,7 +128,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
     let mut out = Headers::with_capacity(12);
     out.append(SPEC_VERSION, "1.0");
     out.append("ce-id", row.id.to_string());
-    out.append("ce-type", encode(&row.event_type).into_owned());
+    out.append("ce-type", percent::encode(&row.event_type).into_owned());
     let time = rfc3339(row.occurred_at)
         .ok_or_else(|| DecodeError::headers("the row's time is out of range"))?;
     out.append("ce-time", time);
@@ -140,7 +139,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
         out.append("ce-eventversion", row.version.to_string());
     }
     if let Some(key) = &row.key {
-        out.append(ORDERING_KEY, encode(key).into_owned());
+        out.append(ORDERING_KEY, percent::encode(key).into_owned());
     }
     let mut has_source = false;
     for line in headers::parse_lines(&row.headers) {
@@ -158,7 +157,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
         }
     }
     if !has_source {
-        out.append(SOURCE, encode(default_source).into_owned());
+        out.append(SOURCE, percent::encode(default_source).into_owned());
     }
     let mut message = WireMessage {
         id: Some(row.id),
@@ -380,7 +379,7 @@ fn plain_envelope(
 /// The header has two different values.
 pub fn ordering_key(message: &WireMessage) -> Result<Option<String>, DecodeError> {
     if let Some(key) = unique_header(message, ORDERING_KEY)? {
-        return Ok(Some(decode_or_keep(key)));
+        return Ok(Some(percent::decode_or_keep(key)));
     }
     if header(message, SPEC_VERSION).is_some() {
         return Ok(None);
@@ -388,11 +387,6 @@ pub fn ordering_key(message: &WireMessage) -> Result<Option<String>, DecodeError
     // The subject serves as the key, but is never copied into a `ce-partitionkey` header. The extra header could make
     // the message's dead letter too large for the broker.
     Ok(Some(message.subject.clone()))
-}
-
-/// Decodes the value of an attribute. A value that is not UTF-8, such as a binary key of Kafka, stays percent-encoded.
-pub(crate) fn decode_or_keep(value: &str) -> String {
-    decode("", value).unwrap_or_else(|_| value.to_owned())
 }
 
 /// Returns all attributes of a CloudEvent, with names in lower case and without the prefix `ce-`.
@@ -404,7 +398,7 @@ fn attributes(message: &WireMessage) -> Headers {
         let (_, name) = name
             .split_at_checked(3)
             .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("ce-"))?;
-        Some((name.to_ascii_lowercase(), decode_or_keep(value)))
+        Some((name.to_ascii_lowercase(), percent::decode_or_keep(value)))
     };
     message.headers.iter().filter_map(attribute).collect()
 }
@@ -492,75 +486,8 @@ fn unique_header<'a>(message: &'a WireMessage, name: &str) -> Result<Option<&'a 
 
 fn attribute(message: &WireMessage, name: &str) -> Result<Option<String>, DecodeError> {
     unique_header(message, name)?
-        .map(|value| decode(name, value))
+        .map(|value| percent::decode(name, value))
         .transpose()
-}
-
-/// Percent-encodes the value of a `ce-` header.
-pub(crate) fn encode(value: &str) -> Cow<'_, str> {
-    if value.chars().all(is_plain) {
-        return Cow::Borrowed(value);
-    }
-    let mut out = String::with_capacity(value.len() + 16);
-    for byte in value.bytes() {
-        if is_plain(byte.into()) {
-            out.push(byte.into());
-        } else {
-            push_escaped(&mut out, &[byte]);
-        }
-    }
-    Cow::Owned(out)
-}
-
-/// Returns whether the value of a `ce-` header has this character unchanged.
-pub(crate) const fn is_plain(char: char) -> bool {
-    char.is_ascii_graphic() && char != '"' && char != '%'
-}
-
-pub(crate) fn push_escaped(out: &mut String, bytes: &[u8]) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    for byte in bytes {
-        out.push('%');
-        out.push(char::from(HEX[usize::from(byte >> 4)]));
-        out.push(char::from(HEX[usize::from(byte & 15)]));
-    }
-}
-
-/// Decodes the value of a `ce-` header: removes surrounding quotes, and then percent-decodes the value once.
-pub(crate) fn decode(name: &str, value: &str) -> Result<String, DecodeError> {
-    let value = value
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'))
-        .unwrap_or(value);
-    if !value.contains('%') {
-        return Ok(value.to_owned());
-    }
-    let bytes = value.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        match bytes.get(at..).and_then(parse_escape) {
-            Some(decoded) => {
-                out.push(decoded);
-                at += 3;
-            }
-            None => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8(out)
-        .map_err(|_| DecodeError::headers(format!("the message's `{name}` is not UTF-8")))
-}
-
-/// Returns the byte that an escape at the start of `bytes` stands for. An escape is `%` with two hexadecimal digits.
-fn parse_escape(bytes: &[u8]) -> Option<u8> {
-    let &[b'%', high, low, ..] = bytes else {
-        return None;
-    };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    u8::try_from(digit(high)? * 16 + digit(low)?).ok()
 }
 
 /// Returns the media type of a payload, if a header names it.
@@ -660,12 +587,6 @@ mod tests {
             let error = incoming(&message, SystemTime::now()).unwrap_err();
             assert!(error.to_string().contains("ce-id"), "{error}");
         }
-    }
-
-    #[test]
-    fn only_two_hexadecimal_digits_are_an_escape() {
-        let value = decode("ce-source", "%41%+5%-1%4%zz%c3%A4%").unwrap();
-        assert_eq!(value, "A%+5%-1%4%zzä%");
     }
 
     #[test]
