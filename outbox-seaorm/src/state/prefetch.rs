@@ -26,7 +26,7 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
 const MAX_PREFETCH: usize = 100;
 /// A consumer with order or places prefetches only about as many messages as it handles in this time. While a message
 /// waits in the buffer, it blocks its ordering key and takes its place.
-const ORDERED_PREFETCH_TIME: Duration = Duration::from_millis(200);
+const CONTROLLED_PREFETCH_TIME: Duration = Duration::from_millis(200);
 
 /// The order in which a consumer gets its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +118,9 @@ impl PrefetchBuffer {
         let elapsed = state.last_batch_at.elapsed();
         let growth = match self.order {
             _ if elapsed >= ACTIVE_WITHIN => 0.0,
-            DeliveryOrder::Controlled => ORDERED_PREFETCH_TIME.div_duration_f64(elapsed).min(2.0),
+            DeliveryOrder::Controlled => {
+                CONTROLLED_PREFETCH_TIME.div_duration_f64(elapsed).min(2.0)
+            }
             DeliveryOrder::Unordered => 2.0,
         };
         ((state.last_batch_size as f64 * growth) as usize).min(MAX_PREFETCH)
