@@ -5,8 +5,8 @@
 groups:
   - name: outbox
     rules:
-      # A service without a process has no metrics, so only the past shows that it exists. The alert ends after a day.
-      # Exclude a service that scales to zero, with `outbox_running{service!="reports"}`.
+      # This fires if a service has run within the last day, and has no process now. After a day the alert ends, even if the service is still down.
+      # To exclude a service that scales to zero, write `max_over_time(outbox_running{service!="reports"}[1d])`.
       - alert: OutboxServiceIsDown
         expr: max by (service) (max_over_time(outbox_running[1d])) unless max by (service) (outbox_running) == 1
         for: 2m
@@ -16,8 +16,9 @@ groups:
           runbook: docs/production/runbook.md#no-process-runs
 
       # This also covers a process that only publishes, and has no runtime.
+      # The window needs two samples, also at Prometheus's default interval of one minute.
       - alert: OutboxPublishingFails
-        expr: sum by (service, operation) (increase(outbox_operation_failures_total{operation=~"begin|publish|cancel|commit"}[1m])) > 0
+        expr: sum by (service, operation) (increase(outbox_operation_failures_total{operation=~"begin|publish|cancel|commit"}[150s])) > 0
         for: 5m
         labels: { severity: error }
         annotations:

@@ -21,10 +21,10 @@ tests:
               runbook: docs/production/runbook.md#no-process-runs
 
   - name: publishing keeps failing
-    interval: 15s
+    interval: 1m
     input_series:
-      - { series: 'outbox_operation_failures_total{service="shop", operation="publish"}', values: 0+1x40 }
-      - { series: 'outbox_operation_failures_total{service="billing", operation="publish"}', values: 0+1x4 4x35 }
+      - { series: 'outbox_operation_failures_total{service="shop", operation="publish"}', values: 0+1x10 }
+      - { series: 'outbox_operation_failures_total{service="billing", operation="publish"}', values: 0+1x2 2x8 }
     alert_rule_test:
       - alertname: OutboxPublishingFails
         eval_time: 6m
