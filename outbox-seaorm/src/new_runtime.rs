@@ -19,9 +19,10 @@ fn read_service_state(
     Box::pin(async move {
         let overview = Bus(bus).admin().broker(broker).overview().await;
         let consumers = overview.consumers.into_iter();
+        let backlogs = consumers.filter_map(|consumer| consumer.progress).collect();
         ServiceState {
             problems: overview.problems,
-            consumers: consumers.filter_map(|consumer| consumer.progress).collect(),
+            consumers: overview.has_read_backlogs.then_some(backlogs),
         }
     })
 }

@@ -430,7 +430,7 @@ fn the_monitoring_files_know(metrics: &Metrics) {
     assert!(seen > 20, "{seen}");
 }
 
-/// The backlog of a consumer has an age, also while no process runs the consumer.
+/// The backlog of a consumer has an age, also while no process runs the consumer, and while the backlog cannot be read.
 #[tokio::test]
 async fn the_metrics_tell_the_age_of_a_consumers_backlog() {
     let metrics = Metrics::default();
@@ -444,11 +444,19 @@ async fn the_metrics_tell_the_age_of_a_consumers_backlog() {
     consumer.start().await.unwrap().stop().await.unwrap();
     let relay = Running::start(shop.bus.runtime());
     shop.order(1).await;
-    eventually("an age", DEADLINE, async || {
-        let age = r#"outbox_consumer_oldest_age_seconds{consumer="shipping"}"#;
-        metrics.values().get(age) > Some(&0.0)
+    let age = r#"outbox_consumer_oldest_age_seconds{consumer="shipping"}"#;
+    let has_age = || metrics.values().get(age) > Some(&0.0);
+    eventually("an age", DEADLINE, async || has_age()).await;
+
+    // The overview counts the dead letters before it reads the backlogs.
+    let hide = "ALTER TABLE outbox_dead_letter RENAME TO hidden";
+    shop.db.connection.execute_unprepared(hide).await.unwrap();
+    eventually("a failed overview", DEADLINE, async || {
+        let problem = r#"outbox_problems{code="schema",component=""}"#;
+        metrics.values().get(problem) > Some(&0.0)
     })
     .await;
+    assert!(has_age(), "{:?}", metrics.values());
     relay.stop().await;
 }
 

@@ -21,8 +21,8 @@ use crate::{
 pub struct ServiceState {
     /// The problems of the whole service. A part that cannot be read is a problem, too.
     pub problems: Vec<Problem>,
-    /// The backlogs of the service's consumers, also of those that run in other processes.
-    pub consumers: Vec<ConsumerProgress>,
+    /// The backlogs of the service's consumers, also of those that run in other processes. `None` if they could not be read.
+    pub consumers: Option<Vec<ConsumerProgress>>,
 }
 
 /// A function that reads the operators' overview.
@@ -45,11 +45,15 @@ impl<S: RuntimeStore> ServiceWatch<S> {
         }
         let state = (self.read)(self.bus.clone(), self.broker.clone()).await;
         self.health.set_service_problems(&state.problems);
-        let names = Vec::from_iter(state.consumers.iter().map(|progress| progress.name.clone()));
+        // During an outage the gauges keep their values. A 0 would end the user's alerts on them.
+        let Some(consumers) = state.consumers else {
+            return Ok(());
+        };
+        let names = Vec::from_iter(consumers.iter().map(|progress| progress.name.clone()));
         for gone in self.measured.iter().filter(|name| !names.contains(name)) {
             metrics.consumer_oldest(gone, Duration::ZERO);
         }
-        for progress in &state.consumers {
+        for progress in &consumers {
             metrics.consumer_oldest(&progress.name, progress.oldest.unwrap_or_default());
         }
         self.measured = names;

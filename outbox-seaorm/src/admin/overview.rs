@@ -52,6 +52,9 @@ pub struct Overview {
     pub processes: Vec<Process>,
     /// The problems, the most urgent first. If all are [notices](Problem::is_notice), no action is needed.
     pub problems: Vec<Problem>,
+    /// Whether the broker has listed its consumers. If not, a consumer that `consumers` lacks can still exist.
+    #[serde(skip)]
+    pub(crate) has_read_backlogs: bool,
 }
 
 /// The state of an outbox.
@@ -300,6 +303,7 @@ impl Admin {
                 .count() as u64;
             consumer.progress = Some(progress);
         }
+        overview.has_read_backlogs = true;
         overview.report_unlisted_consumers();
         Ok(())
     }
