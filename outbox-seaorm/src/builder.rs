@@ -15,6 +15,7 @@ use crate::{
         clock::Clock,
         dialect::{self, Dialect},
         error::refused,
+        opaque::Opaque,
         pools::{PoolLimits, Pools},
         service::ServiceScope,
         tables::{TableNaming, Tables},
@@ -286,7 +287,7 @@ impl SeaOrmBuilder {
                 single_flight: Arc::default(),
                 problem,
             }),
-            inner: Arc::new(Inner {
+            inner: Opaque::new(Inner {
                 is_mariadb: OnceLock::new(),
                 installation: tokio::sync::OnceCell::new(),
                 message_retention: self.message_retention,

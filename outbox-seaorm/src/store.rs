@@ -20,7 +20,7 @@ use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use crate::{
-    db::{Db, batches::Batches, error::refused, guard, service::ServiceScope},
+    db::{Db, batches::Batches, error::refused, guard, opaque::Opaque, service::ServiceScope},
     state::{
         handled_counts::HandledCounts, in_flight::InFlightToken, notifier::Notifier,
         poll_rate::PollRate, subscriptions::Subscriptions,
@@ -46,7 +46,7 @@ use crate::replication::Replication;
 /// ```
 #[derive(Clone)]
 pub struct SeaOrm {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Opaque<Inner>,
     pub(crate) db: Arc<Db>,
 }
 

@@ -38,7 +38,7 @@ impl BusBuilder {
         }
         #[cfg(feature = "testing")]
         {
-            let inner = Arc::clone(&store.inner);
+            let inner = store.inner.clone();
             hooks.loses_success = Some(Box::new(move |consumer, keys| {
                 inner.faults.loses_success(consumer, keys)
             }));

@@ -140,7 +140,8 @@ impl Db {
             let statement = self.connections.tagged(statement.clone());
             async move { db.execute_raw(statement).await }
         });
-        let done = self.bounded(operation, run).await?;
+        // The box keeps the deep types of the driver out of each caller's future, which shortens the build.
+        let done = self.bounded(operation, run.boxed()).await?;
         point.passed();
         Ok(done)
     }
@@ -156,7 +157,7 @@ impl Db {
             let statement = self.connections.tagged(statement.clone());
             async move { db.query_all_raw(statement).await }
         });
-        let rows = self.bounded(operation, run).await?;
+        let rows = self.bounded(operation, run.boxed()).await?;
         point.passed();
         Ok(rows)
     }

@@ -12,6 +12,7 @@ pub(crate) mod error;
 pub(crate) mod guard;
 mod handle;
 pub(crate) mod handler_transaction;
+pub(crate) mod opaque;
 pub(crate) mod packet;
 mod pool_role;
 pub(crate) mod pools;

@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use super::{delivery::path, enqueue, message::STREAM, source_gate::SourceGate};
 use crate::{
     SeaOrm,
-    db::{batches::Batches, tables::Table},
+    db::{batches::Batches, opaque::Opaque, tables::Table},
 };
 
 /// The largest number of requests that share one commit.
@@ -101,7 +101,7 @@ pub(crate) fn writer(
     publisher: &dyn Publisher,
 ) -> Option<Arc<dyn QueueWriter>> {
     let publisher = (publisher as &dyn Any).downcast_ref::<DatabasePublisher>()?;
-    if !Arc::ptr_eq(&publisher.store.inner, &store.inner) {
+    if !Opaque::ptr_eq(&publisher.store.inner, &store.inner) {
         return None;
     }
     let outbox = store.tables().outbox(target)?.clone();

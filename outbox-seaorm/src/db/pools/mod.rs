@@ -50,23 +50,25 @@ use self::{
 };
 pub(crate) use self::{session::SessionFilter, settings::PoolLimits};
 pub(crate) use super::pool_role::PoolRole;
-use super::{code::Staleness, dialect::Dialect, error::find_code, upstream::sqlx_pool};
+use super::{
+    code::Staleness, dialect::Dialect, error::find_code, opaque::Opaque, upstream::sqlx_pool,
+};
 
 /// The user's connections, the monitor, and one pool per [`PoolRole`].
 pub(crate) struct Pools {
     /// The id of these pools in the table `outbox_process`. Several runtimes can use the same pools, and each has a row
     /// there. The id keeps the check of connection limits from counting the pools once per runtime.
     pub(crate) id: Uuid,
-    user: DatabaseConnection,
+    user: Opaque<DatabaseConnection>,
     limits: PoolLimits,
-    pub(crate) monitor: Arc<Monitor>,
+    pub(crate) monitor: Opaque<Monitor>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// How often the monitor had connected at the last [`ping`](Self::ping), or zero before the first one.
     epoch: AtomicU64,
     /// The pools for a database server, by role. They start at their first use, because they need a tokio runtime.
-    pools: OnceLock<[Arc<ConnectionPool>; 2]>,
+    pools: Opaque<OnceLock<[Arc<ConnectionPool>; 2]>>,
     /// The pools for SQLite, by role.
-    sqlite_pools: [OnceLock<SqlitePool>; 2],
+    sqlite_pools: Opaque<[OnceLock<SqlitePool>; 2]>,
     /// The queue of this process for SQLite's write lock. It is `None` for a database server.
     writer: Option<tokio::sync::Mutex<()>>,
     /// The time at which a handler last queued for `writer`.
@@ -116,17 +118,17 @@ impl Pools {
         // A private SQLite database in memory is visible only to the user's connection, so outbox must use that one.
         limits.shared |= sqlx_pool::is_private_memory(&user);
         let writer = sqlx_pool::is_sqlite(&user).then(tokio::sync::Mutex::default);
-        let monitor = Arc::new(Monitor::new(user.clone(), dialect, &limits));
-        let watchdog = Watchdog::new(Arc::clone(&monitor), limits.statement_timeout);
+        let monitor = Opaque::new(Monitor::new(user.clone(), dialect, &limits));
+        let watchdog = Watchdog::new(monitor.clone(), limits.statement_timeout);
         Self {
             id: Uuid::new_v4(),
-            user,
+            user: Opaque::new(user),
             limits,
             watchdog: Arc::new(watchdog),
             monitor,
             epoch: AtomicU64::new(0),
-            pools: OnceLock::new(),
-            sqlite_pools: Default::default(),
+            pools: Opaque::new(OnceLock::new()),
+            sqlite_pools: Opaque::new(Default::default()),
             writer,
             handlers_queued_at: Mutex::default(),
             user_pool_is_stale: AtomicBool::new(false),
@@ -135,7 +137,7 @@ impl Pools {
     }
 
     /// Returns the pool that the user gave to the store.
-    pub(crate) const fn user(&self) -> &DatabaseConnection {
+    pub(crate) fn user(&self) -> &DatabaseConnection {
         &self.user
     }
 

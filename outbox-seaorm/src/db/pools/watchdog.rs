@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{monitor::Monitor, session::SessionFilter};
-use crate::db::{error::DatabaseError, pool_role::PoolRole};
+use crate::db::{error::DatabaseError, opaque::Opaque, pool_role::PoolRole};
 
 /// The shortest pause between two checks of an abandoned statement.
 pub(super) const MIN_CHECK_PAUSE: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ pub(super) const MIN_CHECK_PAUSE: Duration = Duration::from_secs(2);
 pub(super) const MAX_CHECK_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Watchdog {
-    pub(super) monitor: Arc<Monitor>,
+    pub(super) monitor: Opaque<Monitor>,
     pub(super) tag: String,
     statement_timeout: Duration,
     /// The time at which a statement was last abandoned. It is `None` while no task looks for overdue statements.
@@ -34,7 +34,7 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(super) fn new(monitor: Arc<Monitor>, statement_timeout: Duration) -> Self {
+    pub(super) fn new(monitor: Opaque<Monitor>, statement_timeout: Duration) -> Self {
         Self {
             monitor,
             tag: format!("/* outbox timeout={}ms */ ", statement_timeout.as_millis()),
