@@ -50,7 +50,10 @@ impl From<PublishError> for DbErr {
             let constraint = cause.original::<Self>().and_then(Self::sql_err);
             cause.kind() != StoreErrorKind::Other || constraint.is_some()
         };
-        let cause = error.source.filter(is_actionable);
-        cause.map_or(Self::Custom(text), Self::from)
+        match error.source.filter(is_actionable).map(Self::from) {
+            // Unlike the cause's text, the whole text names the event.
+            None | Some(Self::Custom(_)) => Self::Custom(text),
+            Some(cause) => cause,
+        }
     }
 }

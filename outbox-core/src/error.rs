@@ -227,6 +227,8 @@ pub enum StoreErrorKind {
     Busy,
     /// The transaction had already ended before the commit. Nothing was committed.
     TransactionLost,
+    /// The operation needs a transaction, and the connection has none. Earlier statements on that connection have committed.
+    NoTransaction,
     /// The connection was lost during COMMIT. The transaction may or may not be committed.
     CommitUnknown,
     /// The tables are missing, or of another version than this release of outbox needs.
@@ -285,6 +287,7 @@ impl fmt::Display for StoreError {
             StoreErrorKind::TransactionLost => {
                 "the transaction had already ended, and nothing was committed"
             }
+            StoreErrorKind::NoTransaction => "no transaction is open",
             StoreErrorKind::CommitUnknown => {
                 "the connection was lost during COMMIT, so its outcome is unknown"
             }

@@ -110,6 +110,11 @@ async fn nothing_is_published_after_a_deadlock_that_nobody_noticed(kind: Databas
         shop.bus.publish(&tx, &event).await.unwrap();
         lose(&shop, &tx, how).await;
         let published = shop.bus.publish(&tx, &event).await;
+        let checked = shop.bus.publish_checked(&tx, &event).await.unwrap_err();
+        assert!(
+            outbox_tests::chain(&checked).contains("transaction"),
+            "{how:?}: {checked:?}"
+        );
         let committed = tx.commit().await;
         assert!(published.is_err() && committed.is_err(), "{how:?}");
         assert_eq!(shop.count("outbox_event").await, 0, "{how:?}");

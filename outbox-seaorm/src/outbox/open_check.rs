@@ -18,11 +18,31 @@ pub(super) const ENDED: &str = "the database rolled this transaction back after 
 /// The error with which `Dialect::fail_outside_transaction` fails on MariaDB: a number is out of range.
 const OUTSIDE_TRANSACTION: Code = Code::MySql(1690);
 
-/// Asks the database whether `connection` is inside a transaction. This takes one round trip.
-pub(super) async fn is_in_transaction(
+const NO_TRANSACTION: &str = "`publish_checked` has published nothing. \
+    In a hook such as `after_save`, the row is already saved. Save it in a transaction: \
+    `let tx = bus.begin().await?; model.save(&tx).await?; tx.commit().await?;`";
+
+/// Fails unless `connection`, which can be a pool, is inside a transaction.
+pub(super) async fn check_in_transaction(
     store: &SeaOrm,
     connection: &dyn Query,
-) -> Result<bool, DbErr> {
+    operation: &'static str,
+) -> Result<(), StoreError> {
+    match is_in_transaction(store, connection).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(refused(
+            StoreErrorKind::NoTransaction,
+            operation,
+            NO_TRANSACTION,
+        )),
+        // A transaction of `Bus::begin` refuses each statement with this text, once it has seen a deadlock.
+        Err(DbErr::Custom(text)) if text == ENDED => Err(ended(operation)),
+        Err(error) => Err(failed(operation, &error)),
+    }
+}
+
+/// Asks the database whether `connection` is inside a transaction. This takes one round trip.
+async fn is_in_transaction(store: &SeaOrm, connection: &dyn Query) -> Result<bool, DbErr> {
     let probe = store.dialect().transaction_probe();
     let has_failed = match connection.run_unprepared(probe.sql).await {
         Ok(_) => false,

@@ -5,18 +5,11 @@ use std::{fmt, sync::Arc};
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::DatabaseTransaction;
 
-use super::open_check::is_in_transaction;
+use super::open_check::check_in_transaction;
 use crate::{
     SeaOrm,
-    db::{
-        dialect::Query,
-        error::{failed, refused},
-    },
+    db::{dialect::Query, error::refused},
 };
-
-const NO_TRANSACTION: &str = "`publish_checked` needs an open transaction, but got a connection without one; nothing \
-    was published. In a hook such as `after_save`, the row is already saved. Save it in a transaction: \
-    `let tx = bus.begin().await?; model.save(&tx).await?; tx.commit().await?;`";
 
 /// The connection on which the store writes a publisher's events.
 #[derive(Clone)]
@@ -57,13 +50,10 @@ impl<'a> Writer<'a> {
         };
         if tx.backend() != store.dialect().backend() {
             let message = "the transaction belongs to another kind of database than the store";
-            return Err(refused(StoreErrorKind::Other, operation, message));
+            return Err(refused(StoreErrorKind::Configuration, operation, message));
         }
         if let Connection::Unknown(_) = self.0 {
-            let is_open = is_in_transaction(store, tx).await;
-            if !is_open.map_err(|error| failed(operation, &error))? {
-                return Err(refused(StoreErrorKind::Other, operation, NO_TRANSACTION));
-            }
+            check_in_transaction(store, tx, operation).await?;
         }
         Ok(tx)
     }
