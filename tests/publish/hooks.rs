@@ -1,9 +1,10 @@
 //! `publish_checked`, for code that has only SeaORM's `ConnectionTrait`.
 
-use std::time::Duration;
+use std::{future::poll_fn, task::Poll, time::Duration};
 
+use futures_util::FutureExt;
 use outbox::{Bus, IntegrationEvent, PublishOptions, testing::Test};
-use outbox_tests::{TestDatabase, on_every_database};
+use outbox_tests::{Database, TestDatabase, connect, on_every_database};
 use sea_orm::{ActiveModelTrait, ConnectionTrait, DbErr, Set, TransactionTrait};
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +74,7 @@ on_every_database! {
         tx.rollback().await.unwrap();
 
         let error = save(bus, pool, 3).await.unwrap_err().to_string();
-        assert!(error.contains("needs an open transaction") && error.contains("shop.orders.saved"), "{error}");
+        assert!(error.contains("no transaction is open") && error.contains("shop.orders.saved"), "{error}");
         let later = PublishOptions::new().delay(Duration::from_secs(1)).name("later");
         bus.publish_checked_with(pool, &Saved(9), later).await.unwrap_err();
 
@@ -82,5 +83,28 @@ on_every_database! {
         running.stop().await.unwrap();
         assert_eq!(test.published::<Saved>().await.unwrap(), [1, 2].map(Saved));
         assert_eq!(numbers(pool, "SELECT number FROM orders ORDER BY number").await, [1, 2, 3]);
+    }
+}
+
+/// An HTTP server drops a request's future when the client disconnects.
+#[tokio::test]
+async fn a_dropped_check_leaves_no_transaction_open_in_the_pool() {
+    let db = Database::Sqlite.fresh().await;
+    let pool = connect(&db.url, 1).await.unwrap();
+    let bus = Bus::new("shop", pool.clone());
+    for round in 0..1000 {
+        let mut publishing = bus.publish_checked(&pool, &Saved(1));
+        let mut polls_left = round % 4;
+        poll_fn(|context| {
+            if publishing.poll_unpin(context).is_ready() || polls_left == 0 {
+                return Poll::Ready(());
+            }
+            polls_left -= 1;
+            Poll::Pending
+        })
+        .await;
+        drop(publishing);
+        let tx = pool.begin().await.expect("no transaction is open");
+        tx.rollback().await.unwrap();
     }
 }

@@ -31,10 +31,11 @@ impl OutboxSql for Sqlite {
         statement(sql, values)
     }
 
-    /// Inside a transaction, `BEGIN` fails, so `ROLLBACK` does not run.
+    /// SQLite refuses this pragma inside a transaction. Outside one, it ignores the pragma for the schema `temp`.
+    /// `BEGIN; ROLLBACK` would not do: a dropped future can stop after the `BEGIN`, and leave a transaction open in the pool.
     fn transaction_probe(&self) -> TransactionProbe {
         TransactionProbe {
-            sql: "BEGIN; ROLLBACK",
+            sql: "PRAGMA temp.synchronous = OFF",
             fails: ProbeFailure::InsideTransaction,
             error: Code::Sqlite(1),
         }
