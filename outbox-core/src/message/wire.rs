@@ -144,7 +144,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
     let mut has_source = false;
     for line in headers::parse_lines(&row.headers) {
         let (name, value) = line.map_err(|number| {
-            DecodeError::headers(format!("line {number} of the row's headers has no name"))
+            DecodeError::headers(format!("line {number} of the row's headers is not `name: value`, with a blank after the colon"))
         })?;
         if !is_allowed_in_row(name, value) {
             return Err(DecodeError::headers(

@@ -106,8 +106,9 @@ impl Bus {
     /// exceptions, in which you drop the transaction as well:
     ///
     /// - The event goes to several targets. It may have been written for some of them.
-    /// - On MySQL, if the INSERT was cancelled while it was being prepared, the next statement or the commit can wait for its
-    ///   time-out. Dropping a transaction of `bus.begin()` is safe. With one of `db.begin()` or of sqlx, the pool can lose the connection.
+    /// - The database is MySQL or MariaDB. If the driver was preparing a statement, the next statement can fail or wait for its
+    ///   time-out, and a commit that reports an error can have committed. Dropping a transaction of `bus.begin()` is safe.
+    ///   With one of `db.begin()` or of sqlx, the pool can lose the connection.
     pub fn publish<'a, E: IntegrationEvent>(
         &'a self,
         tx: impl PublishTx<'a, SeaOrm>,
