@@ -157,11 +157,9 @@ async fn lose_a_deadlock(tx: &impl InTransaction, db: &TestDatabase) {
     if db.kind == Database::Postgres {
         run(&rival, "SET LOCAL deadlock_timeout = '1h'").await;
     }
-    // On PostgreSQL, a failed transaction can keep its locks until its end. So the rival is not awaited.
-    tokio::spawn(async move {
-        rival
-            .execute_unprepared("INSERT INTO things VALUES (1)")
-            .await
+    let rival = tokio::spawn(async move {
+        run(&rival, "INSERT INTO things VALUES (1)").await;
+        rival.rollback().await.unwrap();
     });
     until_waiting(db, "INSERT INTO things").await;
     let error = tx
@@ -172,6 +170,11 @@ async fn lose_a_deadlock(tx: &impl InTransaction, db: &TestDatabase) {
         error.to_string().to_lowercase().contains("deadlock"),
         "{error}"
     );
+    // On MySQL, the rival could deadlock with the test's next statement. On PostgreSQL, a failed transaction can keep
+    // its locks until its end, so there the rival cannot be awaited.
+    if db.kind.speaks_mysql() {
+        rival.await.unwrap();
+    }
 }
 
 /// The rows of the transaction under test.
