@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DbBackend, DbErr};
+use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DbErr};
 
 use crate::{unique, use_test_periods};
 
@@ -52,11 +52,7 @@ impl DatabaseServer {
         let admin = connect(&self.url, 1)
             .await
             .expect("connect to the database server");
-        let create = match admin.get_database_backend() {
-            // The default copies the template through the log, which takes more than twice the processor time.
-            DbBackend::Postgres => format!("CREATE DATABASE {name} STRATEGY FILE_COPY"),
-            _ => format!("CREATE DATABASE {name}"),
-        };
+        let create = format!("CREATE DATABASE {name}");
         admin
             .execute_unprepared(&create)
             .await
