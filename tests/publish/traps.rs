@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use outbox::{Bus, InTransaction, SeaOrm};
 use outbox_core::store::{InboxStore, InboxWriter};
 use outbox_tests::{Database, PgBouncer, Postgres, TestDatabase, on_every_database};
-use sea_orm::{ConnectionTrait, DatabaseTransaction, Statement, TransactionTrait};
+use sea_orm::{DatabaseTransaction, Statement, TransactionTrait};
 use uuid::Uuid;
 
 use crate::{
