@@ -25,7 +25,7 @@ const STANDSTILL: Duration = Duration::from_secs(90);
 
 /// After so long without progress, `outbox check` must fail: a minute, and the time of a heartbeat's way to the database.
 const UNREPORTED: Duration = Duration::from_secs(70);
-/// The limit for work that moves and does not end. Beside other tests, the retries of a few ordered keys can take ten minutes.
+/// The limit for work that moves and does not end. On a busy machine, the retries of a few ordered keys can take ten minutes.
 const LONGEST: Duration = Duration::from_mins(20);
 /// The shortest time between two looks.
 const LOOK: Duration = Duration::from_millis(400);
