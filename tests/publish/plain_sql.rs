@@ -4,7 +4,9 @@ use outbox::{
     Broker, Bus, Envelope, HandlerError, IntegrationEvent, admin::MessageFilter, handler, handlers,
 };
 use outbox_core::store::RelayStore;
-use outbox_tests::{Database, NatsServer, TestDatabase, eventually, on_every_database};
+use outbox_tests::{
+    Database, NatsServer, TestDatabase, eventually, on_databases, on_every_database,
+};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -180,6 +182,21 @@ on_every_database! {
         let bus = open(&db).await;
         let nats = NatsServer::start().await;
         write_wrong_rows(&db, &bus, Broker::new(connect(&nats).await)).await;
+    }
+}
+
+on_databases! {
+    [mariadb, mysql]
+    async fn a_key_from_a_latin1_column_keeps_its_letters(db: TestDatabase) {
+        let bus = open(&db).await;
+        run(&db.connection, "CREATE TABLE customers (name VARCHAR(20) CHARACTER SET latin1)").await;
+        let publish = statement(&db).replace("'42'", "NEW.name");
+        let trigger = format!("CREATE TRIGGER joined AFTER INSERT ON customers FOR EACH ROW BEGIN {publish} END");
+        run(&db.connection, &trigger).await;
+        run(&db.connection, "INSERT INTO customers VALUES ('Zoë')").await;
+
+        let found = bus.admin().with_key("Zoë").await.unwrap();
+        assert_eq!(found.messages.len(), 1, "{found:?}");
     }
 }
 
