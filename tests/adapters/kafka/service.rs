@@ -275,6 +275,20 @@ async fn a_missing_topic_is_reported_and_read_from_its_beginning_when_it_exists(
     running.stop().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_says_that_it_has_not_read_kafka() {
+    let shop = Shop::open(KafkaCluster::mock().await).await;
+    let running = shop.start(handlers![placed]).await;
+
+    let found = shop.bus.admin().with_key("ann").await.unwrap();
+    let [gap] = &found.gaps[..] else {
+        panic!("{found:?}");
+    };
+    assert!(gap.starts_with("messages in Kafka at "), "{gap}");
+    assert!(gap.ends_with("cannot be searched"), "{gap}");
+    running.stop().await.unwrap();
+}
+
 /// Kafka has no offsets of the consumer, as after their expiry.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_has_started_now_skips_nothing_at_a_restart() {

@@ -151,3 +151,18 @@ async fn two_services_with_one_consumer_name_have_separate_queues() {
     assert_eq!(waiting().await, 0);
     first.stop().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_search_says_that_it_has_not_read_rabbitmq() {
+    let (broker, _) = exchange().await;
+    let shop = Service::new("shop", &broker).await;
+    let running = shop.start(mails()).await;
+
+    let found = shop.bus.admin().with_key("ann").await.unwrap();
+    let [gap] = &found.gaps[..] else {
+        panic!("{found:?}");
+    };
+    assert!(gap.starts_with("messages in RabbitMQ at "), "{gap}");
+    assert!(gap.ends_with("cannot be searched"), "{gap}");
+    running.stop().await.unwrap();
+}
