@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, PublishOptions, SeaOrm, Tenant,
+    Bus, HandlerError, PublishOptions, SeaOrm, State, Tenant,
     admin::{Action, Advice, Component, Overview, Step, View},
     broker::IntoBroker,
+    handler, handlers,
     health::Severity,
     store::{Clock, ManualClock},
 };
 use outbox_tests::{
-    Database, NatsServer, Postgres, PostgresConfig, TestDatabase, eventually, on_every_database,
-    test_on,
+    Database, NatsServer, Periods, Postgres, PostgresConfig, TestDatabase, eventually,
+    on_every_database, test_on,
 };
-use sea_orm::{ConnectionTrait, TransactionTrait};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
 use crate::support::shop::{
     Act, DEADLINE, OrderPlaced, OrderShipped, Running, Script, Shop, connect, numbers, relay,
@@ -197,6 +198,51 @@ async fn a_locked_table_is_named(kind: Database) {
 }
 
 test_on!(a_locked_table_is_named: postgres, mariadb, mysql);
+
+#[handler(consumer = "shipping")]
+async fn take_from_stock(
+    order: OrderPlaced,
+    tx: &DatabaseTransaction,
+    script: State<Script>,
+) -> Result<(), HandlerError> {
+    script.start(order.number);
+    tx.execute_unprepared("UPDATE stock SET items = items - 1")
+        .await?;
+    Ok(())
+}
+
+/// Each call waits for the lock until its time-out, so a third failure would come minutes late.
+async fn a_long_wait_for_a_row_is_an_error_before_the_third_call(kind: Database) {
+    let shop = Shop::open(kind.fresh().await).await;
+    let stock = "CREATE TABLE stock (items BIGINT); INSERT INTO stock VALUES (1000)";
+    shop.db.connection.execute_unprepared(stock).await.unwrap();
+    let session = shop.db.connect(1).await.begin().await.unwrap();
+    let lock = "UPDATE stock SET items = 500";
+    session.execute_unprepared(lock).await.unwrap();
+
+    let timeout = Periods::current().late;
+    let script = Script::always_ship();
+    let handlers = handlers![take_from_stock].options(move |options| options.timeout(timeout));
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, handlers));
+    shop.order(1).await;
+    let admin = shop.bus.admin().broker(shop.broker.clone());
+    eventually("an error", 4 * timeout, async || {
+        let problems = admin.overview().await.problems;
+        let mut errors = problems.iter().filter(|problem| !problem.is_notice());
+        errors.any(|problem| problem.code() == "retrying")
+    })
+    .await;
+    assert!(script.starts(1) < 3, "{} calls", script.starts(1));
+
+    session.rollback().await.unwrap();
+    await_problems("the lock is released", &shop.bus, &shop.broker, &[]).await;
+    let items = numbers(&shop.db.connection, "SELECT items AS number FROM stock").await;
+    assert_eq!(items, [999]);
+    relay.stop().await;
+    consumer.stop().await;
+}
+
+test_on!(a_long_wait_for_a_row_is_an_error_before_the_third_call: postgres, mariadb, mysql);
 
 /// A consumer whose processes are gone.
 #[tokio::test(flavor = "multi_thread")]

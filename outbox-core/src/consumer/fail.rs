@@ -20,8 +20,9 @@ use super::{
 use crate::{
     broker::KeyLimit,
     error::StoreErrorKind,
+    periods::Periods,
     policy::Backoff,
-    problem::FailedMessage,
+    problem::{FailedMessage, retries::REPEATED},
     store::{AttemptEnd, AttemptLog, Charge, RuntimeStore},
 };
 
@@ -214,7 +215,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> Duration {
         let mut retries = self.retries();
         let paced = self.least_delay(&retries, class);
-        let retry = Retry {
+        let mut retry = Retry {
             failures: reported_failures(class, log, attempt.in_flight.deliveries()),
             age: failing_for(class, log),
             cost,
@@ -222,6 +223,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             replayed: attempt.message.is_replayed(),
             ..Retry::after(delay)
         };
+        // A wait for a lock can last until the handler's time-out, or for 50 s on MySQL. Two more such attempts would
+        // delay the report by minutes.
+        if class == FailureClass::PartialOutage && cost >= Periods::current().failing {
+            retry.failures = retry.failures.max(REPEATED);
+            retry.age += cost;
+        }
         retries.insert(attempt.log_id(), retry)
     }
 

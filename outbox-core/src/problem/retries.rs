@@ -6,7 +6,7 @@ use super::{Problem, ProblemKind};
 use crate::{periods::Periods, text::counted};
 
 /// The number of failures from which one message counts as failing repeatedly.
-pub(super) const REPEATED: u32 = 3;
+pub(crate) const REPEATED: u32 = 3;
 
 /// The state of one message that waits for another attempt.
 #[derive(Debug, Clone, Copy)]
