@@ -160,10 +160,14 @@ impl LetterRow<'_> {
     async fn find_number(&self, fingerprint: Uuid) -> Result<u64, StoreError> {
         let store = self.store;
         let table = &store.tables().dead_letter;
-        let sql = format!("SELECT number FROM {table} WHERE consumer = ? AND fingerprint = ?");
-        let statement = store.sql(&sql, vec![self.consumer.into(), fingerprint.into()]);
+        // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the
+        // consumer. The range and its order make it choose the unique index.
+        let sql = format!(
+            "SELECT number FROM {table} WHERE consumer = ? AND fingerprint BETWEEN ? AND ? ORDER BY fingerprint"
+        );
+        let values = vec![self.consumer.into(), fingerprint.into(), fingerprint.into()];
         let number = store
-            .fetch_one(STORE, statement, |row| row.get("number"))
+            .fetch_one(STORE, store.sql(&sql, values), |row| row.get("number"))
             .await?;
         number.ok_or_else(|| {
             refused(
