@@ -5,15 +5,22 @@ export CARGO_INCREMENTAL=0
 # librdkafka ignores Cargo's profile, and compiles several times faster without optimisation. `CFLAGS` would also slow SQLite down.
 export GNUMAKEFLAGS='--eval=%.o:CFLAGS+=-O0\ -g0'
 
-# For cargo-hack. It names only the manifest, and with the root's manifest Cargo selects all default members.
-export CARGO_ALIAS_CHECK_OUTBOX='check --package outbox --lib'
-
 # Installs tools, and adds them to PATH.
 tools() {
     tests/install "$@"
     for tool in "$@"; do
         PATH="$PWD/.tools/programs/$tool:$PATH"
     done
+}
+
+# Checks `outbox` with each set of features that the options of cargo-hack choose. A warning is a failure, because users see it.
+check_features() {
+    tools cargo-hack
+    # cargo-hack names only the manifest, and with the root's manifest Cargo selects all default members.
+    export CARGO_ALIAS_CHECK_OUTBOX='check --package outbox --lib'
+    # `-D warnings` in RUSTFLAGS would compile all dependencies again.
+    CARGO_TERM_COLOR=never cargo hack check-outbox -p outbox "$@" 2>&1 |
+        awk '{ print; fflush() } /^warning: `outbox/ { has_warned = 1 } END { exit has_warned }'
 }
 
 # Runs one step. `variants-3` calls the function `variants` with the argument 3. A file in the folder PASSED, if set, records its success.

@@ -65,6 +65,7 @@ pub(crate) trait OutboxSql {
     }
 
     /// Returns whether the relay can receive new rows by logical replication.
+    #[cfg(feature = "replication")]
     fn has_logical_replication(&self) -> bool {
         false
     }

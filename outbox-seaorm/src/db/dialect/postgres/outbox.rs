@@ -89,6 +89,7 @@ impl OutboxSql for Postgres {
         format!(" /* {} */", rows.checked_ilog(8).unwrap_or_default())
     }
 
+    #[cfg(feature = "replication")]
     fn has_logical_replication(&self) -> bool {
         true
     }
