@@ -24,6 +24,8 @@ const LONG_PAUSE: Duration = Duration::from_hours(1);
 /// The size below which a running consumer's queue in the database counts as nearly empty. Such a queue has room for
 /// more messages from RabbitMQ or Kafka, so no backlog is assumed to be left in that broker.
 const NEARLY_EMPTY: u64 = 1000;
+/// A backlog consists of retries if it has at least this many retrying messages per new message.
+const RETRIES_PER_NEW_MESSAGE: u64 = 10;
 
 /// The part of a consumer's backlog that this tool can count.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -183,10 +185,14 @@ fn consumer_flow(
         .is_some_and(|description| description.ordered);
     let awaits_retry = consumer.retrying > 0 && (is_ordered || progress.pending == 0);
     let is_explained = awaits_retry || progress.blocked_keys > 0;
+    // In steady traffic, a few new messages are often pending for a moment. They must not make the report flicker.
+    let consists_of_retries =
+        consumer.retrying > 0 && progress.pending <= consumer.retrying / RETRIES_PER_NEW_MESSAGE;
     match unattended(own_processes) {
         Some(flow) => Some(flow),
         None if is_explained && (is_idle || progress.pending == 0) => None,
         None if is_idle => Some(Flow::Still),
+        None if consists_of_retries => None,
         None => Some(Flow::Moving),
     }
 }
@@ -293,6 +299,26 @@ mod tests {
             codes(Some(600), &[idle, process((900, 40))]),
             [("stalled".to_owned(), true)]
         );
+    }
+
+    #[test]
+    fn a_backlog_of_retries_is_not_behind() {
+        let flow = |pending, process: &Process| {
+            let mut progress = ConsumerProgress::default();
+            progress.pending = pending;
+            let consumer = ConsumerOverview {
+                name: "mails".to_owned(),
+                retrying: 800,
+                ..Default::default()
+            };
+            consumer_flow(&consumer, &progress, std::slice::from_ref(process))
+        };
+        let mut worker = process((900, 1));
+        assert_eq!(flow(0, &worker), None);
+        assert_eq!(flow(2, &worker), None);
+        assert_eq!(flow(500, &worker), Some(Flow::Moving));
+        worker.status.idle.insert("mails".to_owned());
+        assert_eq!(flow(2, &worker), Some(Flow::Still));
     }
 
     #[test]
