@@ -170,7 +170,7 @@ impl Advice {
     /// the view of the processes if the problem has no consumer.
     fn fallback(problem: &Problem, details: View) -> Self {
         if problem.is_notice() {
-            return Self::show("No action is needed yet.", details);
+            return Self::show("This alone needs no action yet.", details);
         }
         if problem.error().is_some() {
             return Self::show("Remove the cause of the error.", View::Processes);
@@ -186,8 +186,8 @@ impl Advice {
                 View::Processes,
             ),
             (ProblemKind::Behind, _) => Self::show(
-                "More work arrives than is done. Compare both rates with the usual ones. If the work has become slower, \
-                 find out why. Otherwise raise the concurrency, or add processes.",
+                "More work arrives than is done. If the work fails or has become slower, remove that cause. \
+                 If only the traffic has grown, raise the concurrency, or add processes.",
                 details,
             ),
             _ => Self::show(
