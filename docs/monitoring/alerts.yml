@@ -74,7 +74,7 @@ groups:
         for: 1m
         labels: { severity: error }
         annotations:
-          summary: "{{ $labels.service }}{{ with $labels.component }}, {{ . }}{{ end }}: work waits, and no process runs it"
+          summary: "{{ $labels.service }}{{ with $labels.component }}, {{ . }}{{ end }}: a process is missing, or cannot write its heartbeat"
           runbook: docs/production/runbook.md#no-process-runs
 
       - alert: OutboxStalled

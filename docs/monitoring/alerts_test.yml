@@ -129,7 +129,7 @@ tests:
         exp_alerts:
           - exp_labels: { service: shop, component: consumer mails, severity: error }
             exp_annotations:
-              summary: "shop, consumer mails: work waits, and no process runs it"
+              summary: "shop, consumer mails: a process is missing, or cannot write its heartbeat"
               runbook: docs/production/runbook.md#no-process-runs
 
   - name: stalled

@@ -32,7 +32,8 @@ fn page(frame: &Frame, mut processes: Vec<Process>) -> Page {
         .filter(|process| process.is_live() && process.service == *service)
         .count();
     let title = match live_count {
-        0 => format!("No process runs {service}"),
+        // A process can run without a heartbeat, for example while the database is read-only.
+        0 => format!("No process of {service} sends heartbeats"),
         1 => format!("1 process runs {service}"),
         count => format!("{count} processes run {service}"),
     };
