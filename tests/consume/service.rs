@@ -32,6 +32,8 @@ struct Done {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Step {
     Fail,
+    /// Fails at the job's first call.
+    FailOnce,
     RetryAfter,
     Unavailable,
     UnavailableFor(Duration),
@@ -141,7 +143,8 @@ pub(super) async fn work(
     };
     for step in steps {
         match step {
-            Step::Fail => return Err("the carrier is closed".into()),
+            Step::FailOnce if probe.attempts(job.number).len() > 1 => {}
+            Step::Fail | Step::FailOnce => return Err("the carrier is closed".into()),
             Step::RetryAfter => {
                 return Err(HandlerError::retry_after(
                     "the carrier is busy",

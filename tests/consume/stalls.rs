@@ -148,6 +148,55 @@ on_both_brokers!(
     Postgres
 );
 
+/// Waits for a message in `state`, and returns what its history says about the consumer.
+async fn history_in_the_consumer(admin: &Admin, state: MessageState) -> Vec<String> {
+    let message = eventually("a message in that state", DEADLINE, async || {
+        let messages = admin.messages(state, &MessageFilter::default()).await;
+        messages.unwrap().pop()
+    })
+    .await;
+    let mut entries = admin.history(&message.id).await.unwrap().entries;
+    entries.retain(|entry| entry.consumer.is_some());
+    entries.into_iter().map(|entry| entry.text).collect()
+}
+
+async fn a_running_retry_is_listed_once_with_its_last_error(world: &World, admin: &Admin) {
+    let running = world.start().await;
+    let steps = |_| vec![Step::FailOnce, Step::Hang];
+    world.publish(&jobs(1, steps)).await;
+    let is_retried = async || world.probe.calls() == 2;
+    eventually("the retry", DEADLINE, is_retried).await;
+
+    let texts = history_in_the_consumer(admin, MessageState::Running).await;
+    assert_eq!(texts.len(), 1, "{texts:?}");
+    assert!(texts[0].starts_with("runs again"), "{texts:?}");
+    assert!(texts[0].contains("the carrier is closed"), "{texts:?}");
+    world.probe.repair();
+    world.finish(running, [1], &[]).await;
+}
+
+on_both_brokers!(
+    a_running_retry_is_listed_once_with_its_last_error,
+    Plain,
+    Postgres
+);
+
+async fn a_wait_for_another_service_is_not_shown_as_a_failed_attempt(world: &World, admin: &Admin) {
+    let running = world.start().await;
+    world.publish(&jobs(1, |_| vec![Step::Unavailable])).await;
+
+    let texts = history_in_the_consumer(admin, MessageState::Retrying).await;
+    assert!(texts[0].starts_with("has used no attempt"), "{texts:?}");
+    world.probe.repair();
+    world.finish(running, [1], &[]).await;
+}
+
+on_both_brokers!(
+    a_wait_for_another_service_is_not_shown_as_a_failed_attempt,
+    Plain,
+    Postgres
+);
+
 async fn a_blocked_message_names_the_message_that_blocks_it(world: &World, admin: &Admin) {
     let running = world
         .start_consumer(Mode::Ordered.consumer().on_dead_event(DeadKeyPolicy::Block))

@@ -148,18 +148,7 @@ impl Admin {
         }
         history.dead_letters = self.dead_letters_of(&id.into()).await?;
         history.pending = self.with_blockers(&trace.held).await?;
-        for state in [
-            MessageState::Running,
-            MessageState::Retrying,
-            MessageState::Blocked,
-        ] {
-            let messages = self
-                .consumer_messages(state, None, SEARCHED)
-                .await?
-                .into_iter();
-            let own = messages.filter(|message| message.message_id == id);
-            history.pending.extend(own);
-        }
+        history.pending.extend(self.pending_in_consumers(id).await?);
         // `find_discarded` reads all discarded messages, so it runs only if the audit log shows a discard.
         let was_discarded = trace
             .changes
@@ -185,6 +174,36 @@ impl Admin {
         }
         history.entries = entries(history, &trace, &published);
         self.mark_stuck(&mut history.entries).await
+    }
+
+    /// Returns the message `id` for each consumer in which it runs, waits for a retry, or is blocked.
+    async fn pending_in_consumers(&self, id: Uuid) -> Result<Vec<PendingMessage>, AdminError> {
+        let mut pending = self.in_state(id, MessageState::Running).await?;
+        // The attempt log keeps a message while its retry runs, and a heartbeat lists a call for a while after its
+        // failure. The log has the time of a next attempt only while no attempt runs.
+        for retrying in self.in_state(id, MessageState::Retrying).await? {
+            let running = pending.iter_mut().find(|message| {
+                message.state == MessageState::Running && message.consumer == retrying.consumer
+            });
+            match running {
+                Some(running) if retrying.next_attempt_at.is_some() => *running = retrying,
+                Some(running) => running.error = retrying.error,
+                None => pending.push(retrying),
+            }
+        }
+        pending.extend(self.in_state(id, MessageState::Blocked).await?);
+        Ok(pending)
+    }
+
+    /// Returns the message `id` for each consumer that lists it in `state`.
+    async fn in_state(
+        &self,
+        id: Uuid,
+        state: MessageState,
+    ) -> Result<Vec<PendingMessage>, AdminError> {
+        let mut messages = self.consumer_messages(state, None, SEARCHED).await?;
+        messages.retain(|message| message.message_id == id);
+        Ok(messages)
     }
 
     /// Changes a `Waiting` entry to `Stuck` if its consumer is paused or has no process. Such a wait does not end
@@ -301,13 +320,20 @@ fn wait_entry(message: &PendingMessage) -> HistoryEntry {
     let text = match (message.state, blocker) {
         (MessageState::Scheduled, _) => format!("published with a delay, due {due}"),
         (MessageState::Waiting, _) => format!("waits {place}"),
-        (MessageState::Running, _) => format!(
-            "runs {place}, in {}",
-            message.process.as_deref().unwrap_or_default()
+        (MessageState::Running, _) => {
+            let process = message.process.as_deref().unwrap_or_default();
+            match &message.error {
+                Some(error) => format!("runs again {place}, in {process}, after: {error}"),
+                None => format!("runs {place}, in {process}"),
+            }
+        }
+        (MessageState::Retrying, _) if message.attempts == 0 => format!(
+            "has used no attempt {place}, and is tried again {due}: {}",
+            message.error.as_deref().unwrap_or("unknown")
         ),
         (MessageState::Retrying, _) => format!(
             "failed {} {place}, and is tried again {due}: {}",
-            counted(message.attempts.max(1).into(), "time"),
+            counted(message.attempts.into(), "time"),
             message.error.as_deref().unwrap_or("unknown")
         ),
         (MessageState::Blocked, Some(first)) if first.is_dead => {
