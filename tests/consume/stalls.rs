@@ -165,7 +165,7 @@ async fn a_running_retry_is_listed_once_with_its_last_error(world: &World, admin
     let steps = |_| vec![Step::FailOnce, Step::Hang];
     world.publish(&jobs(1, steps)).await;
     let is_retried = async || world.probe.calls() == 2;
-    eventually("the retry", DEADLINE, is_retried).await;
+    world.until("the retry", is_retried).await;
 
     let texts = history_in_the_consumer(admin, MessageState::Running).await;
     assert_eq!(texts.len(), 1, "{texts:?}");
