@@ -16,7 +16,7 @@ On request:
 
 --peers    the program that examples/bench/peers builds. Without it, only outbox is measured
 --only     measures only the cases whose names contain all these words, such as 'outbox nearby' or 'JetStream ordered'
---workers  the workers of each library (default: its best of 16, 100 and 500)
+--workers  the workers of each library (default: its best of 16, 100, 500 and 2000)
 --seconds  the length of steady traffic (default: 30), which its rounds share. The lengths of `processes`, `costs`, `limits` and `hour` change with it
 --rounds   how often a speed is measured (default: 5 for `steady`, `drain` and `limits`, otherwise 2)
 --write    writes the tables and the plot into the docs, after a complete run, `steady backlog`, `limits`, `replies` or `hour`";

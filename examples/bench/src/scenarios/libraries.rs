@@ -17,7 +17,7 @@ use crate::{
     world::World,
 };
 
-const WORKERS: [u32; 3] = [16, 100, 500];
+const WORKERS: [u32; 4] = [16, 100, 500, 2_000];
 /// The length of a run that only chooses the number of workers.
 const SHORT_RUN: Duration = Duration::from_secs(2);
 /// Orders per second while latency is measured. Each library must keep up with them.
