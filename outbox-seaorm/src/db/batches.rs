@@ -47,7 +47,8 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
     }
 
     /// Starts a task as [`new`](Self::new) does, with a pause that depends on the load. `interval` gets the size of a batch,
-    /// and returns the least time from the start of that batch to the start of the next one.
+    /// and returns the least time from the start of that batch to the start of the next one. The requests that already
+    /// wait count towards that size if they shorten the interval.
     pub(crate) fn paced<F>(
         limit: usize,
         interval: fn(usize) -> Duration,
@@ -87,7 +88,12 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
                 }
                 let pause = match pause {
                     BatchPause::Fixed(pause) => pause,
-                    BatchPause::Paced(interval) => interval(count).saturating_sub(began.elapsed()),
+                    BatchPause::Paced(interval) => {
+                        // A backlog can arrive as a small batch and a large rest, which must not wait for more requests.
+                        let with_waiting = count + requests.len();
+                        let shorter = interval(count).min(interval(with_waiting));
+                        shorter.saturating_sub(began.elapsed())
+                    }
                 };
                 if !pause.is_zero() {
                     sleep(pause).await;
@@ -102,5 +108,30 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
         let (reply, answer) = oneshot::channel();
         self.0.send(BatchRequest { item, reply }).ok()?;
         answer.await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::ready, time::Duration};
+
+    use futures_util::future::join_all;
+    use tokio::time::timeout;
+
+    use super::Batches;
+
+    #[tokio::test]
+    async fn the_rest_of_a_backlog_follows_without_a_pause() {
+        const BACKLOG: usize = 4;
+        let interval = |requests| match requests {
+            BACKLOG.. => Duration::ZERO,
+            _ => Duration::from_secs(3600),
+        };
+        let batches = Batches::paced(BACKLOG / 2, interval, ready);
+
+        let answers = join_all((0..BACKLOG).map(|request| batches.ask(request)));
+        let answers = timeout(Duration::from_secs(30), answers).await;
+
+        assert_eq!(answers.unwrap(), [Some(0), Some(1), Some(2), Some(3)]);
     }
 }
