@@ -87,12 +87,16 @@ async fn a_caller_gets_the_first_outcome_from_another_service(cell: Cell) {
     let service = |name| Bus::new(name, world.db.connection.clone());
     let (repair, repaired) = watch::channel(false);
     let credit = service("credit");
-    let answering = credit
+    let answering = || {
+        let runtime = credit.runtime().state(repaired.clone());
+        world.start_as_it_is(runtime.consumer(handlers![check]))
+    };
+    // The answering consumer subscribes and stops, so that the observer fails before the first reply.
+    answering().await.stop().await.unwrap();
+    let observing = credit
         .runtime()
-        .state(repaired)
-        .consumer(handlers![check])
         .consumer(handlers![audit].announce_dead_letters());
-    let mut runtimes = vec![world.start_as_it_is(answering).await];
+    let mut runtimes = vec![world.start_as_it_is(observing).await];
     for name in ["shop", "depot"] {
         runtimes.push(
             world
@@ -104,6 +108,15 @@ async fn a_caller_gets_the_first_outcome_from_another_service(cell: Cell) {
     // This process of the shop has no runtime.
     let caller = service("shop");
     let approved = ask(&caller, 21).await;
+    eventually(
+        "the observer's failure is announced",
+        DEADLINE,
+        async || {
+            world.count("outbox_dead_letter").await == 1 && world.count("outbox_event").await == 0
+        },
+    )
+    .await;
+    runtimes.push(answering().await);
     assert_eq!(approved.wait(DEADLINE).await.unwrap().limit, 42);
     assert_eq!(world.effects().await, [21]);
     let refused = ask(&caller, -1).await;
