@@ -216,3 +216,35 @@ async fn messages_are_replaced_behind_a_global_limit_and_a_pause(cell: Cell) {
     assert_eq!(workers.calls.most_in_total(), 1);
     workers.stop().await;
 }
+
+/// The newest message of a key can be the last one of a burst. So the burst must enter the queue, although the busy
+/// consumer reads none of it. Kafka fills its queues with the same code.
+#[cfg(feature = "rabbitmq")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_leaves_rabbitmq_while_the_consumer_is_busy() {
+    use futures_util::future::join_all;
+    use outbox_tests::Database;
+
+    use super::support::BURST;
+    use crate::consume::cell::{Broker, Mode};
+
+    let cell = Cell {
+        broker: Broker::RabbitMq,
+        mode: Mode::Plain,
+        database: Database::Postgres,
+    };
+    let mut workers = Workers::open(cell).await;
+    workers.start(1, || latest().concurrency(1)).await;
+    let world = &workers.world;
+    world.publish(&[job(0, "one", &[Step::Hang])]).await;
+    workers.until_started(0).await;
+
+    for jobs in of_one_key(1..=BURST).chunks(250) {
+        let stored = join_all(jobs.iter().map(|job| world.store(message(job)))).await;
+        assert!(!stored.contains(&false));
+    }
+
+    workers.until_queued(BURST + 1).await;
+    workers.calls.release([0]);
+    workers.stop().await;
+}

@@ -48,6 +48,9 @@ macro_rules! on_each_broker {
 
 pub(in crate::consume) use on_each_broker;
 
+/// The size of a burst is above the bound of a queue that RabbitMQ or Kafka fills.
+pub(super) const BURST: i64 = 6000;
+
 pub(super) fn job(number: i64, key: &str, steps: &[Step]) -> Job {
     Job {
         number,

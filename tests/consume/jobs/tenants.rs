@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use outbox::Tenant;
 use outbox_core::broker::{PublishingBroker, WireMessage};
 
-use super::support::{Workers, job, on_each_broker, worker};
+use super::support::{BURST, Workers, job, on_each_broker, worker};
 use crate::consume::{
     cell::{Broker, Cell},
     publish::message,
@@ -12,9 +12,6 @@ use crate::consume::{
 };
 
 on_each_broker!(a_job_overtakes_the_burst_of_a_tenant_whose_calls_hang);
-
-/// The size of the burst is above the bound of a queue that RabbitMQ or Kafka fills.
-const BURST: i64 = 6000;
 
 /// Returns a job of `tenant` that has its own key.
 fn of_tenant(tenant: &str, number: i64, steps: &[Step]) -> WireMessage {
