@@ -234,7 +234,9 @@ async fn a_burst_leaves_rabbitmq_while_the_consumer_is_busy() {
         database: Database::Postgres,
     };
     let mut workers = Workers::open(cell).await;
-    workers.start(1, || latest().concurrency(1)).await;
+    // After a time-out, the consumer would read the queue again.
+    let patient = || latest().options(|options| options.timeout(DEADLINE * 10));
+    workers.start(1, || patient().concurrency(1)).await;
     let world = &workers.world;
     world.publish(&[job(0, "one", &[Step::Hang])]).await;
     workers.until_started(0).await;
