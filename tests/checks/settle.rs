@@ -6,7 +6,7 @@ use outbox::{
     Context, DeadKeyPolicy, HandlerError, IntegrationEvent, PublishOptions, RelayOptions, State,
     handler, handlers, store::ManualClock, testing::Test,
 };
-use outbox_tests::{Operate, Periods, TestDatabase, on_every_database, shorten_periods};
+use outbox_tests::{Operate, Periods, Proxy, TestDatabase, on_every_database, shorten_periods};
 use sea_orm::{ConnectionTrait, Database, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -61,6 +61,32 @@ async fn fan_out(
         cx.publish(tx, &Step(0)).await?;
     }
     Ok(())
+}
+
+#[handler(consumer = "steps", max_attempts = 2)]
+async fn retry_soon(_: Step) -> Result<(), HandlerError> {
+    Err(HandlerError::retry_after("busy", Duration::from_millis(10)))
+}
+
+/// A round trip takes longer than the retry's delay. A consumer that fetched after each such delay would never be idle.
+#[tokio::test]
+async fn the_clock_jumps_to_a_near_retry_with_a_distant_database() {
+    let db = outbox_tests::Database::Postgres.fresh().await;
+    let proxy = Proxy::start(&db.url).await;
+    let distant = Database::connect(proxy.through(&db.url)).await.unwrap();
+    let test = Test::new(distant).await.unwrap();
+    let bus = test.bus();
+    let runtime = bus.runtime().consumer(handlers![retry_soon]);
+    let running = Box::pin(runtime.start()).await.unwrap();
+    proxy.delay(Duration::from_millis(15));
+    let tx = bus.begin().await.unwrap();
+    bus.publish(&tx, &Step(0)).await.unwrap();
+    tx.commit().await.unwrap();
+
+    test.settle().await.unwrap();
+
+    assert_eq!(test.dead_letters().await.unwrap().len(), 1);
+    running.stop().await.unwrap();
 }
 
 /// `settle` gives up after some time without progress. Here the backlog is larger than at the start for longer than that.

@@ -13,7 +13,11 @@ use tokio::time::Instant;
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
-    db::{clock::duration_micros, dialect::SESSION_FITS, rows::SqlRow},
+    db::{
+        clock::{Clock, duration_micros},
+        dialect::SESSION_FITS,
+        rows::SqlRow,
+    },
     queue::{
         claims::first_due,
         consumer_queue::Queue,
@@ -31,6 +35,8 @@ use crate::{
 const RESULT_BYTES: usize = 48 << 10;
 /// The bytes of a row in the result, without its subject, headers and payload.
 const ROW_BYTES: usize = 200;
+/// The shortest real time for which a subscription waits for a claim that is not yet due on a manual clock.
+const MANUAL_CLOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// The range that the statement has claimed, and the state of the queue. Each row of the result repeats these columns.
 struct ClaimedRange {
@@ -105,9 +111,20 @@ pub(crate) async fn fetch(
         has_more: range.to_seq < range.last_seq,
         starved_new: false,
         full_for: None,
-        due_in: range.due_in,
+        due_in: range.due_in.map(|due_in| real_wait(&store.clock, due_in)),
         settled_seq: (!has_claims).then_some(range.last_seq),
     }))
+}
+
+/// Returns the real time after which a claim needs a fetch, if the claim is due in `due_in` on `clock`.
+///
+/// A manual clock stands still, so a claim that is due soon would cause one fetch after another. Even an empty fetch
+/// of this path counts as work in flight, and the test kit does not advance the clock during such work.
+fn real_wait(clock: &Clock, due_in: Duration) -> Duration {
+    match clock {
+        Clock::Manual(_) if !due_in.is_zero() => due_in.max(MANUAL_CLOCK_WAIT),
+        _ => due_in,
+    }
 }
 
 /// Builds the statement of the fetch.
