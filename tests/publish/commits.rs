@@ -400,3 +400,30 @@ async fn a_unit_test_notices_a_forgotten_await() {
     cx.publish(&tx, &event(2)).await.unwrap();
     assert_eq!(cx.published::<OrderPlaced>().len(), 1);
 }
+
+/// The events need three INSERTs, which together take longer than the time-out.
+#[tokio::test]
+async fn the_statement_timeout_applies_to_each_insert_of_many_events() {
+    const EVENTS: i64 = 10_001;
+    let db = Database::Postgres.fresh().await;
+    let store = SeaOrm::builder(db.connection.clone()).statement_timeout(Duration::from_secs(10));
+    let bus = Bus::new("shop", store.build().unwrap());
+    bus.migrate().await.unwrap();
+    let slow_inserts = "
+        CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3.5); RETURN NULL; END';
+        CREATE TRIGGER slow AFTER INSERT ON outbox_event FOR EACH STATEMENT EXECUTE FUNCTION slow()";
+    db.connection
+        .execute_unprepared(slow_inserts)
+        .await
+        .unwrap();
+    let labels = Vec::from_iter((0..EVENTS).map(|number| LabelDrawn {
+        image: number.to_string(),
+    }));
+
+    let tx = bus.begin().await.unwrap();
+    bus.publish_all(&tx, &labels).await.unwrap();
+    tx.commit().await.unwrap();
+
+    let count = "SELECT COUNT(*) AS number FROM outbox_event";
+    assert_eq!(numbers(&db.connection, count).await, [EVENTS]);
+}

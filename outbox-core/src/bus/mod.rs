@@ -227,7 +227,7 @@ impl<S: Store> Bus<S> {
         self.write(tx.into_bus_tx(), record)
     }
 
-    /// Publishes several events of one type with one INSERT per target, in the given order.
+    /// Publishes several events of one type, in the given order. One INSERT writes many events.
     pub fn publish_all<'a, 'e, E: IntegrationEvent>(
         &'a self,
         tx: impl PublishTx<'a, S>,

@@ -134,8 +134,9 @@ impl Bus {
         self.0.publish_with(tx, event, options)
     }
 
-    /// Publishes several events of one type with one INSERT per target, in the given order. Returns the ids of the
-    /// messages.
+    /// Publishes several events of one type, in the given order. Returns the ids of the messages.
+    ///
+    /// One INSERT writes many events. If the events need several INSERTs, the statement time-out applies to each.
     ///
     /// # Errors
     ///

@@ -26,8 +26,7 @@ pub(super) async fn write(
         if written > 0 {
             for target in targets {
                 let records = std::slice::from_ref(record);
-                let inserting = insert(store, tx.connection()?, target, records);
-                store.within_timeout(operation, inserting).await?;
+                insert(store, tx.connection()?, target, records).await?;
             }
         }
         tx.commit().await?;

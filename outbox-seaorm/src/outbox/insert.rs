@@ -26,6 +26,8 @@ const INSERT: &str = "write to the outbox";
 const HEADROOM: usize = 16 << 10;
 
 /// Writes `records` for `target`. If one record is not valid, nothing is written.
+///
+/// The statement time-out applies to each INSERT, so it does not limit the number of records.
 pub(crate) async fn insert(
     store: &SeaOrm,
     tx: &dyn Query,
@@ -215,22 +217,31 @@ async fn write(
     mut rows: &[&OutboxRecord],
     build_insert: impl Fn(&[&OutboxRecord]) -> Statement,
 ) -> Result<Option<ExecResult>, StoreError> {
-    let max_bytes = max_statement_bytes(store, tx, rows).await?;
+    let reading_limit = max_statement_bytes(store, tx, rows);
+    let max_bytes = store.within_timeout(INSERT, reading_limit).await?;
     let mut last = None;
     while !rows.is_empty() {
         let (chunk, rest) = rows.split_at(next_chunk_size(store, rows, max_bytes));
-        let statement = build_insert(chunk);
-        // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
-        check_open(store, tx, INSERT).await?;
-        let written = tx
-            .run(store.connections.always_tagged(statement))
-            .await
-            .map_err(|error| write_failed(INSERT, &error))?;
+        let inserting = run_if_open(store, tx, build_insert(chunk));
+        let written = store.within_timeout(INSERT, inserting).await?;
         Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
         rows = rest;
         last = Some(written);
     }
     Ok(last)
+}
+
+/// Runs one INSERT. Fails if the database has ended the transaction.
+async fn run_if_open(
+    store: &SeaOrm,
+    tx: &dyn Query,
+    statement: Statement,
+) -> Result<ExecResult, StoreError> {
+    // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
+    check_open(store, tx, INSERT).await?;
+    tx.run(store.connections.always_tagged(statement))
+        .await
+        .map_err(|error| write_failed(INSERT, &error))
 }
 
 /// Returns how many of `rows` the next INSERT takes. The INSERT takes at least one row, even one above `max_bytes`.

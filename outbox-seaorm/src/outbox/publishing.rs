@@ -49,11 +49,9 @@ impl Store for SeaOrm {
         target: &str,
         records: &[OutboxRecord],
     ) -> Result<(), StoreError> {
-        let insert = async {
-            let tx = writer.transaction(self, WRITE).await?;
-            insert::insert(self, tx, target, records).await
-        };
-        self.within_timeout(WRITE, insert).await
+        let checking = writer.transaction(self, WRITE);
+        let tx = self.within_timeout(WRITE, checking).await?;
+        insert::insert(self, tx, target, records).await
     }
 
     async fn insert_returning(
