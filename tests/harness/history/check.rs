@@ -9,6 +9,7 @@ use std::{
 use async_nats::HeaderMap;
 use sea_orm::{ConnectionTrait, DbErr, QueryResult, Statement};
 use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
 
 use super::{
     jobs::{self, JobFindings},
@@ -23,6 +24,9 @@ use crate::{Nats, StoredMessage, TestDatabase, eventually, read_stream};
 
 /// How many violations are printed.
 const SHOWN: usize = 40;
+
+/// How long a copy of a handled message may stay in a queue after the history has come to rest.
+const LATE_COPIES: Duration = Duration::from_secs(10);
 
 /// The summary of a history.
 #[derive(Debug, Clone, Default)]
@@ -90,15 +94,16 @@ pub(super) async fn check(world: &World, violations: Vec<String>) -> Findings {
         let (db, violations) = (world.db_of(service), &mut findings.violations);
         violations.extend(texts(db, "SELECT DISTINCT what FROM violations").await);
         check_owners(world, service, violations).await;
+        let copies_end_at = Instant::now() + LATE_COPIES;
         for table in [
             "outbox_event",
             "outbox_held",
             "outbox_queue_message",
             "outbox_queue_claim",
         ] {
-            let left = column(db, &format!("SELECT COUNT(*) AS number FROM {table}")).await;
-            if left != [0] {
-                violations.push(format!("{service}: {table} has {left:?} rows left"));
+            let left = rows_left(db, table, copies_end_at).await;
+            if left > 0 {
+                violations.push(format!("{service}: {table} has {left} rows left"));
             }
         }
         if nats.is_none() || service == Service::Shop {
@@ -123,6 +128,21 @@ pub(super) async fn check(world: &World, violations: Vec<String>) -> Findings {
 async fn column(db: &TestDatabase, sql: &str) -> Vec<i64> {
     let found = numbers(&db.connection, sql).await;
     found.unwrap_or_else(|error| panic!("{sql}: {error}"))
+}
+
+/// Waits until `table` is empty, at most until `deadline`. Returns the number of rows that remain.
+///
+/// A copy of a handled message can enter a queue after the history has come to rest. For example, a slow delivery
+/// leaves a dead letter while its redelivery succeeds. The operator then replays the letter, and the inbox drops it.
+async fn rows_left(db: &TestDatabase, table: &str, deadline: Instant) -> i64 {
+    let sql = format!("SELECT COUNT(*) AS number FROM {table}");
+    loop {
+        let left = column(db, &sql).await[0];
+        if left == 0 || Instant::now() >= deadline {
+            return left;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Each service has one effect per table of each event that it gets and has not discarded, and no other effect.
