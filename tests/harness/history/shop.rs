@@ -162,7 +162,11 @@ pub(super) async fn count(
     let previous = numbers(tx, &earlier).await?[0];
     if order.handling == Handling::Reject {
         misbehave(&order, tx, &cx).await?;
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        // On SQLite, no order can arrive during a transaction. A series of slow replays would only block all writers,
+        // and the jobs would lose their places without heartbeats.
+        if tx.get_database_backend() != DbBackend::Sqlite {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
     }
     let insert = format!(
         "INSERT INTO counts (service, number, customer, previous) VALUES ('{service}', {number}, '{customer}', {previous})"
