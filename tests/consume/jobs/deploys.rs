@@ -66,21 +66,27 @@ async fn older_processes_finish_the_backlog_of_a_canary(cell: Cell) {
     workers.stop().await;
 }
 
+fn per_tenant(places: u32) -> Consumer {
+    worker().concurrency_per_tenant(places, Tenant::header("tenant"))
+}
+
 /// The limit rises, then counts keys instead of tenants, and is then removed.
+///
+/// Each build stops before the next one starts. A process with a lower limit could block the released messages again.
 async fn the_backlog_follows_each_change_of_its_limit(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers.stop_timeout = Some(Duration::from_secs(3));
-    let per_tenant = |places| worker().concurrency_per_tenant(places, Tenant::header("tenant"));
     let jobs = (0..12).map(|number| job(number, &(number % 3).to_string(), &[Step::Hang]));
     workers.start(1, || per_tenant(1)).await;
     workers.world.publish(&Vec::from_iter(jobs)).await;
     workers.until_rows(BLOCKED, 11).await;
     workers.until_calls(1).await;
-    workers.start(1, || per_tenant(3)).await;
-    workers.until_calls(3).await;
 
-    let later_builds: [(usize, fn() -> Consumer); 2] =
-        [(6, || worker().concurrency_per_key(2)), (12, worker)];
+    let later_builds: [(usize, fn() -> Consumer); 3] = [
+        (3, || per_tenant(3)),
+        (6, || worker().concurrency_per_key(2)),
+        (12, worker),
+    ];
     for (running, consumer) in later_builds {
         workers.stop().await;
         let before = workers.calls.started().len();
