@@ -55,13 +55,19 @@ pub(crate) async fn show(session: &CommandSession<'_>, name: &str) -> Result<(),
             "consumer `{name}` was removed, and has only dead letters"
         )));
     };
-    let last_handled = session.admin.last_handled(name).await?;
+    let last = session.admin.last_message(name).await?;
     let mut object = to_json(&overview, consumer, session.program);
-    object["last_handled"] = json!(last_handled);
+    object["last_message"] = json!(last);
     out.json(&object);
     out.table(HEADER, [row(&overview, consumer)]);
     out.line("");
-    out.fields([("last message", describe(last_handled))]);
+    let received = last
+        .received
+        .map_or("not recorded".to_owned(), format::relative);
+    out.fields([
+        ("last received", plain(received)),
+        ("last handled", describe(last.handled)),
+    ]);
     if let Some(description) = &consumer.description {
         let limits = description.limits();
         out.line("");
@@ -108,12 +114,12 @@ pub(crate) async fn show(session: &CommandSession<'_>, name: &str) -> Result<(),
 
 fn describe(last_handled: LastHandled) -> Text {
     plain(match last_handled {
-        LastHandled::At(at) => format!("handled {}", format::relative(at)),
+        LastHandled::At(at) => format::relative(at),
         LastHandled::NotSince(at) => format!(
-            "none handled since {}; older ones were not searched",
+            "none since {}; older ones were not searched",
             format::time(at)
         ),
-        LastHandled::NoRecord => "none in the inbox".to_owned(),
+        LastHandled::NoRecord => "not recorded".to_owned(),
     })
 }
 

@@ -1,6 +1,6 @@
-//! Searches for messages: the backlog of a consumer, the messages of a key, and causes and effects.
+//! Searches for messages: the backlog and the last message of a consumer, the messages of a key, and causes and effects.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use outbox::{
@@ -66,7 +66,7 @@ fn places<'a>(messages: impl IntoIterator<Item = &'a LocatedMessage>) -> Vec<&'a
 /// of the second order.
 async fn follow_three_orders(shop: &Shop, admin: &Admin, runtime: impl Fn() -> Runtime) -> Uuid {
     assert_eq!(
-        admin.last_handled("shipping").await.unwrap(),
+        admin.last_message("shipping").await.unwrap().handled,
         LastHandled::NoRecord
     );
     let relay = Running::start(runtime().relay(relay()));
@@ -134,12 +134,56 @@ async fn follow_three_orders(shop: &Shop, admin: &Admin, runtime: impl Fn() -> R
         .await;
     cli.says(&format!("trace {second}"), 0, &timer.to_string())
         .await;
-    cli.says("consumers shipping", 0, "last message  handled")
-        .await;
+    let shown = cli.json("consumers shipping", 0).await;
+    let last = &shown[0]["last_message"];
+    assert!(last["handled"]["at"].is_string(), "{last}");
+    assert!(last["received"].is_string(), "{last}");
     second
 }
 
+#[handler(consumer = "cache")]
+async fn invalidate(_: OrderPlaced) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+/// The order fails in `shipping`, and `cache` has no inbox, so no inbox row shows the deliveries. `reviews` gets nothing.
+async fn deliver_without_an_inbox_row(shop: &Shop, runtime: Runtime) {
+    let admin = shop.bus.admin();
+    let running = Running::start(
+        runtime
+            .consumer(handlers![ship])
+            .consumer(handlers![invalidate].without_inbox())
+            .consumer(handlers![ask_later]),
+    );
+    let ordered_at = SystemTime::now();
+    shop.order(1).await;
+    for consumer in ["shipping", "cache"] {
+        let last = async || admin.last_message(consumer).await.unwrap();
+        let is_reported = async || last().await.received >= Some(ordered_at);
+        eventually("the delivery is reported", DEADLINE, is_reported).await;
+        assert_eq!(last().await.handled, LastHandled::NoRecord);
+    }
+    running.stop().await;
+
+    let cli = Cli::new(&shop.db.url);
+    cli.says("consumers shipping", 0, " ago\nlast handled   not recorded")
+        .await;
+    cli.says("consumers reviews", 0, "last received  not recorded")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_from_nats_is_shown_without_an_inbox_row() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    deliver_without_an_inbox_row(&shop, shop.bus.runtime().broker(shop.broker.clone())).await;
+}
+
 on_every_database! {
+    async fn a_delivery_from_the_database_is_shown_without_an_inbox_row(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        deliver_without_an_inbox_row(&shop, shop.bus.runtime()).await;
+    }
+
     async fn the_backlog_and_the_effects_of_a_message_are_found_in_the_database(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let admin = shop.bus.admin();

@@ -252,6 +252,9 @@ impl<S: RuntimeStore> Fetcher<S> {
                     Ok(collections) => {
                         outage.worked(name);
                         consumer.status.mark_active();
+                        if !collections.is_empty() {
+                            consumer.status.mark_received();
+                        }
                         for collection in collections {
                             self.start_executor(collection, permits);
                         }

@@ -183,10 +183,12 @@ impl Health {
         let report = self.report();
         let mut state = self.lock();
         let mut idle = BTreeSet::new();
+        let mut last_received = Vec::new();
         for (consumer, shared) in report.consumers.iter().zip(state.consumers.clone()) {
             if shared.is_idle() {
                 idle.insert(consumer.name.clone());
             }
+            last_received.extend(shared.last_received());
             // A paused consumer does not count its backlog, so its last count is stale. The periodic job
             // `ConsumerWatch` records the backlog of such a consumer instead.
             let backlog = consumer.backlog.filter(|_| !consumer.paused);
@@ -204,6 +206,7 @@ impl Health {
         ProcessStatus {
             problems: report.problems,
             idle,
+            last_received,
             running: running.collect(),
             samples: state.samples.last_hour(),
             subjects: report.relay.map(|relay| relay.subjects).unwrap_or_default(),

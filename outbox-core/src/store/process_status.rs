@@ -21,12 +21,25 @@ pub struct ProcessStatus {
     /// The consumers that seem stalled. In the last 30 seconds, they have had no message in flight, and have not found
     /// their backlog empty either.
     pub idle: BTreeSet<String>,
+    /// The last delivery to each consumer that has received a message in this process.
+    pub last_received: Vec<LastReceived>,
     /// The messages whose handlers have been running for more than five seconds: the oldest 50 per consumer.
     pub running: Vec<RunningMessage>,
     /// The statistics of the last hour, per minute. Minutes without a backlog or a failure are left out.
     pub samples: Vec<Sample>,
     /// The first 100 subjects that the relay of the bus's own target has published in this process.
     pub subjects: BTreeSet<String>,
+}
+
+/// The time at which a consumer has last received a message in one process. Retries and replays count, too.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LastReceived {
+    /// The name of the consumer.
+    pub consumer: String,
+    /// The time of the delivery, by the process's clock.
+    #[serde(with = "serde_time")]
+    pub at: SystemTime,
 }
 
 /// A message whose handler runs.

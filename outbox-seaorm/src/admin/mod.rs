@@ -16,7 +16,7 @@ mod edit;
 mod error;
 mod handle;
 mod history;
-mod last_handled;
+mod last_message;
 mod lineage;
 mod losses;
 mod messages;
@@ -46,7 +46,7 @@ pub use self::{
     error::AdminError,
     handle::Admin,
     history::{EntryKind, HistoryEntry, MessageHistory},
-    last_handled::LastHandled,
+    last_message::{LastHandled, LastMessage},
     lineage::{Effect, Lineage},
     messages::{Blocker, MessageState, PendingMessage},
     overview::{ConsumerOverview, Overview, TargetOverview},

@@ -7,7 +7,8 @@ use serde::Deserialize;
 use crate::{
     admin::{
         Action, Admin, AdminError, Advice, Component, ConsumerDescription, ConsumerOverview,
-        DeadLetterCause, LastHandled, MessageFilter, MessageState, PendingMessage, Step,
+        DeadLetterCause, LastHandled, LastMessage, MessageFilter, MessageState, PendingMessage,
+        Step,
     },
     dashboard::{
         components::{
@@ -55,7 +56,7 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
     let retrying = admin.messages(MessageState::Retrying, &filter).await?;
     let causes = consumers::causes(admin, &frame.overview).await;
     let activity = admin.activity().await?;
-    let last_handled = admin.last_handled(name).await?;
+    let last = admin.last_message(name).await?;
     let component = Component::Consumer(name.to_owned());
     let mut entries = admin.audit_log(None, SEARCHED_ENTRIES).await?;
     entries.retain(|entry| entry.subject.split([' ', ':']).any(|word| word == name));
@@ -68,7 +69,7 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
         section #verdict.verdict {
             p.count { "Consumer" }
             (verdict.content)
-            (last_message(last_handled))
+            (last_message(last))
             (controls(frame, consumer, &problems))
         }
         (curves::section(&activity, Some(name), totals::backlog(consumer), since))
@@ -104,10 +105,14 @@ fn verdict(
     HealthVerdict { title, content }
 }
 
-fn last_message(last_handled: LastHandled) -> Markup {
+fn last_message(last: LastMessage) -> Markup {
     html! {
         p #last-message {
-            @match last_handled {
+            @match last.received {
+                Some(at) => { "It last received a message " (ago(at)) ". " }
+                None => "No delivery to it is recorded. ",
+            }
+            @match last.handled {
                 LastHandled::At(at) => { "It last handled a message " (ago(at)) "." }
                 LastHandled::NotSince(at) => { "It has handled no message since " (ago(at)) ". Older ones were not searched." }
                 LastHandled::NoRecord => "The inbox has no message that it has handled.",

@@ -4,7 +4,10 @@ mod instance;
 pub(super) mod retries;
 mod running;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -20,7 +23,7 @@ use crate::{
     component::Component,
     periods::Periods,
     problem::{Problem, ProblemKind, stage::Flow},
-    store::RunningMessage,
+    store::{LastReceived, RunningMessage},
 };
 
 /// The status of one consumer in this process.
@@ -88,6 +91,8 @@ pub(crate) struct SharedConsumerStatus {
 struct ConsumerActivity {
     /// The last time at which the consumer had work, or found its backlog empty.
     at: Option<Instant>,
+    /// The last time at which the consumer received a message.
+    received_at: Option<SystemTime>,
     /// The time between two turns of this process under a rate limit. A message can wait so long without a stall.
     turn_period: Duration,
 }
@@ -149,13 +154,25 @@ impl SharedConsumerStatus {
     /// Returns whether the consumer has neither had work nor found its backlog empty for some time. Messages may then
     /// be waiting that the consumer does not get. A consumer that an operator has paused is not idle.
     pub(crate) fn is_idle(&self) -> bool {
-        let ConsumerActivity { at, turn_period } = *self.activity.lock();
+        let ConsumerActivity {
+            at, turn_period, ..
+        } = *self.activity.lock();
         at.is_some_and(|at| at.elapsed() > Periods::current().failing + turn_period)
             && self.status.lock().paused_by.is_none()
     }
 
     pub(super) fn mark_active(&self) {
         self.activity.lock().at = Some(Instant::now());
+    }
+
+    pub(super) fn mark_received(&self) {
+        self.activity.lock().received_at = Some(SystemTime::now());
+    }
+
+    pub(crate) fn last_received(&self) -> Option<LastReceived> {
+        let at = self.activity.lock().received_at?;
+        let consumer = self.status.lock().name.clone();
+        Some(LastReceived { consumer, at })
     }
 
     pub(super) fn set_turn_period(&self, period: Duration) {
