@@ -23,6 +23,7 @@ use tower::ServiceExt;
 use tracing_subscriber::filter::LevelFilter;
 use url::form_urlencoded;
 
+use super::search::invalidate;
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
 
 pub(super) const TOKEN: &str = "9f1c47be02d86a35c7e4b09d5a1f8263";
@@ -803,6 +804,27 @@ async fn the_page_of_a_message_links_to_its_effect_and_back() {
         .has(&order.to_string());
     ann.sees("/consumer?name=shipping", "It last handled a message")
         .await;
+    relay.stop().await;
+    consumer.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_without_an_inbox_does_not_look_idle() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let relay = shop.relay();
+    let consumer = shop.consumer(
+        &Script::always_ship(),
+        handlers![invalidate].without_inbox(),
+    );
+    let ann = Client::signed_in(&shop).await;
+    shop.order(1).await;
+
+    let page = ann
+        .sees("/consumer?name=cache", "It last received a message")
+        .await;
+    page.has("It has no inbox").has("<figcaption>Backlog");
+    assert!(!page.html.contains("<figcaption>Handled"), "{}", page.html);
+    ann.sees("/consumers", ">not counted</td>").await;
     relay.stop().await;
     consumer.stop().await;
 }

@@ -142,7 +142,7 @@ async fn follow_three_orders(shop: &Shop, admin: &Admin, runtime: impl Fn() -> R
 }
 
 #[handler(consumer = "cache")]
-async fn invalidate(_: OrderPlaced) -> Result<(), HandlerError> {
+pub(super) async fn invalidate(_: OrderPlaced) -> Result<(), HandlerError> {
     Ok(())
 }
 

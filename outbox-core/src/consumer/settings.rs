@@ -236,6 +236,7 @@ impl ConsumerSettings {
             subjects: self.subjects.clone(),
             handlers: self.handlers.values().map(handler).collect(),
             ordered: self.order.is_some(),
+            without_inbox: !self.mode.has_inbox(),
             concurrency: self.concurrency,
             latest_per_key: matches!(key_limit, Some(KeyLimit::Latest)),
             concurrency_per_key: match key_limit {

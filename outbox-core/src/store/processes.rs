@@ -116,6 +116,10 @@ pub struct TargetDescription {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each flag is an option of `Consumer`, in JSON that older builds read"
+)]
 pub struct ConsumerDescription {
     /// The consumer's name.
     pub name: String,
@@ -125,6 +129,8 @@ pub struct ConsumerDescription {
     pub handlers: Vec<HandlerDescription>,
     /// Whether the consumer handles the messages of each ordering key one after the other.
     pub ordered: bool,
+    /// Whether the consumer runs [without an inbox](crate::Consumer::without_inbox).
+    pub without_inbox: bool,
     /// How many messages or batches the runtime handles at the same time.
     pub concurrency: usize,
     /// Whether the consumer runs only the newest of the waiting messages of a key and type.

@@ -89,6 +89,16 @@ pub struct ConsumerOverview {
     pub paused: Option<AuditEntry>,
 }
 
+impl ConsumerOverview {
+    /// Returns whether the consumer's handled messages leave inbox rows. [`Admin::activity`] counts only such messages.
+    /// Returns `true` if no process has described the consumer.
+    #[must_use]
+    pub fn has_inbox(&self) -> bool {
+        let description = self.description.as_ref();
+        description.is_none_or(|description| !description.without_inbox)
+    }
+}
+
 impl Overview {
     /// Returns the consumer of this name.
     #[must_use]

@@ -194,7 +194,7 @@ fn row(
             td.number { (number_or_unknown(progress.map(|progress| progress.pending))) }
             td.number.more { (number_or_unknown(progress.map(|progress| progress.ack_pending))) }
             td.number.more { (progress.and_then(|progress| progress.oldest).map(rough).unwrap_or_default()) }
-            td.number.more { (handled(activity, Some(name))) }
+            td.number.more { @if consumer.has_inbox() { (handled(activity, Some(name))) } @else { "not counted" } }
             td.number.more { (consumer.processes) }
             td.number {
                 @match dead_letters(causes, name) {

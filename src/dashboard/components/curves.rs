@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use maud::{Markup, html};
 
 use crate::{
-    admin::Activity,
+    admin::{Activity, ConsumerOverview},
     dashboard::text::{TimePrecision, number, time_of_day},
 };
 
@@ -108,20 +108,23 @@ fn handled_curve(activities: &[Activity], consumer: Option<&str>) -> Curve {
 /// of the backlog. `since` is the time at which the worst problem began, which a vertical line marks.
 pub(in crate::dashboard) fn section(
     activities: &[Activity],
-    consumer: Option<&str>,
+    consumer: Option<&ConsumerOverview>,
     backlog: Option<u64>,
     since: Option<SystemTime>,
 ) -> Markup {
+    let name = consumer.map(|consumer| &*consumer.name);
     // The current minute is not over, so its lower count of failures would look like a recovery. The current minute
     // therefore shows at least the count of the previous minute.
     let failure_rate = |values| {
-        let mut rate = series(activities, consumer, values);
+        let mut rate = series(activities, name, values);
         rate[CURRENT_MINUTE] = rate[CURRENT_MINUTE].max(rate[CURRENT_MINUTE - 1]);
         rate
     };
-    let curves = [
-        backlog_curve(activities, consumer, backlog),
-        handled_curve(activities, consumer),
+    let mut curves = vec![backlog_curve(activities, name, backlog)];
+    if consumer.is_none_or(ConsumerOverview::has_inbox) {
+        curves.push(handled_curve(activities, name));
+    }
+    curves.extend([
         Curve::new(
             "Failed attempts",
             "wait",
@@ -132,7 +135,7 @@ pub(in crate::dashboard) fn section(
             "need",
             &failure_rate(|activity| &activity.dead),
         ),
-    ];
+    ]);
     let first_active = curves
         .iter()
         .map(|curve| first_nonzero(&curve.values))

@@ -69,10 +69,10 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
         section #verdict.verdict {
             p.count { "Consumer" }
             (verdict.content)
-            (last_message(last))
+            (last_message(consumer, last))
             (controls(frame, consumer, &problems))
         }
-        (curves::section(&activity, Some(name), totals::backlog(consumer), since))
+        (curves::section(&activity, Some(consumer), totals::backlog(consumer), since))
         @if let Some(description) = &consumer.description { (handlers(description)) }
         (failures(frame.urls(), name, &retrying, causes.as_deref().unwrap_or_default()))
         (audit::table(&frame.user, "Changes by operators", &entries))
@@ -105,7 +105,7 @@ fn verdict(
     HealthVerdict { title, content }
 }
 
-fn last_message(last: LastMessage) -> Markup {
+fn last_message(consumer: &ConsumerOverview, last: LastMessage) -> Markup {
     html! {
         p #last-message {
             @match last.received {
@@ -113,6 +113,7 @@ fn last_message(last: LastMessage) -> Markup {
                 None => "No delivery to it is recorded. ",
             }
             @match last.handled {
+                _ if !consumer.has_inbox() => "It has no inbox, so its handled messages are not counted.",
                 LastHandled::At(at) => { "It last handled a message " (ago(at)) "." }
                 LastHandled::NotSince(at) => { "It has handled no message since " (ago(at)) ". Older ones were not searched." }
                 LastHandled::NoRecord => "The inbox has no message that it has handled.",
