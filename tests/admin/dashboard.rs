@@ -19,12 +19,13 @@ use outbox::{
     handler, handlers,
 };
 use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database};
+use sea_orm::ConnectionTrait;
 use tower::ServiceExt;
 use tracing_subscriber::filter::LevelFilter;
 use url::form_urlencoded;
 
 use super::search::invalidate;
-use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
+use crate::support::shop::{Act, DEADLINE, OrderPlaced, OrderShipped, Script, Shop, shipping};
 
 pub(super) const TOKEN: &str = "9f1c47be02d86a35c7e4b09d5a1f8263";
 const PREFIX: &str = "/admin/outbox";
@@ -827,6 +828,34 @@ async fn a_consumer_without_an_inbox_does_not_look_idle() {
     ann.sees("/consumers", ">not counted</td>").await;
     relay.stop().await;
     consumer.stop().await;
+}
+
+#[handler(consumer = "cache")]
+async fn invalidate_shipment(_: OrderShipped) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_stopped_consumer_is_said_to_have_no_process() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::always_ship();
+    let ann = Client::signed_in(&shop).await;
+    let newer = shop.consumer(&script, handlers![invalidate, invalidate_shipment]);
+    ann.sees("/consumers", " works</td>").await;
+    newer.stop().await;
+    ann.sees("/consumers", " has no process</td>").await;
+
+    let older = shop.consumer(&script, handlers![invalidate]);
+    ann.sees("/consumers", " lacks a handler</td>").await;
+
+    // The process keeps running, and the database has refused its heartbeats for a minute.
+    let refuse = "UPDATE outbox_process SET heartbeat_at = heartbeat_at - 60000000; \
+        CREATE TRIGGER refuse BEFORE UPDATE ON outbox_process BEGIN SELECT RAISE(ABORT, 'read-only'); END";
+    let tx = shop.bus.begin().await.unwrap();
+    tx.execute_unprepared(refuse).await.unwrap();
+    tx.commit().await.unwrap();
+    ann.sees("/consumers", " sends no heartbeat</td>").await;
+    older.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

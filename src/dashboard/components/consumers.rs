@@ -60,7 +60,8 @@ pub(in crate::dashboard) fn state(overview: &Overview, consumer: &ConsumerOvervi
             ProblemKind::MessagesExpiring => "will lose messages",
             ProblemKind::OperationFailing => "has an error",
             ProblemKind::HandlersFailing => "has failing handlers",
-            ProblemKind::NoProcess => "has no process",
+            ProblemKind::NoProcess if problem.subject().is_some() => "lacks a handler",
+            ProblemKind::NoProcess => absence(overview, consumer),
             ProblemKind::Stalled => "makes no progress",
             ProblemKind::Paused => "is paused",
             ProblemKind::Retrying => "retries messages",
@@ -71,7 +72,7 @@ pub(in crate::dashboard) fn state(overview: &Overview, consumer: &ConsumerOvervi
     }
     let long_running = totals::long_running(overview, Some(&consumer.name));
     if consumer.processes == 0 {
-        StateLabel::new(Mark::Neutral, "has no process")
+        StateLabel::new(Mark::Neutral, absence(overview, consumer))
     } else if consumer.progress.is_none() {
         StateLabel::new(Mark::Neutral, "is in an unknown state")
     } else if consumer.retrying > 0 {
@@ -86,6 +87,21 @@ pub(in crate::dashboard) fn state(overview: &Overview, consumer: &ConsumerOvervi
         )
     } else {
         StateLabel::new(Mark::Healthy, "works")
+    }
+}
+
+/// Describes a consumer whose processes send no heartbeats. Only a graceful stop proves that a process has ended: a
+/// running process cannot write its heartbeat while the database is read-only.
+fn absence(overview: &Overview, consumer: &ConsumerOverview) -> &'static str {
+    let last_heard = overview
+        .processes
+        .iter()
+        .filter(|process| process.consumer(&consumer.name).is_some())
+        .min_by_key(|process| process.heartbeat_age);
+    if last_heard.is_none_or(|process| process.stopped) {
+        "has no process"
+    } else {
+        "sends no heartbeat"
     }
 }
 
