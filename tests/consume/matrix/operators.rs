@@ -6,7 +6,7 @@ use std::{
 };
 
 use outbox::admin::{
-    Action, Admin, MessageFilter, MessageRef, MessageState, RESTORABLE_FOR, Selection,
+    Action, Admin, LastHandled, MessageFilter, MessageRef, MessageState, RESTORABLE_FOR, Selection,
 };
 use outbox_core::store::RuntimeStore;
 use outbox_tests::{Operate, eventually};
@@ -23,8 +23,25 @@ use crate::{
 matrix!(
     the_replays_of_a_key_keep_their_order,
     a_retrying_message_is_retried_or_dead_lettered_now,
-    a_discard_has_only_the_planned_messages_and_can_be_undone
+    a_discard_has_only_the_planned_messages_and_can_be_undone,
+    the_delivery_of_a_failing_message_is_shown
 );
+
+/// The inbox has no row for the message, so only the report of the process can show the delivery.
+async fn the_delivery_of_a_failing_message_is_shown(cell: Cell) {
+    let world = World::open(cell).await;
+    let admin = world.admin();
+    let last = async || admin.last_message("worker").await.unwrap();
+    let running = world.start().await;
+    assert_eq!(last().await.received, None);
+
+    let published_at = SystemTime::now();
+    world.publish(&jobs(1, |_| vec![Step::RetryAfter])).await;
+    let is_reported = async || last().await.received >= Some(published_at);
+    eventually("the delivery is reported", DEADLINE, is_reported).await;
+    assert_eq!(last().await.handled, LastHandled::NoRecord);
+    running.stop().await.unwrap();
+}
 
 async fn a_retrying_message_is_retried_or_dead_lettered_now(cell: Cell) {
     let world = World::open(cell).await;
