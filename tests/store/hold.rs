@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{DeadKeyPolicy, admin::DeadLetterId};
 use outbox_core::store::{HeldFilter, HeldFrom, HeldReason, HeldRow, RelayStore};
-use outbox_tests::{Database, Operate, TestDatabase, on_every_database};
+use outbox_tests::{Database, Operate, TestDatabase, on_databases, on_every_database};
 use uuid::Uuid;
 
 use super::support::*;
@@ -245,5 +245,30 @@ on_every_database! {
         let id = held(&store, all_held()).await.iter().find(|row| row.reason == HeldReason::Dead).expect("dead").id;
         assert!(admin.discard(DeadLetterId::Outbox(id)).await.expect("discard"));
         assert!(!admin.discard(DeadLetterId::Outbox(id)).await.expect("gone"));
+    }
+}
+
+on_databases! {
+    [mariadb, mysql, sqlite]
+    /// A row that was written with SQL can have a key that is not UTF-8. The second key is the valid text `aé`.
+    async fn a_walk_continues_behind_a_binary_key(db: TestDatabase) {
+        let store = store(&db).await;
+        let keys = ["X'6180'", "X'61c3a9'", "X'fe'", "X'ff'"];
+        let rows = publish(&store, &keys.map(|_| record(None))).await;
+        let key_type = if db.kind == Database::Sqlite { "TEXT" } else { "BINARY" };
+        for (row, key) in rows.iter().zip(keys) {
+            let set_key = format!("UPDATE outbox_event SET ordering_key = CAST({key} AS {key_type}) WHERE seq = {}", row.seq);
+            run(&db.connection, &set_key).await;
+        }
+        let moves: Vec<_> = rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect();
+        store.hold(&lease(&store).await, &moves, DeadKeyPolicy::Skip).await.expect("hold");
+
+        let mut position = HeldFrom::Key(String::new());
+        for row in &rows {
+            let found = store.held_from(TARGET, &position, 1).await.expect("walk").pop().expect("a row");
+            assert_eq!(found.seq, Some(row.seq));
+            position = HeldFrom::Key(found.key.expect("a key") + "\u{1}");
+        }
+        assert_eq!(store.held_from(TARGET, &position, 1).await.expect("walk"), []);
     }
 }

@@ -22,6 +22,7 @@ mod lazy_guard;
 pub(crate) mod lease;
 mod low_watermark;
 mod open_check;
+mod ordering_key;
 mod publishing;
 mod read;
 mod reinsert;

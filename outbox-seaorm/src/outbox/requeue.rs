@@ -7,6 +7,7 @@ use outbox_core::{
 use sea_orm::{DbErr, Value};
 
 use super::{
+    ordering_key,
     reinsert::{Origin, ReturningRow, reinsert},
     rows::reason,
 };
@@ -45,7 +46,7 @@ fn summary(row: SqlRow<'_>) -> Result<HeldSummary, DbErr> {
         // If the row has not blocked its key, later events of the key may have passed it. The row then returns with a
         // new `seq`.
         seq: if blocks_key { row.get("seq")? } else { None },
-        key: row.get("ordering_key")?,
+        key: ordering_key::read(row)?,
         subject: row.get("subject")?,
         reason: reason(row)?,
         attempts: row.get("attempts")?,
@@ -125,7 +126,7 @@ pub(super) async fn blocking_from(
         HeldFrom::Key(key) => {
             start = format!("ordering_key >= {}", store.dialect().ordering_key("?"));
             order = "ordering_key, seq";
-            value = Value::from(key.as_str());
+            value = ordering_key::parameter(key);
         }
     }
     let sql = format!(

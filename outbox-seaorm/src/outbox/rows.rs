@@ -6,6 +6,7 @@
 use outbox_core::store::{HeldReason, HeldRow, OutboxRow};
 use sea_orm::DbErr;
 
+use super::ordering_key;
 use crate::db::{clock::moment, rows::SqlRow};
 
 /// Reads the columns `seq`, [`MESSAGE`](crate::db::dialect::MESSAGE), `occurred_micros` and `attempts`.
@@ -17,7 +18,7 @@ pub(crate) fn outbox(row: SqlRow<'_>) -> OutboxRow {
         event_type: row.get("event_type").unwrap_or_default(),
         version: i32::try_from(version).unwrap_or(-1),
         subject: row.get("subject").unwrap_or_default(),
-        key: row.get("ordering_key").unwrap_or_default(),
+        key: ordering_key::read(row).unwrap_or_default(),
         headers: row.get("headers").unwrap_or_default(),
         payload: row.get("payload").unwrap_or_default(),
         occurred_at: moment(row.get("occurred_micros").unwrap_or_default()),

@@ -51,6 +51,11 @@ impl Dialect for Sqlite {
         format!("COALESCE({time}, 0)")
     }
 
+    /// A binary key is bound as a blob, and SQLite sorts each blob after each text.
+    fn ordering_key(&self, text: &str) -> String {
+        format!("CAST({text} AS TEXT)")
+    }
+
     fn for_update(&self) -> &'static str {
         ""
     }
