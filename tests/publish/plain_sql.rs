@@ -102,11 +102,16 @@ fn trigger(db: &TestDatabase) -> String {
 }
 
 /// Returns mistakes in the statement, as the right text and its replacement.
-fn mistakes() -> Vec<(&'static str, String)> {
+fn mistakes(database: Database) -> Vec<(&'static str, String)> {
     // A random text cannot be compressed, so it is too long for an index.
     let long: String = (0..400)
         .map(|_| Uuid::new_v4().simple().to_string())
         .collect();
+    let (text_key, binary_key) = match database {
+        Database::Postgres => ("'42'", r"E'\xff42'"),
+        Database::MariaDb | Database::MySql => ("CONVERT('42' USING utf8mb4)", "X'ff42'"),
+        Database::Sqlite => ("'42'", "CAST(X'ff42' AS TEXT)"),
+    };
     vec![
         ("'ce-source: shop'", "'{}'".to_owned()),
         ("'ce-source: shop'", r#"'{"tenant": "acme"}'"#.to_owned()),
@@ -121,6 +126,9 @@ fn mistakes() -> Vec<(&'static str, String)> {
         ("1, 'shop.orders.placed'", "1, 'shop.*'".to_owned()),
         ("1, 'shop.orders.placed'", format!("1, 'shop.{long}'")),
         ("'42'", format!("'{long}'")),
+        ("'42'", "''".to_owned()),
+        ("'42'", "'42\n'".to_owned()),
+        (text_key, binary_key.to_owned()),
         (r#"{"order_id": 42}"#, "no JSON".to_owned()),
     ]
 }
@@ -128,7 +136,7 @@ fn mistakes() -> Vec<(&'static str, String)> {
 /// Writes each wrong row, and then a right one.
 async fn write_wrong_rows(db: &TestDatabase, bus: &Bus, broker: Broker) {
     let mut accepted = 0;
-    for (right, wrong) in mistakes() {
+    for (right, wrong) in mistakes(db.kind) {
         assert!(statement(db).contains(right), "{right}");
         let written = db
             .connection
@@ -136,7 +144,9 @@ async fn write_wrong_rows(db: &TestDatabase, bus: &Bus, broker: Broker) {
             .await;
         accepted += usize::from(written.is_ok());
     }
-    run(&db.connection, &statement(db).replace("42", "43")).await;
+    // The replacement character is valid UTF-8, and must not be mistaken for a binary key.
+    let right = statement(db).replace("'42'", "'\u{fffd}'");
+    run(&db.connection, &right.replace("42", "43")).await;
     let running = start(bus, broker);
     await_effects(db, &[43]).await;
     eventually("each wrong row is dead", DEADLINE, async || {

@@ -17,7 +17,7 @@ use crate::{
         event::IntegrationEvent,
         headers, media_type, percent,
         row::SUBJECT_FILTER,
-        row::{MAX_KEY, MAX_TYPE},
+        row::{MAX_KEY, MAX_TYPE, is_valid_key},
         subject, wire,
     },
     store::OutboxRecord,
@@ -311,7 +311,7 @@ fn check_readable<E: IntegrationEvent>(payload: &[u8]) -> Result<(), PublishErro
 }
 
 fn check_key(event_type: &str, key: &str) -> Result<(), PublishError> {
-    if key.is_empty() || key.len() > MAX_KEY || key.chars().any(char::is_control) {
+    if !is_valid_key(key) {
         return Err(PublishError::new(
             PublishErrorKind::Key,
             format!(

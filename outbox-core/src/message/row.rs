@@ -20,6 +20,11 @@ pub(crate) const MAX_TYPE: usize = 255;
 /// subject with values of the event's fields has this header. The relay reads the header, and does not send it.
 pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
 
+/// Returns whether `key` has 1 to [`MAX_KEY`] bytes and no control characters.
+pub(crate) fn is_valid_key(key: &str) -> bool {
+    (1..=MAX_KEY).contains(&key.len()) && !key.chars().any(char::is_control)
+}
+
 /// An event on its way into the outbox: the columns that the publisher fills.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -36,7 +36,7 @@ use super::{
     headers::{self, Headers},
     media_type::{self, JSON, essence},
     percent,
-    row::{MAX_KEY, MAX_TYPE, OutboxRow, SUBJECT_FILTER},
+    row::{MAX_KEY, MAX_TYPE, OutboxRow, SUBJECT_FILTER, is_valid_key},
     wire_message::{ORDERING_KEY, SPEC_VERSION, WireMessage},
 };
 use crate::error::DecodeError;
@@ -121,7 +121,7 @@ pub fn readable_versions<E: IntegrationEvent>() -> Vec<(u16, &'static str)> {
 ///
 /// # Errors
 ///
-/// The row has a subject or header that must not reach the broker. Rows that were
+/// The row has a subject, key or header that must not reach the broker. Rows that were
 /// written by [`Bus`](crate::Bus) are always valid. Rows that were written with SQL may not be.
 pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, DecodeError> {
     check_row(row)?;
@@ -199,11 +199,16 @@ fn check_row(row: &OutboxRow) -> Result<(), DecodeError> {
     if row.event_type.is_empty() {
         return Err(DecodeError::headers("the row has no event type"));
     }
-    // Only MySQL limits the lengths of these columns.
-    if row.event_type.len() > MAX_TYPE || row.key.as_ref().is_some_and(|key| key.len() > MAX_KEY) {
-        return Err(DecodeError::headers(
-            "the row's event type or ordering key is longer than 255 bytes",
-        ));
+    // Only MySQL limits the length of this column.
+    if row.event_type.len() > MAX_TYPE {
+        return Err(DecodeError::headers(format!(
+            "the row's event type is longer than {MAX_TYPE} bytes"
+        )));
+    }
+    if !row.key.as_deref().is_none_or(is_valid_key) {
+        return Err(DecodeError::headers(format!(
+            "the row's ordering key must be NULL, or 1 to {MAX_KEY} bytes of UTF-8 without control characters"
+        )));
     }
     if row.headers.starts_with(['{', '[']) {
         return Err(DecodeError::headers(
