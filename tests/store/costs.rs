@@ -1,8 +1,9 @@
 //! Recurring statements do not read rows that they do not need.
 
-use outbox::SeaOrm;
-use outbox_core::store::{RelayStore, RuntimeStore};
-use outbox_tests::Database;
+use outbox::{DeadKeyPolicy, SeaOrm};
+use outbox_core::store::{HeldReason, RelayStore, RuntimeStore};
+use outbox_tests::{Database, TestDatabase, on_databases};
+use sea_orm::{ConnectionTrait, DbBackend, Statement};
 
 use super::support::*;
 
@@ -107,4 +108,30 @@ async fn the_throughput_reads_the_rows_of_a_past_minute_once() {
     assert!(read < 20_000, "{read} rows");
     run(&db.connection, &fill("0")).await;
     assert_eq!([total().await, total().await], [20_000; 2]);
+}
+
+on_databases! {
+    [mysql]
+    /// If all held rows have one key, the statistics say that the index on keys is useless.
+    async fn the_held_rows_of_another_key_are_not_read(db: TestDatabase) {
+        let only = db.connect(1).await;
+        let store = SeaOrm::builder(only.clone()).share_connections();
+        let store = migrated(store.build().expect("a store")).await;
+        let records: Vec<_> = (0..2000).map(|_| record(Some("busy"))).collect();
+        let rows = publish(&store, &records).await;
+        let moves: Vec<_> = rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect();
+        store.hold(&lease(&store).await, &moves, DeadKeyPolicy::Skip).await.expect("hold");
+        run(&only, "ANALYZE TABLE outbox_held").await;
+        let rows_read = async || -> u64 {
+            let show = Statement::from_string(DbBackend::MySql, "SHOW SESSION STATUS LIKE 'Handler_read%next'");
+            let counters = only.query_all_raw(show).await.expect("the counters");
+            let values = counters.iter().map(|row| row.try_get::<String>("", "Value").expect("a value"));
+            values.map(|value| value.parse::<u64>().expect("a number")).sum()
+        };
+
+        let before = rows_read().await;
+        assert_eq!(store.lowest_held(TARGET, &["a", "b", "c"]).await.expect("lowest"), []);
+        let read = rows_read().await - before;
+        assert!(read < 2000, "{read} rows");
+    }
 }

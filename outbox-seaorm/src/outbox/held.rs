@@ -8,7 +8,10 @@ use outbox_core::{
 };
 use sea_orm::Value;
 
-use super::{requeue::TIMED, rows};
+use super::{
+    requeue::{TIMED, held_by_key},
+    rows,
+};
 use crate::{
     SeaOrm,
     db::dialect::{MESSAGE, binds},
@@ -101,7 +104,7 @@ pub(crate) async fn first(
 ) -> Result<Option<BlockingRow>, StoreError> {
     let sql = format!(
         "SELECT id, reason FROM {} WHERE target = ? AND blocks_key = 1 AND ordering_key = {} ORDER BY seq LIMIT 1",
-        store.tables().held,
+        held_by_key(store),
         store.dialect().ordering_key("?")
     );
     let statement = store.sql(&sql, vec![target.into(), key.into()]);

@@ -106,6 +106,12 @@ fn is_scheduled(row: &HeldSummary) -> bool {
     row.reason == HeldReason::Scheduled
 }
 
+/// Returns the held table with the alias `h`, for a query that must use the index on ordering keys.
+pub(super) fn held_by_key(store: &SeaOrm) -> String {
+    let held = &store.tables().held;
+    format!("{held} AS h{}", store.dialect().by_index(held, "key"))
+}
+
 /// Returns the next `limit` held rows that make later events wait (`blocks_key`), in the order of ordering key and
 /// `seq`, beginning at `from`.
 pub(super) async fn blocking_from(
@@ -132,7 +138,7 @@ pub(super) async fn blocking_from(
     let sql = format!(
         "SELECT {} FROM {} WHERE target = ? AND blocks_key = 1 AND {start} ORDER BY {order} LIMIT ?",
         columns(store),
-        store.tables().held
+        held_by_key(store)
     );
     let values = vec![target.into(), value, i64::from(limit).into()];
     store.fetch(WALK, store.sql(&sql, values), summary).await
@@ -149,9 +155,9 @@ pub(super) async fn lowest_blocking(
     let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
     let Fragment { sql: keys, values } = store.dialect().parameter_rows(&[keys]);
     let sql = format!(
-        "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} AS h WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
+        "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
          ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",
-        store.tables().held,
+        held_by_key(store),
         store.dialect().ordering_key("r.a"),
         store.plan_hint()
     );
