@@ -162,8 +162,13 @@ async fn a_replay_that_no_process_takes_is_reported() {
     let running = world.start().await;
     reject_first_job(&world, Vec::new()).await;
 
-    // The process still counts as running. The replay has been due for two minutes.
-    drop(running);
+    // A graceful stop waits for the running poll for replays. After a drop, that poll could still claim the replay.
+    running.stop().await.unwrap();
+
+    // The process counts as running again. The replay has been due for two minutes.
+    world
+        .run("UPDATE outbox_process SET stopped_at = NULL")
+        .await;
     world.run("UPDATE outbox_dead_letter SET state = 'replaying', replays = 1, paced_by = 0, replay_at = dead_at").await;
     world.clock.advance(Duration::from_mins(2));
     let problems = world.admin().overview().await.problems;
