@@ -248,6 +248,18 @@ on_every_database! {
     }
 }
 
+/// Sets a key that `publish` refuses. `bytes` is a binary literal of SQL.
+async fn set_key(db: &TestDatabase, seq: i64, bytes: &str) {
+    let key_type = match db.kind {
+        Database::Sqlite => "TEXT",
+        _ => "BINARY",
+    };
+    let sql = format!(
+        "UPDATE outbox_event SET ordering_key = CAST({bytes} AS {key_type}) WHERE seq = {seq}"
+    );
+    run(&db.connection, &sql).await;
+}
+
 on_databases! {
     [mariadb, mysql, sqlite]
     /// A row that was written with SQL can have a key that is not UTF-8. The second key is the valid text `aé`.
@@ -255,10 +267,8 @@ on_databases! {
         let store = store(&db).await;
         let keys = ["X'6180'", "X'61c3a9'", "X'fe'", "X'ff'"];
         let rows = publish(&store, &keys.map(|_| record(None))).await;
-        let key_type = if db.kind == Database::Sqlite { "TEXT" } else { "BINARY" };
         for (row, key) in rows.iter().zip(keys) {
-            let set_key = format!("UPDATE outbox_event SET ordering_key = CAST({key} AS {key_type}) WHERE seq = {}", row.seq);
-            run(&db.connection, &set_key).await;
+            set_key(&db, row.seq, key).await;
         }
         let moves: Vec<_> = rows.iter().map(|row| to_held(row, HeldReason::Blocked)).collect();
         store.hold(&lease(&store).await, &moves, DeadKeyPolicy::Skip).await.expect("hold");
@@ -270,5 +280,17 @@ on_databases! {
             position = HeldFrom::Key(found.key.expect("a key") + "\u{1}");
         }
         assert_eq!(store.held_from(TARGET, &position, 1).await.expect("walk"), []);
+    }
+
+    /// The part before the NUL byte is a valid key. With that key, the row would block other events, and a replay would publish it.
+    async fn a_moved_row_keeps_a_key_with_a_nul_byte(db: TestDatabase) {
+        let store = store(&db).await;
+        let rows = publish(&store, &[record(None)]).await;
+        set_key(&db, rows[0].seq, "X'610062'").await;
+        let moves = [to_held(&rows[0], HeldReason::Dead)];
+        store.hold(&lease(&store).await, &moves, DeadKeyPolicy::Block).await.expect("hold");
+
+        let moved = held(&store, all_held()).await;
+        assert_eq!(moved[0].row.key.as_deref(), Some("a\0b"));
     }
 }

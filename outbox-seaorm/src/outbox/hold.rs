@@ -95,9 +95,9 @@ fn copy(
     };
     // A row that was written with SQL can have a key that is too long for PostgreSQL's index on the held table. The move
     // would then fail forever. The shortened key is still longer than a valid one, so the row stays invalid.
-    let message = MESSAGE
-        .replace(", ", ", t.")
-        .replace("t.ordering_key", "SUBSTR(t.ordering_key, 1, 256)");
+    // Other keys are copied unchanged, because SQLite's `SUBSTR` ends at a NUL byte, which could make a key valid.
+    let key = "CASE WHEN LENGTH(t.ordering_key) > 256 THEN SUBSTR(t.ordering_key, 1, 256) ELSE t.ordering_key END";
+    let message = MESSAGE.replace(", ", ", t.").replace("t.ordering_key", key);
     let sql = format!(
         "INSERT INTO {held} (target, seq, blocks_key, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
          first_error, last_error, held_at, changed_at) \
