@@ -5,10 +5,8 @@ mod contracts;
 mod golden;
 mod golden_files;
 mod jobs;
-#[cfg(feature = "all")]
 mod seaorm;
 mod settle;
 mod test_kit;
 mod types;
-#[cfg(feature = "all")]
 mod wrong_services;

@@ -8,7 +8,7 @@ use outbox_core::store::QueueStore;
 use outbox_tests::{Operate, TestDatabase, eventually, on_every_database};
 
 use crate::{
-    nats::spec,
+    store::queues::spec,
     support::shop::{Act, DEADLINE, Running, Script, Shop, relay, shipping},
 };
 
@@ -28,7 +28,7 @@ on_every_database! {
     /// A consumer with nothing to do stops at once.
     async fn an_idle_subscription_closes_at_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let spec = spec("shipping", &["shop.orders.placed"]);
+        let spec = spec("shipping".to_owned());
 
         let mut subscription = shop.bus.store().subscribe(&shop.bus.broker(), &spec).await.unwrap();
         let none = subscription.pull_within(1, Duration::from_millis(1)).await.unwrap();

@@ -4,6 +4,7 @@ mod cell;
 mod changes;
 mod child;
 mod clock;
+#[cfg(feature = "all")]
 mod connections;
 mod consuming;
 mod database_broker;
@@ -15,13 +16,17 @@ pub(crate) mod formats;
 pub(crate) mod isolation;
 mod jobs;
 mod layers;
+#[cfg(feature = "all")]
 mod lost_hosts;
 mod matrix;
 mod missing_rows;
 mod modes;
+#[cfg(feature = "all")]
 mod positions;
+#[cfg(feature = "all")]
 mod procedures;
 mod publish;
+#[cfg(feature = "all")]
 mod retries;
 pub(crate) mod sagas;
 mod service;
@@ -29,8 +34,11 @@ mod services;
 mod side_paths;
 #[cfg_attr(not(any(feature = "kafka", feature = "rabbitmq")), allow(unused))]
 mod source;
+#[cfg(feature = "all")]
 mod stalls;
 mod stops;
+#[cfg(feature = "all")]
 mod stream_limits;
+#[cfg(feature = "all")]
 mod streams;
 mod world;

@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     admin::command_line::{Cli, run},
-    guide::recipes::not_quoted,
-    support::shop::{DEADLINE, OrderPlaced, Shop, connect, numbers},
+    support::{
+        quotes::not_quoted,
+        shop::{DEADLINE, OrderPlaced, Shop, connect, numbers},
+    },
 };
 
 #[rustfmt::skip]

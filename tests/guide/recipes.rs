@@ -6,7 +6,10 @@ use sea_orm::ConnectionTrait;
 
 use crate::{
     guide::procedures::{await_effects, order, record, with_effects},
-    support::shop::{Shop, connect, numbers},
+    support::{
+        quotes::not_quoted,
+        shop::{Shop, connect, numbers},
+    },
 };
 
 #[rustfmt::skip]
@@ -77,20 +80,6 @@ mod relays {
     pub(super) async fn relay(bus: &Bus, target: &str, broker: JetStream) -> Result<Running, BoxError> {
         Ok(bus.with_target(target).runtime().broker(broker).start().await?)
     }
-}
-
-/// The blocks of Rust in a page that a file of tests does not contain. Indentation and visibility can differ.
-pub(crate) fn not_quoted<'a>(page: &'a str, tests: &str) -> Vec<&'a str> {
-    let words = |code: &str| {
-        let words = code.split_whitespace().filter(|word| *word != "pub(super)");
-        words.collect::<Vec<_>>().join(" ")
-    };
-    let tests = words(tests);
-    let blocks = page.split("```rust\n").skip(1);
-    let blocks = blocks.map(|rest| rest.split_once("```").unwrap().0);
-    blocks
-        .filter(|code| !tests.contains(&words(code)))
-        .collect()
 }
 
 #[test]

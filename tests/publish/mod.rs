@@ -6,7 +6,10 @@ mod lost_transactions;
 mod plain_sql;
 mod repositories;
 mod schedules;
+#[cfg(feature = "all")]
 mod sqlx_transactions;
+#[cfg(feature = "all")]
 mod subjects;
 mod timers;
+#[cfg(feature = "all")]
 mod traps;

@@ -1,9 +1,12 @@
 //! The relay, from the outbox to the broker.
 
+#[cfg(feature = "all")]
 mod debezium;
 mod key_order;
 mod queues;
 mod relaying;
+#[cfg(feature = "all")]
 mod replication;
+#[cfg(feature = "all")]
 mod resending;
 mod several_brokers;

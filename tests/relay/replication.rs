@@ -307,7 +307,6 @@ async fn a_url_that_cannot_be_used_is_refused() {
     }
 }
 
-#[cfg(feature = "all")]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_stream_uses_tls_with_our_feature() {
     use std::os::unix::fs::{MetadataExt, chown};

@@ -2,12 +2,10 @@
 
 mod formats;
 mod observing;
-#[cfg(feature = "all")]
 mod prometheus;
 mod round_trips;
 mod settings;
 mod starting;
-#[cfg(feature = "all")]
 mod statements;
 mod stopping;
 mod tracing;

@@ -1,5 +1,7 @@
 //! Fixtures that several folders use.
 
+pub(crate) mod quotes;
+#[cfg(feature = "all")]
 pub(crate) mod recorder;
 pub(crate) mod server;
 pub(crate) mod shop;

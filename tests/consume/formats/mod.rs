@@ -1,6 +1,7 @@
 //! The formats and ids of messages.
 
 mod cloud_events;
+#[cfg(feature = "all")]
 pub(super) mod codecs;
 pub(super) mod event_versions;
 pub(super) mod foreign;

@@ -2,6 +2,7 @@
 //!
 //! The consumers have their default settings, unless a test is about an option. `tests/run all matrix::` runs all cells.
 
+#[cfg(feature = "all")]
 mod crashes;
 mod deploys;
 mod effects;
@@ -10,7 +11,9 @@ mod foreign;
 mod headers;
 mod operators;
 mod options;
+#[cfg(feature = "all")]
 mod rollbacks;
 mod streams;
+#[cfg(feature = "all")]
 mod tenants;
 mod timers;

@@ -353,6 +353,7 @@ async fn an_event_can_name_the_subject_of_its_announcements() {
     desk.stop().await;
 }
 
+#[cfg(feature = "all")]
 #[test]
 fn a_contract_has_the_announcements() {
     use outbox::contracts::{Contract, misfits};

@@ -8,7 +8,7 @@ use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr};
 
 pub(super) use self::coordination::consumer as meals;
 use super::meal_events::{Cook, Cooked, Discard, MealFinished, MealOrdered};
-use crate::{guide::recipes::not_quoted, support::shop::numbers};
+use crate::support::{quotes::not_quoted, shop::numbers};
 
 #[rustfmt::skip]
 #[allow(unreachable_pub, reason = "as in the guide")]
