@@ -19,7 +19,7 @@ use super::{
     service::{Job, Probe},
     source::Source,
 };
-use crate::support::shop::{DEADLINE, connect, numbers};
+use crate::support::shop::{DEADLINE, await_count, connect, numbers};
 
 pub(super) struct World {
     pub(super) cell: Cell,
@@ -136,10 +136,7 @@ impl World {
 
     /// Waits for so many effects, and does not move the clock.
     pub(super) async fn await_effects(&self, count: i64) {
-        eventually("the effects", DEADLINE, async || {
-            self.count("effects").await >= count
-        })
-        .await;
+        await_count("the effects", count, async || self.count("effects").await).await;
     }
 
     pub(super) async fn start_runtime(&self, runtime: Runtime) -> Running {

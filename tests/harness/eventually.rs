@@ -1,5 +1,6 @@
 //! Waits for a condition. A test sleeps itself only where time has to pass.
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::panic::Location;
 use std::time::Duration;
@@ -8,12 +9,14 @@ use tokio::time::Instant;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE_AFTER_A_SLOW_LOOK: Duration = Duration::from_millis(500);
+const LONGEST_REST: Duration = Duration::from_millis(500);
+/// A wait lasts at most this multiple of its patience. Some states always change, such as one with a timestamp.
+const MOST_PATIENCES: u32 = 5;
 
 /// One result of the awaited condition: `bool`, `Option<T>` or `Result<T, E>`.
 ///
-/// A `Result` says why the condition does not hold yet, so prefer it where the state is worth
-/// reading in a failure.
+/// The error of a `Result` describes the state. Prefer it where the work has several steps: each new state prolongs the
+/// wait, and a failure shows the last one.
 pub trait Probe {
     /// The value of the condition once it holds.
     type Value;
@@ -50,13 +53,16 @@ impl<T, E: Display> Probe for Result<T, E> {
     }
 }
 
-/// Limits every wait, in seconds: set where most tests are expected to fail, so that they fail soon.
+/// Limits the patience of every wait, in seconds: set where most tests are expected to fail, so that they fail soon.
 fn longest() -> Option<Duration> {
     let seconds = std::env::var("OUTBOX_TEST_DEADLINE").ok()?.parse().ok()?;
     Some(Duration::from_secs(seconds))
 }
 
-/// Looks at a condition again and again until it holds.
+/// Looks at a condition until it holds, for as long as the probe reports new states.
+///
+/// `patience` is the longest time without a new state. So a slow machine gets more time. A probe that returns `bool` or
+/// `Option` has only one state.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -74,37 +80,94 @@ fn longest() -> Option<Duration> {
 ///
 /// # Panics
 ///
-/// When the condition does not hold within `deadline`; the message tells what was awaited and the
-/// state seen last.
+/// When no new state appears within `patience`, or the condition does not hold after five times `patience`. The message
+/// has `what`, and the last state.
 #[track_caller]
 pub fn eventually<P: Probe>(
     what: &str,
-    deadline: Duration,
+    patience: Duration,
     mut probe: impl AsyncFnMut() -> P,
 ) -> impl Future<Output = P::Value> {
     let caller = Location::caller();
-    let deadline = longest().map_or(deadline, |longest| deadline.min(longest));
     async move {
-        let end = Instant::now() + deadline;
-        let mut pause = FIRST_PAUSE;
-        let mut last_seen = "nothing: the first look did not finish".to_owned();
+        let mut wait = Wait::begin(patience);
         loop {
-            let begun = Instant::now();
-            match tokio::time::timeout_at(end, probe()).await {
+            let look = Instant::now();
+            match tokio::time::timeout_at(wait.end(), probe()).await {
                 Ok(found) => match found.settle() {
                     Ok(value) => return value,
-                    Err(state) => last_seen = state,
+                    Err(state) => wait.note(state),
                 },
                 Err(_) => break,
             }
-            if Instant::now() >= end {
+            if Instant::now() >= wait.end() {
                 break;
             }
-            // A slow look, such as reading a whole stream, must not take the processor from what it waits for.
-            let rest = (begun.elapsed() * 4).min(LONGEST_PAUSE_AFTER_A_SLOW_LOOK);
-            tokio::time::sleep(pause.max(rest)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(wait.next_pause(look.elapsed())).await;
         }
-        panic!("{what}: not within {deadline:?} ({caller}); last seen: {last_seen}");
+        panic!(
+            "{what}: {} ({caller}); last seen: {}",
+            wait.failure(),
+            wait.state
+        );
+    }
+}
+
+/// The part of [`eventually`] that is not generic, so that hundreds of calls compile quickly.
+struct Wait {
+    patience: Duration,
+    limit: Duration,
+    began: Instant,
+    /// When the latest new state was seen.
+    moved: Instant,
+    state: String,
+    earlier_states: HashSet<String>,
+    pause: Duration,
+}
+
+impl Wait {
+    fn begin(patience: Duration) -> Self {
+        let now = Instant::now();
+        let patience = longest().map_or(patience, |longest| patience.min(longest));
+        Self {
+            patience,
+            limit: patience * MOST_PATIENCES,
+            began: now,
+            moved: now,
+            state: "nothing: the first look did not finish".to_owned(),
+            earlier_states: HashSet::new(),
+            pause: FIRST_PAUSE,
+        }
+    }
+
+    fn end(&self) -> Instant {
+        (self.moved + self.patience).min(self.began + self.limit)
+    }
+
+    /// A repeated state is no progress, because retries can repeat the same states forever.
+    fn note(&mut self, state: String) {
+        if self.earlier_states.insert(state.clone()) {
+            self.moved = Instant::now();
+        }
+        self.state = state;
+    }
+
+    fn next_pause(&mut self, look: Duration) -> Duration {
+        // A slow look, such as reading a whole stream, must not take the processor from what it waits for.
+        let after_a_slow_look = look * 4;
+        // If the state has not changed for seconds, the work probably waits for a timer. Frequent looks would only slow other tests down.
+        let during_a_standstill = self.moved.elapsed() / 10;
+        let rest = after_a_slow_look.max(during_a_standstill).min(LONGEST_REST);
+        let pause = self.pause.max(rest);
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        pause
+    }
+
+    fn failure(&self) -> String {
+        if self.moved.elapsed() >= self.patience {
+            format!("no progress for {:?}", self.patience)
+        } else {
+            format!("not within {:?}", self.limit)
+        }
     }
 }

@@ -222,10 +222,44 @@ async fn a_child_is_read_and_killed() {
 }
 
 #[tokio::test]
-#[should_panic(expected = "the tea is ready: not within 50ms")]
+#[should_panic(expected = "the tea is ready: no progress for 50ms")]
 async fn waiting_in_vain_says_for_what() {
     eventually("the tea is ready", Duration::from_millis(50), async || {
         Err::<(), _>("cold")
+    })
+    .await;
+}
+
+/// Each look takes a tenth of the patience, and the work takes 30 looks.
+#[tokio::test(start_paused = true)]
+async fn a_wait_lasts_while_the_work_moves() {
+    let mut steps = 0;
+    eventually("the last step", SOON, async || {
+        tokio::time::advance(SOON / 10).await;
+        steps += 1;
+        if steps == 30 { Ok(()) } else { Err(steps) }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "the end: no progress for 10s")]
+async fn a_repeated_state_is_no_progress() {
+    let mut steps = 0;
+    eventually("the end", SOON, async || {
+        steps += 1;
+        Err::<(), _>(steps % 3)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "the end: not within 50s")]
+async fn a_wait_for_endless_work_ends() {
+    let mut steps = 0;
+    eventually("the end", SOON, async || {
+        steps += 1;
+        Err::<(), _>(steps)
     })
     .await;
 }
@@ -248,7 +282,6 @@ fn options_of_the_url_are_kept() {
     );
 }
 
-#[cfg(feature = "all")]
 #[test]
 fn a_seed_says_the_same_twice_and_everything_in_time() {
     use outbox_tests::history::{Handling, Plan, Publishing};

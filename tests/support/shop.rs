@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use async_nats::jetstream::consumer::pull::Config;
@@ -509,18 +509,13 @@ impl Shop {
     }
 }
 
-/// Waits until `count` returns at least `expected`. The deadline applies to each increase, because the time for all the
-/// work depends on the machine.
+/// Waits until `count` returns at least `expected`. Each new count prolongs the wait.
 pub(crate) async fn await_count(what: &str, expected: i64, count: impl AsyncFn() -> i64) {
-    let mut reached = 0;
-    while reached < expected {
-        let (before, renewal) = (reached, Instant::now() + DEADLINE / 9);
-        reached = eventually(what, DEADLINE, async || match count().await {
-            now if now >= expected || now > before && Instant::now() > renewal => Ok(now),
-            now => Err(format!("{now} of {expected}")),
-        })
-        .await;
-    }
+    eventually(what, DEADLINE, async || match count().await {
+        now if now >= expected => Ok(()),
+        now => Err(format!("{now} of {expected}")),
+    })
+    .await;
 }
 
 /// A broker with the stream of the shop.

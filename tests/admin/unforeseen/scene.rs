@@ -16,7 +16,7 @@ use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{
     admin::command_line::Cli,
-    support::shop::{DEADLINE, OrderPlaced, Running, connect_to, numbers},
+    support::shop::{DEADLINE, OrderPlaced, Running, await_count, connect_to, numbers},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(100);
@@ -184,10 +184,7 @@ impl Scene {
     }
 
     pub(super) async fn await_shipped(&self, count: i64) {
-        eventually("the shipments", DEADLINE, async || {
-            self.count("effects").await >= count
-        })
-        .await;
+        await_count("the shipments", count, async || self.count("effects").await).await;
     }
 
     pub(super) async fn await_well(&self) {
