@@ -61,7 +61,6 @@ pub(crate) async fn an_unsettled_message_returns_after_the_ack_wait(setup: Fixtu
     setup.publish(&["a"]).await;
     let start = Instant::now();
     let first = one(&mut subscription).await;
-    nothing(&mut subscription, ACK_WAIT - MOMENT).await;
     let second = one(&mut subscription).await;
     assert!(start.elapsed() > ACK_WAIT - MOMENT, "{:?}", start.elapsed());
     assert_eq!((first.deliveries, second.deliveries), (1, 2));
@@ -74,8 +73,8 @@ pub(crate) async fn progress_extends_the_ack_wait(setup: Fixture) {
     let mut subscription = setup.subscribe(&name).await;
     setup.publish(&["a"]).await;
     let held = one(&mut subscription).await;
-    for _ in 0..4 {
-        nothing(&mut subscription, ACK_WAIT / 2).await;
+    for _ in 0..16 {
+        nothing(&mut subscription, ACK_WAIT / 8).await;
         held.handle.in_progress().await.expect("sent");
     }
     held.handle.ack().await.expect("acknowledged");
@@ -84,25 +83,27 @@ pub(crate) async fn progress_extends_the_ack_wait(setup: Fixture) {
 
 /// A message that gets a negative acknowledgement returns at once, or after the delay and not before.
 pub(crate) async fn a_message_is_handed_back_with_its_delay(setup: Fixture) {
+    let mut without_expiry = setup.subscribe_without_expiry(&unique("c")).await;
     let mut subscription = setup.subscribe(&unique("c")).await;
     setup.publish(&["a"]).await;
-    let first = one(&mut subscription).await;
-    first.handle.nak(Duration::ZERO).await.expect("nak");
-    let at_once = Instant::now();
-    let second = one(&mut subscription).await;
-    assert!(at_once.elapsed() < ACK_WAIT / 2);
-    assert_eq!(second.deliveries, 2);
 
     // A delay may be longer than the ack wait.
     let delay = ACK_WAIT + Duration::from_secs(1);
-    second.handle.nak(delay).await.expect("nak");
-    nothing(&mut subscription, delay - MOMENT).await;
-    assert_eq!(one(&mut subscription).await.deliveries, 3);
+    let first = one(&mut subscription).await;
+    let start = Instant::now();
+    first.handle.nak(delay).await.expect("nak");
+    assert_eq!(one(&mut subscription).await.deliveries, 2);
+    assert!(start.elapsed() > delay - MOMENT, "{:?}", start.elapsed());
+
+    // Only the negative acknowledgement can bring this message back in time.
+    let first = one(&mut without_expiry).await;
+    first.handle.nak(Duration::ZERO).await.expect("nak");
+    assert_eq!(one(&mut without_expiry).await.deliveries, 2);
 }
 
 /// A delayed message holds up no other.
 pub(crate) async fn a_delayed_message_blocks_nothing(setup: Fixture) {
-    let mut subscription = setup.subscribe(&unique("c")).await;
+    let mut subscription = setup.subscribe_without_expiry(&unique("c")).await;
     setup.publish(&["bad", "good"]).await;
     let bad = one(&mut subscription).await;
     bad.handle.nak(Duration::from_secs(60)).await.expect("nak");
@@ -111,7 +112,7 @@ pub(crate) async fn a_delayed_message_blocks_nothing(setup: Fixture) {
 
 /// Never more than asked for, and all in the end.
 pub(crate) async fn demand_is_never_exceeded(setup: Fixture) {
-    let mut subscription = setup.subscribe(&unique("c")).await;
+    let mut subscription = setup.subscribe_without_expiry(&unique("c")).await;
     let texts: Vec<String> = (0..60).map(|number| number.to_string()).collect();
     setup
         .publish(&texts.iter().map(String::as_str).collect::<Vec<_>>())

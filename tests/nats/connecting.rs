@@ -1,9 +1,6 @@
 //! Connecting: what is wrong is said at once, and by its name.
 
-use std::{
-    error::Error,
-    time::{Duration, Instant},
-};
+use std::{error::Error, time::Instant};
 
 use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_core::broker::{BrokerError, BrokerErrorKind, Inspect, PublishingBroker};
@@ -16,11 +13,7 @@ use super::{RECOVERY, SOON, message, shop};
 async fn refused(url: &str) -> BrokerError {
     let start = Instant::now();
     let error = JetStream::connect(url).await.expect_err("refused");
-    assert!(
-        start.elapsed() < Duration::from_secs(6),
-        "{:?}: {error}",
-        start.elapsed()
-    );
+    assert!(start.elapsed() < SOON, "{:?}: {error}", start.elapsed());
     error
 }
 
@@ -121,7 +114,7 @@ async fn tls_that_the_server_does_not_speak_is_said() {
     let broker = builder.connect(server.nats().url()).await;
     let broker = broker.expect("connecting goes on");
     let error = broker.connection_error().expect("the reason");
-    assert!(start.elapsed() < Duration::from_secs(6));
+    assert!(start.elapsed() < SOON);
     assert!(chain(&error).to_lowercase().contains("tls"), "{error}");
 }
 

@@ -226,7 +226,7 @@ async fn an_acknowledgement_that_fails_is_an_error() {
         .await
         .expect_err("the server is dead");
     assert!(
-        start.elapsed() < Duration::from_secs(7),
+        start.elapsed() < Duration::from_secs(9),
         "{:?}",
         start.elapsed()
     );

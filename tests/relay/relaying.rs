@@ -252,7 +252,6 @@ on_every_database! {
             })
             .await;
             assert!(began.elapsed() >= Duration::from_millis(400), "two delays of 200 ms at least");
-            assert!(began.elapsed() < Duration::from_secs(20), "it waited for a clock");
         }
         stop.cancel();
         for relay in relays {

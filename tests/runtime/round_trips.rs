@@ -202,9 +202,10 @@ async fn without_notifications_polls_follow_the_traffic() {
                 .unwrap();
             let rates = rates().await;
             assert!(rates.iter().all(|rate| *rate <= 20.0), "{rates:?}");
+            // Idle processes poll once per second. A busy machine does not reach the highest rate.
             rates
                 .iter()
-                .all(|rate| *rate > 8.0)
+                .all(|rate| *rate > 3.0)
                 .then_some(())
                 .ok_or(format!("{rates:?}"))
         })

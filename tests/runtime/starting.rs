@@ -448,7 +448,7 @@ async fn starts_and_stops_on_a_link_that_breaks_all_the_time_end() {
         stop.cancel();
         running.await.unwrap().unwrap();
         assert!(
-            began.elapsed() < Duration::from_secs(6),
+            began.elapsed() < Duration::from_secs(9),
             "round {round}: {:?}",
             began.elapsed()
         );

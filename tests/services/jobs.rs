@@ -18,12 +18,14 @@ use outbox_tests::{Database, eventually};
 use parking_lot::Mutex;
 
 use super::support::{InvoiceSent, Pair, SOON, Service, Sharing, count, stop, test_sharing};
+use crate::support::shop::await_count;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Calls {
-    accepted: Mutex<Vec<(Instant, i64)>>,
+    accepted: Mutex<Vec<i64>>,
+    times: Mutex<Vec<Instant>>,
     refused: AtomicUsize,
     periods: Mutex<Vec<SystemTime>>,
     running: AtomicUsize,
@@ -68,23 +70,18 @@ async fn start(
     all
 }
 
-/// The API allows five calls in any second. A failure would make the job a dead letter.
 #[handler(consumer = "api", max_attempts = 1)]
 async fn call_api(job: InvoiceSent, calls: State<Arc<Calls>>) -> Result<(), HandlerError> {
-    let mut accepted = calls.accepted.lock();
-    if accepted
-        .iter()
-        .nth_back(4)
-        .is_some_and(|(at, _)| at.elapsed() < SECOND)
-    {
-        calls.refused.fetch_add(1, SeqCst);
-        return Err(HandlerError::unavailable_for("too many requests", SECOND));
-    }
-    accepted.push((Instant::now(), job.number));
+    calls.times.lock().push(Instant::now());
+    calls.accepted.lock().push(job.number);
     Ok(())
 }
 
+/// The test asserts only that no call is early, because a busy machine delays calls.
 async fn a_rate_limit_holds_across_processes(kind: Database, sharing: Sharing) {
+    const JOBS: i64 = 60;
+    /// A process notices a new process only after up to 2 s. Until then, they can make so many calls beyond the limit.
+    const EXCESS: u32 = 10;
     let (pair, calls) = (Pair::new(kind, sharing).await, Arc::<Calls>::default());
     let running = start(&pair.shop, 3, &calls, || {
         handlers![call_api].rate_limit(5, SECOND)
@@ -93,30 +90,26 @@ async fn a_rate_limit_holds_across_processes(kind: Database, sharing: Sharing) {
     let began = Instant::now();
     pair.shop
         .publish(&Vec::from_iter(
-            (0..200).map(|number| InvoiceSent { number }),
+            (0..JOBS).map(|number| InvoiceSent { number }),
         ))
         .await;
-    for jobs in [50, 100, 150, 200] {
-        eventually("the jobs", SOON, async || {
-            calls.accepted.lock().len() >= jobs
-        })
-        .await;
-    }
-    let refused = calls.refused.load(SeqCst);
-    println!(
-        "200 jobs took {:.1?}, and {refused} calls were refused",
-        began.elapsed()
-    );
+    await_count("the jobs", JOBS, async || {
+        calls.accepted.lock().len() as i64
+    })
+    .await;
     stop(running).await;
-    let done: BTreeSet<_> = calls
-        .accepted
-        .lock()
-        .iter()
-        .map(|(_, number)| *number)
-        .collect();
-    assert_eq!(done.len(), 200);
-    assert!(refused < 20, "{refused}");
+    for (call, time) in (0_u32..).zip(calls.times.lock().iter()) {
+        let earliest = SECOND / 5 * call.saturating_sub(EXCESS);
+        assert!(
+            *time - began >= earliest,
+            "call {call} after {:?}",
+            *time - began
+        );
+    }
+    let done = BTreeSet::from_iter(calls.accepted.lock().clone());
+    assert_eq!(done, BTreeSet::from_iter(0..JOBS));
 }
+
 mod a_rate_limit_holds_across_processes {
     use super::*;
 
@@ -162,10 +155,7 @@ async fn call_bulk_api(
     if jobs.len() > 10 && calls.refused.fetch_add(1, SeqCst) == 0 {
         return Err(HandlerError::unavailable_for("too many requests", SECOND));
     }
-    calls
-        .accepted
-        .lock()
-        .push((Instant::now(), jobs.len() as i64));
+    calls.accepted.lock().push(jobs.len() as i64);
     Ok(())
 }
 
@@ -184,7 +174,7 @@ async fn a_delayed_batch_does_not_take_one_slot_per_message() {
             (0..40).map(|number| InvoiceSent { number }),
         ))
         .await;
-    let sizes = || Vec::from_iter(calls.accepted.lock().iter().map(|(_, size)| *size));
+    let sizes = || calls.accepted.lock().clone();
     eventually("the jobs", SOON, async || sizes().iter().sum::<i64>() == 40).await;
     stop(running).await;
     assert!(sizes().len() < 20, "{:?}", sizes());

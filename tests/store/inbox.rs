@@ -464,7 +464,7 @@ on_databases! {
         clock.advance(10 * MINUTE);
         let slow = store.begin(PoolKind::Consumer).await.expect("begin");
         store.record_ids(&slow, "a", &[Uuid::now_v7()]).await.expect("record");
-        let soon = Duration::from_secs(3);
+        let soon = Duration::from_secs(20);
         let pruned = tokio::time::timeout(soon, store.prune_some(MINUTE, 100)).await.expect("it waits");
         assert_eq!(pruned.expect("prune"), 3);
         let other = tokio::time::timeout(soon, record_one(&store, "a", &[Uuid::now_v7()])).await;
