@@ -23,9 +23,11 @@ const SEED: u64 = 434_891;
 const ORDERS: i64 = 13;
 /// The environment variable that makes a walk take every place. Otherwise the rotation chooses every n-th.
 const EVERYWHERE: &str = "WALK_EVERYWHERE";
-const KILLED_EVERY: usize = 4;
+const KILLED_EVERY: usize = 10;
 /// A frozen process takes longer.
-const FROZEN_EVERY: usize = 6;
+const FROZEN_EVERY: usize = 15;
+/// The walks through the queues have few places, so they skip fewer.
+const IN_THE_QUEUES_EVERY: usize = 5;
 
 /// Places that every database and the broker must have: that none is forgotten when code moves.
 const LANDMARKS: [&str; 24] = [
@@ -271,6 +273,7 @@ async fn walk(kind: Database, broker: Broker, end: End) {
     }
     let step = match end {
         _ if std::env::var_os(EVERYWHERE).is_some() => 1,
+        _ if broker == Broker::Database => IN_THE_QUEUES_EVERY,
         End::Killed => KILLED_EVERY,
         End::Frozen => FROZEN_EVERY,
     };

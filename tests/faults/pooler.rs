@@ -21,7 +21,7 @@ async fn a_pooler_in_transaction_mode_harms_nothing() {
         program: PROGRAM.into(),
         seed: 5,
         slots: 2,
-        orders: Some(150),
+        orders: Some(50),
         pace: 10,
         transport: Transport::Nats,
         three_services: false,

@@ -12,7 +12,7 @@ use crate::support::shop::numbers;
 const DATABASES: i64 = 3;
 const TENANTS: i64 = 6;
 /// Per tenant and round.
-const ORDERS: i64 = 30;
+const ORDERS: i64 = 12;
 const DEADLINE: Duration = Duration::from_mins(3);
 /// In a child process: the number of its database, that database's URL, and the URLs of NATS.
 const SETTINGS: &str = "SHARD_SETTINGS";

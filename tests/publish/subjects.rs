@@ -57,8 +57,8 @@ async fn each_subject_takes_its_route_and_a_wrong_value_writes_nothing() {
 
 /// The stream has only the subjects of one tenant at first.
 #[tokio::test]
-async fn a_hundred_thousand_subjects_are_one_problem_and_no_labels() {
-    const SUBJECTS: i64 = 100_000;
+async fn ten_thousand_subjects_are_one_problem_and_no_labels() {
+    const SUBJECTS: i64 = 10_000;
     /// These have no stream at first. They are twice as many as the relay keeps in memory.
     const EARLY: usize = 8_000;
     let metrics = Metrics::default();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{DeadKeyPolicy, error::StoreErrorKind};
+use outbox::{DeadKeyPolicy, SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{HeldReason, HoldMove, PoolKind, RelayStore, Store};
 use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, on_every_database, test_on};
 use sea_orm::{ConnectionTrait, TransactionTrait};
@@ -101,6 +101,9 @@ on_every_database! {
     /// driver loses step if a statement is cut while it is prepared; the next one says so.
     async fn a_write_that_is_cancelled_is_whole_or_absent(db: TestDatabase) {
         let store = store(&db).await;
+        // On MySQL, the write after a cancelled one can wait for an answer that never comes.
+        let timeout = Duration::from_secs(if db.kind.speaks_mysql() { 2 } else { 30 });
+        let impatient = SeaOrm::builder(db.connection.clone()).statement_timeout(timeout).build().expect("a store");
         for records in [1, 3] {
             for polls in 0..40 {
                 // No statement is prepared yet.
@@ -116,7 +119,7 @@ on_every_database! {
                 }
                 drop(insert);
                 let last = record(None);
-                let usable = match store.insert((&tx).into(), TARGET, std::slice::from_ref(&last)).await {
+                let usable = match impatient.insert((&tx).into(), TARGET, std::slice::from_ref(&last)).await {
                     Ok(()) => {
                         tx.commit().await.expect("commit");
                         true

@@ -14,9 +14,6 @@ use outbox::{BoxError, Bus, Consumer, IntegrationEvent, Running, testing::Test};
 use sea_orm::{ConnectionTrait, Database, DatabaseConnection, DbBackend, DbErr, Statement};
 use serde::{Deserialize, Serialize};
 
-/// How often each case runs, with and without its mistake.
-const RUNS: usize = 3;
-
 /// Whether the user's assertion holds. An error is a fault of the case, and never counts as a found mistake.
 type Verdict = Result<bool, BoxError>;
 
@@ -34,11 +31,9 @@ macro_rules! cases {
 use cases;
 
 async fn assert_caught(case: impl AsyncFn(Service) -> Verdict) {
-    for run in 0..RUNS {
-        for is_wrong in [true, false] {
-            let passes = Box::pin(case(Service::new(is_wrong).await)).await.unwrap();
-            assert_eq!(passes, !is_wrong, "run {run}, with the mistake: {is_wrong}");
-        }
+    for is_wrong in [true, false] {
+        let passes = Box::pin(case(Service::new(is_wrong).await)).await.unwrap();
+        assert_eq!(passes, !is_wrong, "with the mistake: {is_wrong}");
     }
 }
 

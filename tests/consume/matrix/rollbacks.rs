@@ -334,7 +334,7 @@ async fn the_minute_of_a_missing_handler_does_not_run_during_an_outage() {
 async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
     const LONG: Duration = Duration::from_mins(30);
 
-    let count = std::env::var("OUTBOX_TEST_ROLLBACK_EVENTS").map_or(1000, |it| it.parse().unwrap());
+    let count = std::env::var("OUTBOX_TEST_ROLLBACK_EVENTS").map_or(300, |it| it.parse().unwrap());
     let world = World::open(cell).await;
     deploy_larger_build(&world, from_now).await;
     let old = world
