@@ -180,46 +180,6 @@ async fn repair(number: u32, way: Way) {
     assert_eq!(incident.shipped().await.unwrap(), incident.orders);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broken_deploy_is_repaired_by_the_runbook() {
-    repair(1, Way::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broken_deploy_is_repaired_by_clicks() {
-    repair(1, Way::Clicks).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_right_is_repaired_by_the_runbook() {
-    repair(2, Way::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_right_is_repaired_by_clicks() {
-    repair(2, Way::Clicks).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_is_repaired_by_the_runbook() {
-    repair(3, Way::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_is_repaired_by_clicks() {
-    repair(3, Way::Clicks).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_blocked_key_is_repaired_by_the_runbook() {
-    repair(4, Way::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_blocked_key_is_repaired_by_clicks() {
-    repair(4, Way::Clicks).await;
-}
-
 async fn repair_nats(way: Way) {
     let dir = WorkDir::new("incident");
     let incident = incident_nats::Incident::prepare(dir.path(), nats_server(), free_port());
@@ -241,12 +201,29 @@ async fn repair_nats(way: Way) {
     eventually("the end of the incident", DEADLINE, over).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_its_last_minute_is_repaired_by_the_runbook() {
-    repair_nats(Way::Commands).await;
+/// Makes the tests `name::commands` and `name::clicks` for each line. The `Way` becomes the last argument of the line's call.
+macro_rules! in_both_ways {
+    ($($name:ident: $repair:ident($($number:literal)?),)+) => {$(
+        mod $name {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn commands() {
+                $repair($($number,)? Way::Commands).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn clicks() {
+                $repair($($number,)? Way::Clicks).await;
+            }
+        }
+    )+};
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_its_last_minute_is_repaired_by_clicks() {
-    repair_nats(Way::Clicks).await;
+in_both_ways! {
+    a_broken_deploy_is_repaired: repair(1),
+    a_lost_right_is_repaired: repair(2),
+    a_full_disk_is_repaired: repair(3),
+    a_blocked_key_is_repaired: repair(4),
+    a_broker_without_its_last_minute_is_repaired: repair_nats(),
 }

@@ -102,24 +102,32 @@ fn many() -> i64 {
     std::env::var("RETRYING_MESSAGES").map_or(1200, |count| count.parse().unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn retries_do_not_stop_new_messages_in_jetstream() {
-    retries_do_not_stop_new_messages(Broker::JetStream, Slow::Handler, many()).await;
+mod many_retries_do_not_stop_new_messages {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn jetstream() {
+        retries_do_not_stop_new_messages(Broker::JetStream, Slow::Handler, many()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn database() {
+        retries_do_not_stop_new_messages(Broker::Database, Slow::Handler, many()).await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn retries_do_not_stop_new_messages_in_the_database() {
-    retries_do_not_stop_new_messages(Broker::Database, Slow::Handler, many()).await;
-}
+mod retries_with_slow_statements_do_not_stop_new_messages {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn retries_with_a_slow_attempt_log_do_not_stop_new_messages() {
-    retries_do_not_stop_new_messages(Broker::JetStream, Slow::AttemptLog, 100).await;
-}
+    #[tokio::test(flavor = "multi_thread")]
+    async fn jetstream() {
+        retries_do_not_stop_new_messages(Broker::JetStream, Slow::AttemptLog, 100).await;
+    }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn retries_with_slow_fetches_do_not_stop_new_messages() {
-    retries_do_not_stop_new_messages(Broker::Database, Slow::Fetch, 100).await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn database() {
+        retries_do_not_stop_new_messages(Broker::Database, Slow::Fetch, 100).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -38,7 +38,7 @@ fn settings(transport: Transport) -> Settings {
             .unwrap_or_else(|| rotation() as u64),
         slots: 2,
         orders: None,
-        pace: 400,
+        pace: 600,
         transport,
         three_services: true,
     }
@@ -75,15 +75,20 @@ async fn run(kind: Database, transport: Transport) {
     rage(Storm::begin(&world, 0, Some(restart)).await, &world).await;
 }
 
-async fn random_faults(kind: Database) {
-    run(kind, Transport::Nats).await;
+/// A history takes minutes. So each database runs with only one broker, and each rotation runs one database.
+/// `outbox-soak` runs every combination.
+mod random_faults {
+    use super::*;
+
+    async fn nats(kind: Database) {
+        run(kind, Transport::Nats).await;
+    }
+
+    test_on!(nats: postgres, mysql);
+
+    async fn database(kind: Database) {
+        run(kind, Transport::Database).await;
+    }
+
+    test_on!(database: mariadb, sqlite);
 }
-
-// A history takes several minutes, so each database has one. `outbox-soak` runs every combination.
-test_on!(random_faults: postgres, mysql);
-
-async fn random_faults_without_nats(kind: Database) {
-    run(kind, Transport::Database).await;
-}
-
-test_on!(random_faults_without_nats: mariadb, sqlite);
