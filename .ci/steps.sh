@@ -5,6 +5,12 @@ export CARGO_INCREMENTAL=0
 # librdkafka ignores Cargo's profile, and compiles several times faster without optimisation. `CFLAGS` would also slow SQLite down.
 export GNUMAKEFLAGS='--eval=%.o:CFLAGS+=-O0\ -g0'
 
+# `cargo clippy` would check all dependencies a second time. So Cargo compiles this workspace with `clippy-driver`, which also
+# generates code. The driver turns MIR optimisations off. `.ci/full` tests the code that rustc generates.
+compile_with_clippy() {
+    export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings
+}
+
 # Installs tools, and adds them to PATH.
 tools() {
     tests/install "$@"
@@ -37,7 +43,13 @@ step() {
     printf '<== %s' "$line"
 }
 
+# A script can replace this function, to print more above the times of the steps.
+print_details() {
+    :
+}
+
 print_times() {
+    print_details || true
     printf '\n%s%5d s  in total\n' "$times" "$SECONDS"
     [ -z "$current" ] || echo "The step \`$current\` has failed. Repeat it with \`$0 $current\`."
 }
