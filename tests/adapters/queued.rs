@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::{
     admin::command_line::Cli,
-    support::shop::{DEADLINE, numbers},
+    support::shop::{DEADLINE, await_count, numbers},
 };
 
 /// The bound of a queue.
@@ -238,9 +238,8 @@ async fn a_backlog_stays_in_the_broker_and_is_counted() {
     assert!(service.in_broker().await >= JOBS - LIMIT - 1_500);
 
     service.control.permits.add_permits(1_000);
-    eventually("the transfer continues", DEADLINE, async || {
-        let moved = service.count("outbox_queue_message").await + service.count("effects").await;
-        moved > LIMIT + 500
+    await_count("the transfer continues", LIMIT + 500, async || {
+        service.count("outbox_queue_message").await + service.count("effects").await
     })
     .await;
     service.run_freely();

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::shop::{
-    DEADLINE, Running, Script, Shop, connect, numbers, shipping, try_numbers,
+    DEADLINE, Running, Script, Shop, await_count, connect, numbers, shipping, try_numbers,
 };
 
 struct Pair {
@@ -135,10 +135,7 @@ async fn a_failover_to_a_synchronous_standby_loses_and_doubles_nothing() {
         shop.consumer(&Script::always_ship(), shipping()),
     );
     let writing = Writing::start(shop);
-    eventually("orders before", DEADLINE, async || {
-        shop.count("effects").await > 200
-    })
-    .await;
+    await_count("orders before", 200, async || shop.count("effects").await).await;
     pair.fail_over().await;
     let before = eventually("the new primary", DEADLINE, async || {
         shop.try_effects().await.map(|effects| effects.len())

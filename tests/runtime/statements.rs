@@ -11,7 +11,7 @@ use crate::{
     store::support::{number, run},
     support::{
         server::Server,
-        shop::{DEADLINE, Script, Shop, shipping},
+        shop::{DEADLINE, Script, Shop, await_count, shipping},
     },
 };
 
@@ -95,16 +95,13 @@ async fn a_settlement_does_not_read_the_whole_chain() {
         .runtime()
         .consumer(handlers![idle].concurrency_per_key(1));
     let _running = runtime.start().await.unwrap();
-    eventually("a long chain", DEADLINE, async || {
-        shop.count("outbox_queue_claim").await > 4000
+    await_count("a long chain", 4000, async || {
+        shop.count("outbox_queue_claim").await
     })
     .await;
     reset(&shop).await;
     const NEXT: &str = "SELECT r.a AS chain, (SELECT f.seq%";
-    eventually("settlements", DEADLINE, async || {
-        sum(&shop, "calls", NEXT).await >= 20
-    })
-    .await;
+    await_count("settlements", 20, async || sum(&shop, "calls", NEXT).await).await;
     let pages = sum(&shop, "shared_blks_hit", NEXT).await / sum(&shop, "calls", NEXT).await;
     assert!(pages < 30, "{pages}");
 }
@@ -122,8 +119,8 @@ async fn rate_limited_consumers_count_the_processes_together() {
     let events = Vec::from_iter((0..10).map(|_| Unused {}));
     shop.bus.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
-    eventually("the messages", DEADLINE, async || {
-        shop.count("outbox_inbox").await == 10 * CONSUMERS
+    await_count("the messages", 10 * CONSUMERS, async || {
+        shop.count("outbox_inbox").await
     })
     .await;
     let lists = sum(&shop, "calls", "SELECT id, service, description%").await;

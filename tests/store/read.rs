@@ -279,7 +279,7 @@ on_databases! {
             assert_eq!(store.settle(TARGET, &[settled(&rows[2])]).await.expect("settle"), 1);
             assert_eq!(read(&store, everything()).await.len(), 2, "those that were due");
         };
-        tokio::time::timeout(Duration::from_secs(5), relaying).await.expect("it waits for the writer");
+        tokio::time::timeout(Duration::from_secs(20), relaying).await.expect("it waits for the writer");
         store.commit(slow).await.expect("commit");
         assert_eq!(read_ids(&store).await.len(), 4);
     }

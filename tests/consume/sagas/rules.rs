@@ -8,9 +8,7 @@ use outbox::{
     handler, handlers,
     saga::{Saga, SagaEntry, SagaState},
 };
-use outbox_tests::{
-    Database, Operate, TestDatabase, chain, eventually, on_databases, on_every_database,
-};
+use outbox_tests::{Database, Operate, TestDatabase, chain, on_databases, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +16,7 @@ use super::tally::{
     Change, Changed, Desk, Inspected, Opened, Tally, await_sum, change, changed, open, opened,
     publish, tallies, tally,
 };
-use crate::support::shop::{DEADLINE, numbers};
+use crate::support::shop::{await_count, numbers};
 
 /// An event of another team, whose ordering key is not the saga's.
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -93,7 +91,8 @@ on_every_database! {
         for key in &keys {
             await_sum(&bus, key, 44).await;
         }
-        eventually("all messages", DEADLINE, async || count(&db, "outbox_inbox").await == SAGAS * 16).await;
+        await_count("all messages", SAGAS * 16, async || count(&db, "outbox_inbox").await).await;
+        assert_eq!(count(&db, "outbox_inbox").await, SAGAS * 16);
         for process in processes {
             process.stop().await.unwrap();
         }
