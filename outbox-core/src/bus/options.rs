@@ -74,7 +74,8 @@ impl PublishOptions {
         self
     }
 
-    /// Adds a header. Names that begin with `Nats-`, `ce-` or `outbox-` are reserved.
+    /// Adds a header. Names that begin with `Nats-`, `outbox-`, `ce-`, `ce_` or `cloudEvents_` are reserved, in upper or
+    /// lower case.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self

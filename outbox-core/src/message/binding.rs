@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use super::{
-    headers::{self, Headers},
+    headers::{self, ATTRIBUTE_PREFIXES, Headers},
     media_type::JSON,
     percent,
     row::SUBJECT_FILTER,
@@ -18,9 +18,6 @@ use crate::message::wire_message::WireMessage;
 
 /// The name under which [`export`] returns the media type, and [`import`] expects it.
 pub const CONTENT_TYPE: &str = wire::CONTENT_TYPE;
-
-/// The prefixes of attributes in the bindings for NATS and HTTP, Kafka, and AMQP.
-const PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
 
 /// The header in which Debezium sends the outbox's whole column `headers`. Debezium is a change-data-capture tool that
 /// can publish the outbox instead of the relay, but it cannot split that column into separate headers.
@@ -88,7 +85,7 @@ pub fn import<N: AsRef<[u8]>, V: AsRef<[u8]>>(
 }
 
 fn import_one(imported: &mut Headers, name: &[u8], value: &[u8]) {
-    let attribute = PREFIXES.iter().find_map(|prefix| {
+    let attribute = ATTRIBUTE_PREFIXES.iter().find_map(|prefix| {
         let (start, rest) = name.split_at_checked(prefix.len())?;
         start
             .eq_ignore_ascii_case(prefix.as_bytes())

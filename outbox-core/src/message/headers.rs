@@ -4,6 +4,13 @@ use std::{borrow::Cow, fmt, vec};
 
 use crate::error::{PublishError, PublishErrorKind};
 
+/// The prefixes of CloudEvents attributes in the bindings for NATS and HTTP, Kafka, and AMQP.
+pub(super) const ATTRIBUTE_PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
+/// The prefixes of the headers that the NATS server and outbox itself read.
+const OTHER_RESERVED_PREFIXES: [&str; 2] = ["Nats-", "outbox-"];
+/// The start of each media type which says that a payload is a whole CloudEvent, with its attributes.
+const STRUCTURED_MODE: &str = "application/cloudevents";
+
 /// Headers of a message, in the order in which they were added.
 ///
 /// Names are case-sensitive, as in NATS. A name can occur more than once. Then [`get`](Self::get) returns the first
@@ -118,8 +125,8 @@ pub(super) fn is_valid_name(name: &str) -> bool {
 /// # Errors
 ///
 /// [`PublishErrorKind::Header`]: the name is empty, has a character outside printable ASCII or a
-/// colon, or is reserved (`Nats-..`, `ce-..`, `outbox-..`); or the value has a control character or
-/// begins or ends with a blank (the wire format would not keep it).
+/// colon, or is reserved; or the value has a control character or begins or ends with a blank (the wire format would
+/// not keep it). Each header that a consumer could read as a CloudEvents attribute is refused.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), PublishError> {
     let refuse = |why: String| Err(PublishError::new(PublishErrorKind::Header, why));
     if !is_valid_name(name) || name.len() > 128 {
@@ -127,13 +134,16 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), PublishError> {
             "header name {name:?} is not allowed: it must be 1 to 128 printable ASCII characters without blanks and `:`"
         ));
     }
-    let lower = name.to_ascii_lowercase();
-    if ["nats-", "ce-", "outbox-"]
-        .iter()
-        .any(|prefix| lower.starts_with(prefix))
-    {
+    let mut reserved = ATTRIBUTE_PREFIXES.iter().chain(&OTHER_RESERVED_PREFIXES);
+    if let Some(prefix) = reserved.find(|prefix| begins_with(name, prefix)) {
         return refuse(format!(
-            "header name `{name}` is reserved: choose one that does not begin with `Nats-`, `ce-` or `outbox-`"
+            "header name `{name}` is reserved: choose one that does not begin with `{prefix}`"
+        ));
+    }
+    if name.eq_ignore_ascii_case("content-type") && begins_with(value, STRUCTURED_MODE) {
+        return refuse(format!(
+            "header `{name}` says that the payload is a whole CloudEvent, whose attributes would replace those of the \
+             event: remove the header"
         ));
     }
     if value.chars().any(char::is_control) {
@@ -147,6 +157,12 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), PublishError> {
         ));
     }
     Ok(())
+}
+
+/// Returns whether `text` begins with `prefix`, in upper or lower case.
+fn begins_with(text: &str, prefix: &str) -> bool {
+    let start = text.get(..prefix.len());
+    start.is_some_and(|start| start.eq_ignore_ascii_case(prefix))
 }
 
 /// Appends a header to the text of the column `headers`, which has one `name: value` per line.
