@@ -94,6 +94,7 @@ pub mod internal {
         message::{
             dead::AnnouncedEvent,
             request::{REPLY_TO, ReturnAddress},
+            row::OWN_KEY_LINE,
         },
         name::check as check_name,
         problem::{retries, stage, subjects},

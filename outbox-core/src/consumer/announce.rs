@@ -98,6 +98,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let address = ReturnAddress::of_request(envelope).filter(|_| settings.is_reply);
         let options = PublishOptions::new().in_reply_to(address.as_ref());
         let cause = Provenance::new(vec![Arc::clone(envelope)], None);
-        self.bus.encoder().record_encoded(event, options, &cause)
+        let record = self.bus.encoder().record_encoded(event, options, &cause)?;
+        Ok(record.without_blocking_its_key())
     }
 }

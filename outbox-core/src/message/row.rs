@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::headers;
+use super::{headers, percent};
 
 /// The longest ordering key in bytes. A longer key would not fit into its column on every database.
 pub(crate) const MAX_KEY: usize = 255;
@@ -19,6 +19,10 @@ pub(crate) const MAX_TYPE: usize = 255;
 /// The header that stores a subject's filter, such as `shop.*.orders.placed` for `shop.acme.orders.placed`. Only a
 /// subject with values of the event's fields has this header. The relay reads the header, and does not send it.
 pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
+
+/// The start of the column `headers` of an announcement that has an ordering key. An announcement that has to wait loses
+/// the key in its column `ordering_key`, so that it blocks no other event. Its message gets the key from this header.
+pub const OWN_KEY_LINE: &str = "ce-partitionkey: ";
 
 /// Returns whether `key` has 1 to [`MAX_KEY`] bytes and no control characters.
 pub(crate) fn is_valid_key(key: &str) -> bool {
@@ -68,6 +72,15 @@ impl OutboxRecord {
             delay: None,
             name: None,
         }
+    }
+
+    /// Lets the later events of the record's key continue while the relay cannot publish the record.
+    pub(crate) fn without_blocking_its_key(mut self) -> Self {
+        if let Some(key) = &self.key {
+            let line = format!("{OWN_KEY_LINE}{}\n", percent::encode(key));
+            self.headers.insert_str(0, &line);
+        }
+        self
     }
 }
 
@@ -127,6 +140,24 @@ impl OutboxRow {
     /// limits and status group rows by this filter, because there are few filters and any number of subjects.
     pub(crate) fn subject_filter(&self) -> &str {
         headers::find_line(&self.headers, SUBJECT_FILTER).unwrap_or(&self.subject)
+    }
+
+    /// Returns whether the row leaves the order of its key when it has to wait. See [`OWN_KEY_LINE`].
+    pub(crate) fn blocks_no_key(&self) -> bool {
+        self.headers.starts_with(OWN_KEY_LINE)
+    }
+
+    /// Returns the ordering key that the row's message gets. A held announcement has this key only in its headers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn message_key(&self) -> Option<String> {
+        let in_headers = || {
+            let first_line = self.headers.lines().next()?;
+            first_line.strip_prefix(OWN_KEY_LINE)
+        };
+        self.key
+            .clone()
+            .or_else(|| in_headers().map(percent::decode_or_keep))
     }
 
     /// The approximate size of the row in memory, in bytes.

@@ -138,7 +138,7 @@ pub fn outgoing(row: &OutboxRow, default_source: &str) -> Result<WireMessage, De
     if row.version != 1 {
         out.append("ce-eventversion", row.version.to_string());
     }
-    if let Some(key) = &row.key {
+    if let Some(key) = row.key.as_ref().filter(|_| !row.blocks_no_key()) {
         out.append(ORDERING_KEY, percent::encode(key).into_owned());
     }
     let mut has_source = false;

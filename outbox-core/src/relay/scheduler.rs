@@ -31,6 +31,9 @@
 //!   the broker is in the outbox's database, a row can take its followers along, because one commit stores them all.
 //! * When a row moves to the held table, the rows of its key that wait in memory move too.
 //! * A row that is read moves to the held table if an earlier row of its key is held, or is moving there.
+//!
+//! The announcement of a dead letter leaves its key when it has to wait for its stream, or moves to the held table. Often
+//! nobody reads its subject, and the broker never takes it.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet, VecDeque},
@@ -371,8 +374,11 @@ impl RelayScheduler {
             let row = self.rows.get(&seq)?;
             match self.circuits.admit(&row.data, row.origin, now) {
                 CircuitDecision::Send => return Some(seq),
-                CircuitDecision::Probe => self.probes.push(seq, &row.data.subject, row.origin),
-                CircuitDecision::Queued => {}
+                CircuitDecision::Probe => {
+                    self.probes.push(seq, &row.data.subject, row.origin);
+                    self.step_aside(seq);
+                }
+                CircuitDecision::Queued => self.step_aside(seq),
                 CircuitDecision::Hold { reason } => self.hold_until_walk(seq, Some(reason)),
             }
         }
@@ -494,6 +500,7 @@ impl RelayScheduler {
                 let timeout = (failure.kind() == FailureKind::TimedOut).then_some(row.send_number);
                 self.circuits
                     .on_failed(&row.data, timeout, &failure.to_string(), now);
+                self.step_aside(seq);
             }
             FailureReaction::HoldWithoutCircuit => {
                 self.circuits.forget_answers(&row.data.subject);
@@ -583,6 +590,19 @@ impl RelayScheduler {
         self.wants_walk = true;
     }
 
+    /// If the row `seq`, which has its key's turn, blocks no key: lets the next row of its key go.
+    fn step_aside(&mut self, seq: i64) {
+        if let Some(name) = self.leave_key(seq) {
+            self.advance_key(&name);
+        }
+    }
+
+    /// If the row `seq` blocks no key: removes its key, and returns that key.
+    fn leave_key(&mut self, seq: i64) -> Option<Arc<str>> {
+        let row = self.rows.get_mut(&seq)?;
+        row.key.take_if(|_| row.data.blocks_no_key())
+    }
+
     /// Makes the next row of a key ready.
     fn advance_key(&mut self, name: &Arc<str>) {
         let Some(key) = self.keys.get_mut(name) else {
@@ -652,6 +672,7 @@ impl RelayScheduler {
     /// Schedules the move of the row `seq` to the held table. The later rows of its ordering key move too, if they must
     /// wait for that row.
     fn hold_with_followers(&mut self, seq: i64, cause: HoldCause) {
+        self.step_aside(seq);
         let reason = cause.reason;
         let Some(name) = self.hold_row(seq, cause) else {
             return;
@@ -673,6 +694,7 @@ impl RelayScheduler {
     /// Moves a row to the held table, until the next scan of that table (a walk). No search for the row's key is
     /// requested, because such a search would requeue the row at once, again and again.
     fn hold_until_walk(&mut self, seq: i64, error: Option<String>) {
+        self.step_aside(seq);
         if let Some(key) = self.key_of(seq) {
             key.defers_held_rows = false;
         }
@@ -692,6 +714,9 @@ impl RelayScheduler {
 
     /// Schedules the move of one row to the held table. Returns the row's key.
     fn hold_row(&mut self, seq: i64, cause: HoldCause) -> Option<Arc<str>> {
+        if let Some(name) = self.leave_key(seq) {
+            self.forget_key_if_idle(&name);
+        }
         let row = self.remove(seq)?;
         if self.blocks_key(cause.reason)
             && let Some(key) = row.key.as_ref().and_then(|name| self.keys.get_mut(name))

@@ -168,7 +168,7 @@ impl PendingMessage {
                 "",
                 row.id,
                 &row.event_type,
-                row.key.as_deref(),
+                row.message_key().as_deref(),
                 held.held_at,
             )
         })

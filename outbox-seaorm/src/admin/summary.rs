@@ -163,7 +163,7 @@ pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
         attempt_id: None,
         event_type: Some(one_line(&held.row.event_type, 200)),
         subject: one_line(&held.row.subject, 200),
-        key: held.row.key.as_deref().map(|key| one_line(key, 200)),
+        key: held.row.message_key().map(|key| one_line(&key, 200)),
         reason: "not-published".to_owned(),
         error: one_line(held.last_error.as_deref().unwrap_or("unknown"), 1000),
         first_error: held

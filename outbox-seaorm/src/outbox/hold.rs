@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use outbox_core::{
     DeadKeyPolicy,
     error::StoreError,
+    internal::OWN_KEY_LINE,
     store::{HoldMove, Lease},
 };
 use sea_orm::{Statement, Value};
@@ -96,8 +97,16 @@ fn copy(
     // A row that was written with SQL can have a key that is too long for PostgreSQL's index on the held table. The move
     // would then fail forever. The shortened key is still longer than a valid one, so the row stays invalid.
     // Other keys are copied unchanged, because SQLite's `SUBSTR` ends at a NUL byte, which could make a key valid.
-    let key = "CASE WHEN LENGTH(t.ordering_key) > 256 THEN SUBSTR(t.ordering_key, 1, 256) ELSE t.ordering_key END";
-    let message = MESSAGE.replace(", ", ", t.").replace("t.ordering_key", key);
+    let if_too_long = "WHEN LENGTH(t.ordering_key) > 256 THEN SUBSTR(t.ordering_key, 1, 256)";
+    // An announcement has its key in its headers too. Without the key in its column, it blocks no other event.
+    let if_announcement = format!(
+        "WHEN SUBSTR(t.headers, 1, {}) = '{OWN_KEY_LINE}' THEN NULL",
+        OWN_KEY_LINE.len()
+    );
+    let key = format!("CASE {if_announcement} {if_too_long} ELSE t.ordering_key END");
+    let message = MESSAGE
+        .replace(", ", ", t.")
+        .replace("t.ordering_key", &key);
     let sql = format!(
         "INSERT INTO {held} (target, seq, blocks_key, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
          first_error, last_error, held_at, changed_at) \
