@@ -44,5 +44,7 @@ pub use outbox_seaorm::admin::{
 #[doc(inline)]
 pub use {
     outbox_core::store::OpenSagas,
-    outbox_seaorm::admin::{Deadline, SagaDetails, SagaMessage, SagaRef, SagaStep, SagaSummary},
+    outbox_seaorm::admin::{
+        Deadline, OpenSteps, SagaDetails, SagaEffect, SagaMessage, SagaRef, SagaSummary,
+    },
 };

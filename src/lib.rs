@@ -139,7 +139,7 @@ mod replies;
 pub mod saga {
     pub use outbox_macros::SagaState;
     pub use outbox_seaorm::saga::{
-        MaybeEnded, NewSaga, ReadSagaError, Saga, SagaEntry, SagaSnapshot, SagaState,
+        EndedSaga, MaybeEnded, NewSaga, ReadSagaError, Saga, SagaEntry, SagaSnapshot, SagaState,
     };
 }
 
@@ -231,6 +231,7 @@ pub mod __private {
 #[doc = include_str!("../docs/guide/other-writers.md")]
 #[doc = include_str!("../docs/guide/publish.md")]
 #[doc = include_str!("../docs/guide/recipes.md")]
+#[doc = include_str!("../docs/guide/long-sagas.md")]
 #[doc = include_str!("../docs/guide/requests.md")]
 #[doc = include_str!("../docs/guide/retries.md")]
 #[doc = include_str!("../docs/guide/sagas.md")]

@@ -332,6 +332,8 @@ pub enum PublishErrorKind {
     Key,
     /// The name of the timer is not allowed.
     Name,
+    /// Another request of the service has the request's id.
+    ReusedId,
     /// The message is larger than the configured limit.
     TooLarge,
     /// The INSERT failed.

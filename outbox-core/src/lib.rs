@@ -88,13 +88,19 @@ pub use store::{Cancellation, OpenTx, PublishTx, Store, TimerRef};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        bus::TestHooks,
-        handler::{ArgumentRole, BeforeCommit, HandlerOutput, LoadedArgument, SagaArgument},
+        bus::{SagaScope, SentEvents, SentSteps, TestHooks},
+        handler::{
+            ArgumentRole, BeforeCommit, EventRole, HandlerOutput, LoadedArgument, ObservedReplies,
+            SagaArgument, SagaCall, StartsSaga,
+        },
         loss::{self, expiry},
         message::{
-            dead::AnnouncedEvent,
-            request::{REPLY_TO, ReturnAddress},
+            dead::{AnnouncedEvent, announcement_type},
+            request::ReturnAddress,
             row::OWN_KEY_LINE,
+            saga::{DEADLINE_OF, SagaHandler, answered_request},
+            saga_address::SagaAddress,
+            taken_request::{RequestFailure, TakenRequest},
         },
         name::check as check_name,
         problem::{retries, stage, subjects},
@@ -132,7 +138,7 @@ pub mod __private {
             envelope::Envelope,
             event::{IntegrationEvent, OrderingKey},
             foreign::UserFunction,
-            request::Request,
+            request::{Request, reply_type},
         },
         middleware::{
             DeliveryError, HandledDelivery, ServiceFuture, TransactionalDelivery, call_handler,

@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{
-    Data, DeriveInput, Fields, Meta,
+    Data, DeriveInput, Fields, LitBool, Meta,
     parse::{ParseStream, Parser},
 };
 
@@ -11,13 +11,14 @@ use crate::{
     ctxt::Ctxt,
     options::{self, Options},
     root::Root,
-    symbol::{NAME, SAGA, SAGA_OPTIONS},
+    symbol::{IGNORE_SUBJECT_FIELDS, NAME, SAGA, SAGA_OPTIONS},
 };
 
 /// The checked options of `#[saga(..)]`.
 struct SagaAttr {
     /// This is empty after a mistake.
     name: String,
+    ignore_subject_fields: Option<LitBool>,
     root: Root,
 }
 
@@ -29,7 +30,11 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
         Err(error) => return error.to_compile_error(),
     };
     let ctxt = Ctxt::new();
-    let SagaAttr { name, root } = SagaAttr::read(&input, root, &ctxt);
+    let SagaAttr {
+        name,
+        ignore_subject_fields,
+        root,
+    } = SagaAttr::read(&input, root, &ctxt);
     if let Err(error) = root.check(SAGA) {
         return error.to_compile_error();
     }
@@ -38,10 +43,12 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
     if input.generics.params.is_empty() {
         let private = root.private();
         let ty = &input.ident;
+        let ignores_fields = ignore_subject_fields.iter();
         tokens.extend(quote! {
             #[automatically_derived]
             impl #private::SagaState for #ty {
                 const NAME: &'static #private::str = #name;
+                #(const IGNORE_SUBJECT_FIELDS: #private::bool = #ignores_fields;)*
             }
         });
     }
@@ -52,6 +59,7 @@ impl SagaAttr {
     fn read(input: &DeriveInput, root: Root, ctxt: &Ctxt) -> Self {
         let mut this = Self {
             name: String::new(),
+            ignore_subject_fields: None,
             root,
         };
         let mut options = Options::new(SAGA_OPTIONS);
@@ -76,6 +84,7 @@ impl SagaAttr {
     fn set(&mut self, option: &str, input: ParseStream<'_>) -> syn::Result<()> {
         match option {
             NAME => self.name = options::name(input, "saga")?,
+            IGNORE_SUBJECT_FIELDS => self.ignore_subject_fields = Some(input.parse()?),
             _ => self.root.read_path(input)?,
         }
         Ok(())

@@ -48,9 +48,10 @@ pub(crate) const EVENT_OPTIONS: &[&str] = &[
 pub(crate) const SAGA: &str = "saga";
 
 pub(crate) const NAME: &str = "name";
+pub(crate) const IGNORE_SUBJECT_FIELDS: &str = "ignore_subject_fields";
 
 /// All options of `#[saga(..)]`.
-pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, CRATE];
+pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, IGNORE_SUBJECT_FIELDS, CRATE];
 
 /// The attribute of a handler.
 pub(crate) const HANDLER: &str = "handler";
@@ -58,6 +59,7 @@ pub(crate) const HANDLER: &str = "handler";
 pub(crate) const CONSUMER: &str = "consumer";
 pub(crate) const ID: &str = "id";
 pub(crate) const SAGA_KEY: &str = "saga_key";
+pub(crate) const OBSERVES_REPLIES: &str = "observes_replies";
 pub(crate) const MAX_ATTEMPTS: &str = "max_attempts";
 pub(crate) const MAX_CRASHES: &str = "max_crashes";
 pub(crate) const MAX_WAIT: &str = "max_wait";
@@ -71,6 +73,7 @@ pub(crate) const HANDLER_OPTIONS: &[&str] = &[
     ID,
     KEY,
     SAGA_KEY,
+    OBSERVES_REPLIES,
     MAX_ATTEMPTS,
     MAX_CRASHES,
     MAX_WAIT,

@@ -329,6 +329,7 @@ impl Inspect for JetStream {
             order: None,
             history: History::Unknown,
             keys: Default::default(),
+            sagas: Default::default(),
             limits: Default::default(),
         });
         let name = reader.name();

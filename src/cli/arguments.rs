@@ -231,7 +231,7 @@ pub(crate) enum Sagas {
         #[command(flatten)]
         limit: Limit,
     },
-    /// Show the deadlines and the messages of an open or ended saga
+    /// Show the deadlines, the open steps and the messages of an open or ended saga
     Show {
         #[command(flatten)]
         saga: SagaChoice,
@@ -243,6 +243,13 @@ pub(crate) enum Sagas {
     Erase {
         #[command(flatten)]
         saga: SagaChoice,
+        #[command(flatten)]
+        options: ChangeFlags,
+    },
+    /// Stop waiting for the callers' requests of one type that have no outcome. This cannot be undone
+    ForgetRequests {
+        /// The type of the requests
+        event_type: String,
         #[command(flatten)]
         options: ChangeFlags,
     },

@@ -169,6 +169,11 @@ fn requested_change(command: &Command) -> Result<Option<RequestedChange<'_>>, Co
         Command::Sagas(Sagas::Erase { saga, options }) => {
             R::new(Action::EraseSaga(saga.reference()), options)
         }
+        #[cfg(feature = "sagas")]
+        Command::Sagas(Sagas::ForgetRequests {
+            event_type,
+            options,
+        }) => R::new(Action::ForgetRequests(event_type.clone()), options),
         Command::Pause(target) => R::new(Action::Pause(target.component()), &target.options),
         Command::Resume(target) => R::new(Action::Resume(target.component()), &target.options),
         Command::AcknowledgeLoss(change) => R::new(

@@ -36,6 +36,10 @@ pub fn command_line(program: &str, step: &Step) -> String {
             format!("messages {state}{}", consumer_flag(consumer.as_deref()))
         }
         Step::Show(View::Message(id)) => format!("trace {id}"),
+        #[cfg(feature = "sagas")]
+        Step::Show(View::SagaDetails(saga)) => {
+            format!("sagas show {} {}", quote(&saga.name), quote(&saga.key))
+        }
         _ => "status".to_owned(),
     };
     format!("{program} {arguments}")

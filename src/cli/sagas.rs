@@ -1,7 +1,5 @@
 //! Implements `outbox sagas`, which counts and lists the open sagas, and shows one saga.
 
-use std::time::SystemTime;
-
 use serde_json::json;
 
 use super::{
@@ -46,6 +44,7 @@ pub(crate) async fn list(
             "STARTED",
             "LAST MESSAGE",
             "HANDLED",
+            "OPEN STEPS",
             "NEXT DEADLINE",
         ];
         session.out.list(sagas, header, |saga: &SagaSummary| {
@@ -56,7 +55,8 @@ pub(crate) async fn list(
                 plain(format::relative(saga.started_at)),
                 optional(last.map(|message| &message.event_type)),
                 optional(last.map(|message| format::relative(message.at))),
-                optional(saga.next_deadline(SystemTime::now()).map(format::relative)),
+                plain(saga.open_steps),
+                optional(saga.next_deadline().map(format::relative)),
             ]
         });
     });
@@ -111,13 +111,32 @@ fn print_details(details: &SagaDetails, out: &Output) {
     ];
     let deadlines = saga.deadlines.iter().map(|deadline| {
         let text = format!(
-            "{} {}",
+            "{} {}, message {}",
             deadline.event_type,
-            format::relative(deadline.due_at)
+            format::relative(deadline.due_at),
+            deadline.message_id
         );
         ("deadline", plain(text))
     });
-    out.fields(fields.into_iter().chain(deadlines));
+    let steps = details.waits_for.iter().map(|steps| {
+        let text = format!(
+            "{} {}, the first sent {}",
+            format::count(steps.count, "step"),
+            steps.event_type,
+            format::relative(steps.since)
+        );
+        ("waits for", plain(text))
+    });
+    let unanswered = details.unanswered_requests;
+    let requests =
+        (unanswered > 0).then(|| ("must answer", plain(format::count(unanswered, "request"))));
+    out.fields(
+        fields
+            .into_iter()
+            .chain(deadlines)
+            .chain(steps)
+            .chain(requests),
+    );
     out.line("");
     let rows = details.messages.iter().map(|message| {
         [
@@ -125,10 +144,14 @@ fn print_details(details: &SagaDetails, out: &Output) {
             plain(message.message_id),
             plain(&message.event_type),
             plain(&message.consumer),
-            plain(message.step.describe()),
+            plain(message.effect.describe()),
+            plain(message.describe_sent()),
         ]
     });
-    out.table(["TIME", "MESSAGE", "TYPE", "CONSUMER", "STEP"], rows);
+    out.table(
+        ["TIME", "MESSAGE", "TYPE", "CONSUMER", "EFFECT", "SENT"],
+        rows,
+    );
     if details.omitted_messages > 0 {
         let omitted = format::count(details.omitted_messages, "message");
         note(dim(format!(

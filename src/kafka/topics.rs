@@ -88,7 +88,14 @@ impl Topics {
             )));
         }
         let topics = self.of_consumer(spec);
-        if spec.ordered && topics.len() > 1 {
+        if spec.ordered && topics.len() > 1 && spec.has_saga {
+            tracing::warn!(
+                consumer = name,
+                ?topics,
+                "Kafka keeps no order between the topics of this consumer, so its saga can get a later message first; \
+                 to prevent that, put the subjects in one topic with `Kafka::builder().topic(..)`"
+            );
+        } else if spec.ordered && topics.len() > 1 {
             return Err(BrokerError::configuration(format!(
                 "consumer `{name}` is ordered, and Kafka keeps no order between its topics {topics:?}; put its \
                  subjects in one topic with `Kafka::builder().topic(\"name\", {:?})`, here and in their publishers",

@@ -78,6 +78,7 @@ impl Fixture {
             order: None,
             history: History::Unknown,
             keys: Default::default(),
+            sagas: Default::default(),
             limits: Default::default(),
         }
     }

@@ -53,6 +53,7 @@ pub(crate) fn spec(name: &str, subjects: &[&str]) -> ConsumerSpec {
         order: None,
         history: History::Unknown,
         keys: Default::default(),
+        sagas: Default::default(),
         limits: Default::default(),
     }
 }

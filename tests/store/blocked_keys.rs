@@ -27,6 +27,7 @@ fn spec() -> ConsumerSpec {
         order: Some(DeadKeyPolicy::Block),
         history: History::Unknown,
         keys: Default::default(),
+        sagas: Default::default(),
         limits: Default::default(),
     }
 }

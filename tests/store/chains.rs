@@ -32,6 +32,7 @@ async fn only_the_last_message_of_a_key_waits_for_the_lock() {
         order: Some(DeadKeyPolicy::default()),
         history: History::Empty,
         keys: Default::default(),
+        sagas: Default::default(),
         limits: Default::default(),
     };
     let mut subscription = bus.store().subscribe(&bus.broker(), &spec).await.unwrap();

@@ -25,6 +25,7 @@ pub(crate) fn spec(name: String) -> ConsumerSpec {
         order: None,
         history: History::Empty,
         keys: Default::default(),
+        sagas: Default::default(),
         limits: Default::default(),
     }
 }

@@ -170,6 +170,7 @@ pub(crate) async fn fill_queue(
         order: None,
         history: History::Unknown,
         keys: Default::default(),
+        sagas: Default::default(),
         limits: Default::default(),
     };
     world

@@ -55,6 +55,9 @@ pub enum DeadReason {
     UnknownType,
     /// The event's version is newer than the versions that the consumer's program can read.
     NewerVersion,
+    /// The consumer's program cannot read the state of the message's saga. A process that can read the state replays the
+    /// message at its start.
+    UnreadableState,
     /// The handler has rejected the message.
     Rejected,
     /// The message has used all its attempts.
@@ -95,13 +98,14 @@ impl DeadReason {
         )
     }
 
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::HandlerMoved,
         Self::SubjectExcluded,
         Self::HandlerRemoved,
         Self::Undecodable,
         Self::UnknownType,
         Self::NewerVersion,
+        Self::UnreadableState,
         Self::Rejected,
         Self::OutOfAttempts,
         Self::Crashed,
@@ -118,6 +122,7 @@ impl DeadReason {
             Self::Undecodable => "undecodable",
             Self::UnknownType => "unknown-type",
             Self::NewerVersion => "newer-version",
+            Self::UnreadableState => "unreadable-state",
             Self::Rejected => "rejected",
             Self::OutOfAttempts => "out-of-attempts",
             Self::Crashed => "crashed",

@@ -36,4 +36,5 @@ pub use self::{
         SubscribingBroker, Subscription,
     },
 };
+pub use crate::message::saga::SagaRouting;
 pub use crate::message::wire_message::{StreamPosition, WireMessage};

@@ -126,6 +126,10 @@ pub trait Source: Send + 'static {
 /// A consumer of a [`SourceBroker`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent of each other"
+)]
 pub struct SourceSpec {
     /// The names of service and consumer, such as `shop.mails`.
     pub name: String,
@@ -136,6 +140,9 @@ pub struct SourceSpec {
     pub start: StartAt,
     /// Whether the messages of each ordering key must arrive in the order in which they were published.
     pub ordered: bool,
+    /// Whether a handler takes a saga. Such a consumer is ordered by default, so a source that cannot keep the order
+    /// between its subjects warns, and does not refuse the consumer.
+    pub has_saga: bool,
     /// Whether the last call of `backlog` has [found](SourceBacklog::is_missing) the consumer in the broker. If so,
     /// `declare` must not create a missing consumer, and must fail instead. Otherwise a deletion of the consumer
     /// between the two calls, and the loss of its messages, would go unreported.

@@ -16,6 +16,7 @@ use super::{
     inspect::Inspect, limits::ConsumerLimits,
 };
 use crate::{
+    message::saga::SagaRouting,
     message::{
         foreign::KeyFunctions,
         wire_message::{StreamPosition, WireMessage},
@@ -142,6 +143,8 @@ pub struct ConsumerSpec {
     pub keys: KeyFunctions,
     /// The limits that the consumer's queue in the database enforces.
     pub limits: ConsumerLimits,
+    /// The handlers that take a saga. The consumer's queue in the database keeps the order of each saga's messages.
+    pub sagas: SagaRouting,
 }
 
 impl ConsumerSpec {
@@ -373,6 +376,16 @@ pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
     ///
     /// The broker has not confirmed the request. It then redelivers the message after [`ConsumerSpec::ack_wait`].
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError>;
+
+    /// Works like [`nak`](Self::nak), for a message that waits for an earlier one. If the consumer has a saga and an
+    /// order, a later message of the key that can start the saga runs meanwhile. Settling that message ends the delay.
+    ///
+    /// # Errors
+    ///
+    /// As [`nak`](Self::nak).
+    async fn wait_for_start(&self, delay: Duration) -> Result<(), BrokerError> {
+        self.nak(delay).await
+    }
 
     /// Sends a heartbeat for a message that is still in flight. The broker's [`ConsumerSpec::ack_wait`] then starts
     /// again.

@@ -13,12 +13,15 @@ use crate::{
     error::{PublishError, PublishErrorKind},
     message::{
         codec::{Codec, CodecFailure},
+        dead::{AnnouncementNames, DeadMessage},
         envelope::TraceContext,
         event::IntegrationEvent,
         headers, media_type, percent,
-        row::SUBJECT_FILTER,
-        row::{MAX_KEY, MAX_TYPE, is_valid_key},
-        subject, wire,
+        request::REPLY_TO,
+        row::{MAX_KEY, MAX_TYPE, RequestTracking, SUBJECT_FILTER, is_valid_key},
+        subject,
+        taken_request::{RequestFailure, TakenRequest},
+        wire,
     },
     store::OutboxRecord,
     telemetry,
@@ -61,15 +64,17 @@ impl EncoderSettings {
 }
 
 /// An event after its codec has run. It has everything that depends on the event's Rust type.
-pub(crate) struct EncodedEvent<'a> {
-    pub(crate) event_type: &'a str,
-    pub(crate) version: u16,
-    pub(crate) subject: String,
+struct EncodedEvent<'a> {
+    event_type: &'a str,
+    version: u16,
+    subject: String,
     /// The subject with `*` for the values of the event's fields.
-    pub(crate) subject_filter: &'a str,
-    pub(crate) key: Option<String>,
-    pub(crate) content_type: &'a str,
-    pub(crate) payload: Bytes,
+    subject_filter: &'a str,
+    key: Option<String>,
+    content_type: &'a str,
+    payload: Bytes,
+    /// The type of the reply, if the event is a request.
+    reply_type: Option<&'static str>,
 }
 
 /// The encoder that turns the events of one bus into records.
@@ -126,15 +131,52 @@ impl EventEncoder {
             key: event.key().map(|key| key.into_owned()),
             content_type: <E::Codec as Codec<E>>::CONTENT_TYPE,
             payload,
+            reply_type: E::REPLY_TYPE,
         };
         self.record_encoded(encoded, options, provenance)
     }
 
+    /// Builds the announcement that has the payload `message`.
+    pub(crate) fn announcement(
+        &self,
+        message: &DeadMessage,
+        names: &AnnouncementNames,
+        options: PublishOptions,
+        provenance: &Provenance,
+    ) -> Result<OutboxRecord, PublishError> {
+        let payload = serde_json::to_vec(message)
+            .map_err(|error| PublishError::new(PublishErrorKind::Payload, error.to_string()))?;
+        let event = EncodedEvent {
+            event_type: &names.event_type,
+            version: 1,
+            subject: names.subject.clone(),
+            subject_filter: &names.filter,
+            key: message.key.clone(),
+            content_type: media_type::JSON,
+            payload: payload.into(),
+            reply_type: None,
+        };
+        let record = self.record_encoded(event, options, provenance)?;
+        Ok(record.without_blocking_its_key())
+    }
+
+    /// Builds the announcement that `request` has failed.
+    pub(crate) fn failure(
+        &self,
+        request: &TakenRequest,
+        failure: RequestFailure,
+        provenance: &Provenance,
+    ) -> Result<OutboxRecord, PublishError> {
+        let options = PublishOptions::new().answering(request);
+        let message = failure.describe(request);
+        self.announcement(&message, &request.announcement, options, provenance)
+    }
+
     /// Checks an event that is already serialised, and adds its headers.
-    pub(crate) fn record_encoded(
+    fn record_encoded(
         &self,
         event: EncodedEvent<'_>,
-        options: PublishOptions,
+        mut options: PublishOptions,
         provenance: &Provenance,
     ) -> Result<OutboxRecord, PublishError> {
         subject::validate(&event.subject)?;
@@ -145,6 +187,7 @@ impl EventEncoder {
         if let Some(name) = &options.name {
             timer_name::check(event.event_type, name)?;
         }
+        let tracking = track_request(&event, &mut options, provenance)?;
         let id = options.id.unwrap_or_else(Uuid::now_v7);
         let trace = options
             .trace
@@ -165,6 +208,7 @@ impl EventEncoder {
             payload: event.payload,
             delay: options.delay.filter(|delay| !delay.is_zero()),
             name: options.name,
+            tracking,
         };
         self.check_size(&record)?;
         provenance.note_publish();
@@ -265,6 +309,56 @@ impl EventEncoder {
         }
         Ok(())
     }
+}
+
+/// Returns what the store must write with an event that is a request or an outcome. Adds the asker of a request to
+/// `options`.
+fn track_request(
+    event: &EncodedEvent<'_>,
+    options: &mut PublishOptions,
+    provenance: &Provenance,
+) -> Result<Option<RequestTracking>, PublishError> {
+    if let Some(row) = options.closes {
+        return Ok(Some(RequestTracking::Closes(row)));
+    }
+    let Some(reply_type) = event.reply_type else {
+        return Ok(None);
+    };
+    let scope = provenance.saga();
+    let is_step = scope
+        .as_ref()
+        .is_some_and(|scope| scope.is_step(event.event_type, reply_type));
+    if is_step && options.name.is_some() {
+        return Err(PublishError::new(
+            PublishErrorKind::Name,
+            format!(
+                "request `{}` is the step of a saga, which would wait for ever if the request were replaced: remove the \
+                 name. To send a request later, set a deadline, and publish the request in its handler",
+                event.event_type
+            ),
+        ));
+    }
+    // Another build of the service can have a handler for the reply, so each request of a saga gets its address. The
+    // exceptions would lose what the publisher has asked for: a stored reply, a repetition, or a cancellation.
+    let is_plain = options.caller.is_none()
+        && options.id.is_none()
+        && options.name.is_none()
+        && options.delay.is_none();
+    let asking = scope.filter(|_| is_step || is_plain);
+    let saga = asking.map(|scope| Box::new(scope.address().clone()));
+    let Some(asker) = saga
+        .as_ref()
+        .map(ToString::to_string)
+        .or(options.caller.take())
+    else {
+        return Ok(None);
+    };
+    options.attributes.push((REPLY_TO, asker));
+    Ok(Some(RequestTracking::Opens {
+        saga,
+        reply_type,
+        has_given_id: options.id.is_some(),
+    }))
 }
 
 /// Adds a header with the media type, unless the type is JSON. If the subject contains values of the event's fields,

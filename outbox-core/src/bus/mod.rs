@@ -8,6 +8,7 @@ mod hooks;
 mod options;
 mod provenance;
 mod routes;
+mod saga_scope;
 mod timer_name;
 
 use std::{
@@ -21,11 +22,14 @@ use uuid::Uuid;
 use self::routes::{RoutedRecords, TargetRoutes};
 use crate::{
     calls::BusCalls,
-    error::{PublishError, StoreError, StoreErrorKind},
-    message::event::IntegrationEvent,
+    error::{PublishError, PublishErrorKind, StoreError, StoreErrorKind},
+    message::{
+        event::IntegrationEvent,
+        taken_request::{RequestFailure, TakenRequest},
+    },
     store::{
         BusTx, Cancellation, ConnectionBudget, InboxStore, OutboxRecord, PublishTx, Store,
-        TimerRef, UnitOfWork,
+        TimerRef, Tracked, UnitOfWork,
     },
     telemetry::Metrics,
     wake::{
@@ -37,14 +41,16 @@ use crate::{
 };
 
 pub(crate) use self::{
-    encoder::{EncodedEvent, EventEncoder},
-    provenance::Provenance,
+    encoder::EventEncoder,
+    provenance::{Provenance, PublishObservers},
+    saga_scope::SagaEvents,
 };
 pub use as_bus::AsBus;
 pub use builder::BusBuilder;
 pub use future::Publishing;
 pub use hooks::TestHooks;
 pub use options::PublishOptions;
+pub use saga_scope::{SagaScope, SentEvents, SentSteps};
 
 /// The bus, generic over the database layer `S`. Users see its wrapper `outbox::Bus`, which has the full documentation
 /// of the methods.
@@ -221,10 +227,22 @@ impl<S: Store> Bus<S> {
         event: &E,
         options: PublishOptions,
     ) -> Publishing<'a> {
-        let record = self
-            .encoder()
-            .record(event, options, &Provenance::current());
-        self.write(tx.into_bus_tx(), record)
+        let provenance = Provenance::current();
+        let record = self.encoder().record(event, options, &provenance);
+        self.write(tx.into_bus_tx(), record, &provenance)
+    }
+
+    /// Tells the asker of `request` that it has failed, outside a handler.
+    #[doc(hidden)]
+    pub fn fail_request<'a>(
+        &'a self,
+        tx: impl PublishTx<'a, S>,
+        request: &TakenRequest,
+        failure: RequestFailure,
+    ) -> Publishing<'a> {
+        let provenance = Provenance::none();
+        let record = self.encoder().failure(request, failure, &provenance);
+        self.write(tx.into_bus_tx(), record, &provenance)
     }
 
     /// Publishes several events of one type, in the given order. One INSERT writes many events.
@@ -242,7 +260,11 @@ impl<S: Store> Bus<S> {
         let bus_tx = tx.into_bus_tx();
         self.publishing(async move {
             let records = records?;
+            self.track(&bus_tx, &records).await?;
             self.insert(bus_tx, &records).await?;
+            if let Some(saga) = provenance.saga() {
+                records.iter().for_each(|record| saga.record(record));
+            }
             Ok(records.iter().map(|record| record.id).collect())
         })
     }
@@ -275,22 +297,62 @@ impl<S: Store> Bus<S> {
         &'a self,
         bus_tx: Result<BusTx<'a, S>, StoreError>,
         record: Result<OutboxRecord, PublishError>,
+        provenance: &Provenance,
     ) -> Publishing<'a> {
+        let saga = provenance.saga();
         self.publishing(async move {
             let record = record?;
-            if record.delay.is_some() {
-                let set = self.set_timer(bus_tx, &record).await;
-                set.map_err(|error| PublishError::store(&record.event_type, error))?;
-                return Ok(record.id);
+            if self.track(&bus_tx, std::slice::from_ref(&record)).await? == Tracked::New {
+                self.write_event(bus_tx, &record).await?;
+                saga.inspect(|saga| saga.record(&record));
             }
-            // A named event without a delay replaces the delayed event of that name.
-            if let (Some(name), Ok(bus_tx)) = (&record.name, &bus_tx) {
-                let cancelled = self.cancel_timer(bus_tx, &name.into()).await;
-                cancelled.map_err(|error| PublishError::store(&record.event_type, error))?;
-            }
-            self.insert(bus_tx, std::slice::from_ref(&record)).await?;
             Ok(record.id)
         })
+    }
+
+    /// Changes the rows of the requests that `records` open or close. The records have one type.
+    async fn track(
+        &self,
+        bus_tx: &Result<BusTx<'_, S>, StoreError>,
+        records: &[OutboxRecord],
+    ) -> Result<Tracked, PublishError> {
+        let first = records.first().filter(|first| first.tracking.is_some());
+        // Without a transaction, the write of the event fails next.
+        let (Some(first), Ok(bus_tx)) = (first, bus_tx) else {
+            return Ok(Tracked::New);
+        };
+        let failed = |error| PublishError::store(&first.event_type, error);
+        self.check_service().map_err(failed)?;
+        let tracking = self.store().track_requests(bus_tx.writer.clone(), records);
+        match bus_tx.watch(tracking).await.map_err(failed)? {
+            Tracked::ReusedId => Err(PublishError::new(
+                PublishErrorKind::ReusedId,
+                format!(
+                    "request `{}` has the id {}, which another request of this service has: give each request a new id. \
+                     Only a caller can repeat a request, with the same subject and payload",
+                    first.event_type, first.id
+                ),
+            )),
+            tracked => Ok(tracked),
+        }
+    }
+
+    /// Writes one event into the outbox, or as a delayed event.
+    async fn write_event(
+        &self,
+        bus_tx: Result<BusTx<'_, S>, StoreError>,
+        record: &OutboxRecord,
+    ) -> Result<(), PublishError> {
+        let failed = |error| PublishError::store(&record.event_type, error);
+        if record.delay.is_some() {
+            return self.set_timer(bus_tx, record).await.map_err(failed);
+        }
+        // A named event without a delay replaces the delayed event of that name.
+        if let (Some(name), Ok(bus_tx)) = (&record.name, &bus_tx) {
+            let cancelled = self.cancel_timer(bus_tx, &name.into()).await;
+            cancelled.map_err(failed)?;
+        }
+        self.insert(bus_tx, std::slice::from_ref(record)).await
     }
 
     async fn cancel_timer(

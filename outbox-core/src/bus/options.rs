@@ -7,6 +7,7 @@ use uuid::Uuid;
 use crate::message::{
     envelope::TraceContext,
     request::{IN_REPLY_TO, ReturnAddress},
+    taken_request::TakenRequest,
 };
 
 /// Options of one published event.
@@ -32,6 +33,10 @@ pub struct PublishOptions {
     pub(crate) attributes: Vec<(&'static str, String)>,
     pub(crate) correlation_id: Option<String>,
     pub(crate) trace: Option<TraceContext>,
+    /// The service whose caller sends the event as a request.
+    pub(crate) caller: Option<String>,
+    /// The row of the request that the event answers, if a saga has recorded the request.
+    pub(crate) closes: Option<Uuid>,
 }
 
 impl PublishOptions {
@@ -45,6 +50,8 @@ impl PublishOptions {
             attributes: Vec::new(),
             correlation_id: None,
             trace: None,
+            caller: None,
+            closes: None,
         }
     }
 
@@ -101,12 +108,23 @@ impl PublishOptions {
         self
     }
 
-    /// Marks the event as the outcome of a request, if a service stores that outcome.
-    pub(crate) fn in_reply_to(self, address: Option<&ReturnAddress>) -> Self {
-        match address {
-            Some(address) => self.attribute(IN_REPLY_TO, address.attribute()),
-            None => self,
-        }
+    /// Marks a request as that of a caller in `service`. The service stores the outcome.
+    #[doc(hidden)]
+    pub fn asked_by(mut self, service: &str) -> Self {
+        self.caller = Some(service.to_owned());
+        self
+    }
+
+    /// Marks the event as the outcome of a request.
+    pub(crate) fn in_reply_to(self, address: &ReturnAddress) -> Self {
+        self.attribute(IN_REPLY_TO, address.attribute())
+    }
+
+    /// Marks the event as the outcome of a request that an earlier call of a handler can have taken.
+    pub(crate) fn answering(mut self, request: &TakenRequest) -> Self {
+        self.closes = request.row;
+        self.in_reply_to(&request.address)
+            .correlation_id(&request.correlation_id)
     }
 }
 

@@ -7,7 +7,9 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
+use super::saga_scope::SagaScope;
 use crate::{
     error::{PublishError, PublishErrorKind},
     message::envelope::Envelope,
@@ -19,23 +21,31 @@ tokio::task_local! {
     static CURRENT: Provenance;
 }
 
+/// What the inbox and a saga learn about the events that a handler publishes.
+#[derive(Debug, Default)]
+pub(crate) struct PublishObservers {
+    /// Each publish sets this flag. The inbox then notifies the relay after the handler's commit.
+    pub(crate) has_published: AtomicBool,
+    /// The saga that the handler has locked.
+    pub(crate) saga: Mutex<Option<Arc<SagaScope>>>,
+}
+
 /// Where an event comes from: the handled messages, if it is published by a handler.
 #[derive(Debug, Clone)]
 pub(crate) struct Provenance {
     /// The handled messages. Only the handler of a batch has more than one.
     messages: Vec<Arc<Envelope<Bytes>>>,
-    /// A flag that each publish sets. The inbox then notifies the relay after the handler's commit.
-    published: Option<Arc<AtomicBool>>,
+    observers: Option<Arc<PublishObservers>>,
 }
 
 impl Provenance {
     pub(crate) const fn new(
         messages: Vec<Arc<Envelope<Bytes>>>,
-        published: Option<Arc<AtomicBool>>,
+        observers: Option<Arc<PublishObservers>>,
     ) -> Self {
         Self {
             messages,
-            published,
+            observers,
         }
     }
 
@@ -60,9 +70,14 @@ impl Provenance {
     }
 
     pub(super) fn note_publish(&self) {
-        if let Some(published) = &self.published {
-            published.store(true, Ordering::Relaxed);
+        if let Some(observers) = &self.observers {
+            observers.has_published.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Returns the saga whose handler publishes the event.
+    pub(super) fn saga(&self) -> Option<Arc<SagaScope>> {
+        self.observers.as_ref()?.saga.lock().clone()
     }
 
     /// Returns the values of a forwarded header in the handled messages.

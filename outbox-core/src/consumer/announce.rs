@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use bytes::Bytes;
 
 use super::{
     in_flight::Attempt,
@@ -11,11 +10,12 @@ use super::{
     settings::{AnnouncementSettings, DeadDetails},
 };
 use crate::{
-    broker::DeadLetter,
-    bus::{EncodedEvent, Provenance, PublishOptions},
-    error::{BoxError, PublishError, PublishErrorKind},
-    message::{dead::DeadMessage, envelope::Envelope, media_type, request::ReturnAddress},
-    store::{Announcement, OutboxRecord, RuntimeStore},
+    broker::{DeadLetter, DeadReason},
+    bus::{Provenance, PublishOptions},
+    error::{BoxError, PublishErrorKind},
+    handler::HandlerInfo,
+    message::{dead::DeadMessage, request::ReturnAddress},
+    store::{Announcement, RuntimeStore},
     telemetry::Chain,
 };
 
@@ -29,9 +29,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         letter: &DeadLetter,
     ) -> Option<Announcement> {
         let envelope = &attempt.message.envelope;
-        // A message without a handler is never announced, because a later build can still handle it.
-        let settings = self.settings.handler(envelope)?.announcement?;
-        let built = self.build_announcement(envelope, letter, settings);
+        // A message without a handler or with an unreadable state is never announced, because a later build replays it.
+        if letter.reason == DeadReason::UnreadableState {
+            return None;
+        }
+        let handler = self.settings.handler(envelope)?;
+        let built = self.build_announcement(attempt, letter, &handler.info, handler.announcement?);
         let logged = built.inspect_err(|error| {
             tracing::error!(
                 consumer = %letter.consumer, message_id = %envelope.id, error = %Chain(error.as_ref()),
@@ -43,25 +46,30 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     fn build_announcement(
         &self,
-        envelope: &Arc<Envelope<Bytes>>,
+        attempt: &Attempt<'_>,
         letter: &DeadLetter,
+        handler: &HandlerInfo,
         settings: AnnouncementSettings,
     ) -> Result<Announcement, BoxError> {
+        let envelope = &attempt.message.envelope;
         let has_payload = settings.details == Some(DeadDetails::ErrorAndPayload);
         let mut message = DeadMessage {
-            id: envelope.id,
-            event_type: envelope.event_type.clone(),
-            version: envelope.version,
-            subject: envelope.subject.clone(),
-            key: envelope.key.clone(),
-            service: self.bus.service().to_owned(),
-            consumer: letter.consumer.clone(),
             reason: letter.reason.as_str().to_owned(),
             error: settings.details.map(|_| letter.error.clone()),
             payload_base64: has_payload.then(|| BASE64_STANDARD.encode(&envelope.payload)),
+            ..DeadMessage::of(envelope, self.bus.service(), &letter.consumer)
         };
+        // Other consumers of a request only observe it, so their dead letters are no answer.
+        let is_outcome = handler.replies();
+        let mut options = PublishOptions::new();
+        if is_outcome {
+            options = options.in_reply_to(&ReturnAddress::of_request(envelope));
+        }
+        let names = settings.event.names(&envelope.subject);
+        let cause = Provenance::new(vec![Arc::clone(envelope)], None);
+        let encoder = self.bus.encoder();
         let record = loop {
-            match self.encode_announcement(envelope, &message, settings) {
+            match encoder.announcement(&message, &names, options.clone(), &cause) {
                 Err(error) if error.kind() == PublishErrorKind::TooLarge => {
                     // The details are left out one by one, the larger one first.
                     let removed = message.payload_base64.take();
@@ -74,31 +82,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         Ok(Announcement {
             targets: targets.into_iter().map(str::to_owned).collect(),
             record,
+            is_outcome,
         })
-    }
-
-    fn encode_announcement(
-        &self,
-        envelope: &Arc<Envelope<Bytes>>,
-        message: &DeadMessage,
-        settings: AnnouncementSettings,
-    ) -> Result<OutboxRecord, PublishError> {
-        let payload = serde_json::to_vec(message)
-            .map_err(|error| PublishError::new(PublishErrorKind::Payload, error.to_string()))?;
-        let event = EncodedEvent {
-            event_type: &settings.event.event_type(),
-            version: 1,
-            subject: settings.event.subject(&envelope.subject),
-            subject_filter: &settings.event.filter(),
-            key: envelope.key.clone(),
-            content_type: media_type::JSON,
-            payload: payload.into(),
-        };
-        // Other consumers of a request only observe it, so their dead letters are no answer.
-        let address = ReturnAddress::of_request(envelope).filter(|_| settings.is_reply);
-        let options = PublishOptions::new().in_reply_to(address.as_ref());
-        let cause = Provenance::new(vec![Arc::clone(envelope)], None);
-        let record = self.bus.encoder().record_encoded(event, options, &cause)?;
-        Ok(record.without_blocking_its_key())
     }
 }

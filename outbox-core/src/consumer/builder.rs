@@ -9,14 +9,14 @@ use super::{
     limit_options::LimitOptions,
     settings::{
         AnnouncementOptions, ConsumerError, ConsumerMode, ConsumerSettings, DeadDetails, Grouping,
-        HandlerSettings,
+        HandlerSettings, saga_routing,
     },
     subjects::subscribed,
     tenant::Tenant,
 };
 use crate::{
     broker::{ConsumerLimits, KeyLimit, StartAt},
-    bus::Bus,
+    bus::{Bus, SagaEvents},
     error::check_settings,
     handler::{Handler, HandlerInfo, HandlerOptions, Requirements, StateMap, UnmetRequirement},
     middleware::{
@@ -412,7 +412,7 @@ impl Consumer {
     /// several processes run this consumer. Events of different keys are still handled at the same time.
     ///
     /// A failed event is retried before the next one of its key. Other keys do not wait. Events without an
-    /// ordering key have no order.
+    /// ordering key have no order. A consumer with a saga is ordered without this call.
     ///
     /// With a broker such as `JetStream`, one process moves the messages into a queue in the database, from which all
     /// processes take them.
@@ -542,6 +542,7 @@ impl Consumer {
         state: &StateMap,
         inboxes: usize,
         layers: &[Box<dyn DeliveryLayer>],
+        saga_events: &Arc<SagaEvents>,
     ) -> Result<BuiltConsumer, ConsumerError> {
         for change in &self.change_options {
             for handler in &mut self.handlers {
@@ -571,7 +572,7 @@ impl Consumer {
         let connections =
             largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
         Ok(BuiltConsumer {
-            settings: self.settings(subjects, limits, connections),
+            settings: self.settings(bus.service(), subjects, limits, connections, saga_events),
             service: outer.fold(service, |service, layer| layer.wrap(service)),
             state: state.clone(),
             connections: self.mode.has_inbox().then(|| bus.budget().join()),
@@ -666,9 +667,11 @@ impl Consumer {
     /// consumer can get.
     fn settings(
         &self,
+        service: &str,
         subjects: Vec<String>,
         limits: ConsumerLimits,
         connections: usize,
+        saga_events: &Arc<SagaEvents>,
     ) -> ConsumerSettings {
         let concurrency = match self.concurrency {
             Some(concurrency) => concurrency as usize,
@@ -684,6 +687,12 @@ impl Consumer {
                 concurrency,
                 concurrency_per_tenant = places,
                 "one tenant can occupy this whole process; lower `concurrency_per_tenant`, or raise `concurrency`"
+            );
+        }
+        if self.has_saga() && !self.is_ordered() {
+            tracing::info!(
+                consumer = self.name(),
+                "the limit per key or tenant replaces the order of the saga's messages"
             );
         }
         let handlers = self.handlers.iter().map(|handler| {
@@ -710,9 +719,23 @@ impl Consumer {
             grouping: self.grouping(),
             shares_transactions: self.shares_transactions(),
             start_at: self.mode.start_at(self.start_at),
-            order: self.ordered.then(|| self.on_dead_event.unwrap_or_default()),
+            order: self
+                .is_ordered()
+                .then(|| self.on_dead_event.unwrap_or_default()),
             consumer_limits: limits,
+            sagas: saga_routing(service, self.handlers()),
+            saga_events: Arc::clone(saga_events),
         }
+    }
+
+    fn has_saga(&self) -> bool {
+        self.handlers().any(|handler| handler.saga().is_some())
+    }
+
+    /// Returns whether the messages of a key run in their order. A saga asks for that, unless its consumer has another
+    /// rule for its keys.
+    fn is_ordered(&self) -> bool {
+        self.ordered || self.has_saga() && self.limits.for_keys().next().is_none()
     }
 
     /// Returns the default concurrency for the consumer's kind of handlers.
@@ -774,10 +797,6 @@ impl Consumer {
     fn check_coordination(&self, info: &HandlerInfo) -> Result<(), String> {
         let has_saga = info.saga().is_some();
         let conflicts = [
-            (
-                has_saga && self.ordered,
-                "takes a saga, and a message that waits for the saga's start would block that start: remove `ordered`",
-            ),
             (
                 has_saga && self.shares_transactions(),
                 "takes a saga, and a shared transaction would lock several sagas: remove `messages_per_transaction`",
@@ -855,7 +874,7 @@ impl Consumer {
                 "it sets `messages_per_transaction`, and handler `{handler}` {why}: remove the option"
             ));
         }
-        if self.on_dead_event.is_some() && !self.ordered {
+        if self.on_dead_event.is_some() && !self.is_ordered() {
             return Err(
                 "it sets `on_dead_event`, and it is not ordered: add `.ordered()`".to_owned(),
             );

@@ -53,7 +53,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
         let first = &group.first().ok_or(AttemptFailure::CANCELLED)?.message;
         let consumer = &self.settings.name;
-        let event_type = handler.route.label();
+        let event_type = handler.info.route.label();
         let delivery = Delivery {
             messages: group
                 .iter()
@@ -62,6 +62,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             consumer: Arc::clone(consumer),
             mode: handler.inbox_mode,
             state: self.state.clone(),
+            saga_events: Arc::clone(&self.settings.saga_events),
+            is_answered: handler.info.replies(),
             call_state: Arc::clone(call_state),
         };
         let span = match group.len() {

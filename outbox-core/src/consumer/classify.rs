@@ -6,7 +6,7 @@ use super::decide::FailureClass;
 use crate::{
     broker::DeadReason,
     error::{BoxError, StoreErrorKind, find},
-    handler::{HandlerErrorKind, MissingVersions, TooEarly, marked_kind},
+    handler::{HandlerErrorKind, MissingVersions, TooEarly, UnreadableState, marked_kind},
     middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
     store::InboxStore,
     telemetry::Chain,
@@ -128,6 +128,9 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
         Some(D::Handler(H::Undecodable)) => F::Fatal(DeadReason::Undecodable),
         Some(D::Handler(H::Reject)) => F::Fatal(DeadReason::Rejected),
         Some(D::ReusedId) => F::Fatal(DeadReason::ReusedId),
+        _ if find::<UnreadableState>(error).is_some() => {
+            F::Unsupported(DeadReason::UnreadableState)
+        }
         Some(D::Handler(H::NewerVersion)) => F::Unsupported(DeadReason::NewerVersion),
         Some(D::Handler(H::Unavailable)) => match find::<MissingVersions>(error) {
             Some(missing) => F::Early(missing.count()),

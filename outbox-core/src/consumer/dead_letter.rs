@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     broker::{DeadLetter, DeadLetterId, DeadReason, Delivered},
-    message::wire,
+    message::{foreign, percent, row::is_valid_key, saga_address::SagaAddress, wire},
     middleware::TransactionEnded,
     policy::Backoff,
     problem::FailedMessage,
@@ -50,6 +50,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 InboxCheck::NotHandled(cause) => {
                     let mut letter =
                         new_letter(&self.settings.name, &in_flight.delivered, key, cause);
+                    if let Some(saga) = attempt.and_then(|attempt| self.saga_of(attempt)) {
+                        let address = percent::encode(&saga.to_string()).into_owned();
+                        letter.message.headers.replace(wire::SAGA, address);
+                    }
                     let announcement =
                         attempt.and_then(|attempt| self.announcement(attempt, &letter));
                     if let Some(Announcement { record, .. }) = &announcement {
@@ -64,6 +68,28 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 InboxCheck::Handled => self.ack(in_flight).await,
                 InboxCheck::Cancelled => self.nak(in_flight, Duration::ZERO).await,
             }
+        })
+    }
+
+    /// Returns the saga for which this consumer takes a message. Pruning and automatic replays need that saga, and
+    /// cannot call the handler's `saga_key`.
+    fn saga_of(&self, attempt: &Attempt<'_>) -> Option<SagaAddress> {
+        let message = &attempt.in_flight.delivered.message;
+        if let Some(recipient) = self.settings.sagas.recipient(message) {
+            return Some(recipient);
+        }
+        let envelope = &attempt.message.envelope;
+        let handler = &self.settings.handler(envelope)?.info;
+        let saga = handler.saga()?;
+        let key = match handler.saga_key_function() {
+            Some(function) => foreign::call(function, envelope).ok()?,
+            None => envelope.key.clone(),
+        };
+        Some(SagaAddress {
+            service: self.bus.service().to_owned(),
+            name: saga.name.to_owned(),
+            // A longer key finds no saga, and could make the letter too large.
+            key: key.filter(|key| is_valid_key(key))?,
         })
     }
 

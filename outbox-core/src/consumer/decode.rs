@@ -22,13 +22,13 @@ pub(super) fn decode<'a>(
     let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
     if let Some(handler) = settings.handler(&envelope) {
         if envelope.event_type.is_empty()
-            && handler.id.is_none()
+            && handler.info.id.is_none()
             && wire::header(&delivered.message, wire::NO_ID).is_some()
         {
             return Err(DecodeError::headers(format!(
                 "the message has no id, so a copy could have a second effect: let its publisher set a message id, or \
                  give handler `{}` an `id` function and replay the message",
-                handler.name
+                handler.info.name
             )));
         }
         apply_id_and_key(handler, &mut envelope)?;
@@ -59,12 +59,12 @@ fn apply_id_and_key(
         result.map_err(|why| {
             DecodeError::headers(format!(
                 "the `{option}` function of handler `{}` {why}",
-                handler.name
+                handler.info.name
             ))
         })
     };
-    let id = call("id", handler.id)?;
-    let key = call("key", handler.key)?;
+    let id = call("id", handler.info.id)?;
+    let key = call("key", handler.info.key)?;
     match id {
         Some(id) if envelope.event_type.is_empty() => {
             envelope.id = wire::message_id(&envelope.source, &id);

@@ -201,7 +201,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let cost = cost.min(limits.options.timeout);
         let paced_delay = self.track_retry(attempt, failure.class, log, cost, delay);
         self.report_retry(attempt, failure, paced_delay);
-        Settlement::Retry(paced_delay)
+        match failure.class {
+            FailureClass::Early(_) => Settlement::Early(paced_delay),
+            _ => Settlement::Retry(paced_delay),
+        }
     }
 
     /// Adds a retry to the consumer's status. Returns `delay`, or a longer delay while many messages wait for a retry.

@@ -38,7 +38,7 @@ pub(super) fn join_group<'a>(
 fn group_route(settings: &ConsumerSettings, attempt: &Attempt<'_>) -> Option<Route<'static>> {
     let handler = settings.handler(&attempt.message.envelope)?;
     let can_join = (attempt.is_first() || attempt.rejoins_batch) && handler.takes_groups;
-    can_join.then_some(handler.route)
+    can_join.then_some(handler.info.route)
 }
 
 /// Splits a group into groups of one message.

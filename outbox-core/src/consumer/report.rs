@@ -55,7 +55,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     fn type_label(&self, attempt: &Attempt<'_>) -> &'static str {
         let handler = self.settings.handler(&attempt.message.envelope);
-        handler.map_or("", |handler| handler.route.label())
+        handler.map_or("", |handler| handler.info.route.label())
     }
 
     /// Reports a failure after which the message is delivered again in `delay`.
@@ -86,7 +86,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             let result = metric_result(failure.class);
             self.bus
                 .metrics()
-                .handled(&self.settings.name, handler.route.label(), result, 1);
+                .handled(&self.settings.name, handler.info.route.label(), result, 1);
         }
     }
 

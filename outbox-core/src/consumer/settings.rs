@@ -5,12 +5,14 @@ use std::{sync::Arc, time::Duration};
 use super::decide::RetryLimits;
 use crate::{
     broker::{ConsumerLimits, ConsumerSpec, History, KeyLimit, StartAt},
-    handler::{HandlerInfo, HandlerOptions, SagaArgument},
+    bus::SagaEvents,
+    handler::{HandlerInfo, HandlerOptions, StartsSaga},
     message::{
         dead::AnnouncedEvent,
         envelope::Envelope,
-        foreign::{KeyFunctions, UserFunction},
-        route::{Route, Routes},
+        foreign::KeyFunctions,
+        route::Routes,
+        saga::{SagaHandler, SagaRouting},
         subject::matches,
     },
     middleware::InboxMode,
@@ -78,8 +80,6 @@ pub(super) struct AnnouncementOptions {
 pub(crate) struct AnnouncementSettings {
     pub(super) event: AnnouncedEvent,
     pub(super) details: Option<DeadDetails>,
-    /// The handler replies, so the announcement is the outcome of a request.
-    pub(super) is_reply: bool,
 }
 
 /// How many messages the fetch loop collects for one executor, and for how long (`collect.rs`).
@@ -113,25 +113,19 @@ pub(crate) struct ConsumerSettings {
     /// The policy of an ordered consumer for a key that has a dead letter. It is `None` for a consumer without order.
     pub(crate) order: Option<DeadKeyPolicy>,
     pub(crate) consumer_limits: ConsumerLimits,
+    pub(crate) sagas: SagaRouting,
+    /// The events that all consumers of the runtime handle for sagas.
+    pub(crate) saga_events: Arc<SagaEvents>,
 }
 
 /// The settings of one handler.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandlerSettings {
-    pub(crate) name: &'static str,
-    pub(crate) route: Route<'static>,
-    /// The subject that the handler declares, before the consumer's `subjects` narrow it.
-    subject: &'static str,
-    pub(crate) id: Option<UserFunction>,
-    pub(crate) key: Option<UserFunction>,
+    pub(crate) info: HandlerInfo,
     pub(crate) options: HandlerOptions,
     pub(crate) inbox_mode: InboxMode,
     /// The handler takes batches or shares transactions, so one call of the stack can have several messages.
     pub(crate) takes_groups: bool,
-    pub(crate) saga: Option<SagaArgument>,
-    pub(crate) stores_replies: bool,
-    /// The handler's event, if its dead letters can be announced.
-    pub(crate) announced_event: Option<AnnouncedEvent>,
     /// This is `None` if the handler's dead letters are not announced.
     pub(crate) announcement: Option<AnnouncementSettings>,
 }
@@ -155,23 +149,33 @@ impl HandlerSettings {
             InboxMode::Transaction
         };
         Self {
-            name: info.name,
-            route: info.route,
-            subject: info.subject,
-            id: info.id,
-            key: info.key,
+            info: *info,
             options,
             inbox_mode,
             takes_groups: info.takes_batches || inbox_mode == InboxMode::Shared,
-            saga: info.saga(),
-            stores_replies: info.stores_replies(),
-            announced_event: info.announced_event,
             announcement: announced.map(|event| AnnouncementSettings {
                 event,
                 details: announcements.details,
-                is_reply: info.replies(),
             }),
         }
+    }
+}
+
+/// Describes the sagas of `handlers` for the queue of their consumer in `service`.
+pub(super) fn saga_routing<'a>(
+    service: &str,
+    handlers: impl Iterator<Item = &'a HandlerInfo>,
+) -> SagaRouting {
+    let route = |handler: &HandlerInfo| {
+        let saga = handler.saga().map(|saga| SagaHandler {
+            saga: saga.name,
+            can_start: saga.starts != StartsSaga::Never,
+        });
+        (handler.route, saga)
+    };
+    SagaRouting {
+        service: service.to_owned(),
+        handlers: handlers.map(route).collect(),
     }
 }
 
@@ -200,7 +204,7 @@ impl ConsumerSettings {
             && self
                 .handlers
                 .values()
-                .any(|handler| matches(handler.subject, subject))
+                .any(|handler| matches(handler.info.subject, subject))
     }
 
     /// Returns the limits of the message's handler, or the defaults if the message has no handler.
@@ -224,11 +228,13 @@ impl ConsumerSettings {
     /// Describes the consumer for the table of processes.
     pub(crate) fn describe(&self) -> ConsumerDescription {
         let handler = |handler: &HandlerSettings| HandlerDescription {
-            name: handler.name.to_owned(),
-            event_type: handler.route.event_type.map(str::to_owned),
-            subject: handler.route.filter.map(str::to_owned),
+            name: handler.info.name.to_owned(),
+            event_type: handler.info.route.event_type.map(str::to_owned),
+            subject: handler.info.route.filter.map(str::to_owned),
             max_attempts: handler.options.max_attempts,
             timeout: handler.options.timeout,
+            saga: handler.info.saga().map(|saga| saga.name.to_owned()),
+            only_observes: handler.info.only_observes(),
         };
         let key_limit = self.consumer_limits.key_limit.as_ref();
         ConsumerDescription {
@@ -262,10 +268,11 @@ impl ConsumerSettings {
             order: self.order,
             history: History::Unknown,
             limits: self.consumer_limits.clone(),
+            sagas: self.sagas.clone(),
             keys: KeyFunctions(
                 self.handlers
                     .values()
-                    .map(|handler| (handler.route, handler.key))
+                    .map(|handler| (handler.info.route, handler.info.key))
                     .collect(),
             ),
         }

@@ -31,7 +31,15 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 self.ack(in_flight).await;
             }
             Settlement::Redeliver(delay) => self.nak(in_flight, delay).await,
-            Settlement::Retry(delay) => self.retry(attempt, delay).await,
+            Settlement::Retry(delay) => {
+                self.note_retry(attempt, delay).await;
+                self.nak(in_flight, delay).await;
+            }
+            Settlement::Early(delay) => {
+                self.note_retry(attempt, delay).await;
+                let waiting = in_flight.delivered.handle.wait_for_start(delay);
+                self.answer(in_flight, waiting).await;
+            }
             Settlement::DeadLetter(cause) => {
                 self.dead_letter(in_flight, Some(attempt), cause).await
             }
@@ -75,11 +83,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         self.ack(in_flight).await;
     }
 
-    /// Records the time of a retry for operators, and redelivers the message after `delay`.
+    /// Records the time of a retry for operators.
     ///
-    /// The time is written before the redelivery is requested. Otherwise the next attempt could fail first, and this
+    /// The time must be written before the redelivery is requested. Otherwise the next attempt could fail first, and this
     /// late write would overwrite the time of that attempt's retry.
-    async fn retry(&self, attempt: &Attempt<'_>, delay: Duration) {
+    async fn note_retry(&self, attempt: &Attempt<'_>, delay: Duration) {
         let consumer = &self.settings.name;
         let envelope = &attempt.message.envelope;
         let note = RetryNote {
@@ -93,7 +101,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if let Some(Err(error)) = self.abandon.run_until_cancelled(noted).await {
             tracing::debug!(%consumer, error = %Chain(&error), "the time of a retry could not be recorded");
         }
-        self.nak(attempt.in_flight, delay).await;
     }
 
     /// Removes the row `id` of the attempt log, unless another delivery has locked it with an exclusive start

@@ -46,6 +46,8 @@ pub(super) enum Settlement {
     Redeliver(Duration),
     /// Redelivers the message after this delay, and shows operators that the message waits for a retry.
     Retry(Duration),
+    /// Works like `Retry`, for a message that has arrived before the start of its saga, or before an earlier version.
+    Early(Duration),
     DeadLetter(LetterCause),
 }
 

@@ -174,7 +174,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             };
         }
         let handlers = self.settings.handlers.values();
-        let routes: Vec<_> = handlers.map(|handler| handler.route.to_string()).collect();
+        let routes: Vec<_> = handlers
+            .map(|handler| handler.info.route.to_string())
+            .collect();
         AttemptFailure {
             class: FailureClass::Unsupported(DeadReason::UnknownType),
             text: format!(

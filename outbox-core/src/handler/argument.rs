@@ -8,7 +8,9 @@ use std::{
     future::{Ready, ready},
 };
 
-use super::{FromDelivery, HandlerCall, HandlerError, Requirements, call::HandlerFuture};
+use super::{
+    FromDelivery, HandlerCall, HandlerError, Requirements, call::HandlerFuture, info::ArgumentRole,
+};
 
 /// An argument of a handler, other than the event and the transaction.
 // The compiler reports this text and that of `FromDelivery`. It prints only one error if both texts are equal.
@@ -44,28 +46,6 @@ impl<'a, T: FromDelivery<'a>> HandlerArgument<'a> for T {
     fn requirements(required: &mut Requirements) {
         <T as FromDelivery<'a>>::requirements(required);
     }
-}
-
-/// What an argument means for the consumer of its handler.
-#[derive(Debug, Clone, Copy)]
-pub enum ArgumentRole {
-    /// The argument changes nothing for the consumer.
-    Plain,
-    /// The argument locks a saga.
-    Saga(SagaArgument),
-    /// The argument lets the handler reply later, to a request with this type.
-    ReplyTo(&'static str),
-}
-
-/// The description of an argument that locks a saga.
-#[derive(Debug, Clone, Copy)]
-pub struct SagaArgument {
-    /// The saga's name in the database.
-    pub name: &'static str,
-    /// Returns the name of the state's Rust type.
-    pub state_type: fn() -> &'static str,
-    /// The handler is not called if the saga has already started.
-    pub only_starts: bool,
 }
 
 /// The value of an argument, with the step that follows the handler.

@@ -1,14 +1,11 @@
 //! A [`HandlerCall`] provides the values from which the arguments of a handler are created.
 
-use std::{any::Any, fmt, pin::Pin};
+use std::{any::Any, fmt, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Context, HandlerError, Payload, ReceivedMessage, StateMap};
-use crate::message::{
-    envelope::Envelope,
-    foreign::{self, UserFunction},
-};
+use super::{Context, HandlerError, Payload, ReceivedMessage, StateMap, info::HandlerInfo};
+use crate::{bus::SagaEvents, message::envelope::Envelope};
 
 /// A boxed future that borrows from the call.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send + 'a>>;
@@ -21,8 +18,8 @@ pub struct HandlerCall<'a> {
     pub(crate) context: &'a Context,
     pub(crate) tx: Option<&'a (dyn Any + Send + Sync)>,
     pub(crate) state: &'a StateMap,
-    /// The handler's option `saga_key`.
-    pub(crate) saga_key: Option<UserFunction>,
+    pub(crate) handler: &'a HandlerInfo,
+    pub(crate) saga_events: &'a Arc<SagaEvents>,
 }
 
 impl fmt::Debug for HandlerCall<'_> {
@@ -97,26 +94,6 @@ impl<'a> HandlerCall<'a> {
     /// As [`events`](Self::events).
     pub fn envelopes_of<E: Payload>(&self) -> Result<Vec<Envelope<E>>, HandlerError> {
         self.envelopes().map(enveloped).collect()
-    }
-
-    /// Returns the key of the message's saga: the result of the option `saga_key`, or else the ordering key.
-    ///
-    /// # Errors
-    ///
-    /// The message has no key, or the function has failed. The error rejects the message.
-    #[doc(hidden)]
-    pub fn saga_key(&self) -> Result<String, HandlerError> {
-        let key = match self.saga_key {
-            Some(function) => foreign::call(function, self.envelope())
-                .map_err(|why| HandlerError::reject(format!("the function `saga_key` {why}")))?,
-            None => self.envelope().key.clone(),
-        };
-        key.ok_or_else(|| {
-            HandlerError::reject(
-                "the message has no ordering key, so its saga cannot be found: publish it with a key, or give the \
-                 handler the option `saga_key` and replay the message",
-            )
-        })
     }
 
     /// The handler's open transaction. With SeaORM, `T` is `DatabaseTransaction`.

@@ -4,10 +4,7 @@ use std::{
     any::Any,
     fmt, io,
     panic::{self, AssertUnwindSafe},
-    sync::{
-        Arc, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, Weak, atomic::Ordering},
     thread,
     time::{Duration, SystemTime},
 };
@@ -27,12 +24,13 @@ use super::{
 };
 use crate::{
     broker::StreamPosition,
-    bus::{Bus, EventEncoder, Provenance, PublishOptions, Publishing},
+    bus::{Bus, EventEncoder, Provenance, PublishObservers, PublishOptions, Publishing, SagaScope},
     error::{PublishError, StoreError, StoreErrorKind},
     message::{
         envelope::{Envelope, TraceContext},
         event::IntegrationEvent,
         headers::Headers,
+        taken_request::{RequestFailure, TakenRequest},
         wire,
     },
     store::{self, BusTx, Cancellation, OpenTx, OutboxRecord, Store, TimerRef},
@@ -83,8 +81,7 @@ pub(crate) enum EventSink {
         bus: Arc<dyn Any + Send + Sync>,
         service: Arc<str>,
         encoder: Arc<EventEncoder>,
-        /// Set when the handler publishes an event. The inbox then notifies the relay after the commit.
-        used: Arc<AtomicBool>,
+        observers: Arc<PublishObservers>,
         /// [`write_in_own_transaction`] for the type `S` of the bus's store.
         write: for<'a> fn(&'a Context, OutboxRecord) -> BoxFuture<'a, Result<(), HandlerError>>,
     },
@@ -98,13 +95,13 @@ impl EventSink {
             service: Arc::clone(bus.shared_service()),
             encoder: Arc::clone(bus.encoder()),
             bus,
-            used: Arc::default(),
+            observers: Arc::default(),
             write: write_in_own_transaction::<S>,
         }
     }
 
     pub(crate) fn was_used(&self) -> bool {
-        matches!(self, Self::Bus { used, .. } if used.load(Ordering::Relaxed))
+        matches!(self, Self::Bus { observers, .. } if observers.has_published.load(Ordering::Relaxed))
     }
 }
 
@@ -420,11 +417,21 @@ impl Context {
     pub fn idempotency_key(&self) -> String {
         let message = &self.inner.message;
         let id = store::in_source(&message.source, message.id);
-        let service = match &self.inner.sink {
+        format!("{}.{}:{id}", self.service(), self.inner.consumer)
+    }
+
+    pub(super) fn service(&self) -> &str {
+        match &self.inner.sink {
             EventSink::Bus { service, .. } => service,
             EventSink::Test(_) => "test",
-        };
-        format!("{service}.{}:{id}", self.inner.consumer)
+        }
+    }
+
+    /// Sets the saga that learns of the events which are published with this context.
+    pub(super) fn set_saga(&self, saga: Option<Arc<SagaScope>>) {
+        if let EventSink::Bus { observers, .. } = &self.inner.sink {
+            *observers.saga.lock() = saga;
+        }
     }
 
     /// Returns the consumer's store, or `None` in a unit test.
@@ -450,11 +457,11 @@ impl Context {
     /// Returns the handled messages as the cause of the events that the handler publishes.
     pub(crate) fn provenance(&self) -> Provenance {
         let messages = std::iter::once(&self.inner.message).chain(&*self.inner.others);
-        let used = match &self.inner.sink {
-            EventSink::Bus { used, .. } => Some(Arc::clone(used)),
+        let observers = match &self.inner.sink {
+            EventSink::Bus { observers, .. } => Some(Arc::clone(observers)),
             EventSink::Test(_) => None,
         };
-        Provenance::new(messages.cloned().collect(), used)
+        Provenance::new(messages.cloned().collect(), observers)
     }
 
     /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
@@ -486,22 +493,44 @@ impl Context {
         event: &E,
         options: PublishOptions,
     ) -> Publishing<'a> {
+        self.write(tx, |encoder, provenance| {
+            encoder.record(event, options, provenance)
+        })
+    }
+
+    /// Tells the asker of `request` that it has failed, in the handler's transaction `tx`.
+    #[doc(hidden)]
+    pub fn fail_request<'a, S: Store>(
+        &'a self,
+        tx: &'a impl OpenTx<S>,
+        request: &TakenRequest,
+        failure: RequestFailure,
+    ) -> Publishing<'a> {
+        self.write(tx, |encoder, provenance| {
+            encoder.failure(request, failure, provenance)
+        })
+    }
+
+    /// Writes the event that `encode` returns in the handler's transaction `tx`.
+    fn write<'a, S: Store>(
+        &'a self,
+        tx: &'a impl OpenTx<S>,
+        encode: impl FnOnce(&EventEncoder, &Provenance) -> Result<OutboxRecord, PublishError>,
+    ) -> Publishing<'a> {
         let provenance = self.provenance();
         match &self.inner.sink {
             EventSink::Bus { bus, encoder, .. } => {
-                let record = encoder.record(event, options, &provenance);
+                let record = encode(encoder, &provenance);
                 match bus.downcast_ref::<Bus<S>>() {
-                    Some(bus) => bus.write(tx.for_bus(), record),
+                    Some(bus) => bus.write(tx.for_bus(), record, &provenance),
                     None => Publishing::new(async {
-                        Err(PublishError::store(
-                            E::TYPE,
-                            other_store("publish an event"),
-                        ))
+                        let error = other_store("publish an event");
+                        Err(PublishError::store(&record?.event_type, error))
                     }),
                 }
             }
             EventSink::Test(events) => {
-                let record = EventEncoder::for_tests().record(event, options, &provenance);
+                let record = encode(&EventEncoder::for_tests(), &provenance);
                 let events = Arc::clone(events);
                 Publishing::new(async move {
                     let record = record?;
@@ -578,8 +607,8 @@ fn write_in_own_transaction<S: Store>(
     Box::pin(async move {
         let tx = cx.begin_as::<S::Tx>().await?;
         if let Some(bus) = cx.bus::<S>()? {
-            bus.write(Ok(BusTx::unwatched(tx.into())), Ok(record))
-                .await?;
+            let bus_tx = BusTx::unwatched(tx.into());
+            bus.write(Ok(bus_tx), Ok(record), &cx.provenance()).await?;
         }
         Ok(())
     })

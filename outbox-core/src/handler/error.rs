@@ -53,8 +53,9 @@ pub enum HandlerErrorKind {
     Reject,
     /// The payload cannot be decoded. Becomes a dead letter at once.
     Undecodable,
-    /// The event has a newer version than this program knows. The message waits for a deploy: it is retried after each
-    /// `unsupported_retry_delay` of its consumer, and becomes a dead letter after 15 tries.
+    /// The event has a newer version than this program knows, or the program cannot read the state of the event's saga.
+    /// The message waits for a deploy: it is retried after each `unsupported_retry_delay` of its consumer, and becomes a
+    /// dead letter after 15 tries.
     NewerVersion,
 }
 
@@ -113,6 +114,16 @@ impl HandlerError {
     #[must_use]
     pub fn too_early(why: String) -> Self {
         Self::unavailable(TooEarly(why))
+    }
+
+    /// Lets a message wait for a build that can read the state of its saga. `why` is the text of the error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unreadable_state(why: String) -> Self {
+        Self {
+            kind: HandlerErrorKind::NewerVersion,
+            source: UnreadableState(why).into(),
+        }
     }
 
     pub(crate) fn undecodable(error: DecodeError) -> Self {
@@ -303,3 +314,8 @@ impl MissingVersions {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct TooEarly(String);
+
+/// The cause of [`HandlerError::unreadable_state`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct UnreadableState(String);

@@ -1,9 +1,13 @@
 //! This module defines the trait that `#[handler]` implements and the runtime calls.
 
 use super::{
-    ArgumentRole, HandlerCall, HandlerFuture, HandlerOptions, Payload, Requirements, SagaArgument,
+    HandlerCall, HandlerFuture, HandlerOptions, Payload, Requirements,
+    info::{
+        ArgumentRole, HandlerInfo, ObservedReplies, ReplyRole, SagaKeySource, StartsSaga,
+        count_sagas, reply_to_among, saga_among,
+    },
 };
-use crate::message::{dead::AnnouncedEvent, foreign::UserFunction, route::Route};
+use crate::message::{foreign::UserFunction, route::Route};
 
 /// A function that handles one kind of event. Implemented by `#[handler]`.
 #[diagnostic::on_unimplemented(
@@ -22,6 +26,8 @@ pub trait Handler: Default + Send + Sync + 'static {
     const KEY: Option<UserFunction> = None;
     /// The `saga_key` option of `#[handler]`, which computes the key of a message's saga.
     const SAGA_KEY: Option<UserFunction> = None;
+    /// The `observes_replies` option of `#[handler]`.
+    const OBSERVES_REPLIES: bool = false;
     /// The function's path, for errors and logs.
     const NAME: &'static str;
     /// The name of the handler's consumer.
@@ -59,18 +65,26 @@ pub trait Handler: Default + Send + Sync + 'static {
         takes_batches: Self::TAKES_BATCHES,
         takes_transaction: Self::TAKES_TRANSACTION || saga_among(Self::ARGUMENTS).is_some(),
         saga_key: match Self::SAGA_KEY {
-            Some(_) => Some(SagaKeySource::Function),
+            Some(function) => Some(SagaKeySource::Function(function)),
             None if <Self::Event as Payload>::CAN_HAVE_KEY => Some(SagaKeySource::OrderingKey),
             None => None,
+        },
+        observed_replies: if Self::OBSERVES_REPLIES {
+            ObservedReplies::All
+        } else {
+            ObservedReplies::Own
         },
         arguments: Self::ARGUMENTS,
         reply_role: if Self::STORES_REPLIES {
             Some(ReplyRole::Stores)
-        } else if Self::RETURNS_REPLY || reply_to_among(Self::ARGUMENTS).is_some() {
-            Some(ReplyRole::Answers)
+        } else if Self::RETURNS_REPLY {
+            Some(ReplyRole::Returns)
+        } else if reply_to_among(Self::ARGUMENTS).is_some() {
+            Some(ReplyRole::AnswersLater)
         } else {
             None
         },
+        event_role: <Self::Event as Payload>::ROLE,
         announced_event: <Self::Event as Payload>::ANNOUNCED_EVENT,
     };
 
@@ -87,88 +101,16 @@ pub trait Handler: Default + Send + Sync + 'static {
     fn handle<'a>(&'a self, call: HandlerCall<'a>) -> HandlerFuture<'a>;
 }
 
-/// The description of a handler. See the constants of [`Handler`].
-#[derive(Debug, Clone, Copy)]
-pub struct HandlerInfo {
-    pub(crate) name: &'static str,
-    pub(crate) consumer: &'static str,
-    pub(crate) route: Route<'static>,
-    /// The filter that the consumer subscribes to for this handler.
-    pub(crate) subject: &'static str,
-    /// The subject of the handler's event, with the names of its fields.
-    pub(crate) subject_template: Option<&'static str>,
-    pub(crate) versions: fn() -> Vec<(u16, &'static str)>,
-    pub(crate) id: Option<UserFunction>,
-    pub(crate) key: Option<UserFunction>,
-    pub(crate) takes_batches: bool,
-    pub(crate) takes_transaction: bool,
-    saga_key: Option<SagaKeySource>,
-    arguments: &'static [ArgumentRole],
-    reply_role: Option<ReplyRole>,
-    pub(crate) announced_event: Option<AnnouncedEvent>,
-}
-
-/// Where the key of a message's saga comes from.
-#[derive(Debug, Clone, Copy)]
-enum SagaKeySource {
-    Function,
-    OrderingKey,
-}
-
-/// What a handler does for the callers of requests.
-#[derive(Debug, Clone, Copy)]
-enum ReplyRole {
-    Answers,
-    Stores,
-}
-
-impl HandlerInfo {
-    /// Returns the argument that locks a saga, if the handler has one.
-    pub(crate) const fn saga(&self) -> Option<SagaArgument> {
-        saga_among(self.arguments)
-    }
-
-    /// Returns whether the handler answers its event, at once or later.
-    pub(crate) const fn replies(&self) -> bool {
-        matches!(self.reply_role, Some(ReplyRole::Answers))
-    }
-
-    /// Returns whether the handler belongs to `replies![..]`.
-    pub(crate) const fn stores_replies(&self) -> bool {
-        matches!(self.reply_role, Some(ReplyRole::Stores))
-    }
-}
-
-const fn saga_among(arguments: &[ArgumentRole]) -> Option<SagaArgument> {
-    match arguments {
-        [] => None,
-        [ArgumentRole::Saga(saga), ..] => Some(*saga),
-        [_, others @ ..] => saga_among(others),
-    }
-}
-
-const fn count_sagas(arguments: &[ArgumentRole]) -> usize {
-    match arguments {
-        [] => 0,
-        [ArgumentRole::Saga(_), others @ ..] => 1 + count_sagas(others),
-        [_, others @ ..] => count_sagas(others),
-    }
-}
-
-/// Returns the type of the request in an argument `ReplyTo`.
-const fn reply_to_among(arguments: &[ArgumentRole]) -> Option<&'static str> {
-    match arguments {
-        [] => None,
-        [ArgumentRole::ReplyTo(request), ..] => Some(request),
-        [_, others @ ..] => reply_to_among(others),
-    }
-}
-
 /// Returns what is wrong with the saga or the reply of a handler, as the text of a compile error.
 const fn coordination_mistake(handler: &HandlerInfo) -> Option<&'static str> {
     let reply_to = reply_to_among(handler.arguments);
+    let observes_replies = matches!(handler.observed_replies, ObservedReplies::All);
     Some(match handler.saga() {
-        None if matches!(handler.saga_key, Some(SagaKeySource::Function)) => {
+        None if observes_replies => {
+            "a function in this `handlers![..]` has `observes_replies`, and takes no saga, so it gets each reply anyway: \
+             remove the option"
+        }
+        None if handler.saga_key_function().is_some() => {
             "a function in this `handlers![..]` has `saga_key`, and takes no saga: add an argument such as `Saga<T>`, \
              or remove the option"
         }
@@ -179,16 +121,24 @@ const fn coordination_mistake(handler: &HandlerInfo) -> Option<&'static str> {
             "a function in this `handlers![..]` takes a saga and a `Vec`, whose messages can belong to different sagas: \
              take a single event"
         }
-        Some(_) if handler.saga_key.is_none() => {
+        // Any other event can be an outcome or a deadline, which has the saga's address.
+        Some(saga)
+            if handler.saga_key.is_none()
+                && (observes_replies || !matches!(saga.starts, StartsSaga::Never)) =>
+        {
             "a function in this `handlers![..]` takes a saga, and its event has no key that finds the saga: add \
              `key = field` to the `#[event(..)]`, or `saga_key = |message| message.payload.field` to the `#[handler(..)]`"
         }
-        Some(saga) if saga.only_starts && handler.replies() => {
+        Some(saga) if matches!(saga.starts, StartsSaga::Always) && handler.replies() => {
             "a function in this `handlers![..]` replies, and takes `NewSaga`, so a second start would get no reply: \
              take `SagaEntry`, and reply in each case"
         }
         _ if handler.takes_batches && handler.replies() => {
             "a function in this `handlers![..]` replies, and takes a `Vec`: take a single request"
+        }
+        _ if reply_to.is_some() && matches!(handler.reply_role, Some(ReplyRole::Returns)) => {
+            "a function in this `handlers![..]` returns a reply, and takes `ReplyTo`, so its request would get two \
+             outcomes: remove one of them"
         }
         _ if reply_to.is_some() && !is_same_option(reply_to, handler.route.event_type) => {
             "a function in this `handlers![..]` takes a `ReplyTo` of another request: write `ReplyTo<E>` with the \

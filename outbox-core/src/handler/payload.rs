@@ -5,6 +5,7 @@ use std::{any::type_name, ops::Deref};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
+use super::info::EventRole;
 use crate::{
     error::DecodeError,
     message::{
@@ -31,6 +32,9 @@ pub trait Payload: Sized + Send + 'static {
     /// This is `false` if the messages never have an ordering key.
     #[doc(hidden)]
     const CAN_HAVE_KEY: bool = true;
+    /// What the event has to do with requests.
+    #[doc(hidden)]
+    const ROLE: EventRole = EventRole::Plain;
 
     /// Returns the versions that this type can decode, each with its content type. The list is empty if the type is not
     /// an event.
@@ -57,6 +61,13 @@ impl<E: IntegrationEvent> Payload for E {
         Some(AnnouncedEvent::of::<E>())
     };
     const CAN_HAVE_KEY: bool = E::HAS_KEY;
+    const ROLE: EventRole = if E::ANNOUNCES_REQUEST {
+        EventRole::FailedRequest
+    } else if E::REPLY_TYPE.is_some() {
+        EventRole::Request
+    } else {
+        EventRole::Plain
+    };
 
     fn versions() -> Vec<(u16, &'static str)> {
         wire::readable_versions::<E>()

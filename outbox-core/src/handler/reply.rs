@@ -9,13 +9,15 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ArgumentRole, BeforeCommit, Context, HandlerArgument, HandlerCall, HandlerError, LoadedArgument,
+    ArgumentRole, BeforeCommit, Context, HandlerArgument, HandlerCall, HandlerError,
+    LoadedArgument, SagaCall,
 };
 use crate::{
     bus::{PublishOptions, Publishing},
     message::{
         event::IntegrationEvent,
         request::{Request, ReturnAddress},
+        taken_request::{RequestFailure, TakenRequest},
     },
     store::{OpenTx, Store},
 };
@@ -70,26 +72,29 @@ impl<Q: Request<Reply = R>, R: IntegrationEvent> HandlerOutput<Q> for R {
 
     fn into_step(self, call: HandlerCall<'_>) -> BeforeCommit<'_> {
         let address = ReturnAddress::of_request(call.envelope());
-        let options = PublishOptions::new().in_reply_to(address.as_ref());
+        let options = PublishOptions::new().in_reply_to(&address);
         BeforeCommit::new(call.context().publish_in_own_transaction(&self, options))
     }
 }
 
 /// An argument of a handler that replies to the request `Q` later, instead of returning the reply.
 ///
-/// Store the value, for example in the state of a saga. A later handler calls [`reply`](Self::reply). If the request
-/// becomes a dead letter, that failure is its reply. If a later message becomes a dead letter, the caller keeps waiting.
+/// Store the value, for example in the state of a saga. A later handler calls [`reply`](Self::reply) or
+/// [`fail`](Self::fail). If the request becomes a dead letter, that failure is its outcome.
+///
+/// If the handler also takes a saga, the request gets exactly one outcome. The saga's end fails the request if it has
+/// none yet, and a second outcome is not published.
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[serde(transparent, bound = "")]
 pub struct ReplyTo<Q> {
-    /// This is `None` for a request that was published as an ordinary event. Its reply is also an ordinary event.
-    address: Option<ReturnAddress>,
+    request: TakenRequest,
     #[serde(skip)]
-    request: PhantomData<fn() -> Q>,
+    event: PhantomData<fn() -> Q>,
 }
 
 impl<Q: Request> ReplyTo<Q> {
-    /// Publishes the reply in the handler's transaction `tx`. The caller gets only the first reply to a request.
+    /// Publishes the reply in the handler's transaction `tx`, with the request's correlation id. The asker gets only the
+    /// first outcome of a request.
     ///
     /// # Errors
     ///
@@ -100,8 +105,24 @@ impl<Q: Request> ReplyTo<Q> {
         tx: &'a impl OpenTx<S>,
         reply: &Q::Reply,
     ) -> Publishing<'a> {
-        let options = PublishOptions::new().in_reply_to(self.address.as_ref());
-        cx.publish_with(tx, reply, options)
+        cx.publish_with(tx, reply, PublishOptions::new().answering(&self.request))
+    }
+
+    /// Fails the request in the handler's transaction `tx`. There is no dead letter.
+    ///
+    /// This publishes [`Dead<Q>`](crate::Dead) with the reason `failed` and the error `why`. Each service that can read
+    /// the subject of that event sees the text.
+    ///
+    /// # Errors
+    ///
+    /// As [`Context::publish`].
+    pub fn fail<'a, S: Store>(
+        &self,
+        cx: &'a Context,
+        tx: &'a impl OpenTx<S>,
+        why: impl Into<String>,
+    ) -> Publishing<'a> {
+        cx.fail_request(tx, &self.request, RequestFailure::OnPurpose(why.into()))
     }
 }
 
@@ -112,24 +133,31 @@ impl<'a, Q: Request> HandlerArgument<'a> for ReplyTo<Q> {
     type Loading = Ready<Result<Option<LoadedArgument<'a, Self>>, HandlerError>>;
 
     fn load(call: HandlerCall<'a>) -> Self::Loading {
-        ready(Ok(Some(LoadedArgument::new(Self {
-            address: ReturnAddress::of_request(call.envelope()),
-            request: PhantomData,
-        }))))
+        let request = SagaCall(call).taken_request().ok_or_else(|| {
+            HandlerError::retry("the handler takes `ReplyTo`, and its event is no request")
+        });
+        ready(request.map(|request| {
+            Some(LoadedArgument::new(Self {
+                request,
+                event: PhantomData,
+            }))
+        }))
     }
 }
 
 impl<Q> Clone for ReplyTo<Q> {
     fn clone(&self) -> Self {
         Self {
-            address: self.address.clone(),
-            request: PhantomData,
+            request: self.request.clone(),
+            event: PhantomData,
         }
     }
 }
 
 impl<Q> fmt::Debug for ReplyTo<Q> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ReplyTo").field(&self.address).finish()
+        f.debug_tuple("ReplyTo")
+            .field(&self.request.address)
+            .finish()
     }
 }

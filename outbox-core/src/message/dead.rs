@@ -6,11 +6,17 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{codec::Json, event::IntegrationEvent, subject, wire};
+use super::{codec::Json, envelope::Envelope, event::IntegrationEvent, subject, wire};
 use crate::error::{DecodeError, PublishError};
 
 /// An announcement has the type and the subject of its event, followed by this text.
 const SUFFIX: &str = ".dead";
+
+/// Returns the type of the announcements of the event with this type.
+#[must_use]
+pub fn announcement_type(event_type: &str) -> String {
+    format!("{event_type}{SUFFIX}")
+}
 
 /// An event that says that a message of the event `E` has become a dead letter.
 ///
@@ -64,12 +70,32 @@ pub struct DeadMessage {
     /// The consumer that could not handle the message.
     pub consumer: String,
     /// The kind of reason, such as `rejected`, `out-of-attempts` or `crashed`. The page "Problems and reasons" lists all.
+    /// A request that a later handler should answer can also fail without a dead letter, with `failed` or `saga-ended`.
     pub reason: String,
-    /// The text of the last error, if the consumer announces [details](crate::DeadDetails).
+    /// The text of the last error, if the consumer announces [details](crate::DeadDetails). With the reason
+    /// `failed`, the text that the handler has given to [`ReplyTo::fail`](crate::ReplyTo::fail).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) payload_base64: Option<String>,
+}
+
+impl DeadMessage {
+    /// Describes a message of `consumer` in `service`, without a reason and without details.
+    pub(crate) fn of<T>(message: &Envelope<T>, service: &str, consumer: &str) -> Self {
+        Self {
+            id: message.id,
+            event_type: message.event_type.clone(),
+            version: message.version,
+            subject: message.subject.clone(),
+            key: message.key.clone(),
+            service: service.to_owned(),
+            consumer: consumer.to_owned(),
+            reason: String::new(),
+            error: None,
+            payload_base64: None,
+        }
+    }
 }
 
 impl<E: IntegrationEvent> Dead<E> {
@@ -108,6 +134,7 @@ impl<E: IntegrationEvent> IntegrationEvent for Dead<E> {
     };
     const HAS_KEY: bool = E::HAS_KEY;
     const IS_ANNOUNCEMENT: bool = true;
+    const ANNOUNCES_REQUEST: bool = E::REPLY_TYPE.is_some();
 
     fn subject(&self) -> Result<Cow<'_, str>, PublishError> {
         Ok(AnnouncedEvent::of::<E>().subject(&self.subject).into())
@@ -165,16 +192,20 @@ impl AnnouncedEvent {
 
     /// Returns the type of the announcements.
     pub(crate) fn event_type(&self) -> String {
-        format!("{}{SUFFIX}", self.event_type)
+        announcement_type(self.event_type)
     }
 
-    /// Returns the filter that matches the subjects of all announcements.
-    pub(crate) fn filter(&self) -> String {
-        self.subject(self.filter)
+    /// Returns the names of the announcement of a message that has arrived on the subject `received`.
+    pub(crate) fn names(&self, received: &str) -> AnnouncementNames {
+        AnnouncementNames {
+            event_type: self.event_type(),
+            subject: self.subject(received),
+            filter: self.subject(self.filter),
+        }
     }
 
     /// Returns the subject of the announcement of a message that has arrived on `received`.
-    pub(crate) fn subject(&self, received: &str) -> String {
+    fn subject(&self, received: &str) -> String {
         match self.dead_subject {
             Some(subject) => subject.to_owned(),
             // The values of fields stay in the subject, so that `Consumer::subjects` can divide the announcements too.
@@ -182,6 +213,15 @@ impl AnnouncedEvent {
             None => format!("{}{SUFFIX}", self.filter),
         }
     }
+}
+
+/// The type and the subject of one announcement.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct AnnouncementNames {
+    pub(crate) event_type: String,
+    pub(crate) subject: String,
+    /// The filter that matches the subjects of all announcements of the event.
+    pub(crate) filter: String,
 }
 
 /// A text that is followed by [`SUFFIX`], joined at compile time. `concat!` cannot take the constants of a generic type.

@@ -49,12 +49,18 @@ pub trait IntegrationEvent: Sized + Send + Sync + 'static {
     /// The subject on which consumers [announce](crate::Dead) the dead letters of this event. With `None`, that is the
     /// event's subject followed by `.dead`.
     const DEAD_SUBJECT: Option<&'static str> = None;
-    /// This is `false` if [`key`](Self::key) always returns `None`. A saga cannot be found by such an event.
+    /// The [`TYPE`](Self::TYPE) of the reply, if the event is a [`Request`](crate::Request). Only with this value can
+    /// the event be the step of a saga.
+    const REPLY_TYPE: Option<&'static str> = None;
+    /// This is `false` if [`key`](Self::key) always returns `None`. Such an event cannot start a saga.
     #[doc(hidden)]
     const HAS_KEY: bool = true;
     /// This is `true` for `Dead`. A dead announcement is not announced, so announcements cause no loop.
     #[doc(hidden)]
     const IS_ANNOUNCEMENT: bool = false;
+    /// This is `true` for the `Dead` of a request.
+    #[doc(hidden)]
+    const ANNOUNCES_REQUEST: bool = false;
 
     /// The subject of this event, with the values of its fields: `shop.acme.orders.placed`.
     ///

@@ -1,19 +1,20 @@
-//! Defines requests, and the attributes that lead a reply back to the service that has asked.
+//! Defines requests, and the attributes that lead an outcome back to the service or the saga that has asked.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{envelope::Envelope, event::IntegrationEvent};
 
-/// The attribute of a request that names the service which stores the reply.
-pub const REPLY_TO: &str = "replyto";
-/// The attribute of a reply that names its request: the value of [`REPLY_TO`], a slash, and the request's id.
+/// The attribute of a request that names its asker: a service, or the [address](super::saga_address::SagaAddress) of a saga.
+pub(crate) const REPLY_TO: &str = "replyto";
+/// The attribute of an outcome that names its request: the value of [`REPLY_TO`], a slash, and the request's id.
 pub(crate) const IN_REPLY_TO: &str = "inreplyto";
 
 /// An event that has a reply. Implement it with `#[event(reply = ..)]`.
 ///
 /// The handler of a request returns the reply. outbox publishes the reply in the handler's transaction. If the request
-/// becomes a dead letter instead, the consumer publishes [`Dead`](crate::Dead).
+/// becomes a dead letter instead, the consumer publishes [`Dead`](crate::Dead). An implementation by hand must also set
+/// [`IntegrationEvent::REPLY_TYPE`].
 ///
 /// ```
 /// # extern crate outbox_core as outbox;
@@ -43,36 +44,54 @@ pub trait Request: IntegrationEvent {
     type Reply: IntegrationEvent;
 }
 
-/// A request whose reply a service stores.
+/// Returns the value of [`IntegrationEvent::REPLY_TYPE`] for the request `Q`.
+#[must_use]
+pub const fn reply_type<Q: Request>() -> Option<&'static str> {
+    Some(Q::Reply::TYPE)
+}
+
+/// A request with its asker. The outcome of the request is sent to this address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnAddress {
-    /// The service that has asked.
-    pub service: String,
-    /// The id of the request's message.
-    pub request: Uuid,
+    /// The value of the attribute `replyto`. It is empty if the request was published as an ordinary event.
+    pub asker: String,
+    /// The request's id, as its publisher has written it. Another program can use any text.
+    request: String,
 }
 
 impl ReturnAddress {
-    /// Returns the address for the reply to `request`. A request that was published as an ordinary event has none.
-    pub(crate) fn of_request<T>(request: &Envelope<T>) -> Option<Self> {
+    /// Returns the address for the outcome of `request`.
+    pub(crate) fn of_request<T>(request: &Envelope<T>) -> Self {
+        let id = request.attribute("id");
+        Self {
+            asker: request.attribute(REPLY_TO).unwrap_or_default().to_owned(),
+            request: id.map_or_else(|| request.id.to_string(), str::to_owned),
+        }
+    }
+
+    /// Returns the address that a reply, or the announcement of a failed request, is sent to.
+    #[must_use]
+    pub fn of_outcome<T>(outcome: &Envelope<T>) -> Option<Self> {
+        Self::parse(outcome.attribute(IN_REPLY_TO)?)
+    }
+
+    /// Reads the value of [`IN_REPLY_TO`]. The result is right for the requests of outbox, whose ids have no slash.
+    pub(super) fn parse(attribute: &str) -> Option<Self> {
+        let (asker, request) = attribute.rsplit_once('/')?;
         Some(Self {
-            service: request.attribute(REPLY_TO)?.to_owned(),
-            request: request.id,
+            asker: asker.to_owned(),
+            request: request.to_owned(),
         })
     }
 
-    /// Returns the address that a reply, or the announcement of a dead request, is sent to.
+    /// Returns the request's id. Returns `None` if the id is no UUID, and so is not from outbox.
     #[must_use]
-    pub fn of_reply<T>(reply: &Envelope<T>) -> Option<Self> {
-        let (service, request) = reply.attribute(IN_REPLY_TO)?.rsplit_once('/')?;
-        Some(Self {
-            service: service.to_owned(),
-            request: request.parse().ok()?,
-        })
+    pub fn request_id(&self) -> Option<Uuid> {
+        self.request.parse().ok()
     }
 
     /// Returns the value of the attribute [`IN_REPLY_TO`].
     pub(crate) fn attribute(&self) -> String {
-        format!("{}/{}", self.service, self.request)
+        format!("{}/{}", self.asker, self.request)
     }
 }

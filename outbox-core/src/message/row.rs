@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::{headers, percent};
+use super::{headers, percent, saga_address::SagaAddress};
 
 /// The longest ordering key in bytes. A longer key would not fit into its column on every database.
 pub(crate) const MAX_KEY: usize = 255;
@@ -51,6 +51,26 @@ pub struct OutboxRecord {
     pub delay: Option<Duration>,
     /// The name by which a delayed event can be cancelled or replaced. The bus has already validated the name.
     pub name: Option<String>,
+    /// What the store writes with the event, if the event is a request or an outcome that the store keeps track of.
+    #[doc(hidden)]
+    pub tracking: Option<RequestTracking>,
+}
+
+/// The change of a request's row that belongs to an event.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RequestTracking {
+    /// The event is a request, which gets a row.
+    Opens {
+        /// The step's saga. This is `None` for the request of a caller.
+        saga: Option<Box<SagaAddress>>,
+        /// The stable name of the reply.
+        reply_type: &'static str,
+        /// The publisher has chosen the id, so an earlier request can have it.
+        has_given_id: bool,
+    },
+    /// The event is the outcome of the request with this row, which a saga has taken. The row is deleted.
+    Closes(Uuid),
 }
 
 impl OutboxRecord {
@@ -71,6 +91,7 @@ impl OutboxRecord {
             payload: payload.into(),
             delay: None,
             name: None,
+            tracking: None,
         }
     }
 

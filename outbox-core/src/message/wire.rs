@@ -14,9 +14,9 @@
 //! | `ce-causationid` | the id of the message whose handler published it | in handlers |
 //! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
 //! | `traceparent`, `tracestate` | the same values, where other programs look for them | if known |
-//! | `ce-replyto` | the service that stores the reply | on a request of `Bus::request` |
-//! | `ce-inreplyto` | that service, a slash, and the request's id | on the reply or the failure of such a request |
-//! | `ce-sagadeadline` | the service, the name and the key of a saga, joined by blanks | on a deadline |
+//! | `ce-replyto` | the asker: a service, or the address of a saga | on a request of `Bus::request`, and on a step |
+//! | `ce-inreplyto` | the asker, a slash, and the request's id | on the reply or the failure of a request |
+//! | `ce-sagadeadline` | the address of a saga: its service, name and key, joined by blanks | on a deadline |
 //! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
@@ -52,6 +52,9 @@ pub(crate) const NO_ID: &str = "outbox-no-id";
 
 /// The header of a dead letter that has the id of the letter's [announcement](crate::Dead).
 pub const ANNOUNCEMENT: &str = "outbox-announcement";
+
+/// The header of a dead letter that has the address of the saga for which the consumer has taken the message.
+pub(crate) const SAGA: &str = "outbox-saga";
 
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
@@ -437,7 +440,8 @@ fn own_headers(message: &WireMessage) -> Headers {
         !(is_attribute(&lower)
             || lower.starts_with("nats-")
             || lower == NO_ID
-            || lower == ANNOUNCEMENT)
+            || lower == ANNOUNCEMENT
+            || lower == SAGA)
     };
     let repeats_trace = |name: &str, value: &str| {
         W3C_TRACE_HEADERS.iter().any(|&(attribute_name, w3c_name)| {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{TransactionEnded, call_state::CallState};
 use crate::{
     broker::StreamPosition,
+    bus::SagaEvents,
     bus::{EventEncoder, Provenance, PublishOptions},
     error::PublishError,
     handler::{HandlerOptions, ReceivedMessage, StateMap},
@@ -27,6 +28,9 @@ pub struct Delivery {
     pub(crate) consumer: Arc<str>,
     pub(crate) mode: InboxMode,
     pub(crate) state: StateMap,
+    pub(crate) saga_events: Arc<SagaEvents>,
+    /// The handler replies, so a dead letter of its message is the outcome of a request.
+    pub(crate) is_answered: bool,
     pub(crate) call_state: Arc<CallState>,
 }
 
@@ -53,6 +57,8 @@ impl Delivery {
             consumer: Arc::from("test"),
             mode: InboxMode::Transaction,
             state: StateMap::default(),
+            saga_events: Arc::default(),
+            is_answered: false,
             call_state: CallState::new(HandlerOptions::new().timeout, None),
         })
     }

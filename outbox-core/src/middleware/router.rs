@@ -37,7 +37,8 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
             context: &request.context,
             tx: request.transaction.get(),
             state: &request.delivery.state,
-            saga_key: H::SAGA_KEY,
+            handler: const { &H::INFO },
+            saga_events: &request.delivery.saga_events,
         };
         let call_state = &request.delivery.call_state;
         // A retry layer can call again after a time-out layer has cancelled the last call. The blocking work of the

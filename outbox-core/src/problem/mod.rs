@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     broker::DeadLetterId,
     component::Component,
+    message::saga_address::SagaAddress,
     serde_time,
     text::{counted, one_line},
 };
@@ -39,7 +40,8 @@ pub use self::{
 ///
 /// As text, a problem is its [summary](Self::summary) and its [error](Self::error). As JSON, it has the fields `code`,
 /// `severity`, `summary`, `error`, `component`, `about`, `count`, `dead_letter` and `since`. Only the first three are
-/// never `null`. A problem with a [scope](Self::scope) also has the field `scope`.
+/// never `null`. A problem with a [scope](Self::scope) also has the field `scope`, and a problem of a saga has the
+/// field `saga`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     #[serde(rename = "code")]
@@ -56,6 +58,8 @@ pub struct Problem {
     subject: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     scope: Option<FailureScope>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    saga: Option<Box<SagaAddress>>,
     #[serde(default, with = "serde_time")]
     since: Option<SystemTime>,
 }
@@ -155,6 +159,7 @@ impl Problem {
             dead_letter: None,
             subject: None,
             scope: None,
+            saga: None,
             since: None,
         }
     }
@@ -216,6 +221,16 @@ impl Problem {
 
     pub fn of_consumer(self, name: &str) -> Self {
         self.of(Component::Consumer(name.to_owned()))
+    }
+
+    /// Names one saga that has the problem.
+    pub fn of_saga(mut self, saga: SagaAddress) -> Self {
+        self.saga = Some(Box::new(saga));
+        self
+    }
+
+    pub fn saga(&self) -> Option<&SagaAddress> {
+        self.saga.as_deref()
     }
 
     pub fn about(mut self, about: &str) -> Self {

@@ -1,6 +1,6 @@
 //! This module checks a runtime's configuration. The checks need neither the database nor the broker.
 
-use std::{collections::HashSet, mem::take, time::Duration};
+use std::{collections::HashSet, mem::take, sync::Arc, time::Duration};
 
 use super::{AddedConsumer, Runtime, RuntimeError, coordination};
 use crate::{
@@ -34,6 +34,11 @@ impl<S: RuntimeStore> Runtime<S> {
             .iter()
             .filter(|added| added.consumer.has_inbox())
             .count();
+        let handlers = self
+            .consumers
+            .iter()
+            .flat_map(|added| added.consumer.handlers());
+        let saga_events = Arc::new(coordination::saga_events(handlers));
         for AddedConsumer { consumer, status } in take(&mut self.consumers) {
             let name = consumer.name();
             if !names.insert(name.to_owned()) {
@@ -41,7 +46,8 @@ impl<S: RuntimeStore> Runtime<S> {
                            into one `replies![..]`";
                 return Err(ConsumerError::new(name, why).into());
             }
-            let consumer = consumer.build(&self.bus, &self.state, inboxes, &self.layers)?;
+            let consumer =
+                consumer.build(&self.bus, &self.state, inboxes, &self.layers, &saga_events)?;
             status.update(|status| {
                 status.concurrency = consumer.settings.concurrency;
                 status.every_instance = consumer.settings.is_every_instance();
@@ -50,6 +56,7 @@ impl<S: RuntimeStore> Runtime<S> {
         }
         let consumers = Vec::from_iter(built.iter().map(|(built, _)| built));
         coordination::check_saga_names(&consumers)?;
+        coordination::check_rivals(&consumers)?;
         coordination::warn_of_missing_announcements(&consumers);
         self.bus.check_targets()?;
         let schedules = ScheduleKeeper::new(&self.bus, take(&mut self.schedules))?;

@@ -1,11 +1,96 @@
-//! This module checks that the consumers of a runtime agree about sagas and announcements.
+//! This module checks that the consumers of a runtime agree about sagas, replies and announcements.
 
 use std::collections::HashMap;
 
 use crate::{
+    bus::SagaEvents,
     consumer::{BuiltConsumer, ConsumerError},
+    handler::{HandlerInfo, StartsSaga},
+    message::subject::{intersection, overlaps},
     store::SagaRows,
 };
+
+/// Returns the events that `handlers` take for sagas that have started.
+pub(super) fn saga_events<'a>(handlers: impl Iterator<Item = &'a HandlerInfo>) -> SagaEvents {
+    let mut events = SagaEvents::default();
+    for handler in handlers {
+        let saga = handler
+            .saga()
+            .filter(|saga| saga.starts != StartsSaga::Always);
+        if let Some((saga, event_type)) = saga.zip(handler.route.event_type) {
+            events.0.entry(saga.name).or_default().insert(event_type);
+        }
+    }
+    events
+}
+
+/// A handler in one consumer.
+struct PlacedHandler<'a> {
+    consumer: &'a str,
+    info: &'a HandlerInfo,
+    /// The subjects on which the handler gets messages in this consumer.
+    subjects: Vec<String>,
+}
+
+/// Refuses two handlers in different consumers that get the same message, if only one of them can have an effect.
+pub(super) fn check_rivals(consumers: &[&BuiltConsumer]) -> Result<(), ConsumerError> {
+    let mut earlier: Vec<PlacedHandler<'_>> = Vec::new();
+    for BuiltConsumer { settings, .. } in consumers {
+        let placed = Vec::from_iter(settings.handlers.values().map(|handler| {
+            let own = handler.info.subject;
+            let subjects = settings
+                .subjects
+                .iter()
+                .filter(|subject| overlaps(subject, own));
+            PlacedHandler {
+                consumer: &settings.name,
+                info: &handler.info,
+                subjects: subjects.map(|subject| intersection(subject, own)).collect(),
+            }
+        }));
+        for handler in &placed {
+            if let Some(why) = earlier.iter().find_map(|other| rivalry(handler, other)) {
+                return Err(ConsumerError::new(&settings.name, why));
+            }
+        }
+        earlier.extend(placed);
+    }
+    Ok(())
+}
+
+/// Returns why two handlers cannot be in one runtime, or `None` if they can.
+fn rivalry(one: &PlacedHandler<'_>, other: &PlacedHandler<'_>) -> Option<String> {
+    let event_type = one.info.route.event_type?;
+    let is_shared = |subject: &String| {
+        other
+            .subjects
+            .iter()
+            .any(|theirs| overlaps(subject, theirs))
+    };
+    if other.info.route.event_type != Some(event_type) || !one.subjects.iter().any(is_shared) {
+        return None;
+    }
+    let both = format!(
+        "handler `{}`, and handler `{}` of consumer `{}`,",
+        one.info.name, other.info.name, other.consumer
+    );
+    if one.info.replies() && other.info.replies() {
+        return Some(format!(
+            "{both} both reply to `{event_type}`, and a request has one outcome: let one of them return `()`"
+        ));
+    }
+    // With a function for the key, one message can be for two sagas of one name.
+    let saga_by_key = |info: &HandlerInfo| {
+        let saga = info.saga().filter(|_| info.saga_key_function().is_none());
+        saga.map(|saga| saga.name)
+    };
+    let saga = saga_by_key(one.info)?;
+    (saga_by_key(other.info) == Some(saga) && one.info.name != other.info.name).then(|| {
+        format!(
+            "{both} both take `{event_type}` for the saga `{saga}`, which sees each message once: join the two functions"
+        )
+    })
+}
 
 /// Refuses two state types with one saga name, because each would read the other's rows.
 pub(super) fn check_saga_names(consumers: &[&BuiltConsumer]) -> Result<(), ConsumerError> {
@@ -14,7 +99,7 @@ pub(super) fn check_saga_names(consumers: &[&BuiltConsumer]) -> Result<(), Consu
         for saga in settings
             .handlers
             .values()
-            .filter_map(|handler| handler.saga)
+            .filter_map(|handler| handler.info.saga())
         {
             let own = (saga.state_type)();
             let first = *types.entry(saga.name).or_insert(own);
@@ -40,13 +125,15 @@ pub(super) fn warn_of_missing_announcements(consumers: &[&BuiltConsumer]) {
         })
     };
     for (consumer, silent) in handlers() {
-        let Some(event) = silent.announced_event else {
+        let Some(event) = silent.info.announced_event else {
             continue;
         };
         let dead_type = event.event_type();
-        let is_awaited = handlers().any(|(_, other)| other.route.event_type == Some(&dead_type));
+        let is_awaited =
+            handlers().any(|(_, other)| other.info.route.event_type == Some(&dead_type));
         let is_announced = handlers().any(|(_, other)| {
-            other.route.event_type == silent.route.event_type && other.announcement.is_some()
+            other.info.route.event_type == silent.info.route.event_type
+                && other.announcement.is_some()
         });
         if is_awaited && !is_announced {
             tracing::warn!(
@@ -60,12 +147,16 @@ pub(super) fn warn_of_missing_announcements(consumers: &[&BuiltConsumer]) {
 /// Returns the rows of `outbox_saga` that these consumers write.
 pub(super) fn saga_rows(consumers: &[&BuiltConsumer]) -> SagaRows {
     let mut rows = SagaRows::default();
-    for handler in consumers
-        .iter()
-        .flat_map(|built| built.settings.handlers.values())
-    {
-        rows.sagas.extend(handler.saga.map(|saga| saga.name));
-        rows.has_requests |= handler.stores_replies;
+    for BuiltConsumer { settings, .. } in consumers {
+        for handler in settings.handlers.values() {
+            let saga = handler.info.saga();
+            rows.sagas
+                .extend(saga.map(|saga| (saga.name, saga.can_read)));
+            rows.has_requests |= handler.info.stores_replies();
+        }
+        if !settings.sagas.is_empty() {
+            rows.consumers.push(settings.name.to_string());
+        }
     }
     rows
 }

@@ -1,5 +1,5 @@
 //! This periodic job counts a service's dead letters. It also replays the dead letters that had no handler, if this
-//! runtime has the handler.
+//! runtime has the handler. Its first run replays those whose saga had a state that only this runtime's build can read.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     bus::Bus,
     error::BoxError,
     periods::Periods,
-    store::{ConsumerDescription, RuntimeStore},
+    store::{ConsumerDescription, RuntimeStore, SagaRows},
 };
 
 pub(super) struct DeadLetterWatch<S: RuntimeStore> {
@@ -21,6 +21,8 @@ pub(super) struct DeadLetterWatch<S: RuntimeStore> {
     /// copy of them.
     pub(super) retention: Duration,
     pub(super) last_search: Option<EmptySearch>,
+    /// The runtime's sagas, until their dead letters have been searched once.
+    pub(super) unsearched_sagas: Option<SagaRows>,
 }
 
 /// A search that has found no dead letter to replay.
@@ -38,6 +40,16 @@ impl<S: RuntimeStore> DeadLetterWatch<S> {
         self.health.set_dead_letters(counted.as_ref().ok().copied());
         let count = counted?;
         self.bus.metrics().dead_letter_count(count);
+        if let Some(sagas) = self.unsearched_sagas.as_ref().filter(|_| count > 0) {
+            let replayed = store.replay_readable(sagas).await?;
+            if replayed > 0 {
+                tracing::info!(
+                    count = replayed,
+                    "this build can read the states of sagas, and replays their dead letters"
+                );
+            }
+        }
+        self.unsearched_sagas = None;
 
         // The search for dead letters to replay reads all dead letters, so it is skipped while their count is
         // unchanged. But counting stops at `Backlog::COUNT_LIMIT`, so an unchanged count can hide new dead letters. The

@@ -103,6 +103,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             consumers: self.described.clone(),
             retention: self.retention,
             last_search: None,
+            unsearched_sagas: Some(self.sagas.clone()),
         };
         jobs.add(
             "counting the dead letters",
@@ -228,18 +229,20 @@ impl<S: RuntimeStore> Maintenance<S> {
     /// Deletes inbox rows and attempts of this runtime's consumers beyond their retention, in small steps. Rows of messages
     /// that the broker may still deliver stay.
     ///
-    /// Ended sagas and requests follow the same rule, so a message that is delivered late still finds its saga.
+    /// The retention of sagas counts from the oldest message that waits. So that message finds its saga as if it had
+    /// been handled at once.
     async fn prune_inbox(&self, pruned: &mut PruneProgress) -> Result<(), BoxError> {
         let store = self.bus.store();
         let specs = &self.with_inbox;
         let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
-        let age = match required_retention(store, &self.broker, specs, self.retention).await {
+        let waited = match oldest_waiting(store, &self.broker, specs, self.retention).await {
             // Without the age of the oldest unsettled message, no row is safe to delete. The job does not report a
             // failure: the age is normally unknown while a consumer is paused, and the consumers already report a real
             // outage.
             Err(error) if is_outage(&error) => return Ok(()),
-            age => age?,
+            waited => waited?.map(|waited| waited + CLOCK_SKEW),
         };
+        let age = self.retention.max(waited.unwrap_or_default());
 
         pruned.complete = consumers.is_empty();
         while !pruned.complete {
@@ -249,6 +252,7 @@ impl<S: RuntimeStore> Maintenance<S> {
                 sleep(PRUNE_PAUSE).await;
             }
         }
+        let age = self.retention.saturating_add(waited.unwrap_or_default());
         Ok(store.prune_sagas(&self.sagas, age).await?)
     }
 
@@ -258,7 +262,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             return Ok(());
         }
         let open = self.bus.store().open_sagas().await?;
-        for name in &self.sagas.sagas {
+        for name in self.sagas.sagas.keys() {
             match open.iter().find(|open| open.name == *name) {
                 Some(open) => self.bus.metrics().open_sagas(name, open.count, open.oldest),
                 None => self.bus.metrics().open_sagas(name, 0, Duration::ZERO),
@@ -275,20 +279,20 @@ async fn within_timeout<T>(
     Ok(timeout(BROKER_TIMEOUT, request).await??)
 }
 
-/// Returns how long the inbox must remember messages: for `retention`, or longer if an older message is not settled.
-async fn required_retention(
+/// Returns the age of the oldest message that is not settled. Logs each consumer with a message older than `retention`.
+async fn oldest_waiting(
     store: &impl RuntimeStore,
     broker: &Broker,
     specs: &[ConsumerSpec],
     retention: Duration,
-) -> Result<Duration, BoxError> {
+) -> Result<Option<Duration>, BoxError> {
     // The requests run concurrently, so that the queues in the database can answer them with one statement.
     let requests: Vec<_> = specs
         .iter()
         .map(|spec| within_timeout(store.oldest_unsettled(broker, spec)))
         .collect();
     let ages = join_all(requests).await;
-    let mut needed = retention;
+    let mut oldest = None;
     for (spec, age) in specs.iter().zip(ages) {
         let Some(age) = age? else { continue };
         if age > retention {
@@ -300,9 +304,9 @@ async fn required_retention(
                  keeps all rows that are younger than the message"
             );
         }
-        needed = needed.max(age + CLOCK_SKEW);
+        oldest = oldest.max(Some(age));
     }
-    Ok(needed)
+    Ok(oldest)
 }
 
 /// Reports a stream that can redeliver messages for longer than the inbox remembers them. Such a message would be

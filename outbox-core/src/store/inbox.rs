@@ -163,6 +163,20 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn check_settings(&self) -> Result<Option<String>, StoreError>;
 
+    /// Returns whether the message has a dead letter that was announced. `tx` is the handler's transaction, if one is
+    /// open.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn is_announced(
+        &self,
+        tx: Option<&Self::Tx>,
+        consumer: &str,
+        message: MessageKey,
+    ) -> Result<bool, StoreError>;
+
     /// Looks each of `messages` up in the inbox, outside the handler's transaction. Changes nothing.
     ///
     /// # Errors

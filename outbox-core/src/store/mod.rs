@@ -54,7 +54,7 @@ pub use self::{
     queues::{Announcement, QueueStore},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     runtime::RuntimeStore,
-    sagas::{OpenSagas, SagaRows},
+    sagas::{CanReadState, OpenSagas, SagaRows, Tracked},
     schedules::{PeriodState, StoredSchedule},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     unit_of_work::{Coverage, UnitOfWork},
@@ -65,5 +65,5 @@ pub(crate) use self::{
 };
 pub use crate::{
     component::Component,
-    message::row::{OutboxRecord, OutboxRow, Settled},
+    message::row::{OutboxRecord, OutboxRow, RequestTracking, Settled},
 };

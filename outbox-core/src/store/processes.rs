@@ -190,6 +190,12 @@ pub struct HandlerDescription {
     /// The time-out of one attempt.
     #[serde(with = "serde_time")]
     pub timeout: Duration,
+    /// The name of the saga that the handler takes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saga: Option<String>,
+    /// Whether the handler takes a request, and does not reply.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_observes: bool,
 }
 
 impl HandlerDescription {

@@ -5,6 +5,7 @@ use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
 use async_trait::async_trait;
 use tokio::runtime::Handle;
 
+use super::sagas::Tracked;
 use super::{
     budget::ConnectionPermit,
     timers::{Cancellation, TimerRef},
@@ -64,6 +65,19 @@ pub trait Store: Clone + Send + Sync + 'static {
             .await?;
         Ok(None)
     }
+
+    /// Changes the rows of the requests that `records` open or close, inside `tx`. Several records are always requests
+    /// with new ids.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; roll `tx` back.
+    #[doc(hidden)]
+    async fn track_requests(
+        &self,
+        tx: Self::Writer<'_>,
+        records: &[OutboxRecord],
+    ) -> Result<Tracked, StoreError>;
 
     /// Writes a delayed event for each of `targets` inside `tx`, and cancels an earlier delayed event with the same
     /// name.

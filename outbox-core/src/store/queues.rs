@@ -20,6 +20,8 @@ pub struct Announcement {
     pub record: OutboxRecord,
     /// The targets whose outboxes get the event.
     pub targets: Vec<String>,
+    /// Whether the event tells an asker that its request has failed. No copy of the request may then succeed.
+    pub is_outcome: bool,
 }
 
 /// Keeps the queues and the dead letters of a service's consumers.

@@ -111,7 +111,11 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Counts the open sagas of the service, by name. A name without open sagas is left out.
     async fn open_sagas(&self) -> Result<Vec<OpenSagas>, StoreError>;
 
-    /// Deletes the ended sagas and the requests among `rows` whose status is older than `age`.
+    /// Replays the dead letters of the sagas in `rows` whose state could not be read, if this build can read the state.
+    /// Returns the number of replayed dead letters.
+    async fn replay_readable(&self, rows: &SagaRows) -> Result<u64, StoreError>;
+
+    /// Deletes the finished sagas, steps and requests among `rows` whose status is older than `age`.
     async fn prune_sagas(&self, rows: &SagaRows, age: Duration) -> Result<(), StoreError>;
 
     /// Deletes old entries of the audit log, and the discarded messages that can no longer be restored.

@@ -39,6 +39,12 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
         quote!(#number)
     };
     let alias = alias(input, attr);
+    // The constant does not name the reply, so that a reply that is no event causes only one error.
+    let reply_type = attr.reply.is_some().then(|| {
+        quote! {
+            const REPLY_TYPE: #private::Option<&'static #private::str> = #private::reply_type::<Self>();
+        }
+    });
     let dead_subject = attr.dead_subject.iter();
     // After an error, the user may have written a key that is invalid. An error about a missing key would then mislead.
     let has_key = attr.key.is_some() || !ctxt.is_clean();
@@ -66,6 +72,7 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
                 const VERSION: #private::u16 = #version;
                 const HAS_KEY: #private::bool = #has_key;
                 #(const DEAD_SUBJECT: #private::Option<&'static #private::str> = #private::Some(#dead_subject);)*
+                #reply_type
                 #subject
                 #key
                 #upcast

@@ -3,7 +3,7 @@
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::{
-    Expr, Lit,
+    Expr, Lit, LitBool,
     parse::{ParseStream, Parser},
     spanned::Spanned,
 };
@@ -15,7 +15,7 @@ use crate::{
     root::Root,
     symbol::{
         BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, KEY, MAX_ATTEMPTS,
-        MAX_CRASHES, MAX_WAIT, SAGA_KEY, SUBJECT, TIMEOUT,
+        MAX_CRASHES, MAX_WAIT, OBSERVES_REPLIES, SAGA_KEY, SUBJECT, TIMEOUT,
     },
 };
 
@@ -24,6 +24,7 @@ pub(crate) struct HandlerAttr {
     pub(crate) consumer: String,
     subject: Option<String>,
     functions: Vec<FunctionOption>,
+    observes_replies: Option<LitBool>,
     values: Vec<ValueOption>,
     pub(crate) root: Root,
 }
@@ -47,6 +48,7 @@ impl HandlerAttr {
             consumer: String::new(),
             subject: None,
             functions: Vec::new(),
+            observes_replies: None,
             values: Vec::new(),
             root,
         };
@@ -82,6 +84,7 @@ impl HandlerAttr {
                 )?;
                 self.functions.push(FunctionOption { constant, function });
             }
+            OBSERVES_REPLIES => self.observes_replies = Some(input.parse()?),
             CRATE => self.root.read_path(input)?,
             MAX_ATTEMPTS => self.add_value(MAX_ATTEMPTS, count(input)?),
             MAX_CRASHES => self.add_value(MAX_CRASHES, count(input)?),
@@ -105,15 +108,17 @@ impl HandlerAttr {
         self.values.push(ValueOption { setter, value });
     }
 
-    /// Generates the constants `SUBJECT`, `ID`, `KEY` and `SAGA_KEY` of the trait `Handler`. A constant is generated only
-    /// if the user has set its option.
+    /// Generates the constants `SUBJECT`, `ID`, `KEY`, `SAGA_KEY` and `OBSERVES_REPLIES` of the trait `Handler`. A constant
+    /// is generated only if the user has set its option.
     pub(crate) fn selection(&self) -> TokenStream {
         let private = self.root.private();
         let subject = self.subject.iter();
+        let observes_replies = self.observes_replies.iter();
         let names = self.functions.iter().map(|option| &option.constant);
         let functions = self.functions.iter().map(|option| &option.function);
         quote! {
             #(const SUBJECT: #private::Option<&'static #private::str> = #private::Some(#subject);)*
+            #(const OBSERVES_REPLIES: #private::bool = #observes_replies;)*
             #(const #names: #private::Option<#private::UserFunction> =
                 #private::Some(|outbox_message| #private::with_decoded::<Self::Event, _>(outbox_message, #functions));)*
         }

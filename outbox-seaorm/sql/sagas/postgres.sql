@@ -6,13 +6,22 @@ CREATE TABLE IF NOT EXISTS "outbox_saga" (
     status TEXT COLLATE "C" NOT NULL,
     started_at TIMESTAMPTZ(6) NOT NULL,
     status_at TIMESTAMPTZ(6) NOT NULL,
+    due_at TIMESTAMPTZ(6),
+    run UUID,
+    event_type TEXT COLLATE "C",
+    subject TEXT,
+    fingerprint UUID,
     journal BYTEA,
     state BYTEA
 );
 
-SELECT t.id, t.service, t.name, t.saga_key, t.status, t.started_at, t.status_at, t.journal, t.state FROM "outbox_saga" AS t WHERE 1 = 0;
+SELECT t.id, t.service, t.name, t.saga_key, t.status, t.started_at, t.status_at, t.due_at, t.run, t.event_type, t.subject, t.fingerprint, t.journal, t.state FROM "outbox_saga" AS t WHERE 1 = 0;
 
 CREATE INDEX IF NOT EXISTS "outbox_saga_status" ON "outbox_saga" (service, status, status_at, name);
+
+CREATE INDEX IF NOT EXISTS "outbox_saga_due" ON "outbox_saga" (service, status, due_at) WHERE due_at IS NOT NULL;
+
+CREATE INDEX IF NOT EXISTS "outbox_saga_run" ON "outbox_saga" (run, status) WHERE run IS NOT NULL;
 
 COMMENT ON TABLE "outbox_saga" IS 'outbox (messaging library): the states of sagas, and the replies to requests. Deleting a row loses its saga.';
 

@@ -39,6 +39,11 @@ pub enum Action {
     #[cfg(feature = "sagas")]
     #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]
     EraseSaga(super::saga_ref::SagaRef),
+    /// Deletes the records of the callers' requests with this type that have no outcome, for example after their handler
+    /// was removed. The requests are not cancelled. This cannot be undone.
+    #[cfg(feature = "sagas")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]
+    ForgetRequests(String),
     /// Replaces the payload of one dead letter, and replays it. [`Admin::original`](super::Admin::original) returns the
     /// old payload.
     Edit(MessageRef, Vec<u8>),
@@ -112,6 +117,8 @@ impl Action {
             Self::Erase(_) => ActionWords::new("erase", "Erase", "erased"),
             #[cfg(feature = "sagas")]
             Self::EraseSaga(_) => ActionWords::new("erase-saga", "Erase", "erased"),
+            #[cfg(feature = "sagas")]
+            Self::ForgetRequests(_) => ActionWords::new("forget-requests", "Forget", "forgotten"),
             Self::Edit(..) => ActionWords::new("edit", "Edit and replay", "edited and replayed"),
             Self::ReleaseKey(_) => ActionWords::new("release", "Release", "released"),
             Self::RetryNow(_) => ActionWords::new("retry", "Retry", "sent for a retry"),
@@ -135,7 +142,7 @@ impl Action {
         match self {
             Self::Erase(_) | Self::RemoveConsumer(_) | Self::RemoveSubject(_) => true,
             #[cfg(feature = "sagas")]
-            Self::EraseSaga(_) => true,
+            Self::EraseSaga(_) | Self::ForgetRequests(_) => true,
             _ => false,
         }
     }

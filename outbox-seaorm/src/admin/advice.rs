@@ -50,6 +50,10 @@ pub enum View {
     Messages(MessageState, Option<String>),
     /// The history of a message.
     Message(MessageRef),
+    /// A saga with its deadlines, steps and messages.
+    #[cfg(feature = "sagas")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]
+    SagaDetails(super::saga_ref::SagaRef),
 }
 
 impl Advice {
@@ -62,6 +66,14 @@ impl Advice {
             return Self::show(
                 "Replay, discard or release the dead letter. The later messages of its key then continue.",
                 View::Message(id.into()),
+            );
+        }
+        #[cfg(feature = "sagas")]
+        if let Some(saga) = problem.saga() {
+            return Self::show(
+                "Trace the message that the saga waits for. Retry or replay that message, and restore it first if it was \
+                 discarded or cancelled. Erase the saga only if it cannot continue.",
+                View::SagaDetails(super::saga_ref::SagaRef::new(&saga.name, &saga.key)),
             );
         }
         let consumer = match problem.component() {

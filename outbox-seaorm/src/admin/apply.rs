@@ -137,6 +137,10 @@ impl Admin {
             Action::ForgetService => self.forget_service().await?,
             #[cfg(feature = "sagas")]
             Action::EraseSaga(saga) => self.erase_saga(saga).await?,
+            #[cfg(feature = "sagas")]
+            Action::ForgetRequests(event_type) => {
+                crate::saga::retention::forget_requests(store, event_type).await?
+            }
             Action::TakeOver => {
                 let taken = match self.direct().await? {
                     Some(direct) => direct.take_over().await?,

@@ -92,11 +92,29 @@ impl Admin {
     /// Such a subject is no problem, unless it was renamed by mistake. With RabbitMQ and Kafka, the list is empty.
     pub async fn subjects_without_consumer(&self) -> Result<Vec<String>, AdminError> {
         let own_processes = self.own_processes().await?;
-        let all_processes = self.store().processes().await?;
         self.compare_broker(&own_processes)?;
-        if recorded_brokers(&own_processes).any(|broker| broker.is_source) {
+        let published = own_processes
+            .iter()
+            .flat_map(|process| process.status.subjects.clone());
+        let unread = self
+            .unread_subjects(&own_processes, published.collect())
+            .await?;
+        Ok(unread
+            .iter()
+            .map(|subject| one_line(subject, 200))
+            .collect())
+    }
+
+    /// Returns those of `subjects` that no consumer of any service reads. With RabbitMQ and Kafka, the list is empty.
+    pub(super) async fn unread_subjects(
+        &self,
+        own_processes: &[Process],
+        mut subjects: BTreeSet<String>,
+    ) -> Result<Vec<String>, AdminError> {
+        if recorded_brokers(own_processes).any(|broker| broker.is_source) {
             return Ok(Vec::new());
         }
+        let all_processes = self.store().processes().await?;
         let queues = queue_row::all(self.store()).await?;
         let instances = all_processes
             .iter()
@@ -106,10 +124,6 @@ impl Admin {
             .iter()
             .flat_map(|queue| &queue.subjects)
             .chain(instances.flat_map(|consumer| &consumer.subjects))
-            .collect();
-        let mut subjects: BTreeSet<_> = own_processes
-            .into_iter()
-            .flat_map(|process| process.status.subjects)
             .collect();
         subjects.retain(|subject| {
             !filters
@@ -124,7 +138,7 @@ impl Admin {
             {
                 continue;
             }
-            unread.push(one_line(&subject, 200));
+            unread.push(subject);
         }
         Ok(unread)
     }

@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt, time::SystemTime};
 
 use outbox_core::{
     broker::{DeadLetterId, SearchResult},
-    internal::one_line,
+    internal::{SagaAddress, one_line},
     serde_time,
     store::{HeldReason, HeldRow, Process, QueueStore},
     wire,
@@ -17,6 +17,7 @@ use super::{
     handle::Admin,
     selection::{MessageFilter, MessageRef},
     sql::{self, retrying::RetryingMessage},
+    summary::saga_of_row,
 };
 use crate::{
     outbox::held,
@@ -96,6 +97,9 @@ pub struct PendingMessage {
     pub process: Option<String>,
     #[serde(skip)]
     pub(super) attempt_id: Option<Uuid>,
+    /// The saga that may wait for an event of the outbox.
+    #[serde(skip)]
+    pub(super) saga: Option<Box<SagaAddress>>,
 }
 
 /// The message that a blocked message waits for: the first unfinished message with the same ordering key.
@@ -138,6 +142,7 @@ impl PendingMessage {
             blocked_by: None,
             process: None,
             attempt_id: None,
+            saga: None,
         }
     }
 
@@ -156,6 +161,7 @@ impl PendingMessage {
             target: Some(held.target.clone()),
             name: held.name.as_deref().map(|name| one_line(name, 255)),
             attempts: held.attempts,
+            saga: saga_of_row(held),
             error: held
                 .last_error
                 .as_deref()

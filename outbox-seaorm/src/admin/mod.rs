@@ -29,6 +29,8 @@ mod replays;
 #[cfg(feature = "sagas")]
 mod saga_ref;
 #[cfg(feature = "sagas")]
+mod saga_warnings;
+#[cfg(feature = "sagas")]
 mod sagas;
 mod search;
 mod selection;
@@ -62,8 +64,9 @@ pub use self::{
 pub use {
     self::saga_ref::SagaRef,
     crate::saga::{
-        journal::{Deadline, SagaMessage, SagaStep},
+        journal::{Deadline, SagaEffect, SagaMessage},
         read::{SagaDetails, SagaSummary},
+        steps::OpenSteps,
     },
 };
 

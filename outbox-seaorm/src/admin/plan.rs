@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use outbox_core::internal::counted;
+use outbox_core::internal::{SagaAddress, counted};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -144,6 +144,8 @@ pub struct PlannedMessage {
     pub(super) attempt_id: Option<Uuid>,
     #[serde(skip)]
     pub(super) place: MessagePlace,
+    #[serde(skip)]
+    pub(super) saga: Option<Box<SagaAddress>>,
 }
 
 /// The state of a message when the plan was made. The action skips a message whose state has changed since then.
@@ -167,6 +169,7 @@ impl PlannedMessage {
             key: letter.key,
             attempt_id: letter.attempt_id,
             place,
+            saga: letter.saga,
         }
     }
 
@@ -179,6 +182,7 @@ impl PlannedMessage {
             key: message.key,
             attempt_id: message.attempt_id,
             place: MessagePlace::Pending(message.target),
+            saga: message.saga,
         }
     }
 

@@ -122,6 +122,10 @@ impl Admin {
             }
             #[cfg(feature = "sagas")]
             Action::EraseSaga(saga) => self.plan_saga_erasure(saga, &mut plan).await?,
+            #[cfg(feature = "sagas")]
+            Action::ForgetRequests(event_type) => {
+                self.plan_forgetting(event_type, &mut plan).await?
+            }
             Action::Edit(id, payload) => self.plan_edit(id, payload, &mut plan).await?,
             _ => {
                 let mut action = action.clone();
@@ -131,6 +135,9 @@ impl Admin {
                 self.warn_of_obstacles(&mut plan).await?;
             }
         }
+        #[cfg(feature = "sagas")]
+        self.warn_of_sagas(&mut plan).await?;
+        warn_of_waiting_sagas(&mut plan);
         Ok(plan)
     }
 
@@ -408,6 +415,44 @@ fn warn_of_announcements(plan: &mut Plan, count: u64) {
         )),
         _ => {}
     }
+}
+
+/// Names the sagas whose steps, outcomes, deadlines or events are among the plan's messages.
+fn warn_of_waiting_sagas(plan: &mut Plan) {
+    const NAMED: usize = 5;
+    let sagas = BTreeSet::from_iter(
+        plan.messages
+            .iter()
+            .filter_map(|message| message.saga.as_deref()),
+    );
+    if sagas.is_empty() {
+        return;
+    }
+    let names = sagas.iter().take(NAMED).map(|saga| {
+        let name = one_line(&format!("{} {}", saga.name, saga.key), 200);
+        if saga.service == plan.service {
+            return format!("saga {name}");
+        }
+        format!("saga {name} of service {}", one_line(&saga.service, 64))
+    });
+    let mut names = Vec::from_iter(names).join(", ");
+    if sagas.len() > NAMED {
+        names = format!(
+            "{names}, and {}",
+            counted((sagas.len() - NAMED) as u64, "other saga")
+        );
+    }
+    let consequence = match plan.action {
+        Action::Cancel(_) | Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
+            " A saga that waits for such a message stays open."
+        }
+        Action::Reschedule(..) => {
+            " A deadline that comes later than its saga has set it is reported as stalled."
+        }
+        _ => "",
+    };
+    plan.warnings
+        .push(format!("This concerns {names}.{consequence}"));
 }
 
 /// Returns the error for an `id` that names several messages where the action needs exactly one.

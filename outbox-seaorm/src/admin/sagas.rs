@@ -1,10 +1,15 @@
-//! Lists the open sagas, shows one saga, and erases its state.
+//! Lists the open sagas, shows one saga, and erases its state. Also forgets requests without an outcome.
 
 use bytes::Bytes;
-use outbox_core::store::{OpenSagas, RuntimeStore};
+use outbox_core::{
+    internal::{counted, one_line},
+    store::{OpenSagas, RuntimeStore},
+};
+use std::time::Duration;
 
 use super::{AuditState, error::AdminError, handle::Admin, plan::Plan, saga_ref::SagaRef};
 use crate::saga::{
+    overdue,
     read::{self, SagaDetails, SagaSummary, StoredSaga},
     retention,
 };
@@ -38,7 +43,10 @@ impl Admin {
     /// Returns an open or ended saga with its messages, and without its state. Returns `None` if the saga has not
     /// started, or was pruned.
     pub async fn saga(&self, saga: &SagaRef) -> Result<Option<SagaDetails>, AdminError> {
-        Ok(self.find_saga(saga).await?.map(|stored| stored.details))
+        match self.find_saga(saga).await? {
+            Some(stored) => Ok(Some(stored.with_related_rows(self.store()).await?)),
+            None => Ok(None),
+        }
     }
 
     /// Returns the state of a saga as JSON, or `None` if the saga does not exist or was erased. The state can contain
@@ -79,19 +87,52 @@ impl Admin {
             plan.warnings.push(
                 "The saga is open. It ends without a compensation, and its deadlines are cancelled.".to_owned(),
             );
-            plan.warnings
-                .push("A caller that waits for the saga's reply gets none.".to_owned());
         }
-        plan.warnings
-            .push("Its later messages become dead letters.".to_owned());
+        if details.unanswered_requests > 0 {
+            let requests = counted(details.unanswered_requests, "request");
+            plan.warnings.push(format!(
+                "It has not answered {requests}, whose askers get a failure."
+            ));
+        }
+        plan.warnings.push(
+            "A later start begins a new saga. The replies to its steps are late, and its other messages become dead letters."
+                .to_owned(),
+        );
         plan.warnings.push(
             "Its key and the ids of its messages stay until the saga is pruned. The audit log keeps the key.".to_owned(),
         );
         Ok(())
     }
 
+    pub(super) async fn plan_forgetting(
+        &self,
+        event_type: &str,
+        plan: &mut Plan,
+    ) -> Result<(), AdminError> {
+        let mut unanswered = Vec::new();
+        if self.has_sagas() {
+            unanswered = overdue::requests(self.store(), Duration::ZERO).await?;
+        }
+        unanswered.retain(|requests| requests.saga.is_none() && requests.event_type == event_type);
+        plan.subject = format!("each unanswered request {}", one_line(event_type, 200));
+        let Some(requests) = unanswered.first() else {
+            return Err(AdminError::Refused(format!(
+                "no caller waits for a request `{}`: check the type",
+                one_line(event_type, 200)
+            )));
+        };
+        plan.warnings.push(format!(
+            "This deletes the record of {}. Their callers then read that the request is not known.",
+            counted(requests.count, "request")
+        ));
+        plan.warnings.push(
+            "The requests are not cancelled. A consumer that is deployed later can still handle them.".to_owned(),
+        );
+        Ok(())
+    }
+
     pub(super) async fn erase_saga(&self, saga: &SagaRef) -> Result<(), AdminError> {
-        let existed = retention::erase(self.store(), &saga.name, &saga.key).await?;
+        let existed = retention::erase(&self.bus, &saga.name, &saga.key).await?;
         existed.then_some(()).ok_or_else(|| missing(saga))
     }
 }

@@ -138,6 +138,7 @@ impl Admin {
             history: History::Unknown,
             limits: Default::default(),
             keys: KeyFunctions::default(),
+            sagas: Default::default(),
         })
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use outbox_core::{
     Headers,
     broker::{DeadLetter, DeadLetterId, StreamPosition},
-    internal::one_line,
+    internal::{SagaAddress, one_line},
     media_type, serde_time,
     store::{HeldRow, in_source},
     wire,
@@ -62,6 +62,9 @@ pub struct DeadLetterSummary {
     pub trace_id: Option<String>,
     /// The id of the latest event that has [announced](outbox_core::Dead) this dead letter.
     pub announcement: Option<Uuid>,
+    /// The saga that may wait for the message.
+    #[serde(skip)]
+    pub(super) saga: Option<Box<SagaAddress>>,
 }
 
 /// The headers and the payload of a message. Both can contain personal data.
@@ -153,6 +156,12 @@ impl LoadedMessage {
     }
 }
 
+/// Returns the saga that may wait for a held event.
+pub(super) fn saga_of_row(held: &HeldRow) -> Option<Box<SagaAddress>> {
+    let message = wire::outgoing(&held.row, "").ok()?;
+    SagaAddress::concerned_by(&message).map(Box::new)
+}
+
 /// Summarises a held event of the outbox.
 pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
     DeadLetterSummary {
@@ -180,6 +189,7 @@ pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
         size: held.row.payload.len(),
         trace_id: None,
         announcement: None,
+        saga: saga_of_row(held),
     }
 }
 
@@ -224,5 +234,6 @@ pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
             .headers
             .get(wire::ANNOUNCEMENT)
             .and_then(|id| id.parse().ok()),
+        saga: SagaAddress::concerned_by(&letter.message).map(Box::new),
     }
 }

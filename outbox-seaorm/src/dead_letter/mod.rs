@@ -13,7 +13,8 @@
 //! - `fingerprint` identifies the message, so all copies of a message share one row. While the letter exists, the inbox
 //!   does not prune its own row with this fingerprint, so a late replay repeats no effect.
 //! - `headers` has `outbox-announcement` if an event has announced the letter.
-//! - `chain` is the hash of the ordering key.
+//! - `headers` has `outbox-saga` if the consumer has taken the message for a saga.
+//! - `chain` is the hash of the ordering key, or of the key of the saga that the message is addressed to.
 //! - `blocking_seq` is the message's number in its queue, while the message blocks its key there.
 //! - `paced_by` is positive while the row waits for its turn in a rate-limited replay. It is then the id of that
 //!   replay's entry in the audit log. It is 0 for any other replaying row, and NULL unless the row is replaying.

@@ -10,7 +10,10 @@ use outbox_core::{
 use sea_orm::Value;
 use uuid::Uuid;
 
-use super::{announce, copies};
+use super::{
+    announce::{self, FailedRequest},
+    copies,
+};
 use crate::{
     SeaOrm,
     db::{
@@ -46,12 +49,23 @@ pub(crate) async fn store(
 ) -> Result<u64, StoreError> {
     let consumer = store.service.qualify(&letter.consumer);
     check_size(store, &letter.message).await?;
+    // A handler that has ended its transaction needs an operator, also if a copy of its message has succeeded.
+    let is_first_outcome = announcement.is_some_and(|announcement| announcement.is_outcome)
+        && replayed.is_none()
+        && letter.reason != DeadReason::TransactionEnded;
+    let request = key
+        .filter(|_| is_first_outcome)
+        .map(|message| FailedRequest {
+            consumer: &letter.consumer,
+            message,
+        });
     let row = LetterRow {
         store,
         consumer: &consumer,
         columns: failure_columns(store, &consumer, letter, dlq),
         dlq,
         announcement,
+        request,
     };
     if let Some(number) = replayed {
         let is_same_replay = format!("paced_by = 0 AND replays = {}", letter.replays);
@@ -83,6 +97,7 @@ struct LetterRow<'a> {
     columns: Vec<FailureColumn>,
     dlq: DlqCopy,
     announcement: Option<&'a Announcement>,
+    request: Option<FailedRequest<'a>>,
 }
 
 /// A column that a later failure of the same message overwrites.
@@ -127,7 +142,7 @@ impl LetterRow<'_> {
             signed(origin.sequence),
             time_micros(origin.stored_at).into(),
         ]);
-        let write = |insert| announce::write(store, STORE, insert, self.announcement);
+        let write = |insert| announce::write(store, STORE, insert, self.announcement, self.request);
         store
             .insert_new_with(store.sql(&sql, values), "consumer, fingerprint", write)
             .await
@@ -152,9 +167,15 @@ impl LetterRow<'_> {
         );
         let mut values = self.values();
         values.push(signed(number));
-        announce::write(store, STORE, store.sql(&sql, values), self.announcement)
-            .await
-            .map(drop)
+        announce::write(
+            store,
+            STORE,
+            store.sql(&sql, values),
+            self.announcement,
+            self.request,
+        )
+        .await
+        .map(drop)
     }
 
     async fn find_number(&self, fingerprint: Uuid) -> Result<u64, StoreError> {
@@ -201,7 +222,7 @@ fn failure_columns(
         plain("subject", without_nul(&message.subject).into()),
         plain("headers", lines(&message.headers).into()),
         plain("payload", message.payload.to_vec().into()),
-        plain("chain", chain::of_key(consumer, message).into()),
+        plain("chain", chain::of_letter(consumer, message).into()),
         plain("reason", letter.reason.as_str().into()),
         plain("error", without_nul(&letter.error).into()),
         plain(

@@ -2,6 +2,7 @@
 //!
 //! `store.rs` implements the engine's `InboxStore`, and calls the other files. `record.rs` has the path of a usual message.
 
+mod announced;
 mod attempt_log;
 mod coalesce;
 pub(crate) mod discard;

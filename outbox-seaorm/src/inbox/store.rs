@@ -15,7 +15,7 @@ use sea_orm::DatabaseTransaction;
 use uuid::Uuid;
 
 use super::{
-    attempt_log,
+    announced, attempt_log,
     coalesce::CoalescedStep,
     handler_commit, prune,
     record::{begin, by_id, finish_recording, record},
@@ -138,6 +138,15 @@ impl InboxStore for SeaOrm {
             None => connection_limit::check(self, &self.inner.limit_warning).await,
             problem => Ok(problem),
         }
+    }
+
+    async fn is_announced(
+        &self,
+        tx: Option<&DatabaseTransaction>,
+        consumer: &str,
+        message: MessageKey,
+    ) -> Result<bool, StoreError> {
+        announced::exists(self, tx, consumer, message).await
     }
 
     async fn look_up(

@@ -34,12 +34,34 @@ impl CallerTransaction<'_> {
     }
 
     pub(crate) async fn execute(self, statement: Statement) -> Result<(), StoreError> {
+        self.change_rows(statement).await.map(drop)
+    }
+
+    /// Runs a statement, and returns the number of rows that it has changed.
+    pub(crate) async fn change_rows(self, statement: Statement) -> Result<u64, StoreError> {
+        let done = self.run(statement).await;
+        done.map_err(|error| write_failed(self.operation, &error))
+    }
+
+    /// Runs the INSERT of one row. Returns `false` if a row has its primary key.
+    #[cfg(feature = "sagas")]
+    pub(crate) async fn insert_new(self, mut insert: Statement) -> Result<bool, StoreError> {
+        if let Some(clause) = self.store.dialect().skip_duplicates() {
+            insert.sql = format!("{} {clause}", insert.sql);
+        }
+        match self.run(insert).await {
+            Ok(inserted) => Ok(inserted > 0),
+            Err(error) if crate::db::error::is_duplicate(&error) => Ok(false),
+            Err(error) => Err(write_failed(self.operation, &error)),
+        }
+    }
+
+    async fn run(self, statement: Statement) -> Result<u64, DbErr> {
         let point = Failpoint::after(|| step(self.operation, &statement));
         let tagged = self.store.connections.always_tagged(statement);
-        let done = self.tx.run(tagged).await;
-        done.map_err(|error| write_failed(self.operation, &error))?;
+        let done = self.tx.run(tagged).await?;
         point.passed();
-        Ok(())
+        Ok(done.rows_affected())
     }
 
     /// Runs a query, and converts each row with `read`.

@@ -3,7 +3,7 @@
 //! | step | files |
 //! |---|---|
 //! | A publisher begins a transaction, or brings one | `transaction`, `lazy_guard`, `sqlx_transaction`, `writer` |
-//! | A publisher writes events | `publishing`, `insert`, `caller_transaction`, `open_check` |
+//! | A publisher writes events | `publishing`, `insert`, `requests`, `caller_transaction`, `open_check` |
 //! | A publisher sets or cancels a delayed event | `timers`, `timer_names`, `timer_lock`, `schedules` |
 //! | A relay becomes the leader | `lease`, `fencing` |
 //! | The leader reads rows, and deletes or keeps the confirmed ones | `read`, `low_watermark`, `replicated`, `confirmed` |
@@ -28,6 +28,7 @@ mod read;
 mod reinsert;
 #[cfg(feature = "replication")]
 mod replicated;
+pub(crate) mod requests;
 mod requeue;
 pub(crate) mod rows;
 pub(crate) mod schedules;

@@ -6,12 +6,13 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, Store, TimerRef},
+    store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, Store, TimerRef, Tracked},
 };
 use sea_orm::DatabaseTransaction;
 
 use super::{
-    insert,
+    caller_transaction::CallerTransaction,
+    insert, requests,
     timers::{EarlierEvent, Timers},
     writer::Writer,
 };
@@ -27,6 +28,7 @@ use crate::{
 };
 
 const WRITE: &str = "write events";
+const TRACK: &str = "write the row of a request";
 const CANCEL: &str = "cancel a delayed event";
 
 #[async_trait]
@@ -65,6 +67,22 @@ impl Store for SeaOrm {
             insert::insert_returning(self, tx, target, record).await
         };
         self.within_timeout(WRITE, insert).await
+    }
+
+    async fn track_requests(
+        &self,
+        writer: Writer<'_>,
+        records: &[OutboxRecord],
+    ) -> Result<Tracked, StoreError> {
+        let track: BoxFuture<'_, _> = Box::pin(async {
+            let tx = CallerTransaction {
+                store: self,
+                tx: writer.transaction(self, TRACK).await?,
+                operation: TRACK,
+            };
+            requests::track(tx, records).await
+        });
+        self.within_timeout(TRACK, track).await
     }
 
     async fn set_timer(

@@ -10,7 +10,8 @@
 use std::collections::BTreeSet;
 
 use outbox_core::{
-    error::StoreError,
+    error::{StoreError, StoreErrorKind},
+    internal::SagaAddress,
     store::{Cancellation, OutboxRecord, TimerRef},
 };
 use uuid::Uuid;
@@ -22,7 +23,7 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::{dialect::Query, rows::SqlRow, tables::DEFAULT_TARGET},
+    db::{dialect::Query, error::refused, rows::SqlRow, tables::DEFAULT_TARGET},
 };
 
 const CHANGE: &str = "change a delayed event";
@@ -64,6 +65,8 @@ struct LockedRow {
     message_id: Uuid,
     /// The number of rows with which the event was written, one per target.
     copies: u32,
+    /// Whether the event is a request whose outcome a saga waits for.
+    is_step: bool,
 }
 
 impl<'a> Timers<'a> {
@@ -229,6 +232,14 @@ impl<'a> Timers<'a> {
     /// outbox, so that the event is cancelled for all targets or for none.
     async fn delete_rows(&self, rows: &[TimerRow]) -> Result<Cancellation, StoreError> {
         let locked = self.lock_rows(rows).await?;
+        if let Some(step) = locked.iter().find(|row| row.is_step) {
+            let why = format!(
+                "event {} is the step of a saga, which would wait for ever. To send a request that can be cancelled, set a \
+                 deadline, and publish the request in its handler",
+                step.message_id
+            );
+            return Err(refused(StoreErrorKind::Configuration, CHANGE, why));
+        }
         let held = &self.store.tables().held;
         let delete = format!("DELETE FROM {held} WHERE id = ?");
         let mut result = Cancellation::TooLate;
@@ -252,7 +263,7 @@ impl<'a> Timers<'a> {
         let store = self.store;
         let held = &store.tables().held;
         let lock = format!(
-            "SELECT message_id, copies, timer_name, service, reason FROM {held} WHERE id = ?{}",
+            "SELECT message_id, copies, timer_name, service, reason, headers FROM {held} WHERE id = ?{}",
             store.dialect().for_update()
         );
         let mut locked = Vec::new();
@@ -268,6 +279,7 @@ impl<'a> Timers<'a> {
                         id: *id,
                         message_id: row.get("message_id")?,
                         copies: row.get("copies")?,
+                        is_step: SagaAddress::of_asker(&row.get::<String>("headers")?).is_some(),
                     };
                     Ok(is_own.then_some(locked_row))
                 });

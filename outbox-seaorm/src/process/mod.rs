@@ -126,6 +126,17 @@ impl RuntimeStore for SeaOrm {
 
     #[cfg_attr(
         not(feature = "sagas"),
+        allow(unused_variables, reason = "no handler can take a saga")
+    )]
+    async fn replay_readable(&self, rows: &SagaRows) -> Result<u64, StoreError> {
+        #[cfg(feature = "sagas")]
+        return crate::saga::letters::replay_readable(self, rows).await;
+        #[cfg(not(feature = "sagas"))]
+        return Ok(0);
+    }
+
+    #[cfg_attr(
+        not(feature = "sagas"),
         allow(unused_variables, reason = "no handler can write such rows")
     )]
     async fn prune_sagas(&self, rows: &SagaRows, age: Duration) -> Result<(), StoreError> {

@@ -74,3 +74,29 @@ pub(crate) struct BlockedMessage {
     /// The number of the dead letter of `first`, if that message is dead.
     pub(crate) dead_letter: Option<u64>,
 }
+
+/// Returns the first unsettled message of the saga with this key in a consumer's queue, without its payload.
+#[cfg(feature = "sagas")]
+pub(crate) async fn first_of_saga(
+    store: &SeaOrm,
+    consumer: &str,
+    key: &str,
+) -> Result<Option<WireMessage>, StoreError> {
+    let queue = store.service.qualify(consumer);
+    let chain = super::delivery::chain::of_saga(&queue, key);
+    let sql = format!(
+        "SELECT message_id, subject, headers FROM {} WHERE queue = ? AND seq = (SELECT MIN(seq) FROM {} WHERE chain = ?)",
+        store.tables().queue_message,
+        store.tables().queue_claim
+    );
+    let statement = store.sql(&sql, vec![queue.into(), chain.into()]);
+    let first = store.fetch_one(LIST, statement, |row| {
+        Ok(WireMessage {
+            id: row.get("message_id")?,
+            subject: row.get("subject")?,
+            headers: headers(&row.get::<String>("headers")?),
+            ..WireMessage::default()
+        })
+    });
+    first.await
+}

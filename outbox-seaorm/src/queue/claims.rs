@@ -20,6 +20,15 @@ use crate::db::{
     dialect::{Column, Items},
 };
 
+/// The highest mark of a saga. A saga's messages never replace each other, so their column `job_hash` carries marks
+/// instead. `delivery/saga_start.rs` describes them.
+pub(crate) const MAX_MARK: i64 = 1 << 24;
+
+/// Returns the SQL condition that the claim with this column `job_hash` waits for the start of its saga.
+pub(crate) fn awaits_start(job_hash: &str) -> String {
+    format!("{job_hash} BETWEEN -{MAX_MARK} AND -1")
+}
+
 /// The columns that tie a claim to its [chain](super::delivery::chain).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ChainLink {
@@ -157,10 +166,15 @@ fn for_ack_wait(queue: &Queue) -> String {
 
 /// Returns the statement that delivers due or blocked claims to this process.
 pub(crate) fn deliver(queue: &Queue, seqs: &[i64]) -> Statement {
-    let changes = format!(
+    let mut changes = format!(
         "state = 'active', deliveries = deliveries + 1, {}",
         for_ack_wait(queue)
     );
+    if queue.orders_sagas() {
+        let has_waited = awaits_start("job_hash");
+        changes =
+            format!("{changes}, job_hash = CASE WHEN {has_waited} THEN NULL ELSE job_hash END");
+    }
     update(queue, seqs, &changes, "state <> 'dead'")
 }
 
@@ -187,6 +201,23 @@ pub(crate) fn block(queue: &Queue, seqs: &[i64], undelivered: u8) -> Statement {
 pub(crate) fn release(queue: &Queue, seqs: &[i64]) -> Statement {
     let changes = format!("state = 'active', due_at = {}", queue.store.now());
     update(queue, seqs, &changes, "state = 'blocked'")
+}
+
+/// Returns the statement that marks a claim as waiting for the start of the saga with this `mark`, and makes it due after
+/// `delay`.
+pub(crate) fn await_start(queue: &Queue, seq: i64, mark: i64, delay: Duration) -> Statement {
+    let store = &queue.store;
+    let delay = duration_micros(delay).to_string();
+    let due_at = store.dialect().add_micros(&store.now(), &delay);
+    let changes = format!("due_at = {due_at}, running_until = NULL, job_hash = -{mark}");
+    update(queue, &[seq], &changes, "state = 'active'")
+}
+
+/// Returns the statement that makes the claims due now that wait for the start of their saga.
+pub(crate) fn end_wait_for_start(queue: &Queue, seqs: &[i64]) -> Statement {
+    let changes = format!("due_at = {}, job_hash = NULL", queue.store.now());
+    let condition = format!("state = 'active' AND {}", awaits_start("job_hash"));
+    update(queue, seqs, &changes, &condition)
 }
 
 /// Returns the SQL condition for a claim whose message takes a place. A claim that was returned to its queue is due,

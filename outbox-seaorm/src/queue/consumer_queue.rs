@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{ConsumerLimits, Replayed},
+    broker::{ConsumerLimits, Replayed, SagaRouting},
     error::StoreError,
     foreign::KeyFunctions,
 };
@@ -33,6 +33,7 @@ pub(crate) struct Queue {
     /// The policy of an ordered consumer for dead messages. It is `None` if the consumer is not ordered.
     pub(crate) order: Option<DeadKeyPolicy>,
     pub(crate) limits: Arc<ConsumerLimits>,
+    pub(crate) sagas: Arc<SagaRouting>,
     /// The `key` functions of a consumer with chains, if it has any.
     pub(crate) keys: Option<Arc<KeyFunctions>>,
     /// The function that deletes a dead letter when its replay is acknowledged. It is `None` in a handle from
@@ -62,6 +63,7 @@ impl Queue {
             ack_wait: Duration::ZERO,
             order: None,
             limits: Arc::default(),
+            sagas: Arc::default(),
             keys: None,
             resolve_replay: None,
         }
@@ -70,6 +72,11 @@ impl Queue {
     /// Returns whether the consumer puts its claims into [chains](super::delivery::chain).
     pub(crate) fn has_chains(&self) -> bool {
         self.order.is_some() || self.limits.key_limit.is_some()
+    }
+
+    /// Returns whether the consumer keeps the order of each saga's messages.
+    pub(crate) fn orders_sagas(&self) -> bool {
+        self.order.is_some() && !self.sagas.is_empty()
     }
 
     /// Returns whether a message can have to wait for other messages, because of an order or a limit.

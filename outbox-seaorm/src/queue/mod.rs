@@ -92,11 +92,15 @@ pub(crate) async fn subscribe(
     consumers::register(store, spec)
         .await
         .map_err(broker_error)?;
-    let has_chains = spec.order.is_some() || spec.limits.key_limit.is_some();
+    let order = spec.order;
+    #[cfg(feature = "testing")]
+    let order = order.filter(|_| spec.sagas.is_empty() || store.inner.faults.orders_sagas());
+    let has_chains = order.is_some() || spec.limits.key_limit.is_some();
     let needs_keys = has_chains && !spec.keys.is_empty();
     Ok(QueueSubscription::new(Queue {
         ack_wait: spec.ack_wait,
-        order: spec.order,
+        order,
+        sagas: Arc::new(spec.sagas.clone()),
         limits: Arc::new(spec.limits.clone()),
         resolve_replay: Some(resolve),
         keys: needs_keys.then(|| Arc::new(spec.keys.clone())),

@@ -6,87 +6,100 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     __private::HandlerArgument,
     HandlerCall, HandlerError,
-    internal::{ArgumentRole, LoadedArgument, SagaArgument},
+    internal::{ArgumentRole, LoadedArgument, SagaArgument, StartsSaga},
 };
 
 use super::{
-    handle::{MaybeEnded, NewSaga, Saga, SagaEntry},
-    session::{MissingSaga, SagaPhase, SagaSession},
-    state::SagaState,
+    handle::{EndedSaga, MaybeEnded, NewSaga, Saga, SagaEntry},
+    journal::SagaEffect,
+    session::{SagaPhase, SagaSession},
+    state::{self, SagaState},
 };
 
 type Loading<'a, T> = BoxFuture<'a, Result<Option<LoadedArgument<'a, T>>, HandlerError>>;
 
-const fn describe<S: SagaState>() -> SagaArgument {
-    SagaArgument {
+const fn role<S: SagaState>(starts: StartsSaga) -> ArgumentRole {
+    ArgumentRole::LocksSaga(SagaArgument {
         name: S::NAME,
         state_type: type_name::<S>,
-        only_starts: false,
-    }
+        can_read: |stored| state::decode::<S>(stored).is_ok(),
+        starts,
+    })
 }
 
 #[doc(hidden)]
 impl<'a, S: SagaState> HandlerArgument<'a> for NewSaga<S> {
-    const ROLE: ArgumentRole = ArgumentRole::Saga(SagaArgument {
-        only_starts: true,
-        ..describe::<S>()
-    });
+    const ROLE: ArgumentRole = role::<S>(StartsSaga::Always);
 
     type Loading = Loading<'a, Self>;
 
     fn load(call: HandlerCall<'a>) -> Self::Loading {
         Box::pin(async move {
-            let Some(session) = SagaSession::<S>::lock(call, MissingSaga::Reserve).await? else {
+            let Some(session) = SagaSession::<S>::lock(call, StartsSaga::Always).await? else {
                 return Ok(None);
             };
-            if session.phase() != SagaPhase::NotStarted {
-                session.ignore_second_start().await?;
-                return Ok(None);
+            let first_start = session.stored.as_ref().and_then(|row| row.journal.start);
+            match session.phase {
+                SagaPhase::NotStarted => {
+                    let saga = session.new_saga().await;
+                    Ok(Some(session.saving(saga)))
+                }
+                SagaPhase::Open if first_start == Some(session.start_hash()) => {
+                    session.record_only(SagaEffect::SecondStart).await?;
+                    Ok(None)
+                }
+                SagaPhase::Open => Err(second_start::<S>("is open")),
+                SagaPhase::Ended | SagaPhase::Late => Err(second_start::<S>("has ended")),
             }
-            let saga = session.new_saga().await;
-            Ok(Some(session.saving(saga)))
         })
     }
 }
 
 #[doc(hidden)]
 impl<'a, S: SagaState> HandlerArgument<'a> for Saga<S> {
-    const ROLE: ArgumentRole = ArgumentRole::Saga(describe::<S>());
+    const ROLE: ArgumentRole = role::<S>(StartsSaga::Never);
 
     type Loading = Loading<'a, Self>;
 
     fn load(call: HandlerCall<'a>) -> Self::Loading {
         Box::pin(async move {
-            let Some(mut session) = SagaSession::<S>::lock(call, MissingSaga::Wait).await? else {
+            let Some(mut session) = SagaSession::<S>::lock(call, StartsSaga::Never).await? else {
                 return Ok(None);
             };
-            if session.phase() == SagaPhase::Ended {
-                return Err(HandlerError::reject(format!(
-                    "the message has arrived after the end of its saga `{}`: discard the message, or let its handler \
-                     take `MaybeEnded` instead of `Saga`, and replay the message",
-                    S::NAME
-                )));
+            match session.phase {
+                // A step that has failed needs no compensation, and its dead letter is visible elsewhere.
+                SagaPhase::Ended if session.is_failure() => {
+                    session.record_only(SagaEffect::Dropped).await?;
+                    Ok(None)
+                }
+                SagaPhase::Ended => Err(needs_maybe_ended::<S>("has arrived after the end of")),
+                SagaPhase::Late => Err(needs_maybe_ended::<S>(
+                    "is a late reply to a closed step of",
+                )),
+                SagaPhase::Open | SagaPhase::NotStarted => {
+                    let saga = session.open_saga().await?;
+                    Ok(Some(session.saving(saga)))
+                }
             }
-            let saga = session.open_saga().await?;
-            Ok(Some(session.saving(saga)))
         })
     }
 }
 
 #[doc(hidden)]
 impl<'a, S: SagaState> HandlerArgument<'a> for MaybeEnded<S> {
-    const ROLE: ArgumentRole = ArgumentRole::Saga(describe::<S>());
+    const ROLE: ArgumentRole = role::<S>(StartsSaga::Never);
 
     type Loading = Loading<'a, Self>;
 
     fn load(call: HandlerCall<'a>) -> Self::Loading {
         Box::pin(async move {
-            let Some(mut session) = SagaSession::<S>::lock(call, MissingSaga::Wait).await? else {
+            let Some(mut session) = SagaSession::<S>::lock(call, StartsSaga::Never).await? else {
                 return Ok(None);
             };
-            let saga = match session.phase() {
+            let saga = match session.phase {
                 SagaPhase::Ended => Self::Ended(session.stored_state()?),
-                _ => Self::Open(session.open_saga().await?),
+                SagaPhase::Late => Self::Late,
+                SagaPhase::Open | SagaPhase::NotStarted => Self::Open(session.open_saga().await?),
             };
             Ok(Some(session.saving(saga)))
         })
@@ -95,22 +108,43 @@ impl<'a, S: SagaState> HandlerArgument<'a> for MaybeEnded<S> {
 
 #[doc(hidden)]
 impl<'a, S: SagaState> HandlerArgument<'a> for SagaEntry<S> {
-    const ROLE: ArgumentRole = ArgumentRole::Saga(describe::<S>());
+    const ROLE: ArgumentRole = role::<S>(StartsSaga::Sometimes);
 
     type Loading = Loading<'a, Self>;
 
     fn load(call: HandlerCall<'a>) -> Self::Loading {
         Box::pin(async move {
-            let Some(mut session) = SagaSession::<S>::lock(call, MissingSaga::Reserve).await?
+            let Some(mut session) = SagaSession::<S>::lock(call, StartsSaga::Sometimes).await?
             else {
                 return Ok(None);
             };
-            let saga = match session.phase() {
+            let saga = match session.phase {
                 SagaPhase::NotStarted => Self::New(session.new_saga().await),
                 SagaPhase::Open => Self::Open(session.open_saga().await?),
-                SagaPhase::Ended => Self::Ended(session.stored_state()?),
+                SagaPhase::Ended => {
+                    let last_state = session.stored_state()?;
+                    Self::Ended(EndedSaga::new(last_state, session.new_saga().await))
+                }
+                SagaPhase::Late => Self::Late,
             };
             Ok(Some(session.saving(saga)))
         })
     }
+}
+
+fn second_start<S: SagaState>(phase: &str) -> HandlerError {
+    HandlerError::reject(format!(
+        "the message would start the saga `{}`, and the saga with its key {phase}: discard the message, or let its \
+         handler take `SagaEntry` instead of `NewSaga`, and replay the message. That handler can ignore a start, or \
+         start an ended saga again",
+        S::NAME
+    ))
+}
+
+fn needs_maybe_ended<S: SagaState>(relation: &str) -> HandlerError {
+    HandlerError::reject(format!(
+        "the message {relation} its saga `{}`: discard the message, or let its handler take `MaybeEnded` instead of \
+         `Saga`, and replay the message",
+        S::NAME
+    ))
 }

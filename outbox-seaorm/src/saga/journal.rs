@@ -1,8 +1,13 @@
-//! Defines what outbox keeps about a saga beside its state: its deadlines, and its latest messages.
+//! Defines what outbox keeps about a saga beside its state: its start, what it waits for, and its latest messages.
+//!
+//! Each part has a bound, or one entry per type of event. So a message costs an old saga no more than a new one.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
-use outbox_core::serde_time;
+use outbox_core::{internal::announcement_type, serde_time};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -11,14 +16,31 @@ const KEPT_MESSAGES: usize = 50;
 
 /// The content of the column `journal` of a saga.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Journal {
-    /// The latest deadline of each event type. A deadline that is not listed here is dropped when it arrives.
-    ///
-    /// A deadline stays listed after it was handled, because another consumer or a replay can deliver it again.
+    /// The hash of the start's subject and payload, until a plain event follows. An equal start is a repetition.
+    pub(super) start: Option<Uuid>,
+    /// The fields in the subject of the start, such as `tenant`, with their values.
+    pub(super) fields: BTreeMap<String, String>,
+    /// The deadlines that are not handled yet, at most one per event type. Any other deadline is dropped when it arrives.
     pub(super) deadlines: Vec<Deadline>,
+    /// The steps by the type of their request. A type stays listed when it has no open step.
+    pub(super) steps: BTreeMap<String, StepCount>,
+    /// Whether the saga has taken a request, which its end may have to fail.
+    pub(super) has_taken_requests: bool,
     pub(super) messages: Vec<SagaMessage>,
     /// The number of messages that were removed from `messages`.
     pub(super) omitted: u64,
+}
+
+/// The steps of a saga with one type of request.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StepCount {
+    pub(super) reply_type: String,
+    /// The number of steps whose outcome the saga waits for.
+    pub(super) open: u64,
+    /// Whether a runtime without a handler for the reply has sent such requests. `open` leaves them out.
+    pub(super) has_uncounted: bool,
 }
 
 impl Journal {
@@ -31,12 +53,34 @@ impl Journal {
         self.messages.push(message);
     }
 
-    /// Returns the deadlines that are not among the listed messages.
-    pub(super) fn unhandled_deadlines(&self) -> Vec<Deadline> {
-        let is_handled = |id| self.messages.iter().any(|message| message.message_id == id);
-        let mut deadlines = self.deadlines.clone();
-        deadlines.retain(|deadline| !is_handled(deadline.message_id));
-        deadlines
+    /// Removes the deadline with this message id. Returns `false` if the saga has no such deadline.
+    pub(super) fn take_deadline(&mut self, message_id: Uuid) -> bool {
+        let count = self.deadlines.len();
+        self.deadlines
+            .retain(|deadline| deadline.message_id != message_id);
+        self.deadlines.len() < count
+    }
+
+    pub(super) fn first_due_at(&self) -> Option<SystemTime> {
+        self.deadlines.iter().map(|deadline| deadline.due_at).min()
+    }
+
+    pub(super) fn open_steps(&self) -> u64 {
+        self.steps.values().map(|count| count.open).sum()
+    }
+
+    /// Returns the type of a request whose reply has the type `event_type`, if such a step is open.
+    pub(super) fn step_awaiting(&self, event_type: &str) -> Option<&str> {
+        let mut steps = self.steps.iter();
+        let found = steps.find(|(_, count)| count.open > 0 && count.reply_type == event_type);
+        found.map(|(request_type, _)| request_type.as_str())
+    }
+
+    /// Returns whether the saga has ever sent a step with an outcome of this type.
+    pub(super) fn has_asked_for(&self, event_type: &str) -> bool {
+        self.steps.iter().any(|(request_type, count)| {
+            count.reply_type == event_type || announcement_type(request_type) == event_type
+        })
     }
 }
 
@@ -72,29 +116,49 @@ pub struct SagaMessage {
     #[serde(with = "serde_time")]
     pub at: SystemTime,
     /// What the message has meant for the saga.
-    pub step: SagaStep,
+    pub effect: SagaEffect,
+    /// The number of events of each type that the handler has published, without deadlines.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sent: BTreeMap<String, u64>,
+}
+
+impl SagaMessage {
+    /// Returns [`sent`](Self::sent) in words, such as `3 × shop.kitchen.cook, shop.meals.started`.
+    #[must_use]
+    pub fn describe_sent(&self) -> String {
+        let describe = |(event_type, count): (&String, &u64)| match count {
+            1 => event_type.clone(),
+            _ => format!("{count} × {event_type}"),
+        };
+        Vec::from_iter(self.sent.iter().map(describe)).join(", ")
+    }
 }
 
 /// What a message has meant for its saga.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
-pub enum SagaStep {
+pub enum SagaEffect {
     /// The message has started the saga.
     Started,
     /// The message has ended the saga.
     Ended,
-    /// The message would have started the saga a second time. Its handler was not called.
+    /// The message has repeated the saga's start. Its handler was not called.
     SecondStart,
     /// The message was handled after the saga's end.
+    AfterEnd,
+    /// The message is a reply to a step that was already closed. Its handler has got no state.
     Late,
-    /// The message was handled while the saga was open. A step of a newer release of outbox is also read as this one.
+    /// The message is a failure or a deadline that no longer counts, or an outcome for another asker. Its handler was not
+    /// called.
+    Dropped,
+    /// The message was handled while the saga was open. An effect of a newer release of outbox is also read as this one.
     #[serde(other)]
     Handled,
 }
 
-impl SagaStep {
-    /// Returns the step in words, such as `ignored: a second start`.
+impl SagaEffect {
+    /// Returns the effect in words, such as `ignored: a second start`.
     #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {
@@ -102,7 +166,9 @@ impl SagaStep {
             Self::Handled => "handled",
             Self::Ended => "ended the saga",
             Self::SecondStart => "ignored: a second start",
-            Self::Late => "handled after the end",
+            Self::AfterEnd => "handled after the end",
+            Self::Late => "handled as a late reply",
+            Self::Dropped => "dropped: it does not count",
         }
     }
 }

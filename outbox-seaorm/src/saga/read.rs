@@ -6,11 +6,14 @@ use bytes::Bytes;
 use outbox_core::{OrderingKey, error::StoreError, serde_time, store::OpenSagas};
 use sea_orm::{DbErr, Value};
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::{
     journal::{Deadline, SagaMessage},
     row::{self, OPEN, SagaRow},
     state::{self, SagaState},
+    steps::{self, OpenSteps},
+    taken_requests,
 };
 use crate::{Bus, SeaOrm, db::rows::SqlRow};
 
@@ -57,6 +60,7 @@ impl Bus {
         let Some(StoredSaga {
             details,
             state: Some(json),
+            ..
         }) = find(self.store(), S::NAME, &key).await?
         else {
             return Ok(None);
@@ -86,14 +90,16 @@ pub struct SagaSummary {
     pub last_message: Option<SagaMessage>,
     /// The deadlines that the saga has set, and has not yet handled. An ended saga has none.
     pub deadlines: Vec<Deadline>,
+    /// The number of steps whose outcome the saga waits for. An ended saga has none.
+    pub open_steps: u64,
 }
 
 impl SagaSummary {
-    /// Returns the time of the first deadline after `now`. An open saga without one continues only with a message.
+    /// Returns the time of the first deadline, which is in the past if that deadline is overdue. An open saga without
+    /// a deadline continues only with a message.
     #[must_use]
-    pub fn next_deadline(&self, now: SystemTime) -> Option<SystemTime> {
-        let times = self.deadlines.iter().map(|deadline| deadline.due_at);
-        times.filter(|due_at| *due_at > now).min()
+    pub fn next_deadline(&self) -> Option<SystemTime> {
+        self.deadlines.iter().map(|deadline| deadline.due_at).min()
     }
 }
 
@@ -108,20 +114,37 @@ pub struct SagaDetails {
     pub messages: Vec<SagaMessage>,
     /// The number of messages that are missing after the first one.
     pub omitted_messages: u64,
+    /// The steps whose outcome the saga waits for, by the type of their request.
+    pub waits_for: Vec<OpenSteps>,
+    /// The number of requests that the saga has taken, and has not answered yet.
+    pub unanswered_requests: u64,
     /// Whether an operator has erased the state.
     pub is_erased: bool,
 }
 
 pub(crate) struct StoredSaga {
+    /// The details, without those that need further queries. [`with_related_rows`](Self::with_related_rows) adds those.
     pub(crate) details: SagaDetails,
+    run: Uuid,
     /// The state as JSON. This is `None` after an erasure.
     pub(crate) state: Option<Bytes>,
+}
+
+impl StoredSaga {
+    /// Returns the details with the open steps and the unanswered requests.
+    pub(crate) async fn with_related_rows(self, store: &SeaOrm) -> Result<SagaDetails, StoreError> {
+        Ok(SagaDetails {
+            waits_for: steps::open_of(store, self.run).await?,
+            unanswered_requests: taken_requests::count(store, self.run).await?,
+            ..self.details
+        })
+    }
 }
 
 /// Returns the start of a query for sagas. `state` is the expression for the column of that name.
 fn select(store: &SeaOrm, state: &str) -> String {
     format!(
-        "SELECT name, saga_key, status, {state} AS state, journal, {} AS started, {} AS changed FROM {}",
+        "SELECT name, saga_key, status, run, {state} AS state, journal, {} AS started, {} AS changed FROM {}",
         store.micros("started_at"),
         store.micros("status_at"),
         store.tables().saga
@@ -131,6 +154,7 @@ fn select(store: &SeaOrm, state: &str) -> String {
 fn read(row: SqlRow<'_>) -> Result<Option<StoredSaga>, DbErr> {
     let Some(SagaRow {
         is_ended,
+        run,
         state,
         journal,
     }) = SagaRow::read(row)?
@@ -143,15 +167,22 @@ fn read(row: SqlRow<'_>) -> Result<Option<StoredSaga>, DbErr> {
         started_at: row.get("started")?,
         ended_at: is_ended.then_some(row.get("changed")?),
         last_message: journal.messages.last().cloned(),
-        deadlines: journal.unhandled_deadlines(),
+        open_steps: journal.open_steps(),
+        deadlines: journal.deadlines,
     };
     let details = SagaDetails {
         summary,
         messages: journal.messages,
         omitted_messages: journal.omitted,
+        waits_for: Vec::new(),
+        unanswered_requests: 0,
         is_erased: state.is_none(),
     };
-    Ok(Some(StoredSaga { details, state }))
+    Ok(Some(StoredSaga {
+        details,
+        run,
+        state,
+    }))
 }
 
 /// Reads one saga, which can be open or ended.
@@ -161,7 +192,8 @@ pub(crate) async fn find(
     key: &str,
 ) -> Result<Option<StoredSaga>, StoreError> {
     let sql = format!("{} WHERE id = ?", select(store, "state"));
-    let statement = store.sql(&sql, vec![row::saga_id(store, name, key).into()]);
+    let id = row::saga_id(&row::address(store, name, key));
+    let statement = store.sql(&sql, vec![id.into()]);
     let found = store.fetch_one(READ, statement, read).await?.flatten();
     // An operator's `name` can contain a blank, and then gives the id of a saga with another key.
     Ok(found.filter(|saga| saga.details.summary.name == name))

@@ -1,18 +1,29 @@
-//! Prunes ended sagas and old requests, and erases the state of a saga.
+//! Prunes what sagas and requests have finished, and erases a saga or requests for an operator.
 
-use std::{mem::take, time::Duration};
+use std::{collections::HashSet, mem::take, time::Duration};
 
-use outbox_core::{Store, error::StoreError, store::SagaRows};
+use outbox_core::{
+    Store,
+    error::{StoreError, StoreErrorKind},
+    internal::RequestFailure,
+    store::SagaRows,
+};
 use sea_orm::Value;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::row::{self, ENDED, FAILED, REPLIED, REQUESTED, SagaChange, StateChange};
+use super::{
+    letters,
+    row::{
+        self, CLOSED, ENDED, FAILED, REPLIED, REQUESTED, SEEN, SagaChange, StateChange, UNAWAITED,
+    },
+    steps, taken_requests,
+};
 use crate::{
-    SeaOrm,
+    Bus, SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{binds, padded},
+        dialect::{Fragment, binds, padded},
         system_transaction::SystemTransaction,
     },
     outbox::caller_transaction::CallerTransaction,
@@ -23,98 +34,147 @@ const ERASE: &str = "erase a saga";
 /// The most rows that one statement deletes.
 const PAGE: usize = 512;
 /// The pause after a full page, which leaves the table to the handlers.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(20);
 
-/// Deletes the ended sagas and the requests among `rows` whose status is older than `age`.
+/// Deletes the finished rows among `rows` whose status is older than `age`.
 ///
-/// A request without an outcome is deleted too. If its reply still comes, the reply gets a new row.
+/// Open sagas stay, with the steps and requests that they wait for or have to answer. So do a caller's requests without an
+/// outcome, and all rows of a saga that has a dead letter.
 pub(crate) async fn prune(
     store: &SeaOrm,
     rows: &SagaRows,
     age: Duration,
 ) -> Result<(), StoreError> {
+    let limit = store.dialect().add_micros(&store.statement_time(), "?");
+    let older = |condition: String, mut values: Vec<Value>| {
+        values.push((-duration_micros(age)).into());
+        let sql = format!("{condition} AND status_at < {limit}");
+        Fragment { sql, values }
+    };
     if !rows.sagas.is_empty() {
-        let names = Vec::from_iter(rows.sagas.iter().map(|name| Value::from(*name)));
-        let condition = format!("status = '{ENDED}' AND name IN ({})", binds(names.len()));
-        delete_old(store, &condition, names, age).await?;
+        let names = Vec::from_iter(rows.sagas.keys().map(|name| Value::from(*name)));
+        let statuses = format!("'{ENDED}', '{UNAWAITED}', '{CLOSED}', '{SEEN}'");
+        let condition = format!(
+            "status IN ({statuses}) AND name IN ({})",
+            binds(names.len())
+        );
+        delete_all(store, older(condition, names), &rows.consumers).await?;
     }
     if rows.has_requests {
-        let condition = format!("status IN ('{REQUESTED}', '{REPLIED}', '{FAILED}')");
-        delete_old(store, &condition, Vec::new(), age).await?;
+        let condition = format!("status IN ('{REPLIED}', '{FAILED}')");
+        delete_all(store, older(condition, Vec::new()), &[]).await?;
     }
     Ok(())
 }
 
-/// Deletes the service's rows that meet `condition`, and whose status is older than `age`. `values` are the parameters
-/// of the condition.
+/// Deletes the requests of callers with this type that have no outcome. If an outcome still comes, it gets a new row.
+pub(crate) async fn forget_requests(store: &SeaOrm, event_type: &str) -> Result<(), StoreError> {
+    let condition = Fragment {
+        sql: format!("status = '{REQUESTED}' AND name = ?"),
+        values: vec![event_type.into()],
+    };
+    delete_all(store, condition, &[]).await
+}
+
+/// Deletes the service's rows that meet `condition`, unless a dead letter in one of `consumers` needs their saga.
 ///
 /// The rows are read without locks, and then deleted by their keys. A DELETE by time would also lock open sagas on MySQL.
-async fn delete_old(
+async fn delete_all(
     store: &SeaOrm,
-    condition: &str,
-    mut values: Vec<Value>,
-    age: Duration,
+    condition: Fragment,
+    consumers: &[String],
 ) -> Result<(), StoreError> {
     let table = &store.tables().saga;
     let own = store.service.owns("service");
-    let limit = store.dialect().add_micros(&store.statement_time(), "?");
-    let is_old = format!("{own} AND {condition} AND status_at < {limit}");
-    values.push((-duration_micros(age)).into());
-    let select = store.sql(
-        &format!("SELECT id FROM {table} WHERE {is_old} LIMIT {PAGE}"),
-        values.clone(),
+    let select = format!(
+        "SELECT id, saga_key FROM {table} WHERE {own} AND {} ORDER BY status, status_at LIMIT {PAGE} OFFSET ?",
+        condition.sql
     );
+    let mut needed: Option<HashSet<String>> = None;
+    let mut kept = 0_i64;
     loop {
-        let ids: Vec<Uuid> = store
-            .fetch(PRUNE, select.clone(), |row| row.get("id"))
-            .await?;
-        if ids.is_empty() {
+        let values = [condition.values.clone(), vec![kept.into()]].concat();
+        let page = store.fetch(PRUNE, store.sql(&select, values), |row| {
+            Ok((
+                row.get::<Uuid>("id")?,
+                row.get::<Option<String>>("saga_key")?,
+            ))
+        });
+        let page = page.await?;
+        if page.is_empty() {
             return Ok(());
         }
-        let mut parameters = Vec::from_iter(padded(&ids).map(|id| Value::from(*id)));
-        let delete = store
-            .dialect()
-            .delete_by_ids(table, &binds(parameters.len()), &own);
-        parameters.extend(values.iter().cloned());
-        // The condition is repeated, because another process can have pruned a row, whose key a new saga has taken.
-        let sql = format!("{delete} AND {is_old}");
-        store.execute(PRUNE, store.sql(&sql, parameters)).await?;
-        if ids.len() < PAGE {
+        let needed = match &mut needed {
+            Some(keys) => keys,
+            None => needed.insert(letters::needed_keys(store, consumers).await?),
+        };
+        let mut ids = Vec::new();
+        for (id, key) in &page {
+            match key {
+                Some(key) if needed.contains(key) => kept += 1,
+                _ => ids.push(*id),
+            }
+        }
+        if !ids.is_empty() {
+            let mut values = Vec::from_iter(padded(&ids).map(|id| Value::from(*id)));
+            let delete = store
+                .dialect()
+                .delete_by_ids(table, &binds(values.len()), &own);
+            values.extend(condition.values.iter().cloned());
+            // The condition is repeated, because a key can have started again, and a step can have got its outcome.
+            let sql = format!("{delete} AND {}", condition.sql);
+            store.execute(PRUNE, store.sql(&sql, values)).await?;
+        }
+        if page.len() < PAGE {
             return Ok(());
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Deletes the state of a saga. An open saga ends, and its deadlines are cancelled. Returns `false` if the saga does not
-/// exist.
+/// Deletes the state of a saga. An open saga ends: its deadlines are cancelled, and the requests that it has not answered
+/// fail. Returns `false` if the saga does not exist.
 ///
-/// The row stays until it is pruned, so that a late start makes no second saga.
-pub(crate) async fn erase(store: &SeaOrm, name: &str, key: &str) -> Result<bool, StoreError> {
-    let id = row::saga_id(store, name, key);
+/// The row stays until it is pruned, so that the saga's later messages do not wait for a start.
+pub(crate) async fn erase(bus: &Bus, name: &str, key: &str) -> Result<bool, StoreError> {
+    let store = bus.store();
+    let address = row::address(store, name, key);
     let system = SystemTransaction::begin(store, ERASE).await?;
+    let connection = system.connection()?;
     let tx = CallerTransaction {
         store,
-        tx: system.connection()?,
+        tx: connection,
         operation: ERASE,
     };
     let erasing = async {
-        let Some(mut saga) = row::lock(tx, id).await?.row else {
+        let Some(mut saga) = row::lock(tx, &address).await?.row else {
             return Ok(false);
         };
+        steps::stop_awaiting(tx, saga.run).await?;
+        for request in taken_requests::unanswered(tx, saga.run).await? {
+            let failing = bus
+                .0
+                .fail_request(connection, &request, RequestFailure::SagaEnded);
+            let failed = |error| StoreError::new(StoreErrorKind::Other, ERASE, error);
+            failing.await.map_err(failed)?;
+        }
         for deadline in take(&mut saga.journal.deadlines) {
             let _ = store
-                .cancel_timer(system.connection()?.into(), &deadline.message_id.into())
+                .cancel_timer(connection.into(), &deadline.message_id.into())
                 .await?;
         }
+        saga.journal.steps.clear();
+        saga.journal.fields.clear();
         let change = SagaChange {
+            new_run: None,
             status: (!saga.is_ended).then_some(ENDED),
             state: StateChange::Erase,
             journal: &saga.journal,
         };
-        row::update(tx, id, change).await.map(|()| true)
+        row::update(tx, &address, change).await.map(|()| true)
     };
     let existed = store.within_timeout(ERASE, erasing).await?;
     system.commit().await?;
+    bus.0.notify_relay();
     Ok(existed)
 }

@@ -1,103 +1,104 @@
 //! Identifies, locks and writes the rows of `outbox_saga`.
 //!
-//! | `status` | the row | `state` | `journal` |
-//! |---|---|---|---|
-//! | `locked` | exists only so that a start can lock it. The start changes or deletes it before its commit | | |
-//! | `open`, `ended` | is a saga | JSON. NULL after an erasure | [`Journal`] |
-//! | `requested` | is a request without an outcome | | |
-//! | `replied`, `failed` | is a request with its first outcome | the payload | the payload's format |
+//! | `status` | the row | further columns |
+//! |---|---|---|
+//! | `locked` | exists only so that a transaction can lock its id. It is changed or deleted before the commit | |
+//! | `open`, `ended` | is a saga | `state` is JSON, and NULL after an erasure. `journal` is a [`Journal`]. `due_at` is the first deadline |
+//! | `awaited` | is a step without an outcome, which its saga counts | `event_type`, `subject`. `due_at` is when it is sent |
+//! | `watched` | is a step without an outcome, whose saga handles only its failure | the same |
+//! | `unawaited` | is a request of a saga without an outcome, whose saga has ended or handles no outcome | the same |
+//! | `closed` | is a step with its outcome | `fingerprint` identifies the outcome |
+//! | `seen` | is any other message that a saga has got | |
+//! | `taken` | is a request that a saga has to answer | `journal` has what its failure needs |
+//! | `requested` | is a caller's request without an outcome | as `awaited`. `fingerprint` is a hash of the request |
+//! | `replied`, `failed` | is a caller's request with its first outcome | `state` is the payload, and `journal` its format |
 //!
-//! `status_at` is the time at which the row got its status.
+//! The rows that belong to a saga have its `name` and `saga_key`. A key can start again, so each start gets a new `run`,
+//! which the saga's steps and taken requests also have. `status_at` is the time at which the row got its status.
 
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use outbox_core::error::StoreError;
-use sea_orm::DbErr;
+use outbox_core::{error::StoreError, internal::SagaAddress};
+use sea_orm::{DbErr, Value};
 use uuid::Uuid;
 
 use super::journal::Journal;
-use crate::{SeaOrm, db::rows::SqlRow, outbox::caller_transaction::CallerTransaction};
+pub(super) use crate::outbox::requests::{LOCKED, REQUESTED, UNAWAITED};
+use crate::{
+    SeaOrm,
+    db::{clock::time_micros, rows::SqlRow},
+    outbox::caller_transaction::CallerTransaction,
+};
 
-pub(super) const LOCKED: &str = "locked";
 pub(super) const OPEN: &str = "open";
 pub(super) const ENDED: &str = "ended";
-pub(super) const REQUESTED: &str = "requested";
+pub(super) const AWAITED: &str = "awaited";
+pub(super) const WATCHED: &str = "watched";
+pub(super) const CLOSED: &str = "closed";
+pub(super) const SEEN: &str = "seen";
+pub(super) const TAKEN: &str = "taken";
 pub(super) const REPLIED: &str = "replied";
 pub(super) const FAILED: &str = "failed";
 
-/// Returns the primary key of a saga. The hashed text is unambiguous, because neither a service nor a saga's name
-/// contains a blank.
-pub(super) fn saga_id(store: &SeaOrm, name: &str, key: &str) -> Uuid {
-    let text = format!("{} {name} {key}", store.service.name().unwrap_or_default());
-    Uuid::new_v5(&Uuid::NAMESPACE_OID, text.as_bytes())
+/// Returns the address of a saga of the store's service.
+pub(crate) fn address(store: &SeaOrm, name: &str, key: &str) -> SagaAddress {
+    SagaAddress {
+        service: store.service.name().unwrap_or_default().to_owned(),
+        name: name.to_owned(),
+        key: key.to_owned(),
+    }
 }
 
-/// Returns the primary key of the request with this message id.
-pub(super) fn request_id(store: &SeaOrm, message_id: Uuid) -> Uuid {
-    Uuid::new_v5(
-        &message_id,
-        store.service.name().unwrap_or_default().as_bytes(),
-    )
+/// Returns the primary key of a saga.
+pub(super) fn saga_id(saga: &SagaAddress) -> Uuid {
+    Uuid::new_v5(&Uuid::NAMESPACE_OID, saga.to_string().as_bytes())
 }
 
-/// The columns of a new row that are never changed, and its first status.
-pub(super) struct NewRow<'a> {
+/// A new row that belongs to a saga.
+pub(super) struct RelatedRow<'a> {
     pub(super) id: Uuid,
-    /// The saga's name, or the request's event type.
-    pub(super) name: &'a str,
-    pub(super) key: Option<&'a str>,
+    pub(super) saga: &'a SagaAddress,
     pub(super) status: &'static str,
+    pub(super) run: Option<Uuid>,
+    pub(super) journal: Option<Vec<u8>>,
 }
 
-/// Inserts a row, or locks the row that has its id.
-///
-/// A locking read cannot lock a missing row. On MySQL it locks the gap in the index, and two starts would deadlock in
-/// that gap. An upsert of the primary key locks only its row.
-pub(super) async fn insert_or_lock(
+/// Inserts a row. Returns `false` if a row has its id.
+pub(super) async fn insert_new(
     tx: CallerTransaction<'_>,
-    row: NewRow<'_>,
-) -> Result<(), StoreError> {
+    row: RelatedRow<'_>,
+) -> Result<bool, StoreError> {
     let store = tx.store;
-    let columns = [
-        "status",
-        "service",
-        "name",
-        "saga_key",
-        "started_at",
-        "status_at",
-    ];
-    let values = format!(
-        "?, '{}', {}, ?, ?, {now}, {now}",
+    let sql = format!(
+        "INSERT INTO {} (id, name, saga_key, run, journal, status, service, started_at, status_at) \
+         VALUES (?, ?, ?, ?, ?, '{}', {}, {now}, {now})",
+        store.tables().saga,
         row.status,
         store.service.literal(),
         now = store.now()
     );
-    let sql = store
-        .dialect()
-        .insert_or_lock(&store.tables().saga, &columns, &values);
-    tx.execute(store.sql(&sql, vec![row.id.into(), row.name.into(), row.key.into()]))
-        .await
+    let values = vec![
+        row.id.into(),
+        row.saga.name.as_str().into(),
+        row.saga.key.as_str().into(),
+        row.run.into(),
+        row.journal.into(),
+    ];
+    tx.insert_new(store.sql(&sql, values)).await
 }
 
 /// The row of a saga that has started.
 pub(super) struct SagaRow {
     pub(super) is_ended: bool,
+    pub(super) run: Uuid,
     /// This is `None` if an operator has erased the state.
     pub(super) state: Option<Bytes>,
     pub(super) journal: Journal,
 }
 
 impl SagaRow {
-    pub(super) const COLUMNS: &str = "status, state, journal";
-
-    /// Returns whether the message with this id is a deadline that still counts.
-    pub(super) fn awaits(&self, message_id: Uuid) -> bool {
-        self.journal
-            .deadlines
-            .iter()
-            .any(|deadline| deadline.message_id == message_id)
-    }
+    pub(super) const COLUMNS: &str = "status, run, state, journal";
 
     /// Reads [`COLUMNS`](Self::COLUMNS). Returns `None` if the saga has not started.
     pub(super) fn read(row: SqlRow<'_>) -> Result<Option<Self>, DbErr> {
@@ -113,6 +114,7 @@ impl SagaRow {
         };
         Ok(Some(Self {
             is_ended: status != OPEN,
+            run: row.get("run")?,
             state: row.get("state")?,
             journal: serde_json::from_slice(&journal).map_err(unreadable)?,
         }))
@@ -129,7 +131,10 @@ pub(super) struct LockedSaga {
 }
 
 /// Locks and reads a saga. Unlike a plain query, a locking read sees the latest commit also in MySQL's older snapshot.
-pub(super) async fn lock(tx: CallerTransaction<'_>, id: Uuid) -> Result<LockedSaga, StoreError> {
+pub(super) async fn lock(
+    tx: CallerTransaction<'_>,
+    saga: &SagaAddress,
+) -> Result<LockedSaga, StoreError> {
     let store = tx.store;
     let sql = format!(
         "SELECT {}, {} AS locked_at FROM {} WHERE id = ?{}",
@@ -138,7 +143,7 @@ pub(super) async fn lock(tx: CallerTransaction<'_>, id: Uuid) -> Result<LockedSa
         store.tables().saga,
         store.dialect().for_update()
     );
-    let found = tx.fetch(store.sql(&sql, vec![id.into()]), |row| {
+    let found = tx.fetch(store.sql(&sql, vec![saga_id(saga).into()]), |row| {
         Ok(LockedSaga {
             row: SagaRow::read(row)?,
             now: row.get("locked_at")?,
@@ -149,10 +154,24 @@ pub(super) async fn lock(tx: CallerTransaction<'_>, id: Uuid) -> Result<LockedSa
 
 /// The new content of a locked saga.
 pub(super) struct SagaChange<'a> {
+    /// The id of the run that starts with this change.
+    pub(super) new_run: Option<Uuid>,
     /// With `None`, the status stays.
     pub(super) status: Option<&'static str>,
     pub(super) state: StateChange,
     pub(super) journal: &'a Journal,
+}
+
+impl<'a> SagaChange<'a> {
+    /// Returns a change that leaves all but the journal as it is.
+    pub(super) const fn of_journal(journal: &'a Journal) -> Self {
+        Self {
+            new_run: None,
+            status: None,
+            state: StateChange::Keep,
+            journal,
+        }
+    }
 }
 
 pub(super) enum StateChange {
@@ -164,16 +183,14 @@ pub(super) enum StateChange {
 /// Writes a saga that `tx` has locked.
 pub(super) async fn update(
     tx: CallerTransaction<'_>,
-    id: Uuid,
+    saga: &SagaAddress,
     change: SagaChange<'_>,
 ) -> Result<(), StoreError> {
     let store = tx.store;
-    let mut columns = vec!["journal = ?".to_owned()];
-    let mut values = vec![
-        serde_json::to_vec(change.journal)
-            .unwrap_or_default()
-            .into(),
-    ];
+    let journal = serde_json::to_vec(change.journal).unwrap_or_default();
+    let due_at = change.journal.first_due_at().map(time_micros);
+    let mut columns = vec![format!("journal = ?, due_at = {}", store.time_parameter())];
+    let mut values: Vec<Value> = vec![journal.into(), due_at.into()];
     match change.state {
         StateChange::Keep => {}
         StateChange::Replace(state) => {
@@ -182,25 +199,22 @@ pub(super) async fn update(
         }
         StateChange::Erase => columns.push("state = NULL".to_owned()),
     }
+    if let Some(run) = change.new_run {
+        columns.push(format!(
+            "run = ?, saga_key = ?, started_at = {}",
+            store.now()
+        ));
+        values.extend([run.into(), saga.key.as_str().into()]);
+    }
     if let Some(status) = change.status {
         columns.push(format!("status = '{status}', status_at = {}", store.now()));
     }
-    values.push(id.into());
+    values.push(saga_id(saga).into());
     let sql = format!(
         "UPDATE {} SET {} WHERE {} = 1 AND id = ?",
         store.tables().saga,
         columns.join(", "),
         store.dialect().fail_outside_transaction("1")
     );
-    tx.check_open().await?;
     tx.execute(store.sql(&sql, values)).await
-}
-
-/// Deletes the row of a saga whose handler has not started it.
-pub(super) async fn release(tx: CallerTransaction<'_>, id: Uuid) -> Result<(), StoreError> {
-    let sql = format!(
-        "DELETE FROM {} WHERE id = ? AND status = '{LOCKED}'",
-        tx.store.tables().saga
-    );
-    tx.execute(tx.store.sql(&sql, vec![id.into()])).await
 }

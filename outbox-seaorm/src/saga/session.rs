@@ -1,124 +1,298 @@
-//! Takes a saga through one call of a handler: locks and reads it before the call, and saves it after the call.
+//! Locks a saga before the call of a handler, and decides whether the handler gets the message. `save.rs` has the steps
+//! after the call.
 
-use std::{collections::BTreeMap, mem::take, sync::Arc, time::SystemTime};
+use std::{sync::Arc, time::SystemTime};
 
 use outbox_core::{
-    HandlerCall, HandlerError, PublishOptions,
-    internal::{BeforeCommit, LoadedArgument, check_name, one_line},
+    HandlerCall, HandlerError,
+    internal::{EventRole, SagaAddress, SagaCall, SagaScope, StartsSaga, one_line},
 };
 use sea_orm::DatabaseTransaction;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::{
-    handle::{NewDeadline, NewSaga, Saga, SagaInstance},
-    journal::{Deadline, Journal, SagaMessage, SagaStep},
-    row::{self, ENDED, LOCKED, NewRow, OPEN, SagaChange, SagaRow, StateChange},
+    arrival::{ArrivalKind, SagaArrival, SagaKind},
+    handle::{NewSaga, Saga, SagaInstance},
+    journal::{Journal, SagaEffect, SagaMessage},
+    row::{self, RelatedRow, SEEN, SagaChange, SagaRow},
     state::{self, SagaState, UnknownFields},
+    steps::{self, StepClosing},
+    taken_requests,
 };
-use crate::{SeaOrm, outbox::caller_transaction::CallerTransaction};
+use crate::{
+    SeaOrm,
+    outbox::{caller_transaction::CallerTransaction, requests},
+};
 
 const USE: &str = "lock or save a saga";
-/// The attribute of a deadline that names its saga: the service, the saga's name and its key, joined by blanks.
-const DEADLINE_OF: &str = "sagadeadline";
-/// The longest key in bytes. A longer key would not fit into its column on every database.
-const MAX_KEY: usize = 255;
 
-/// What happens if a message finds no saga.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MissingSaga {
-    /// The message waits for the start.
-    Wait,
-    /// The saga's key is locked, so that the handler can start the saga.
-    Reserve,
-}
-
+/// What a message finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SagaPhase {
+    /// The saga has not started, or an operator has erased it.
     NotStarted,
     Open,
     Ended,
+    /// The message is an outcome whose step is closed or gone. It must not see the state.
+    Late,
+}
+
+/// What happens to a message whose saga is locked.
+enum SagaAdmission {
+    Call(SagaPhase),
+    /// The message is a copy, or is for somebody else.
+    Skip,
+    /// The handler is not called, and the journal shows that.
+    Drop,
 }
 
 /// A saga that the handler's transaction has locked.
 pub(super) struct SagaSession<'a, S> {
-    call: HandlerCall<'a>,
-    tx: CallerTransaction<'a>,
-    id: Uuid,
-    key: String,
+    pub(super) call: SagaCall<'a>,
+    pub(super) tx: CallerTransaction<'a>,
+    pub(super) arrival: SagaArrival,
+    pub(super) phase: SagaPhase,
     /// The database's time when the saga was locked.
-    now: SystemTime,
-    /// The row as it was read. This is `None` if the saga had not started.
-    stored: Option<SagaRow>,
-    unknown_fields: UnknownFields,
+    pub(super) now: SystemTime,
+    /// The row as it was read, without the message's own deadline or step. This is `None` if there was no saga.
+    pub(super) stored: Option<SagaRow>,
+    /// Whether the session has inserted a row only to lock the key.
+    is_reserved: bool,
+    /// The run that the handler's changes belong to: that of an open saga, or else a new one.
+    pub(super) run: Uuid,
+    /// Whether the message is a request that is now recorded with `run`.
+    pub(super) has_taken_request: bool,
+    pub(super) scope: Arc<SagaScope>,
+    pub(super) unknown_fields: UnknownFields,
     /// The handler's argument has the lock of this slot until the handler returns.
-    slot: Arc<Mutex<Option<SagaInstance<S>>>>,
+    pub(super) slot: Arc<Mutex<Option<SagaInstance<S>>>>,
 }
 
 impl<'a, S: SagaState> SagaSession<'a, S> {
-    /// Locks the saga of the call's message. Returns `None` if the message is a deadline that no longer counts, or that
-    /// belongs to another saga.
+    /// Locks the saga of the call's message. Returns `None` if the handler does not get the message.
     pub(super) async fn lock(
         call: HandlerCall<'a>,
-        missing: MissingSaga,
+        starts: StartsSaga,
     ) -> Result<Option<Self>, HandlerError> {
         let tx = handler_transaction(call)?;
-        let message = call.envelope();
-        let deadline_of = message.attribute(DEADLINE_OF);
-        let key = match deadline_of.map(|owner| owner.strip_prefix(&deadline_prefix::<S>(tx.store)))
-        {
-            Some(Some(own_key)) => own_key.to_owned(),
-            Some(None) => return Ok(None),
-            None => call.saga_key()?,
+        let call = SagaCall(call);
+        let sagas = SagaKind {
+            service: tx.store.service.name().unwrap_or_default(),
+            name: S::NAME,
+            starts,
         };
-        check_identity::<S>(&key)?;
-        let id = row::saga_id(tx.store, S::NAME, &key);
-        if missing == MissingSaga::Reserve && deadline_of.is_none() {
-            let reserved = NewRow {
-                id,
-                name: S::NAME,
-                key: Some(&key),
-                status: LOCKED,
-            };
-            row::insert_or_lock(tx, reserved).await?;
-        }
-        let locked = row::lock(tx, id).await?;
-        if deadline_of.is_some()
-            && !locked
-                .row
-                .as_ref()
-                .is_some_and(|row| row.awaits(message.id))
-        {
-            tracing::debug!(saga = S::NAME, message_id = %message.id, "a deadline that no longer counts is dropped");
+        let Some(arrival) = SagaArrival::of(call, sagas)? else {
             return Ok(None);
+        };
+        let can_start = starts != StartsSaga::Never && !arrival.has_address();
+        if can_start {
+            requests::insert_or_lock(tx, row::saga_id(&arrival.saga), S::NAME).await?;
         }
-        let may_continue = locked.row.is_some() || missing == MissingSaga::Reserve;
-        let now = locked
-            .now
-            .filter(|_| may_continue)
-            .ok_or_else(not_started::<S>)?;
-        Ok(Some(Self {
+        let locked = row::lock(tx, &arrival.saga).await?;
+        let mut session = Self {
             call,
             tx,
-            id,
-            key,
-            now,
+            phase: SagaPhase::NotStarted,
+            now: locked.now.unwrap_or_else(SystemTime::now),
+            is_reserved: can_start && locked.row.is_none(),
             stored: locked.row,
+            run: Uuid::now_v7(),
+            has_taken_request: false,
+            scope: call.enter(arrival.saga.clone()),
+            arrival,
             unknown_fields: UnknownFields::default(),
             slot: Arc::default(),
-        }))
+        };
+        session.count_steps_of_other_builds().await?;
+        let admission = match session.arrival.kind {
+            ArrivalKind::Deadline => session.admit_deadline(),
+            ArrivalKind::Outcome { request } => session.admit_outcome(request).await?,
+            _ => session.admit_by_key(starts).await?,
+        };
+        match admission {
+            SagaAdmission::Call(phase) => return session.begin_call(phase).await.map(Some),
+            SagaAdmission::Skip => session.release().await?,
+            SagaAdmission::Drop => session.record_only(SagaEffect::Dropped).await?,
+        }
+        Ok(None)
     }
 
-    pub(super) const fn phase(&self) -> SagaPhase {
+    pub(super) const fn address(&self) -> &SagaAddress {
+        &self.arrival.saga
+    }
+
+    fn stored_phase(&self) -> SagaPhase {
         match &self.stored {
-            None => SagaPhase::NotStarted,
+            None | Some(SagaRow { state: None, .. }) => SagaPhase::NotStarted,
             Some(row) if row.is_ended => SagaPhase::Ended,
             Some(_) => SagaPhase::Open,
         }
     }
 
+    /// Counts the requests whose reply this runtime handles, and that a runtime without that handler has sent.
+    async fn count_steps_of_other_builds(&mut self) -> Result<(), HandlerError> {
+        let Some(row) = self.stored.as_mut().filter(|row| !row.is_ended) else {
+            return Ok(());
+        };
+        let mut has_changed = false;
+        for (request_type, count) in &mut row.journal.steps {
+            if count.has_uncounted && self.scope.handles(&count.reply_type) {
+                count.open += steps::begin_awaiting(self.tx, row.run, request_type).await?;
+                count.has_uncounted = false;
+                has_changed = true;
+            }
+        }
+        // The counts are written now, because a message that is skipped writes no journal.
+        if has_changed {
+            row::update(
+                self.tx,
+                &self.arrival.saga,
+                SagaChange::of_journal(&row.journal),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    fn admit_deadline(&mut self) -> SagaAdmission {
+        let id = self.call.0.envelope().id;
+        let journal = self.stored.as_mut().map(|row| &mut row.journal);
+        if journal.is_some_and(|journal| journal.take_deadline(id)) {
+            return SagaAdmission::Call(self.stored_phase());
+        }
+        SagaAdmission::Drop
+    }
+
+    async fn admit_outcome(&mut self, request: Uuid) -> Result<SagaAdmission, HandlerError> {
+        let outcome = self.call.fingerprint();
+        match steps::close(self.tx, self.address(), request, outcome).await? {
+            StepClosing::Repeated => return Ok(SagaAdmission::Skip),
+            StepClosing::Late if !self.is_first_sight().await? => return Ok(SagaAdmission::Skip),
+            StepClosing::Late => {}
+            StepClosing::First(step) => {
+                let is_asker =
+                    |row: &&mut SagaRow| step.run == Some(row.run) && row.state.is_some();
+                if let Some(row) = self.stored.as_mut().filter(is_asker) {
+                    let count = row.journal.steps.get_mut(&step.request_type);
+                    if let Some(count) = count.filter(|_| step.was_awaited) {
+                        count.open = count.open.saturating_sub(1);
+                    }
+                    return Ok(SagaAdmission::Call(self.stored_phase()));
+                }
+            }
+        }
+        if self.is_failure() {
+            return Ok(SagaAdmission::Drop);
+        }
+        Ok(SagaAdmission::Call(SagaPhase::Late))
+    }
+
+    async fn admit_by_key(&self, starts: StartsSaga) -> Result<SagaAdmission, HandlerError> {
+        let phase = self.stored_phase();
+        let event_type = &self.call.0.envelope().event_type;
+        let started = self
+            .stored
+            .as_ref()
+            .filter(|_| phase != SagaPhase::NotStarted);
+        let journal = started.map(|row| &row.journal);
+        let kind = self.arrival.kind;
+        let is_outcome = matches!(
+            kind,
+            ArrivalKind::OutcomeForOthers | ArrivalKind::OutcomeWithoutAsker
+        );
+        // A saga that asks for such outcomes itself could take this one for its own.
+        let is_for_others =
+            is_outcome && journal.is_some_and(|journal| journal.has_asked_for(event_type));
+        if self.stored.is_none() && starts == StartsSaga::Never {
+            return Err(not_started::<S>());
+        }
+        if is_for_others || !self.is_first_sight().await? {
+            return Ok(SagaAdmission::Skip);
+        }
+        match journal {
+            None if starts == StartsSaga::Never => return Err(erased::<S>()),
+            None => {}
+            Some(journal) => {
+                self.check_fields(journal)?;
+                if kind == ArrivalKind::OutcomeForOthers && phase == SagaPhase::Open {
+                    return Ok(SagaAdmission::Drop);
+                }
+                if kind == ArrivalKind::Plain
+                    && let Some(request_type) = journal.step_awaiting(event_type)
+                {
+                    return Err(no_reply::<S>(request_type));
+                }
+            }
+        }
+        Ok(SagaAdmission::Call(phase))
+    }
+
+    /// Records that the saga has got the message. Returns `false` if the saga has got it before, in another consumer.
+    async fn is_first_sight(&self) -> Result<bool, HandlerError> {
+        let saga = self.address();
+        let seen = RelatedRow {
+            id: Uuid::new_v5(&row::saga_id(saga), self.call.fingerprint().as_bytes()),
+            saga,
+            status: SEEN,
+            run: None,
+            journal: None,
+        };
+        Ok(row::insert_new(self.tx, seen).await?)
+    }
+
+    /// Fails if the message's subject has another value for a field than the subject of the saga's start had.
+    fn check_fields(&self, journal: &Journal) -> Result<(), HandlerError> {
+        if S::IGNORE_SUBJECT_FIELDS {
+            return Ok(());
+        }
+        for (field, value) in self.call.subject_fields() {
+            if let Some(first) = journal.fields.get(&field).filter(|first| **first != value) {
+                return Err(HandlerError::reject(format!(
+                    "the message has `{}` as its `{field}`, and its key finds a saga `{}` that was started with `{}`: put \
+                     `{field}` into the key, for example with `saga_key`. If both belong to one saga, add \
+                     `ignore_subject_fields = true` to `#[saga(..)]`",
+                    one_line(&value, 100),
+                    S::NAME,
+                    one_line(first, 100)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn begin_call(mut self, phase: SagaPhase) -> Result<Self, HandlerError> {
+        self.phase = phase;
+        if let Some(row) = self.stored.as_ref().filter(|_| phase == SagaPhase::Open) {
+            self.run = row.run;
+        }
+        if let Some(request) = self.call.taken_request() {
+            let taking = taken_requests::insert(self.tx, self.address(), self.run, &request);
+            self.has_taken_request = taking.await?;
+        }
+        Ok(self)
+    }
+
+    /// Returns whether the message is the failure of one of the saga's steps.
+    pub(super) fn is_failure(&self) -> bool {
+        self.arrival.has_address() && self.call.event_role() == EventRole::FailedRequest
+    }
+
+    /// Returns the hash by which a repeated start is told from another start.
+    pub(super) fn start_hash(&self) -> Uuid {
+        let message = self.call.0.envelope();
+        let subject = Uuid::new_v5(&Uuid::NAMESPACE_OID, message.subject.as_bytes());
+        Uuid::new_v5(&subject, &message.payload)
+    }
+
     pub(super) async fn new_saga(&self) -> NewSaga<S> {
-        NewSaga::new(self.key.clone(), Arc::clone(&self.slot).lock_owned().await)
+        let open = self
+            .stored
+            .as_ref()
+            .filter(|_| self.phase == SagaPhase::Open);
+        let earlier_steps = open.map_or(0, |row| row.journal.open_steps());
+        let slot = Arc::clone(&self.slot).lock_owned().await;
+        NewSaga::new(Arc::clone(&self.scope), earlier_steps, slot)
     }
 
     pub(super) async fn open_saga(&mut self) -> Result<Saga<S>, HandlerError> {
@@ -128,137 +302,60 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
     }
 
     pub(super) fn stored_state(&self) -> Result<S, HandlerError> {
-        state::decode(self.stored_json()?).map_err(HandlerError::reject)
+        state::decode(self.stored_json()?).map_err(HandlerError::unreadable_state)
     }
 
     fn stored_json(&self) -> Result<&[u8], HandlerError> {
         let json = self.stored.as_ref().and_then(|row| row.state.as_deref());
-        json.ok_or_else(|| {
-            HandlerError::reject(format!(
-                "an operator has erased the message's saga `{}`: check whether the message needs a compensation, and \
-                 discard it",
-                S::NAME
-            ))
-        })
+        json.ok_or_else(erased::<S>)
     }
 
-    /// Returns `value` as the handler's argument, with the step that saves the saga.
-    pub(super) fn saving<T>(self, value: T) -> LoadedArgument<'a, T> {
-        LoadedArgument {
-            value,
-            before_commit: BeforeCommit::new(self.save()),
-        }
-    }
-
-    pub(super) async fn ignore_second_start(self) -> Result<(), HandlerError> {
-        let message_id = self.call.envelope().id;
-        tracing::info!(saga = S::NAME, %message_id, "the saga has already started; the message is ignored");
-        self.record_only(SagaStep::SecondStart).await
-    }
-
-    async fn save(mut self) -> Result<(), HandlerError> {
-        let returned = self
-            .slot
-            .try_lock()
-            .map_err(|_| still_in_use::<S>())?
-            .take();
-        let Some(saga) = returned else {
-            return match self.phase() {
-                SagaPhase::NotStarted => Ok(row::release(self.tx, self.id).await?),
-                _ => self.record_only(SagaStep::Late).await,
-            };
-        };
-        let json = state::encode(&saga.state, take(&mut self.unknown_fields))
-            .map_err(HandlerError::reject)?;
-        let (step, status) = match self.phase() {
-            _ if saga.is_complete => (SagaStep::Ended, Some(ENDED)),
-            SagaPhase::NotStarted => (SagaStep::Started, Some(OPEN)),
-            _ => (SagaStep::Handled, None),
-        };
-        let mut journal = self.journal_with(step);
-        if saga.is_complete {
-            for deadline in take(&mut journal.deadlines) {
-                self.cancel(&deadline).await?;
-            }
-        } else {
-            self.change_deadlines(&mut journal.deadlines, saga.deadlines)
-                .await?;
-        }
-        let change = SagaChange {
-            status,
-            state: StateChange::Replace(json),
-            journal: &journal,
-        };
-        Ok(row::update(self.tx, self.id, change).await?)
-    }
-
-    /// Adds the message to the journal, and leaves the state as it is.
-    async fn record_only(mut self, step: SagaStep) -> Result<(), HandlerError> {
-        let change = SagaChange {
-            status: None,
-            state: StateChange::Keep,
-            journal: &self.journal_with(step),
-        };
-        Ok(row::update(self.tx, self.id, change).await?)
-    }
-
-    /// Takes the stored journal, and adds the message to it.
-    fn journal_with(&mut self, step: SagaStep) -> Journal {
-        let message = self.call.envelope();
-        let stored = self.stored.as_mut().map(|row| take(&mut row.journal));
-        let mut journal = stored.unwrap_or_default();
+    /// Describes the message for the journal.
+    pub(super) fn entry(&self, effect: SagaEffect) -> SagaMessage {
+        let message = self.call.0.envelope();
         let event_type = match message.event_type.as_str() {
             "" => &message.subject,
             event_type => event_type,
         };
-        journal.record(SagaMessage {
+        SagaMessage {
             message_id: message.id,
             event_type: one_line(event_type, 200),
-            consumer: self.call.context().consumer().to_owned(),
+            consumer: self.call.0.context().consumer().to_owned(),
             at: self.now,
-            step,
-        });
-        journal
+            effect,
+            sent: Default::default(),
+        }
     }
 
-    async fn change_deadlines(
-        &self,
-        deadlines: &mut Vec<Deadline>,
-        changes: BTreeMap<&'static str, Option<NewDeadline>>,
-    ) -> Result<(), HandlerError> {
-        for (event_type, new) in changes {
-            if let Some(position) = deadlines
-                .iter()
-                .position(|old| old.event_type == event_type)
-            {
-                self.cancel(&deadlines.remove(position)).await?;
-            }
-            let Some(NewDeadline { delay, publish }) = new else {
-                continue;
-            };
-            let owner = deadline_prefix::<S>(self.tx.store) + &self.key;
-            let options = PublishOptions::new()
-                .delay(delay)
-                .attribute(DEADLINE_OF, owner);
-            deadlines.push(Deadline {
-                message_id: publish(self.call.context(), self.call.tx()?, options).await?,
-                event_type: event_type.to_owned(),
-                due_at: self.now + delay.min(Deadline::LONGEST),
-            });
+    /// Adds the message to the journal, and leaves the state as it is.
+    pub(super) async fn record_only(self, effect: SagaEffect) -> Result<(), HandlerError> {
+        let entry = self.entry(effect);
+        self.record(entry).await
+    }
+
+    /// Adds `entry` to the journal, if there is a saga, and leaves the state as it is.
+    pub(super) async fn record(mut self, entry: SagaMessage) -> Result<(), HandlerError> {
+        let Some(mut stored) = self.stored.take() else {
+            return self.release().await;
+        };
+        stored.journal.record(entry);
+        let change = SagaChange::of_journal(&stored.journal);
+        Ok(row::update(self.tx, self.address(), change).await?)
+    }
+
+    /// Deletes the row that has only locked the key.
+    async fn release(self) -> Result<(), HandlerError> {
+        if self.is_reserved {
+            requests::delete(self.tx, row::saga_id(self.address())).await?;
         }
         Ok(())
     }
+}
 
-    /// Cancels the delayed event of a deadline. If that is too late, the event is dropped when it arrives.
-    async fn cancel(&self, deadline: &Deadline) -> Result<(), HandlerError> {
-        if deadline.message_id != self.call.envelope().id {
-            let _ = self
-                .call
-                .context()
-                .cancel(self.call.tx::<DatabaseTransaction>()?, deadline.message_id)
-                .await?;
-        }
-        Ok(())
+impl<S> Drop for SagaSession<'_, S> {
+    /// A layer can publish after the handler. Its requests are no steps.
+    fn drop(&mut self) {
+        self.call.leave();
     }
 }
 
@@ -275,24 +372,6 @@ fn handler_transaction(call: HandlerCall<'_>) -> Result<CallerTransaction<'_>, H
     })
 }
 
-/// Returns the start of the attribute [`DEADLINE_OF`], up to the saga's key.
-fn deadline_prefix<S: SagaState>(store: &SeaOrm) -> String {
-    format!("{} {} ", store.service.name().unwrap_or_default(), S::NAME)
-}
-
-fn check_identity<S: SagaState>(key: &str) -> Result<(), HandlerError> {
-    check_name(S::NAME).map_err(|why| HandlerError::reject(format!("the saga's {why}")))?;
-    if (1..=MAX_KEY).contains(&key.len()) && !key.chars().any(char::is_control) {
-        return Ok(());
-    }
-    Err(HandlerError::reject(format!(
-        "the key of saga `{}` must have 1 to {MAX_KEY} bytes and no control characters, and has {} bytes: give the \
-         handler a `saga_key` that returns such a key",
-        S::NAME,
-        key.len()
-    )))
-}
-
 fn not_started<S: SagaState>() -> HandlerError {
     HandlerError::too_early(format!(
         "the message waits for the start of its saga `{}`: the start is late, is a dead letter, or has another key. \
@@ -301,9 +380,17 @@ fn not_started<S: SagaState>() -> HandlerError {
     ))
 }
 
-fn still_in_use<S: SagaState>() -> HandlerError {
-    HandlerError::retry(format!(
-        "the saga `{}` is still in use after its handler has returned: do not move it to another task",
+fn erased<S: SagaState>() -> HandlerError {
+    HandlerError::reject(format!(
+        "an operator has erased the message's saga `{}`: check whether the message needs a compensation, and discard it",
+        S::NAME
+    ))
+}
+
+fn no_reply<S: SagaState>(request_type: &str) -> HandlerError {
+    HandlerError::reject(format!(
+        "the saga `{}` waits for the reply to a request `{request_type}`, and this message was published as an ordinary \
+         event, so it names no request: let the request's handler return the reply, or send it with `ReplyTo`",
         S::NAME
     ))
 }

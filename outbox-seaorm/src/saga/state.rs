@@ -25,6 +25,9 @@ const MAX_BYTES: usize = 1 << 20;
 pub trait SagaState: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name under which the database keeps the sagas of this type: 1 to 64 ASCII letters, digits, `-` and `_`.
     const NAME: &'static str;
+    /// Whether a message may have another value in its subject than the saga's start had, such as another `{tenant}`. By
+    /// default, such a message becomes a dead letter.
+    const IGNORE_SUBJECT_FIELDS: bool = false;
 }
 
 /// The top-level fields of a JSON object. The values stay text, so that large numbers keep all their digits.
@@ -65,8 +68,8 @@ fn fields(json: &[u8]) -> Option<Fields> {
 pub(super) fn decode<S: SagaState>(stored: &[u8]) -> Result<S, String> {
     serde_json::from_slice(stored).map_err(|error| {
         format!(
-            "the stored state of saga `{}` is {}; the state is unchanged: deploy a build that can read it, for example \
-             with `#[serde(default)]` on a new field",
+            "the stored state of saga `{}` is {}; the state is unchanged, and needs a build that can read it, for \
+             example with `#[serde(default)]` on a new field",
             S::NAME,
             DecodeError::describe_json(&error)
         )

@@ -409,9 +409,16 @@ fn sagas<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
     status {state} NOT NULL,
     started_at {time} NOT NULL,
     status_at {time} NOT NULL,
+    due_at {time},
+    run {id},
+    event_type {long_name},
+    subject TEXT,
+    fingerprint {id},
     journal {bytes},
     state {bytes}"))
     .index("status", "service, status, status_at, name")
+    .partial_index("due", "service, status, due_at", "due_at IS NOT NULL")
+    .partial_index("run", "run, status", "run IS NOT NULL")
 }
 
 /// Defines the table of dead letters. The module `dead_letter` describes the columns.

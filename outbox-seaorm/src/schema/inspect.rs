@@ -107,6 +107,12 @@ fn conflict(dialect: &dyn Dialect, tables: &Tables, columns: &[ExistingColumn]) 
         let is_complete = definition
             .column_names()
             .all(|column| has_column(table, column));
+        if *table == tables.saga && has_column(table, "saga_key") && !is_complete {
+            return Some(format!(
+                "the table `{name}` is from a build before the first release, whose sagas do not know their steps. Nothing \
+                 was changed. Let that build finish its sagas and requests, drop the table, and migrate again"
+            ));
+        }
         if !has_column(&tables.migration, "version") || !is_complete {
             return Some(format!(
                 "the table `{name}` exists, and outbox has not created it. Nothing was changed. Rename it, or {OTHER_NAMES}"

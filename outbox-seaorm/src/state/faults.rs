@@ -25,6 +25,8 @@ pub struct Faults {
     pub repeat: AtomicBool,
     /// Each first delivery is delayed, so that later messages overtake it.
     pub reorder: AtomicBool,
+    /// The queues deliver all messages of a saga at once, because the test chooses their order.
+    pub chooses_saga_order: AtomicBool,
     /// The broker refuses all events, as if its connection were lost.
     pub disconnected: AtomicBool,
     /// A countdown to the commit that fails: 1 is the next commit, and 2 is the one after it. With 0, no commit fails.
@@ -35,6 +37,10 @@ pub struct Faults {
 }
 
 impl Faults {
+    pub(crate) fn orders_sagas(&self) -> bool {
+        !self.chooses_saga_order.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn loses_acknowledgement(&self, queue: &Arc<str>, seq: i64) -> bool {
         self.repeat.load(Ordering::Relaxed) && self.lost.lock().insert((Arc::clone(queue), seq))
     }

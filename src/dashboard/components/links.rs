@@ -20,6 +20,8 @@ pub(in crate::dashboard) fn to_view(urls: &Urls, view: &View) -> String {
             to_messages(urls, *state, name.as_deref().unwrap_or_default())
         }
         View::Message(id) => urls.with("/message", &[("id", &id.to_string())]),
+        #[cfg(feature = "sagas")]
+        View::SagaDetails(saga) => urls.with("/saga", &[("name", &saga.name), ("key", &saga.key)]),
         _ => urls.to("/"),
     }
 }

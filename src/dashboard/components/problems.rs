@@ -80,6 +80,8 @@ pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Mar
                 View::DeadLetters(_) => "See the causes".to_owned(),
                 View::Messages(state, _) => format!("See the {state} messages"),
                 View::Message(_) => "See the message".to_owned(),
+                #[cfg(feature = "sagas")]
+                View::SagaDetails(_) => "See the saga".to_owned(),
                 _ => "Check again".to_owned(),
             };
             html! { p { a.button href=(links::to_view(&user.urls, &view)) { (label) } } }

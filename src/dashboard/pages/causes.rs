@@ -175,6 +175,7 @@ fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Markup {
         "out-of-attempts" => "used all attempts for",
         "undecodable" => "could not read",
         "unknown-type" => "has no handler for",
+        "unreadable-state" => "cannot read the saga of",
         "newer-version" => "does not know the version of",
         "crashed" => "crashed on",
         "operator" => "was told by an operator to stop retrying",

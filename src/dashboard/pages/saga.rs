@@ -1,4 +1,4 @@
-//! Shows one saga with its deadlines and messages, and opens its state.
+//! Shows one saga with its deadlines, open steps and messages, and opens its state.
 
 use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::{Markup, html};
@@ -74,6 +74,7 @@ fn page(user: &Authenticated, saga: &SagaRef, details: &SagaDetails) -> Page {
                 "It has started " (ago(summary.started_at))
                 @if let Some(at) = summary.ended_at { ", and has ended " (ago(at)) }
                 ". "
+                @if details.unanswered_requests > 0 { "It has yet to answer " (counted(details.unanswered_requests, "request")) ". " }
                 @if details.is_erased { "An operator has erased its state. " }
                 a href=(urls.with("/message", &[("id", &summary.key)])) { "Search for its key" }
                 " to see messages that wait or are dead."
@@ -86,6 +87,7 @@ fn page(user: &Authenticated, saga: &SagaRef, details: &SagaDetails) -> Page {
             }
         }
         @if !summary.deadlines.is_empty() { (deadlines(urls, details)) }
+        @if !details.waits_for.is_empty() { (open_steps(details)) }
         (messages(urls, details))
     };
     Page::new(Section::Sagas, format!("Saga {}", summary.name), main)
@@ -123,6 +125,22 @@ fn deadlines(urls: &Urls, details: &SagaDetails) -> Markup {
     }
 }
 
+fn open_steps(details: &SagaDetails) -> Markup {
+    html! {
+        section {
+            table {
+                caption { "Steps without an outcome" }
+                thead { tr { th scope="col" { "Request" } th.number scope="col" { "Open" } th scope="col" { "First sent" } } }
+                tbody {
+                    @for steps in &details.waits_for {
+                        tr { td { (steps.event_type) } td.number { (steps.count) } td { (ago(steps.since)) } }
+                    }
+                }
+            }
+        }
+    }
+}
+
 fn messages(urls: &Urls, details: &SagaDetails) -> Markup {
     html! {
         section {
@@ -138,7 +156,7 @@ fn messages(urls: &Urls, details: &SagaDetails) -> Markup {
                         th scope="col" { "Message" }
                         th scope="col" { "When" }
                         th.more scope="col" { "Consumer" }
-                        th scope="col" { "Step" }
+                        th scope="col" { "Effect" }
                     }
                 }
                 tbody {
@@ -147,7 +165,10 @@ fn messages(urls: &Urls, details: &SagaDetails) -> Markup {
                             (links::message_cell(urls, &message.message_id.into(), Some(&message.event_type)))
                             td { (ago(message.at)) }
                             td.more { (links::consumer(urls, Some(&message.consumer))) }
-                            td { (message.step.describe()) }
+                            td {
+                                (message.effect.describe())
+                                @if !message.sent.is_empty() { br; small.soft { "sent " (message.describe_sent()) } }
+                            }
                         }
                     }
                 }

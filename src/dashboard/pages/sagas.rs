@@ -1,7 +1,5 @@
 //! Lists the open sagas, the oldest first.
 
-use std::time::SystemTime;
-
 use axum::{extract::Query, response::Response};
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -106,7 +104,11 @@ fn saga_table(urls: &Urls, sagas: &[SagaSummary]) -> Markup {
                             @if let Some(last) = &saga.last_message { (ago(last.at)) br; small.soft { (last.event_type) } }
                         }
                         td.more {
-                            @match saga.next_deadline(SystemTime::now()) { Some(at) => (due(at)), None => span.soft { "none" } }
+                            @match saga.next_deadline() {
+                                Some(at) if at.elapsed().is_ok() => (ago(at)),
+                                Some(at) => (due(at)),
+                                None => span.soft { "none" },
+                            }
                         }
                     }
                 }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use outbox::{
-    HandlerError, handler, handlers,
+    HandlerError,
+    error::Unavailable,
+    handler, handlers,
+    middleware::{self, Delivery, Next},
     saga::{SagaEntry, SagaState},
 };
 use outbox_tests::{TestDatabase, on_every_database};
@@ -58,7 +61,8 @@ on_every_database! {
     }
 
     async fn a_deadline_that_is_already_on_its_way_is_dropped(db: TestDatabase) {
-        let desk = Desk::open(&db, [handlers![open, change]]).await;
+        let hold = middleware::from_fn(async |_: Delivery, _: Next| Err(Unavailable::with_delay("not yet", HOUR).into()));
+        let desk = Desk::open(&db, [handlers![open, change], handlers![remind].named("reminders").layer(hold)]).await;
         for (key, next) in [
             ("kept", changed("kept", Change::Add(1))),
             ("replaced", reminding("replaced", "second", Duration::ZERO)),

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use outbox::{
     Bus, HandlerError, SeaOrm,
-    admin::{MessageFilter, SagaRef},
+    admin::SagaRef,
     handler, handlers,
     saga::{Saga, SagaState},
 };
-use outbox_tests::{Database, Operate, TestDatabase, chain, eventually, on_every_database};
+use outbox_tests::{Database, TestDatabase, chain, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use serde::{Deserialize, Serialize};
 
@@ -26,22 +26,9 @@ struct Later {
     changes: u128,
 }
 
-/// The same, without a default for the new field.
-#[derive(Serialize, Deserialize, SagaState)]
-#[saga(name = "tally")]
-struct Careless {
-    changes: u128,
-}
-
 #[handler(consumer = "tallies")]
 async fn count_change(_: Changed, mut tally: Saga<Later>) -> Result<(), HandlerError> {
     tally.changes += u128::from(u64::MAX);
-    Ok(())
-}
-
-#[handler(consumer = "tallies")]
-async fn count_carelessly(_: Changed, mut tally: Saga<Careless>) -> Result<(), HandlerError> {
-    tally.changes += 1;
     Ok(())
 }
 
@@ -73,22 +60,6 @@ on_every_database! {
         desk.stop().await;
     }
 
-    async fn a_state_that_cannot_be_read_gives_a_dead_letter_and_stays(db: TestDatabase) {
-        let desk = Desk::open(&db, [tallies()]).await;
-        desk.send(&opened("a")).await;
-        let before = stored(&desk).await;
-        let desk = desk.deploy([handlers![count_carelessly]]).await;
-        desk.send(&changed("a", Change::Add(1))).await;
-        desk.assert_dead(&["the stored state of saga `tally` is JSON of another shape: missing field `changes`"]).await;
-        assert_eq!(stored(&desk).await, before);
-
-        let desk = desk.deploy([tallies()]).await;
-        assert!(desk.test.bus().admin().replay(MessageFilter::default()).await.unwrap());
-        desk.test.settle().await.unwrap();
-        assert_eq!(desk.tally("a").await.sum, 1);
-        desk.stop().await;
-    }
-
     async fn an_ended_saga_is_pruned_after_the_retention_and_its_key_starts_anew(db: TestDatabase) {
         let mut desk = Desk::open(&db, [tallies()]).await;
         for key in ["open", "old", "recent"] {
@@ -113,6 +84,17 @@ on_every_database! {
 
     async fn the_table_is_added_beside_a_running_build_without_the_feature(db: TestDatabase) {
         add_the_table(&db, async |bus| bus.migrate().await.unwrap()).await;
+    }
+
+    async fn the_table_of_a_build_without_steps_is_refused_with_the_reason(db: TestDatabase) {
+        let bus = Bus::new("shop", db.connection.clone());
+        bus.migrate().await.unwrap();
+        db.connection.execute_unprepared("ALTER TABLE outbox_saga DROP COLUMN subject").await.unwrap();
+        let refused = chain(&bus.runtime().consumer(tallies()).start().await.unwrap_err());
+        assert!(refused.contains("drop the table, and migrate again"), "{refused}");
+        db.connection.execute_unprepared("DROP TABLE outbox_saga").await.unwrap();
+        bus.migrate().await.unwrap();
+        bus.check_schema().await.unwrap();
     }
 
     async fn the_script_adds_the_table(db: TestDatabase) {

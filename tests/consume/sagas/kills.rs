@@ -127,7 +127,12 @@ async fn each_meal_is_right_although_processes_are_killed(cell: Cell) {
         "{letters:?}"
     );
     assert_eq!(world.count("outbox_saga WHERE status = 'ended'").await, 100);
-    assert_eq!(world.count("outbox_saga").await, 100);
+    assert_eq!(
+        world
+            .count("outbox_saga WHERE status IN ('open', 'awaited', 'unawaited')")
+            .await,
+        0
+    );
     assert_eq!(
         world.count("outbox_held").await,
         0,

@@ -21,13 +21,12 @@ mod coordination {
 
     #[derive(Serialize, Deserialize, SagaState)]
     #[saga(name = "meal")]
-    struct Meal { order_id: i64, missing: usize, cooked: Vec<Part> }
+    struct Meal { order_id: i64, cooked: Vec<Part> }
 
     #[handler(consumer = "meals")]
     async fn start(order: MealOrdered, meal: NewSaga<Meal>, tx: &DatabaseTransaction, cx: Context) -> Result<(), HandlerError> {
-        let order_id = order.order_id;
-        let mut meal = meal.start(Meal { order_id, missing: 0, cooked: Vec::new() });
-        meal.set_deadline(order.patience, MealOverdue { order_id });
+        let mut meal = meal.start(Meal { order_id: order.order_id, cooked: Vec::new() });
+        meal.set_deadline(order.patience, MealOverdue {});
         fork_or_serve(meal, order.parts, tx, &cx).await
     }
 
@@ -38,14 +37,12 @@ mod coordination {
             cx.publish(tx, &Discard { order_id: event.order_id, part: event.part }).await?;
             return Ok(());
         };
-        meal.missing -= 1;
         meal.cooked.push(event.part);
         fork_or_serve(meal, event.side_dishes, tx, &cx).await
     }
 
     #[handler(consumer = "meals")]
-    async fn part_failed(_: Dead<Cook>, meal: MaybeEnded<Meal>, tx: &DatabaseTransaction, cx: Context) -> Result<(), HandlerError> {
-        let MaybeEnded::Open(meal) = meal else { return Ok(()) };
+    async fn part_failed(_: Dead<Cook>, meal: Saga<Meal>, tx: &DatabaseTransaction, cx: Context) -> Result<(), HandlerError> {
         give_up(meal, tx, &cx).await
     }
 
@@ -55,11 +52,10 @@ mod coordination {
     }
 
     async fn fork_or_serve(mut meal: Saga<Meal>, parts: Vec<Part>, tx: &DatabaseTransaction, cx: &Context) -> Result<(), HandlerError> {
-        meal.missing += parts.len();
         for part in parts {
             cx.publish(tx, &Cook { order_id: meal.order_id, part }).await?;
         }
-        if meal.missing == 0 {
+        if meal.open_steps() == 0 {
             cx.publish(tx, &MealFinished { order_id: meal.order_id, is_served: true }).await?;
             meal.complete();
         }
@@ -192,7 +188,7 @@ pub(super) async fn histories(db: &DatabaseConnection) -> BTreeMap<i64, History>
 }
 
 #[test]
-fn the_guide_shows_this_saga_in_at_most_70_lines() {
+fn the_guide_shows_this_saga_in_at_most_60_lines() {
     let page = include_str!("../../../docs/guide/sagas.md");
     let start = page
         .find("#[derive(Serialize, Deserialize, SagaState)]")
@@ -200,5 +196,5 @@ fn the_guide_shows_this_saga_in_at_most_70_lines() {
     let saga = page[start..].split_once("```").unwrap().0;
     let block = format!("```rust\n{saga}```");
     assert_eq!(not_quoted(&block, include_str!("meal.rs")), [""; 0]);
-    assert!(saga.lines().count() <= 70, "{}", saga.lines().count());
+    assert!(saga.lines().count() <= 60, "{}", saga.lines().count());
 }

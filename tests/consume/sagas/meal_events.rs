@@ -21,7 +21,7 @@ pub(super) struct Cook {
 }
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.kitchen.cooked", key = order_id)]
+#[event(subject = "shop.kitchen.cooked")]
 pub(super) struct Cooked {
     pub(super) order_id: i64,
     pub(super) part: Part,
@@ -36,10 +36,8 @@ pub(super) struct Discard {
 }
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.meals.overdue", key = order_id)]
-pub(super) struct MealOverdue {
-    pub(super) order_id: i64,
-}
+#[event(subject = "shop.meals.overdue")]
+pub(super) struct MealOverdue {}
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.meals.finished", key = order_id)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{
     Bus, SeaOrm,
-    admin::{Action, SagaRef, SagaStep},
+    admin::{Action, SagaEffect, SagaRef},
 };
 use outbox_tests::{Database, Operate, TestDatabase, eventually, on_every_database};
 
@@ -26,8 +26,8 @@ on_every_database! {
             desk.test.settle_within(MINUTE).await.unwrap();
         }
         desk.send(&changed("c", Change::Add(1))).await;
-        desk.send(&changed("ended", Change::Close)).await;
         desk.send(&opened("ended")).await;
+        desk.send(&changed("ended", Change::Close)).await;
         desk.send(&Inspected { key: "ended".to_owned() }).await;
 
         let admin = desk.test.bus().admin();
@@ -36,13 +36,13 @@ on_every_database! {
         let [counted] = &admin.saga_counts().await.unwrap()[..] else { panic!("one name") };
         assert_eq!((counted.count, counted.oldest), (3, 4 * MINUTE));
         let ended = admin.saga(&SagaRef::new("tally", "ended")).await.unwrap().unwrap();
-        let steps = Vec::from_iter(ended.messages.iter().map(|message| message.step));
-        assert_eq!(steps, [SagaStep::Started, SagaStep::Ended, SagaStep::SecondStart, SagaStep::Late]);
+        let effects = Vec::from_iter(ended.messages.iter().map(|message| message.effect));
+        assert_eq!(effects, [SagaEffect::Started, SagaEffect::SecondStart, SagaEffect::Ended, SagaEffect::AfterEnd]);
         assert!(!format!("{ended:?}").contains("secret"));
         desk.stop().await;
     }
 
-    async fn an_erased_saga_has_no_state_and_no_deadline_and_does_not_start_again(db: TestDatabase) {
+    async fn an_erased_saga_has_no_state_and_no_deadline_and_frees_its_key(db: TestDatabase) {
         let desk = Desk::open(&db, [tallies()]).await;
         desk.send(&opened("a")).await;
         desk.send(&changed("a", Change::Remind("soon".to_owned(), MINUTE))).await;
@@ -51,13 +51,14 @@ on_every_database! {
         assert!(plan.needs_confirmation() && plan.warnings()[0].contains("The saga is open"), "{plan:?}");
         assert_eq!(admin.apply(&plan, "ann", "").await.unwrap().summary, "saga tally a is erased");
 
-        desk.send(&opened("a")).await;
         desk.send(&Inspected { key: "a".to_owned() }).await;
         desk.test.settle().await.unwrap();
         assert_eq!(tally(desk.test.bus(), "a").await, None);
         assert_eq!(admin.saga_state(&saga, "ann").await.unwrap(), None);
         assert_eq!(desk.test.published::<Reminder>().await.unwrap().len(), 0);
         desk.assert_dead(&["an operator has erased"]).await;
+        desk.send(&opened("a")).await;
+        assert_eq!(desk.tally("a").await.sum, 0);
         assert!(admin.act(Action::EraseSaga(SagaRef::new("tally", "b"))).await.is_err());
         desk.stop().await;
     }
@@ -81,7 +82,7 @@ async fn a_long_saga_lists_its_first_and_its_latest_messages() {
         .unwrap()
         .unwrap();
     assert_eq!((saga.messages.len(), saga.omitted_messages), (50, 11));
-    assert_eq!(saga.messages[0].step, SagaStep::Started);
+    assert_eq!(saga.messages[0].effect, SagaEffect::Started);
     desk.stop().await;
 }
 

@@ -233,7 +233,7 @@ on_every_database! {
         running.stop().await.unwrap();
     }
 
-    async fn old_requests_are_pruned_and_a_later_reply_is_still_stored(db: TestDatabase) {
+    async fn old_outcomes_are_pruned_and_an_open_request_stays(db: TestDatabase) {
         let consumers = || [credit(), replies![CheckCredit, Inspect]];
         let desk = Desk::open(&db, consumers()).await;
         let bus = desk.test.bus().clone();
@@ -249,6 +249,7 @@ on_every_database! {
         let desk = desk.deploy(consumers()).await;
         eventually("the pruning", DEADLINE, async || answered.get().await.is_err()).await;
         assert_eq!(recent.get().await.unwrap(), Some(CreditChecked { limit: 6 }));
+        assert_eq!(delayed.get().await.unwrap(), None);
         desk.test.settle().await.unwrap();
         assert_eq!(delayed.get().await.unwrap(), Some(CreditChecked { limit: 4 }));
         desk.stop().await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, Consumer, HandlerError, IntegrationEvent,
+    Bus, Consumer, Context, HandlerError, IntegrationEvent,
     admin::MessageFilter,
     handler, handlers,
     saga::{Saga, SagaEntry, SagaState},
@@ -13,8 +13,8 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::tally::{
-    Change, Changed, Desk, Inspected, Opened, Tally, await_sum, change, changed, open, opened,
-    publish, tallies, tally,
+    Change, Changed, Desk, Inspected, Opened, Seen, Tally, await_sum, change, changed, open,
+    opened, publish, tallies, tally,
 };
 use crate::support::shop::{await_count, numbers};
 
@@ -58,6 +58,21 @@ async fn add_after_rollback(
     Ok(())
 }
 
+#[handler(consumer = "tallies")]
+async fn open_once(
+    _: Opened,
+    tally: SagaEntry<Tally>,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    if let SagaEntry::New(tally) = tally {
+        cx.publish(tx, &Seen(format!("start of {}", tally.key())))
+            .await?;
+        tally.start(Tally::default());
+    }
+    Ok(())
+}
+
 async fn count(db: &TestDatabase, from: &str) -> i64 {
     numbers(
         &db.connection,
@@ -74,8 +89,9 @@ on_every_database! {
         bus.migrate().await.unwrap();
         for _ in 0..3 {
             let runtime = Bus::new("shop", db.connect(2).await).runtime();
-            let others = tallies().named("others");
-            processes.push(runtime.consumer(tallies()).consumer(others).start().await.unwrap());
+            // Without an order, only the lock keeps two messages of a saga apart.
+            let unordered = |name| handlers![open_once, change].concurrency_per_key(8).named(name);
+            processes.push(runtime.consumer(unordered("tallies")).consumer(unordered("others")).start().await.unwrap());
         }
         let keys = Vec::from_iter((0..SAGAS).map(|key| key.to_string()));
         let tx = bus.begin().await.unwrap();
@@ -89,7 +105,7 @@ on_every_database! {
         }
         tx.commit().await.unwrap();
         for key in &keys {
-            await_sum(&bus, key, 44).await;
+            await_sum(&bus, key, 22).await;
         }
         await_count("all messages", SAGAS * 16, async || count(&db, "outbox_inbox").await).await;
         assert_eq!(count(&db, "outbox_inbox").await, SAGAS * 16);
@@ -99,7 +115,7 @@ on_every_database! {
         let starts = "outbox_stream_message WHERE subject = 'shop.tallies.seen'";
         let unpublished = count(&db, "outbox_event").await;
         assert_eq!(count(&db, starts).await + unpublished, SAGAS);
-        assert_eq!(count(&db, "outbox_saga").await, SAGAS);
+        assert_eq!(count(&db, "outbox_saga WHERE status <> 'seen'").await, SAGAS);
         assert_eq!(count(&db, "outbox_dead_letter").await, 0);
     }
 
@@ -139,7 +155,7 @@ on_every_database! {
         desk.test.settle().await.unwrap();
 
         assert_eq!(desk.seen().await, ["start of a", "open with 0", "open with 3", "ended with 3"]);
-        desk.assert_dead(&["after the end of its saga `tally`"]).await;
+        desk.assert_dead(&["would start the saga `tally`", "after the end of its saga `tally`"]).await;
         let ended = desk.test.bus().saga::<Tally>("a").await.unwrap().unwrap();
         assert!(ended.is_ended && ended.state.sum == 3, "{ended:?}");
         desk.stop().await;
@@ -148,7 +164,7 @@ on_every_database! {
     async fn a_failed_handler_and_a_declined_start_change_nothing(db: TestDatabase) {
         let desk = Desk::open(&db, [tallies()]).await;
         desk.send(&Opened { note: "nothing".to_owned(), ..opened("a") }).await;
-        let table = format!("{}outbox_saga", desk.test.bus().store().table_prefix());
+        let table = format!("{}outbox_saga WHERE status <> 'seen'", desk.test.bus().store().table_prefix());
         assert_eq!(count(&db, &table).await, 0);
         desk.send(&opened("a")).await;
         desk.send(&changed("a", Change::AddAndReject(5))).await;
@@ -246,8 +262,7 @@ async fn options_that_would_break_a_saga_are_refused_by_name() {
     let db = Database::Sqlite.fresh().await;
     let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
-    let cases: [(Consumer, &str); 6] = [
-        (handlers![change].ordered(), "remove `ordered`"),
+    let cases: [(Consumer, &str); 5] = [
         (
             handlers![change].messages_per_transaction(2),
             "remove `messages_per_transaction`",

@@ -136,6 +136,7 @@ async fn inspect(
     let text = match tally {
         MaybeEnded::Open(tally) => format!("open with {}", tally.sum),
         MaybeEnded::Ended(tally) => format!("ended with {}", tally.sum),
+        MaybeEnded::Late => "late".to_owned(),
     };
     cx.publish(tx, &Seen(text)).await?;
     Ok(())

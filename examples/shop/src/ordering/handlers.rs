@@ -199,6 +199,8 @@ async fn report_outcome(
         MaybeEnded::Ended(saga) => {
             checkout.reply(&cx, tx, &saga.outcome()).await?;
         }
+        // Only a reply can be late.
+        MaybeEnded::Late => {}
     }
     Ok(())
 }
@@ -212,7 +214,7 @@ async fn fail(
 ) -> Result<(), HandlerError> {
     match saga {
         MaybeEnded::Open(saga) => finish(saga, status, tx, cx).await,
-        MaybeEnded::Ended(_) => Ok(()),
+        MaybeEnded::Ended(_) | MaybeEnded::Late => Ok(()),
     }
 }
 

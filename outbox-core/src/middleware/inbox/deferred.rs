@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::session::{InboxSession, InboxTransaction, roll_back, with_second_key};
+use super::session::{FAILED_BEFORE, InboxSession, InboxTransaction, roll_back, with_second_key};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::TransactionSlot,
@@ -88,6 +88,9 @@ async fn begin_for_handler<S: InboxStore>(
     if recorded.iter().any(|recorded| *recorded != Recorded::New) {
         let reason = "another process has handled the message meanwhile";
         return Err(StoreError::new(StoreErrorKind::Busy, RECORD, reason));
+    }
+    if session.has_failed_before(&delivery, Some(tx.get())).await? {
+        return Err(StoreError::new(StoreErrorKind::Busy, RECORD, FAILED_BEFORE));
     }
     Ok(Box::new(tx))
 }

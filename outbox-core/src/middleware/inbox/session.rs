@@ -7,7 +7,8 @@ use tower::Service;
 use crate::{
     bus::Bus,
     error::{BoxError, StoreError, StoreErrorKind},
-    handler::{EventSink, ReceivedMessage, TransactionSlot},
+    handler::{EventSink, HandlerError, ReceivedMessage, TransactionSlot},
+    message::request::REPLY_TO,
     middleware::{
         CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
         TransactionService, TransactionalDelivery,
@@ -16,6 +17,8 @@ use crate::{
 };
 
 const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to another delivery";
+pub(super) const FAILED_BEFORE: &str =
+    "the message is a copy of a request whose failure has been announced, and does not run again";
 const STILL_BORROWED: &str = "the transaction is still in use after the handler has returned: do not move a `Context` \
     to another task after `begin`, and give that task a clone";
 
@@ -105,6 +108,14 @@ impl<S: InboxStore> InboxSession<S> {
         if self.call_state.has_ended_transaction() {
             return Err(TransactionEnded.into());
         }
+        let open = slot.get().and_then(|tx| tx.downcast_ref());
+        let has_failed = self.has_failed_before(&delivery, open).await;
+        if has_failed.map_err(DeliveryError::from)? {
+            if let Some(tx) = Arc::into_inner(slot).and_then(TransactionSlot::into_guard::<S>) {
+                roll_back(tx).await;
+            }
+            return Err(DeliveryError::from(HandlerError::reject(FAILED_BEFORE)).into());
+        }
         let mut guard = AbortGuard {
             session: self,
             messages: Arc::clone(&delivery.messages),
@@ -135,6 +146,27 @@ impl<S: InboxStore> InboxSession<S> {
             self.call_state.until_rolled_back(ROLLBACK_WAIT).await;
         }
         Err(error)
+    }
+
+    /// Returns whether the delivery is a copy of a request whose asker has been told that it has failed. Only an
+    /// operator's replay may run such a request again.
+    ///
+    /// `tx` has the inbox row. The transaction that stores the failure locks that row too, so the answer stays true until
+    /// `tx` ends.
+    pub(super) async fn has_failed_before(
+        &self,
+        delivery: &Delivery,
+        tx: Option<&S::Tx>,
+    ) -> Result<bool, StoreError> {
+        let message = delivery.first();
+        let has_asker = message.envelope.attribute(REPLY_TO).is_some();
+        if !delivery.is_answered || !has_asker || message.is_replayed() {
+            return Ok(false);
+        }
+        let store = self.store();
+        store
+            .is_announced(tx, &delivery.consumer, message.key)
+            .await
     }
 
     /// Lets a test end the process or fail the attempt, after the handler has returned and before the commit.

@@ -162,6 +162,13 @@ impl Store for Fake {
     async fn insert(&self, _: &(), _: &str, _: &[OutboxRecord]) -> Result<(), StoreError> {
         Ok(())
     }
+    async fn track_requests(
+        &self,
+        _: &(),
+        _: &[OutboxRecord],
+    ) -> Result<crate::store::Tracked, StoreError> {
+        Ok(crate::store::Tracked::New)
+    }
     async fn set_timer(&self, _: &(), _: &[&str], _: &OutboxRecord) -> Result<(), StoreError> {
         Ok(())
     }

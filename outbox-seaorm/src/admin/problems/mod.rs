@@ -2,6 +2,8 @@
 //! [`stages`] derive problems from data that is already read, and run no queries.
 
 mod processes;
+#[cfg(feature = "sagas")]
+mod sagas;
 mod stages;
 
 use std::time::Duration;
@@ -67,6 +69,8 @@ impl Admin {
         ));
         found.extend(self.late_schedules().await?);
         found.extend(self.stalled_replays(overview).await?);
+        #[cfg(feature = "sagas")]
+        found.extend(self.stalled_sagas(overview).await?);
         if let Some(silence) = processes::silent(&overview.processes, Workload::of(overview)) {
             let explained = timeout(
                 EXPLAIN_TIMEOUT,

@@ -126,3 +126,35 @@ pub(crate) struct RetryingMessage {
     /// The time until the message's redelivery. `None` while an attempt runs.
     pub(crate) due_in: Option<Duration>,
 }
+
+/// Returns the headers of a retrying message, if the message waits in a queue in the database.
+#[cfg(feature = "sagas")]
+pub(crate) async fn queued_headers(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+) -> Result<Option<outbox_core::Headers>, StoreError> {
+    use crate::queue::{delivery::settle::parse_receipt, message};
+
+    let tables = store.tables();
+    let sql = format!(
+        "SELECT receipt FROM {} WHERE message_id = ? AND consumer = ?",
+        tables.attempt
+    );
+    let statement = store.sql(
+        &sql,
+        vec![id.into(), store.service.qualify(consumer).into()],
+    );
+    let receipt = store.fetch_one(LIST, statement, |row| row.get::<Option<String>>("receipt"));
+    let receipt = receipt.await?.flatten().unwrap_or_default();
+    let Some((queue, seq)) = parse_receipt(&receipt) else {
+        return Ok(None);
+    };
+    let sql = format!(
+        "SELECT headers FROM {} WHERE queue = ? AND seq = ?",
+        tables.queue_message
+    );
+    let statement = store.sql(&sql, vec![queue.into(), seq.into()]);
+    let lines = store.fetch_one(LIST, statement, |row| row.get::<String>("headers"));
+    Ok(lines.await?.as_deref().map(message::headers))
+}

@@ -110,7 +110,7 @@ async fn replay_of(
             .map(|(number, _)| *number)
             .collect();
         if !numbers.is_empty() {
-            count += make_due(store, &numbers).await?;
+            count += make_due(store, &numbers, &is_unhandled()).await?;
             schedule::notify(store, &consumer.name);
         }
     }
@@ -152,16 +152,20 @@ fn has_handler(consumer: &ConsumerDescription, message: &WireMessage) -> bool {
         .is_ok_and(|envelope| consumer.takes(&envelope.event_type, &envelope.subject))
 }
 
-async fn make_due(store: &SeaOrm, numbers: &[i64]) -> Result<u64, StoreError> {
+/// Replays the letters among `numbers` that still meet `condition`. Returns their number.
+pub(crate) async fn make_due(
+    store: &SeaOrm,
+    numbers: &[i64],
+    condition: &str,
+) -> Result<u64, StoreError> {
     let numbers: Vec<Value> = padded(numbers).map(|number| (*number).into()).collect();
     let sql = format!(
         "UPDATE {} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, paced_by = 0, replay_at = {}, {} \
-         WHERE number IN ({}) AND {}",
+         WHERE number IN ({}) AND {condition}",
         store.tables().dead_letter,
         store.statement_time(),
         copies::outdate(store),
-        binds(numbers.len()),
-        is_unhandled()
+        binds(numbers.len())
     );
     let done = store.execute(REPLAY, store.sql(&sql, numbers)).await?;
     Ok(done.rows_affected())

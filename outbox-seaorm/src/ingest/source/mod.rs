@@ -53,6 +53,7 @@ pub(super) async fn subscribe(
 ) -> Result<QueuedSubscription, BrokerError> {
     let mut source = source_spec(store, &spec.name, spec.subjects.clone());
     source.ordered = spec.order.is_some();
+    source.has_saga = !spec.sagas.is_empty();
     broker.validate(&source)?;
     let info = Broker::Source(Arc::clone(broker)).describe();
     let lease = queue::transfer_lease(&source.name, &info);

@@ -6,7 +6,9 @@
 use outbox_core::{
     broker::{KeyLimit, WireMessage},
     error::StoreError,
-    foreign, wire,
+    foreign,
+    internal::SagaAddress,
+    wire,
 };
 use uuid::Uuid;
 
@@ -16,7 +18,7 @@ use crate::{
         system_transaction::SystemTransaction,
     },
     queue::{
-        claims::ChainLink,
+        claims::{ChainLink, MAX_MARK},
         consumer_queue::{Queue, SeqFilter},
         message::{self, LETTERS},
         watermark::low_seq,
@@ -33,9 +35,29 @@ const PAGE_WITH_PAYLOADS: i64 = 32;
 ///
 /// The id is a hash of the consumer and the key. If two keys collide, their messages wait for each other, and each key
 /// still keeps its order.
-pub(crate) fn of_key(consumer: &str, message: &WireMessage) -> Option<i64> {
+fn of_key(consumer: &str, message: &WireMessage) -> Option<i64> {
     let key = wire::ordering_key(message).ok().flatten()?;
     Some(hash(&[consumer, &key]))
+}
+
+/// Returns the id of the chain of the saga with this key. The events with that ordering key have the same chain.
+pub(crate) fn of_saga(consumer: &str, key: &str) -> i64 {
+    hash(&[consumer, key])
+}
+
+/// Returns the id of the chain that the message of a dead letter has had in an ordered consumer.
+pub(crate) fn of_letter(consumer: &str, message: &WireMessage) -> Option<i64> {
+    match SagaAddress::of_recipient(message) {
+        Some(saga) if SagaAddress::of_letter(message).as_ref() == Some(&saga) => {
+            Some(of_saga(consumer, &saga.key))
+        }
+        _ => of_key(consumer, message),
+    }
+}
+
+/// Returns the number by which claims name a saga, from 1 to [`MAX_MARK`].
+pub(super) fn saga_mark(name: &str) -> i64 {
+    hash(&[name]).rem_euclid(MAX_MARK) + 1
 }
 
 /// Computes FNV-1a. The hash is stored in claims, so all versions of a program must compute the same value. The hasher
@@ -76,13 +98,19 @@ impl Queue {
     /// Returns the id of the chain that this consumer puts a message into. With a key limit, each message has a chain.
     pub(super) fn chain_of(&self, message: &WireMessage) -> Option<i64> {
         let name = &*self.name;
+        // An outcome or a deadline joins the chain of its saga, and need not have that saga's key.
+        let by_key = || match self.sagas.recipient(message) {
+            Some(saga) => Some(of_saga(name, &saga.key)),
+            None => of_key(name, message),
+        };
         match &self.limits.key_limit {
             Some(KeyLimit::PerTenant(_, tenant)) => {
                 Some(hash(&[name, "tenant", tenant.read(message)]))
             }
-            Some(KeyLimit::Latest | KeyLimit::PerKey(_)) => of_key(name, message)
-                .or_else(|| Some(hash(&[name, "type", &type_or_subject(message)]))),
-            None => self.order.and_then(|_| of_key(name, message)),
+            Some(KeyLimit::Latest | KeyLimit::PerKey(_)) => {
+                by_key().or_else(|| Some(hash(&[name, "type", &type_or_subject(message)])))
+            }
+            None => self.order.and_then(|_| by_key()),
         }
     }
 
@@ -145,10 +173,20 @@ pub(super) async fn scan(
             },
         };
         let is_replay = row.get::<String>("origin_stream")? == LETTERS;
-        // Each consumer with chains stores the job's hash, so that a later deploy with `latest_per_key` finds it.
+        let job_hash = || {
+            if queue.orders_sagas() {
+                let start = queue
+                    .sagas
+                    .handler(&message)
+                    .filter(|handler| handler.can_start);
+                return start.map(|handler| saga_mark(handler.saga));
+            }
+            // Each other consumer with chains stores the job's hash, so that a later deploy with `latest_per_key` finds it.
+            (!is_replay).then(|| job_hash(&message))
+        };
         let link = queue.chain_of(&message).map(|chain| ChainLink {
             chain,
-            job_hash: (!is_replay).then(|| job_hash(&message)),
+            job_hash: job_hash(),
         });
         Ok(ScannedMessage {
             seq: row.get("seq")?,
@@ -179,6 +217,13 @@ pub(super) fn members_where(queue: &Queue, chain: &str, condition: &str) -> Stri
         "{} AND CASE WHEN {condition} THEN 1 END IS NOT NULL",
         members(queue, chain)
     )
+}
+
+/// Returns a subquery for [`evaluate`] that evaluates the SQL expression `value` for the first claim of a chain.
+/// In `value`, that claim is called `f`.
+pub(super) fn of_first_claim(queue: &Queue, value: &str) -> String {
+    let members = members(queue, "r.a");
+    format!("(SELECT {value} FROM {members} ORDER BY f.chain, f.seq LIMIT 1)")
 }
 
 /// Evaluates the SQL expression `value` for each of `chains`, with one statement. Returns the chains whose value is not

@@ -13,7 +13,7 @@ use std::{
 use outbox_core::error::StoreError;
 use tokio::time::Instant;
 
-use super::{fetch::read_claimed, key_limit, ordering, path};
+use super::{fetch::read_claimed, key_limit, ordering, path, saga_start};
 use crate::{
     db::{batches::Batches, system_transaction::SystemTransaction},
     queue::{
@@ -48,6 +48,8 @@ pub(super) struct QueueEntry {
     pub(super) seq: i64,
     /// The message's chain. It is `None` if the message has no chain, or was replaced and so has no place to pass on.
     pub(super) chain: Option<i64>,
+    /// The message can start a saga, so an earlier message of its chain may wait for it.
+    pub(super) can_start: bool,
 }
 
 /// The task that deletes the settled messages of one queue. It answers `false` if a deletion has failed.
@@ -107,7 +109,9 @@ impl Queue {
             path::settle(self, &seqs).await?;
             Successors::None
         } else {
-            self.delete_from_chains(&seqs, &chains, chains_continued)
+            let starts = settled.iter().filter(|entry| entry.can_start);
+            let started = Vec::from_iter(starts.filter_map(|entry| entry.chain));
+            self.delete_from_chains(&seqs, &chains, &started, chains_continued)
                 .await?
         };
         match successors {
@@ -137,10 +141,13 @@ impl Queue {
     /// deleted. Without the lock, a concurrent fetch could block a new message behind the deleted one.
     /// `chains_continued` remembers whether all chains of the last batch had a next message. If they had, this batch
     /// tries without the lock, and is repeated with the lock if one of its chains ends.
+    ///
+    /// `started` has the chains in which a deleted message can have started a saga.
     async fn delete_from_chains(
         &self,
         seqs: &[i64],
         chains: &[i64],
+        started: &[i64],
         chains_continued: &AtomicBool,
     ) -> Result<Successors, StoreError> {
         loop {
@@ -165,7 +172,11 @@ impl Queue {
             let all_continue = unblocked == chains.len() as u64;
             chains_continued.store(all_continue, Ordering::Relaxed);
             if takes_lock || all_continue {
+                let has_ended_wait = saga_start::end_waits(self, &tx, started.to_vec()).await?;
                 tx.commit().await?;
+                if has_ended_wait {
+                    self.notify();
+                }
                 return Ok(successors);
             }
             tx.rollback().await;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{
     ordering::{self, Advance},
-    places,
+    places, saga_start,
 };
 use crate::{
     db::{clock::to_duration, error::refused, system_transaction::SystemTransaction},
@@ -97,6 +97,15 @@ struct NewClaims {
     deliveries: HashMap<i64, i64>,
     claimed_at: Instant,
     full_for: Option<Duration>,
+}
+
+/// The unread messages that a fetch has claimed.
+#[derive(Default)]
+struct ClaimedUnread {
+    /// The numbers of the messages that can be delivered.
+    deliverable: Vec<i64>,
+    /// The start of a saga has passed a waiting message, and is due for the next fetch.
+    has_released_start: bool,
 }
 
 /// Claims and reads the messages for `request`. Continues the queue's backfill first, if the queue runs low.
@@ -253,14 +262,17 @@ async fn claim(queue: &Queue, scope: FetchScope, limit: i64) -> Result<NewClaims
         _ => HashMap::new(),
     };
     let room = limit - i64::try_from(deliveries.len()).unwrap_or(i64::MAX);
-    if let Some(row) = locked_row
-        && room > 0
-        && row.state != QueueState::Rewinding
-    {
-        let new = claim_new(queue, &tx, &row, room).await?;
-        deliveries.extend(new.into_iter().map(|seq| (seq, 1)));
-    }
+    let new = match locked_row {
+        Some(row) if room > 0 && row.state != QueueState::Rewinding => {
+            claim_new(queue, &tx, &row, room).await?
+        }
+        _ => ClaimedUnread::default(),
+    };
+    deliveries.extend(new.deliverable.into_iter().map(|seq| (seq, 1)));
     tx.commit().await?;
+    if new.has_released_start {
+        queue.notify();
+    }
     Ok(NewClaims {
         full_for: free.full_for(deliveries.len()),
         deliveries,
@@ -296,13 +308,13 @@ async fn claim_due(
     Ok(deliveries)
 }
 
-/// Claims unread messages of a locked queue. Returns the numbers of up to `room` messages that can be delivered.
+/// Claims unread messages of a locked queue, until `room` of them can be delivered.
 async fn claim_new(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     row: &QueueRow,
     room: i64,
-) -> Result<Vec<i64>, StoreError> {
+) -> Result<ClaimedUnread, StoreError> {
     let advance = match queue.order {
         Some(_) => ordering::advance(queue, tx, row, room).await?,
         None => advance_unordered(queue, row, room),
@@ -317,7 +329,11 @@ async fn claim_new(
         statements.push(queue_row::set_positions(&queue.store, &[position]));
         tx.execute_all(statements).await?;
     }
-    Ok(advance.deliverable)
+    Ok(ClaimedUnread {
+        deliverable: advance.deliverable,
+        has_released_start: saga_start::release_starts(queue, tx, advance.chains_with_starts)
+            .await?,
+    })
 }
 
 /// Chooses the next `room` messages. A queue numbers its messages without gaps, so no statement has to find them.
@@ -332,6 +348,7 @@ fn advance_unordered(queue: &Queue, row: &QueueRow, room: i64) -> Advance {
         deliverable,
         delivered_seq,
         claim_inserts: claims::inserts(&queue.store, &new_claims),
+        chains_with_starts: Vec::new(),
     }
 }
 

@@ -5,6 +5,7 @@
 //! | A pull takes messages from its buffer, and starts fetches | `subscription` |
 //! | A fetch claims messages, and reads them | `fetch`, with `ordering` for an ordered consumer |
 //! | The messages of a key or tenant form a chain | `chain`, and `key_limit` for the limits of a chain |
+//! | The start of a saga passes the messages that wait for it | `saga_start` |
 //! | The running messages are counted | `places` |
 //! | An empty queue is polled | `idle` |
 //! | The consumer acknowledges, retries or dead-letters a delivery | `settle`, which calls `deletion` or `redelivery` |
@@ -23,6 +24,7 @@ pub(super) mod path;
 mod places;
 mod redelivery;
 mod repair;
+mod saga_start;
 pub(crate) mod settle;
 mod short_path;
 mod stranded;

@@ -30,6 +30,8 @@ pub(super) struct Advance {
     pub(super) delivered_seq: i64,
     /// The statements that insert the claims. The caller runs them.
     pub(super) claim_inserts: Vec<Statement>,
+    /// The chains in which a message that can start a saga is blocked. The caller checks whether it may pass.
+    pub(super) chains_with_starts: Vec<i64>,
 }
 
 /// Scans the unread messages of a locked queue until `room` of them can be delivered.
@@ -48,6 +50,7 @@ pub(super) async fn advance(
     let mut deliverable = Vec::new();
     let mut busy_chains = HashSet::new();
     let mut new_claims = Vec::new();
+    let mut chains_with_starts = Vec::new();
     while deliverable.len() < room && scanned_seq < scan_end {
         let lacking = i64::try_from(room - deliverable.len()).unwrap_or(MAX_SCAN);
         // A page is at least as long as all earlier pages together, so many blocked messages need few statements.
@@ -57,7 +60,7 @@ pub(super) async fn advance(
         let page_end = scan_end.min(scanned_seq + page_size);
         let page = chain::scan(queue, tx, &Vec::from_iter(scanned_seq + 1..=page_end)).await?;
         let chains = page.iter().filter_map(|message| Some(message.link?.chain));
-        let first_seq = of_first_claim(queue, "f.seq");
+        let first_seq = chain::of_first_claim(queue, "f.seq");
         let with_claims = chain::evaluate(queue, tx, chains.collect(), &first_seq).await?;
         busy_chains.extend(with_claims.into_iter().map(|(chain, _)| chain));
 
@@ -72,6 +75,8 @@ pub(super) async fn advance(
                 deliverable.push(seq);
                 Claim::delivered(queue, seq)
             } else {
+                let start = link.filter(|link| queue.orders_sagas() && link.job_hash.is_some());
+                chains_with_starts.extend(start.map(|link| link.chain));
                 Claim::blocked(&queue.name, seq)
             };
             new_claims.push(claim.in_chain(link));
@@ -81,14 +86,8 @@ pub(super) async fn advance(
         deliverable,
         delivered_seq: scanned_seq,
         claim_inserts: claims::inserts(&queue.store, &new_claims),
+        chains_with_starts,
     })
-}
-
-/// Returns a subquery for [`chain::evaluate`] that evaluates the SQL expression `value` for the first claim of a chain.
-/// In `value`, that claim is called `f`.
-fn of_first_claim(queue: &Queue, value: &str) -> String {
-    let members = chain::members(queue, "r.a");
-    format!("(SELECT {value} FROM {members} ORDER BY f.chain, f.seq LIMIT 1)")
 }
 
 /// Returns the numbers of the blocked messages that are now first in one of `chains`. The caller must release them.
@@ -97,7 +96,7 @@ pub(super) async fn releasable(
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
 ) -> Result<Vec<i64>, StoreError> {
-    let blocked_seq = of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
+    let blocked_seq = chain::of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
     let firsts = chain::evaluate(queue, tx, chains, &blocked_seq).await?;
     Ok(firsts.into_iter().map(|(_, seq)| seq).collect())
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `ack` | deletes the message, and releases the next message of its key |
 //! | `nak` | makes the claim due after a delay. Under a key limit, the next message of the key runs meanwhile |
+//! | `wait_for_start` | works like `nak`, and lets a later message of the key start the saga |
 //! | `next_older` | reads the messages that this one replaces |
 //! | `in_progress` | extends the claim by the ack wait |
 //! | `terminate` | keeps the dead message so that it blocks its key, or deletes the message as `ack` does |
@@ -21,7 +22,7 @@ use sea_orm::Value;
 
 use super::{
     deletion::{Deletions, QueueEntry},
-    key_limit,
+    key_limit, saga_start,
 };
 use crate::{
     SeaOrm,
@@ -41,6 +42,8 @@ struct QueueDelivery {
     queue: Queue,
     deletions: Deletions,
     entry: QueueEntry,
+    /// The name of the saga that the message finds by its key, if the consumer keeps that saga's order.
+    saga: Option<&'static str>,
     replay: Option<Replayed>,
     /// The number after which `next_older` continues. It is `None` if no older message is left to read.
     older_after: Mutex<Option<i64>>,
@@ -55,6 +58,10 @@ pub(super) fn delivery(
     chain: Option<i64>,
 ) -> Delivered {
     let stored = claimed.stored;
+    let saga = queue
+        .sagas
+        .handler(&stored.message)
+        .filter(|_| queue.orders_sagas());
     Delivered {
         handle: Box::new(QueueDelivery {
             queue: queue.clone(),
@@ -62,7 +69,9 @@ pub(super) fn delivery(
             entry: QueueEntry {
                 seq: claimed.seq,
                 chain,
+                can_start: saga.is_some_and(|handler| handler.can_start),
             },
+            saga: saga.map(|handler| handler.saga),
             replay: stored.replay,
             older_after: Mutex::new(claimed.has_older.then_some(0)),
             _in_flight: claimed.in_flight,
@@ -110,7 +119,7 @@ impl DeliveryHandle for QueueDelivery {
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
-        let QueueEntry { seq, chain } = self.entry;
+        let QueueEntry { seq, chain, .. } = self.entry;
         let redelivered = match chain {
             Some(chain) if self.queue.limits.key_limit.is_some() && !delay.is_zero() => {
                 key_limit::step_aside(&self.queue, seq, chain, delay).await
@@ -118,6 +127,14 @@ impl DeliveryHandle for QueueDelivery {
             _ => self.queue.redeliver_after(&[seq], delay).await,
         };
         redelivered.map_err(broker_error)
+    }
+
+    async fn wait_for_start(&self, delay: Duration) -> Result<(), BrokerError> {
+        let Some((chain, saga)) = self.entry.chain.zip(self.saga) else {
+            return self.nak(delay).await;
+        };
+        let waiting = saga_start::wait(&self.queue, self.entry.seq, chain, saga, delay);
+        waiting.await.map_err(broker_error)
     }
 
     async fn in_progress(&self) -> Result<(), BrokerError> {
@@ -157,12 +174,19 @@ impl QueueDelivery {
     /// Returns the chain of this message's ordering key, if the later messages of that key must wait now that this
     /// message is a dead letter for `reason`. Returns `None` if they may continue.
     async fn chain_to_block(&self, reason: &str) -> Result<Option<i64>, StoreError> {
-        if self.entry.chain.is_none() || self.queue.order != Some(DeadKeyPolicy::Block) {
+        let reason = DeadReason::from_name(reason);
+        // A later build replays such a letter. The saga's other messages must not pass it meanwhile.
+        let awaits_build = self.queue.orders_sagas()
+            && matches!(
+                reason,
+                Some(DeadReason::UnreadableState | DeadReason::HandlerRemoved)
+            );
+        let blocks = awaits_build || self.queue.order == Some(DeadKeyPolicy::Block);
+        if self.entry.chain.is_none() || !blocks {
             return Ok(None);
         }
         // A removed subject will not get a handler again, so its messages would block their keys forever.
-        let lacks_handler =
-            DeadReason::from_name(reason).is_some_and(DeadReason::is_missing_handler);
+        let lacks_handler = reason.is_some_and(DeadReason::is_missing_handler);
         if lacks_handler && self.is_subject_removed().await? {
             return Ok(None);
         }
@@ -236,14 +260,18 @@ impl QueueDelivery {
     }
 }
 
+/// Returns the queue's name and the message's number in a [receipt](DeliveryHandle::receipt) from a queue.
+pub(crate) fn parse_receipt(receipt: &str) -> Option<(&str, i64)> {
+    let (name, seq) = receipt.strip_prefix(RECEIPT_PREFIX)?.rsplit_once(' ')?;
+    Some((name, seq.parse().ok()?))
+}
+
 /// Makes the message of a [receipt](DeliveryHandle::receipt) due now.
 ///
 /// Returns `false` if the receipt is not from a queue of this service.
 pub(crate) async fn redeliver(store: &SeaOrm, receipt: &str) -> Result<bool, StoreError> {
-    if let Some(rest) = receipt.strip_prefix(RECEIPT_PREFIX)
-        && let Some((name, seq)) = rest.rsplit_once(' ')
+    if let Some((name, seq)) = parse_receipt(receipt)
         && store.service.unqualify(name).is_some()
-        && let Ok(seq) = seq.parse()
     {
         Queue::named(store, name)
             .redeliver_after(&[seq], Duration::ZERO)

@@ -29,10 +29,18 @@ pub enum ReplyError {
         .0.id, .0.event_type, .0.consumer, .0.service, .0.reason
     )]
     DeadLetter(Box<DeadMessage>),
+    /// A handler has failed the request with [`ReplyTo::fail`](outbox_core::ReplyTo::fail), or the saga that has taken
+    /// the request has ended without a reply. The `reason` is then `failed`, with the handler's text as the `error`, or
+    /// `saga-ended`. There is no dead letter.
+    #[error(
+        "request {} of type `{}` has failed in consumer `{}` of service `{}`, with the reason `{}`",
+        .0.id, .0.event_type, .0.consumer, .0.service, .0.reason
+    )]
+    Failed(Box<DeadMessage>),
     /// This service has no committed request with this id.
     #[error(
         "request {0} is not known: commit its transaction before you wait for the reply. The request is also unknown \
-         after a rollback, in another service, and after `inbox_retention`"
+         after a rollback, in another service, and `inbox_retention` after its outcome"
     )]
     Unknown(Uuid),
     /// The id belongs to a request with another type of reply.

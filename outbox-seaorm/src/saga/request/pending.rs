@@ -3,11 +3,8 @@
 use std::{fmt, marker::PhantomData, sync::Weak, time::Duration};
 
 use outbox_core::{
-    Dead, DeadMessage, IntegrationEvent, PublishOptions, PublishTx, Request,
-    error::{PublishError, StoreError},
-    internal::REPLY_TO,
-    store::BusTx,
-    wire::decode_payload,
+    Dead, DeadMessage, IntegrationEvent, PublishOptions, PublishTx, Request, error::PublishError,
+    internal::RequestFailure, store::UnitOfWork, wire::decode_payload,
 };
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -15,12 +12,9 @@ use uuid::Uuid;
 use super::{error::ReplyError, wait};
 use crate::{
     Bus, SeaOrm,
-    outbox::caller_transaction::CallerTransaction,
-    saga::row::{self, NewRow, REQUESTED},
+    outbox::requests::own_request_id,
     state::reply_waiters::{RequestState, StoredReply},
 };
-
-const WRITE: &str = "write a request";
 
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]
 impl Bus {
@@ -31,7 +25,7 @@ impl Bus {
     ///
     /// # Errors
     ///
-    /// As [`publish`](Self::publish). Roll `tx` back after an error of the database, because the event may be written.
+    /// As [`publish`](Self::publish). Roll `tx` back after an error of the database, because a part may be written.
     ///
     /// # Cancel safety
     ///
@@ -46,24 +40,34 @@ impl Bus {
 
     /// Works like [`request`](Self::request), with options: an id, headers, a delay, a correlation id.
     ///
-    /// Requests with the same id share one reply. A request that is cancelled or replaced by its name gets no reply.
+    /// A request with the id, the subject and the payload of an earlier one is not sent again. It shares the earlier
+    /// one's outcome, also if that is a failure. A request that is cancelled or replaced by its name gets no reply.
     ///
     /// # Errors
     ///
-    /// As [`request`](Self::request).
+    /// As [`request`](Self::request). [`ReusedId`](outbox_core::error::PublishErrorKind::ReusedId) if an earlier request
+    /// has the same id, and another subject or payload.
     pub async fn request_with<'a, Q: Request>(
         &'a self,
         tx: impl PublishTx<'a, SeaOrm>,
         request: &Q,
         options: PublishOptions,
     ) -> Result<PendingReply<Q>, PublishError> {
-        let options = options.attribute(REPLY_TO, self.service().to_owned());
-        let failed = |error| PublishError::store(Q::TYPE, error);
-        let bus_tx = tx.into_bus_tx().map_err(failed)?;
-        let id = self.publish_with(bus_tx.clone(), request, options).await?;
-        let written = write_row(self.store(), bus_tx, Q::TYPE, id).await;
+        const {
+            assert!(
+                Q::REPLY_TYPE.is_some(),
+                "a request must set `IntegrationEvent::REPLY_TYPE`"
+            );
+        }
+        let bus_tx = tx
+            .into_bus_tx()
+            .map_err(|error| PublishError::store(Q::TYPE, error))?;
+        let unit = bus_tx.unit;
+        let id = self
+            .publish_with(bus_tx, request, options.asked_by(self.service()))
+            .await?;
         Ok(PendingReply {
-            transaction: written.map_err(failed)?,
+            transaction: unit.map(UnitOfWork::while_open).unwrap_or_default(),
             ..self.reply(id)
         })
     }
@@ -77,31 +81,6 @@ impl Bus {
             transaction: Weak::new(),
             request: PhantomData,
         }
-    }
-}
-
-/// Writes the row of a request. Returns a reference that lives until the end of `tx`, if `tx` is from `bus.begin()`.
-async fn write_row(
-    store: &SeaOrm,
-    bus_tx: BusTx<'_, SeaOrm>,
-    event_type: &str,
-    id: Uuid,
-) -> Result<Weak<()>, StoreError> {
-    let tx = CallerTransaction {
-        store,
-        tx: bus_tx.writer.transaction(store, WRITE).await?,
-        operation: WRITE,
-    };
-    let row = NewRow {
-        id: row::request_id(store, id),
-        name: event_type,
-        key: None,
-        status: REQUESTED,
-    };
-    let writing = store.within_timeout(WRITE, row::insert_or_lock(tx, row));
-    match bus_tx.unit {
-        Some(unit) => unit.watch(writing).await.map(|()| unit.while_open()),
-        None => writing.await.map(|()| Weak::new()),
     }
 }
 
@@ -132,7 +111,8 @@ impl<Q: Request> PendingReply<Q> {
     /// # Errors
     ///
     /// - [`TimedOut`](ReplyError::TimedOut): no reply has arrived within `limit`.
-    /// - [`DeadLetter`](ReplyError::DeadLetter): the request has failed.
+    /// - [`DeadLetter`](ReplyError::DeadLetter): the request has become a dead letter.
+    /// - [`Failed`](ReplyError::Failed): a handler has failed the request, or a saga has ended without the reply.
     /// - [`Unknown`](ReplyError::Unknown), at once: the request's transaction has not committed.
     ///
     /// # Cancel safety
@@ -166,7 +146,7 @@ impl<Q: Request> PendingReply<Q> {
     }
 
     fn row_id(&self) -> Uuid {
-        row::request_id(&self.store, self.id)
+        own_request_id(&self.store, self.id)
     }
 
     /// Fails without a query if the transaction is still open. That transaction can hold the pool's only connection.
@@ -184,7 +164,11 @@ impl<Q: Request> PendingReply<Q> {
             RequestState::Replied(reply) => self.decode_as(reply).map(Some),
             RequestState::Failed(announcement) => {
                 let dead: Dead<Q> = self.decode_as(announcement)?;
-                Err(ReplyError::DeadLetter(Box::new(DeadMessage::clone(&dead))))
+                let failure = Box::new(DeadMessage::clone(&dead));
+                if RequestFailure::has_reason(&failure.reason) {
+                    return Err(ReplyError::Failed(failure));
+                }
+                Err(ReplyError::DeadLetter(failure))
             }
         }
     }

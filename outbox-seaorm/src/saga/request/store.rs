@@ -15,11 +15,14 @@ use sea_orm::Value;
 use crate::{
     SeaOrm,
     db::Upsert,
-    saga::row::{self, FAILED, REPLIED, REQUESTED},
+    outbox::requests::own_request_id,
+    saga::row::{FAILED, REPLIED, REQUESTED},
     state::{reply_waiters::ReplyFormat, subscriptions::STORED_REPLIES},
 };
 
 const STORE: &str = "store a reply";
+/// The name of the handler that stores the failures of a request.
+pub(crate) const STORES_FAILURES: &str = "outbox::store_failure";
 const CONSUMER: &str = "outbox-replies";
 
 /// Adds the handlers that store the outcomes of the request `Q`.
@@ -51,7 +54,7 @@ impl<Q: Request> Handler for StoreReply<Q> {
 impl<Q: Request> Handler for StoreFailure<Q> {
     type Event = Dead<Q>;
 
-    const NAME: &'static str = "outbox::store_failure";
+    const NAME: &'static str = STORES_FAILURES;
     const CONSUMER: &'static str = CONSUMER;
     const TAKES_TRANSACTION: bool = false;
     const STORES_REPLIES: bool = true;
@@ -71,8 +74,9 @@ async fn store_outcome(
     let Some(store) = call.context().store::<SeaOrm>()? else {
         return Ok(());
     };
-    let is_own = |address: &ReturnAddress| store.service.name() == Some(&address.service);
-    let Some(address) = ReturnAddress::of_reply(message).filter(is_own) else {
+    let is_own = |address: &ReturnAddress| store.service.name() == Some(&address.asker);
+    let address = ReturnAddress::of_outcome(message).filter(is_own);
+    let Some(request) = address.and_then(|address| address.request_id()) else {
         return Ok(());
     };
     let format = ReplyFormat {
@@ -82,15 +86,15 @@ async fn store_outcome(
     let outcome: Vec<Value> = vec![
         message.payload.to_vec().into(),
         serde_json::to_vec(&format)?.into(),
-        row::request_id(store, address.request).into(),
+        own_request_id(store, request).into(),
     ];
     let table = &store.tables().saga;
     let now = store.now();
     let update = format!(
-        "UPDATE {table} SET state = ?, journal = ?, status = '{status}', status_at = {now} \
+        "UPDATE {table} SET state = ?, journal = ?, status = '{status}', status_at = {now}, due_at = NULL \
          WHERE id = ? AND status = '{REQUESTED}'"
     );
-    // The row is missing if the outcome has taken longer than the retention.
+    // The row is missing if an operator has deleted it, or if another program has asked in this service's name.
     let insert = format!(
         "INSERT INTO {table} (state, journal, id, name, service, status, started_at, status_at) \
          VALUES (?, ?, ?, ?, {}, '{status}', {now}, {now})",

@@ -23,7 +23,7 @@ use crate::{
         dialect::{binds, padded},
         rows::SqlRow,
     },
-    saga::row::{FAILED, REPLIED},
+    saga::row::{FAILED, REPLIED, REQUESTED},
     state::reply_waiters::{RequestState, StoredReply},
 };
 
@@ -197,6 +197,8 @@ fn read_state(row: SqlRow<'_>) -> Result<RequestState, DbErr> {
     Ok(match row.get::<String>("status")?.as_str() {
         REPLIED => RequestState::Replied(reply()?),
         FAILED => RequestState::Failed(reply()?),
-        _ => RequestState::Waiting,
+        REQUESTED => RequestState::Waiting,
+        // The request is the step of a saga, which gets the outcome.
+        _ => RequestState::Unknown,
     })
 }

@@ -21,7 +21,7 @@ struct Answered {
 struct Meal {}
 
 #[handler(consumer = "meals")]
-async fn without_key(_: Answered, _: Saga<Meal>) -> Result<(), HandlerError> {
+async fn without_key(_: Answered, _: NewSaga<Meal>) -> Result<(), HandlerError> {
     Ok(())
 }
 
