@@ -295,7 +295,7 @@ async fn run_until_crash(scenario: &impl Scenario, file: &Path) -> Result<(), Bo
     let test = start_test(scenario, &db, SystemTime::now()).await?;
     let running = scenario.service(test.bus()).start().await?;
     scenario.act(test.bus()).await?;
-    test.settle().await?;
+    test.settle_for_at_most(scenario.duration()).await?;
     running.stop().await?;
     let points = PASSED.lock().points.join("\n");
     Ok(fs::write(points_file(file), points)?)
@@ -306,7 +306,7 @@ async fn recover(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> 
     let db = open(file).await?;
     let test = start_test(scenario, &db, SystemTime::now() + LATER).await?;
     let running = scenario.service(test.bus()).start().await?;
-    test.settle().await?;
+    test.settle_for_at_most(scenario.duration()).await?;
     running.stop().await?;
     run_check(scenario, &db).await?;
     Ok(db.close().await?)

@@ -2,15 +2,17 @@
 //!
 //! A layer refuses each message of a saga's handler until the message is chosen. Whenever nothing else can run, one of
 //! the refused messages is chosen. The runs walk the tree of these choices, depth first.
+//!
+//! The queues of the sagas keep no order meanwhile. Instead, a message is not chosen before one that must arrive earlier.
 
 use std::{
     collections::{BTreeSet, HashSet},
     fmt,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, SystemTime},
 };
 
-use outbox_core::{Delivery, DeliveryOutcome, subject};
+use outbox_core::{Delivery, DeliveryOutcome, internal::ReturnAddress, subject};
 use outbox_seaorm::SeaOrmBuilder;
 use parking_lot::Mutex;
 use tower::load_shed::error::Overloaded;
@@ -28,7 +30,7 @@ use crate::{
 
 /// The most runs of one scenario. Six messages without an order give 720 runs.
 const MAX_RUNS: usize = 1000;
-/// The most steps of one run. This ends a saga that keeps setting a new deadline.
+/// The most steps of one run. This ends a saga whose messages keep causing each other.
 const MAX_STEPS: usize = 200;
 
 /// When the delayed events of [`in_every_order`] become due.
@@ -55,6 +57,9 @@ impl fmt::Debug for OrderError {
 
 /// Runs a scenario once for each order in which the handlers that take a saga can get their messages. Your check runs
 /// after each order. Returns the number of orders.
+///
+/// Replies and failures come in each order. Two events with one key keep their order if the scenario's `act` or one call
+/// of a handler has published both. A run ends after the scenario's [`duration`](Scenario::duration).
 ///
 /// Each run has a new SQLite file. Other handlers run as usual. The number of orders grows quickly, so start one saga.
 /// The orders are complete only if each run publishes the same payloads, so use no random values in them.
@@ -132,6 +137,8 @@ impl OrderedRun {
             configure,
         )
         .await?;
+        let faults = test.bus().store().faults();
+        faults.chooses_saga_order.store(true, Ordering::Relaxed);
         let runtime = scenario.service(test.bus());
         let gate = Arc::new(OrderGate::for_sagas_of(&runtime)?);
         let layer = middleware::from_fn({
@@ -140,7 +147,7 @@ impl OrderedRun {
         });
         let running = runtime.layer(layer).start().await?;
         scenario.act(test.bus()).await?;
-        let stepped = self.take_steps(&test, &gate).await;
+        let stepped = self.take_steps(&test, &gate, scenario.duration()).await;
         running.stop().await?;
         stepped?;
         gate.check_dead_letters(&test).await?;
@@ -148,7 +155,12 @@ impl OrderedRun {
         Ok(db.close().await?)
     }
 
-    async fn take_steps(&mut self, test: &Test, gate: &OrderGate) -> Result<(), BoxError> {
+    async fn take_steps(
+        &mut self,
+        test: &Test,
+        gate: &OrderGate,
+        mut time_left: Duration,
+    ) -> Result<(), BoxError> {
         let store = test.bus().store();
         for _ in 0..MAX_STEPS {
             test.settle_within(Duration::ZERO).await?;
@@ -158,6 +170,7 @@ impl OrderedRun {
                 Deadlines::Anytime => store.next_delayed_event().await?,
                 Deadlines::Last => None,
             };
+            let next_due = next_due.filter(|time| *time <= time_left);
             let alternatives = waiting.len() + usize::from(next_due.is_some());
             if alternatives == 0 {
                 return Ok(());
@@ -168,11 +181,12 @@ impl OrderedRun {
                 store.end_retry_delays().await?;
             } else if let Some(time) = next_due {
                 self.steps.push(format!("{time:.1?} pass"));
+                time_left -= time;
                 test.clock().advance(time.max(Duration::from_micros(1)));
             }
             store.wake_consumers();
         }
-        Err(format!("the scenario has not ended after {MAX_STEPS} steps").into())
+        Err(format!("the scenario has not ended after {MAX_STEPS} steps: if its saga never ends, shorten `Scenario::duration`").into())
     }
 
     /// Returns the index of the alternative that this run takes.
@@ -215,6 +229,22 @@ struct RefusedMessage {
     subject: String,
     payload: Bytes,
     id: Uuid,
+    /// The message's number in the stream.
+    sequence: u64,
+    /// The ordering key. This is `None` for the outcome of a request, whose handler can be slow or can retry.
+    key: Option<String>,
+    /// The id of the message whose handler has published this one.
+    cause: Option<String>,
+}
+
+impl RefusedMessage {
+    /// Returns whether this message always reaches its consumer before `later`.
+    fn precedes(&self, later: &Self) -> bool {
+        let has_same_key =
+            self.consumer == later.consumer && self.key.is_some() && self.key == later.key;
+        let is_related = self.cause == later.cause || later.cause == Some(self.id.to_string());
+        has_same_key && is_related && self.sequence < later.sequence
+    }
 }
 
 impl fmt::Display for RefusedMessage {
@@ -288,13 +318,23 @@ impl OrderGate {
             subject: message.subject.clone(),
             payload: message.payload.clone(),
             id: message.id,
+            sequence: delivery.origin().sequence,
+            key: message
+                .key
+                .clone()
+                .filter(|_| ReturnAddress::of_outcome(message).is_none()),
+            cause: message.causation_id.clone(),
         });
         // With this error, the message uses no attempt and none of its `max_wait`.
         Err(Overloaded::new().into())
     }
 
+    /// Returns the refused messages that can arrive next.
     fn waiting(&self) -> Vec<RefusedMessage> {
-        self.refused.lock().iter().cloned().collect()
+        let refused = self.refused.lock();
+        let can_be_next =
+            |message: &&RefusedMessage| !refused.iter().any(|other| other.precedes(message));
+        refused.iter().filter(can_be_next).cloned().collect()
     }
 
     fn let_pass(&self, message: &RefusedMessage) {

@@ -4,6 +4,7 @@ use std::{
     env, fs, io,
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use futures_util::FutureExt;
@@ -27,6 +28,12 @@ pub trait Scenario {
 
     /// Does what users do, for example places an order. The process can die at any moment.
     fn act(&self, bus: &Bus) -> impl Future<Output = Result<(), BoxError>>;
+
+    /// Returns how far the test's clock may advance in one run. Later timers and deadlines do not fire, so a saga that
+    /// never ends can be tested. The default is 100 days.
+    fn duration(&self) -> Duration {
+        Duration::from_hours(100 * 24)
+    }
 
     /// Checks what must be true after each run, for example that each order has one shipment. Returns an error if it
     /// is not.

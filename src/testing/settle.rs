@@ -1,6 +1,6 @@
 //! Waits until a test has no work left, and advances the test's clock over delays.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use outbox_core::periods::Periods;
 use outbox_seaorm::testing::Unfinished;
@@ -54,6 +54,23 @@ impl SettleWatchdog {
     fn has_expired(&self) -> bool {
         self.progress_at.elapsed() > Periods::current().settle
             || self.jumped_at.elapsed() > LONGEST_WITHOUT_JUMP
+    }
+}
+
+/// How far the clock advances while a test settles.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TimeLimit {
+    /// The clock advances until no work is left.
+    None,
+    /// The clock advances until no work is left before this time.
+    AtMost(SystemTime),
+    /// The clock advances to this time, and stops at each period of a schedule.
+    Exactly(SystemTime),
+}
+
+impl TimeLimit {
+    fn is_before(self, time: SystemTime) -> bool {
+        matches!(self, Self::AtMost(end) if end < time)
     }
 }
 
@@ -116,8 +133,28 @@ impl Test {
     ///
     /// As [`settle`](Self::settle).
     pub async fn settle_within(&self, time: Duration) -> Result<(), TestError> {
-        let store = self.bus.store();
         let end = self.clock.now().checked_add(time);
+        self.settle_until(end.map_or(TimeLimit::None, TimeLimit::Exactly))
+            .await
+    }
+
+    /// Works like [`settle`](Self::settle), and leaves out the work that is due after `time`.
+    #[allow(
+        dead_code,
+        reason = "only scenarios use it, which need further features"
+    )]
+    pub(super) async fn settle_for_at_most(&self, time: Duration) -> Result<(), TestError> {
+        let end = self.clock.now().checked_add(time);
+        self.settle_until(end.map_or(TimeLimit::None, TimeLimit::AtMost))
+            .await
+    }
+
+    async fn settle_until(&self, limit: TimeLimit) -> Result<(), TestError> {
+        let store = self.bus.store();
+        let end = match limit {
+            TimeLimit::Exactly(end) => Some(end),
+            TimeLimit::None | TimeLimit::AtMost(_) => None,
+        };
         let mut watchdog = SettleWatchdog::new();
         let mut woken_at = Instant::now();
         loop {
@@ -133,6 +170,9 @@ impl Test {
                 match idle_step(&left, remaining) {
                     IdleStep::Finish => return Ok(()),
                     IdleStep::Wait => {}
+                    IdleStep::Jump(jump) if limit.is_before(self.clock.now() + jump) => {
+                        return Ok(());
+                    }
                     IdleStep::Jump(jump) => {
                         // The clock counts whole microseconds, so a shorter jump would not move it.
                         self.clock.advance(jump.max(Duration::from_micros(1)));
@@ -140,7 +180,7 @@ impl Test {
                         watchdog.jumped_at = Instant::now();
                         // If the caller has limited the time, each jump of the clock brings that limit nearer. So the
                         // jump counts as progress, even if no fewer messages wait.
-                        if end.is_some() {
+                        if limit != TimeLimit::None {
                             watchdog.progress_at = watchdog.jumped_at;
                         }
                     }

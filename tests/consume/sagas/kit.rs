@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     meal::{self, SOLD_OUT, histories, kitchen, meals, order},
     meal_events::{Cook, Cooked, MealFinished, MealOrdered, MealOverdue},
+    tally::{Change, Reminder, Tally, change, changed, open, opened, tally},
 };
 
 struct OneMeal {
@@ -69,6 +70,60 @@ async fn the_meal_is_served_in_each_order_of_its_replies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn three_replies_give_six_runs() {
+    let three = OneMeal {
+        parts: &["burger", "fries", "shake"],
+        ..HEALTHY
+    };
+    assert_eq!(in_every_order(&three, Deadlines::Last).await.unwrap(), 6);
+}
+
+/// A saga that never ends. It reminds each month.
+struct Monthly;
+
+#[handler(consumer = "tallies")]
+async fn remind_again(event: Reminder, mut tally: Saga<Tally>) -> Result<(), HandlerError> {
+    tally.reminders.push(event.label.clone());
+    tally.set_deadline(MONTH, event);
+    Ok(())
+}
+
+const MONTH: Duration = Duration::from_hours(30 * 24);
+
+impl Scenario for Monthly {
+    async fn prepare(&self, _: &DatabaseConnection) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    fn service(&self, bus: &Bus) -> Runtime {
+        bus.runtime()
+            .consumer(handlers![open, change, remind_again])
+    }
+
+    async fn act(&self, bus: &Bus) -> Result<(), BoxError> {
+        let tx = bus.begin().await?;
+        bus.publish(&tx, &opened("a")).await?;
+        for label in ["replaced", "monthly"] {
+            bus.publish(&tx, &changed("a", Change::Remind(label.to_owned(), MONTH)))
+                .await?;
+        }
+        Ok(tx.commit().await?)
+    }
+
+    async fn check(&self, db: &DatabaseConnection) -> Result<(), BoxError> {
+        let tally = tally(&Bus::new("test", db.clone()), "a").await;
+        assert_eq!(tally.ok_or("no saga")?.reminders, ["monthly"; 3]);
+        Ok(())
+    }
+}
+
+/// The commands have one key and one publisher, so they have one order.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scenario_with_a_saga_that_never_ends_has_a_bound_in_time() {
+    assert_eq!(in_every_order(&Monthly, Deadlines::Last).await.unwrap(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_cooked_part_is_discarded_whenever_the_failure_or_the_deadline_comes() {
     let refused = OneMeal {
         parts: &["burger", SOLD_OUT],
@@ -106,7 +161,7 @@ async fn start(
 ) -> Result<(), HandlerError> {
     let order_id = order.order_id;
     saga.start(Careless { order_id })
-        .set_deadline(order.patience, MealOverdue { order_id });
+        .set_deadline(order.patience, MealOverdue {});
     for part in order.parts {
         cx.publish(tx, &Cook { order_id, part }).await?;
     }
