@@ -1,8 +1,10 @@
 //! Sagas, request and reply, and the announcements of dead letters.
 
 mod announcements;
+mod batch;
 mod deadlines;
 mod deploys;
+mod identity;
 #[cfg(feature = "all")]
 mod kills;
 #[cfg(feature = "all")]
@@ -13,8 +15,15 @@ mod meal;
 mod meal_events;
 #[cfg(feature = "all")]
 mod operators;
+mod order;
+mod outcomes;
 mod requests;
 mod rules;
+mod stage;
+mod stalls;
+mod steps;
+#[cfg(feature = "all")]
+mod subscription;
 pub(crate) mod tally;
 #[cfg(feature = "all")]
 mod waiting;

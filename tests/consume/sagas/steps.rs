@@ -1,0 +1,455 @@
+//! Each step of a saga has one outcome, which reaches only that saga.
+
+use outbox::{
+    Bus, Context, HandlerError, IntegrationEvent, PublishOptions, State,
+    admin::{Action, MessageFilter, SagaEffect},
+    handler, handlers, replies,
+    saga::{NewSaga, Saga, SagaEntry, SagaState},
+};
+use outbox_tests::{Database, TestDatabase, chain, eventually, on_every_database};
+use sea_orm::{DatabaseTransaction, TransactionTrait};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    batch::{
+        Batch, BatchCancelled, BatchOrdered, DELAY, MakePart, PartMade, SLOW, batches, cancel,
+        count_failure, fork, give_up, join, make, make_part, ordered, workshop,
+    },
+    stage::{Stage, on_direct_brokers},
+    tally::{Desk, publish},
+};
+use crate::{
+    consume::{cell::Cell, jobs::support::on_each_broker, world::World},
+    support::shop::DEADLINE,
+};
+
+on_direct_brokers!(
+    an_outcome_reaches_only_its_asker,
+    a_step_has_one_outcome_and_a_later_reply_is_late,
+    a_saga_sees_each_message_once_when_its_handlers_move,
+    a_reply_that_is_only_published_is_a_dead_letter_that_names_the_fix,
+    a_build_with_the_reply_handler_counts_the_steps_of_a_build_without_it,
+    a_reply_for_another_asker_can_start_a_saga_again,
+);
+
+/// A second kind of saga, with the keys and the requests of the first.
+#[derive(Default, Serialize, Deserialize, SagaState)]
+#[saga(name = "sample")]
+struct Sample {
+    parts: Vec<i64>,
+}
+
+#[handler(consumer = "samples")]
+async fn take_sample(
+    order: BatchOrdered,
+    sample: NewSaga<Sample>,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    sample.start(Sample::default());
+    cx.publish(tx, &make(&order.key, 20)).await?;
+    Ok(())
+}
+
+#[handler(consumer = "samples")]
+async fn keep_sample(made: PartMade, mut sample: Saga<Sample>) -> Result<(), HandlerError> {
+    sample.parts.push(made.part);
+    Ok(())
+}
+
+/// A saga that asks nothing, and counts the parts of all askers.
+#[derive(Default, Serialize, Deserialize, SagaState)]
+#[saga(name = "statistics")]
+struct Statistics {
+    parts: u32,
+}
+
+#[handler(consumer = "statistics", observes_replies = true, saga_key = |_| "all")]
+async fn count_part(_: PartMade, statistics: SagaEntry<Statistics>) -> Result<(), HandlerError> {
+    statistics.or_start(Statistics::default).unwrap().parts += 1;
+    Ok(())
+}
+
+#[handler(consumer = "inspection")]
+async fn inspect(_: MakePart) -> Result<(), HandlerError> {
+    Err(HandlerError::reject("the inspector is away"))
+}
+
+async fn an_outcome_reaches_only_its_asker(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let inspection = handlers![inspect].announce_dead_letters();
+    let runtimes = [
+        stage
+            .start(
+                "shop",
+                [
+                    batches(),
+                    handlers![take_sample, keep_sample],
+                    handlers![count_part],
+                ],
+            )
+            .await,
+        stage.start("depot", [batches(), replies![MakePart]]).await,
+        stage.start("factory", [workshop(), inspection]).await,
+    ];
+    stage.send(&ordered("7", &[2, SLOW])).await;
+    let depot = stage.bus("depot");
+    let tx = depot.begin().await.unwrap();
+    let pending = depot.request(&tx, &make("7", 4)).await.unwrap();
+    let _failing = depot.request(&tx, &make("7", -4)).await.unwrap();
+    depot
+        .publish_all(&tx, &[make("7", 6), make("7", -6)])
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    stage.settle().await;
+    assert_eq!(pending.get().await.unwrap().unwrap().part, 4);
+    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), false));
+
+    stage.repair();
+    stage.pass(DELAY).await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[2, SLOW]), true));
+    assert_eq!(
+        depot.saga::<Batch>("7").await.unwrap().unwrap().state,
+        Batch::with(&[2, SLOW])
+    );
+    assert_eq!(stage.saga::<Sample>("7").await.0.parts, [20]);
+    assert_eq!(stage.saga::<Statistics>("all").await.0.parts, 7);
+    assert_eq!(stage.world.effects().await, [0; 0]);
+    stage.assert_dead(&[]).await;
+    stage.close(runtimes).await;
+}
+
+async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let runtimes = [
+        stage.start("shop", [batches()]).await,
+        stage.start("factory", [workshop()]).await,
+    ];
+    stage.send(&ordered("7", &[-1, 2, SLOW])).await;
+    let waiting = Batch {
+        failures: 1,
+        ..Batch::with(&[2])
+    };
+    assert_eq!(stage.saga::<Batch>("7").await.0, waiting);
+    let plan = stage
+        .admin("factory")
+        .plan(Action::Replay(MessageFilter::default().into()))
+        .await
+        .unwrap();
+    assert!(
+        plan.warnings()
+            .join(" ")
+            .contains("saga batch 7 of service shop"),
+        "{plan:?}"
+    );
+
+    stage.replay_all("factory").await;
+    stage.repair();
+    stage.replay_all("factory").await;
+    assert_eq!(stage.saga("7").await, (waiting, false));
+    assert_eq!(stage.world.effects().await, [999]);
+    let details = stage.details("batch", "7").await;
+    let effects = Vec::from_iter(details.messages.iter().map(|message| message.effect));
+    assert_eq!(effects[3..], [SagaEffect::Dropped, SagaEffect::Late]);
+    assert_eq!(details.messages[0].describe_sent(), "3 × shop.parts.make");
+    let [steps] = &details.waits_for[..] else {
+        panic!("{details:?}")
+    };
+    assert_eq!(
+        (&*steps.event_type, steps.count, details.summary.open_steps),
+        (MakePart::TYPE, 1, 1)
+    );
+
+    stage.pass(DELAY).await;
+    assert!(stage.saga::<Batch>("7").await.1);
+    stage.assert_dead(&[]).await;
+    stage.close(runtimes).await;
+}
+
+/// A new consumer reads the stream from its beginning.
+async fn a_saga_sees_each_message_once_when_its_handlers_move(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let factory = stage.start("factory", [workshop()]).await;
+    let first = stage.start("shop", [batches()]).await;
+    stage.send(&ordered("7", &[2])).await;
+    stage.send(&ordered("7", &[-1, 4, SLOW])).await;
+    stage.repair();
+    stage.replay_all("factory").await;
+    let before = stage.saga::<Batch>("7").await;
+    first.stop().await.unwrap();
+
+    let second = stage
+        .start("shop", [batches(), batches().named("moved")])
+        .await;
+    stage.settle().await;
+    assert_eq!(stage.saga("7").await, before);
+    stage.pass(DELAY).await;
+    assert_eq!(
+        stage.saga("7").await,
+        (
+            Batch {
+                failures: 1,
+                ..Batch::with(&[4, SLOW])
+            },
+            true
+        )
+    );
+    assert_eq!(stage.world.effects().await, [999]);
+    stage.assert_dead(&[]).await;
+    stage.close([factory, second]).await;
+}
+
+#[handler(consumer = "workshop")]
+async fn publish_part(
+    request: MakePart,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let made = PartMade {
+        key: Some(request.key),
+        part: request.part,
+    };
+    cx.publish(tx, &made).await?;
+    Ok(())
+}
+
+async fn a_reply_that_is_only_published_is_a_dead_letter_that_names_the_fix(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let shop = stage
+        .start("shop", [batches(), handlers![publish_part]])
+        .await;
+    stage.send(&ordered("7", &[2])).await;
+    assert_eq!(stage.saga("7").await, (Batch::default(), false));
+    stage
+        .assert_dead(&["let the request's handler return the reply"])
+        .await;
+    stage.close([shop]).await;
+}
+
+/// Unlike `fork`, it does not count its steps.
+#[handler(consumer = "batches")]
+async fn only_fork(
+    order: BatchOrdered,
+    batch: NewSaga<Batch>,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    batch.start(Batch::default());
+    for part in &order.parts {
+        cx.publish(tx, &make(&order.key, *part)).await?;
+    }
+    Ok(())
+}
+
+#[handler(consumer = "eager")]
+async fn fork_and_join(
+    order: BatchOrdered,
+    sample: NewSaga<Sample>,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let mut sample = sample.start(Sample::default());
+    cx.publish(tx, &make(&order.key, 20)).await?;
+    if sample.open_steps() == 0 {
+        sample.complete();
+    }
+    Ok(())
+}
+
+async fn a_build_with_the_reply_handler_counts_the_steps_of_a_build_without_it(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let runtimes = [
+        stage
+            .start("shop", [handlers![only_fork], handlers![fork_and_join]])
+            .await,
+        stage
+            .start("shop", [handlers![join].named("replies")])
+            .await,
+        stage.start("factory", [workshop()]).await,
+    ];
+    stage.send(&ordered("7", &[2, 1, SLOW])).await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[1, 2]), false));
+    stage.repair();
+    stage.pass(DELAY).await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[1, 2, SLOW]), true));
+    stage
+        .assert_dead(&["`open_steps`, which cannot count its requests"])
+        .await;
+    stage.close(runtimes).await;
+}
+
+#[handler(consumer = "shipping")]
+async fn ship(made: PartMade, sample: SagaEntry<Sample>) -> Result<(), HandlerError> {
+    let parts = vec![made.part];
+    match sample {
+        SagaEntry::New(sample) => sample.start(Sample { parts }).complete(),
+        SagaEntry::Ended(sample) => sample.start_again(Sample { parts }).complete(),
+        SagaEntry::Open(_) | SagaEntry::Late => {
+            return Err(HandlerError::reject("it has not ended"));
+        }
+    }
+    Ok(())
+}
+
+async fn a_reply_for_another_asker_can_start_a_saga_again(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let shop = stage
+        .start("shop", [batches(), workshop(), handlers![ship]])
+        .await;
+    for part in [2, 4] {
+        stage.send(&ordered("7", &[part])).await;
+        assert_eq!(stage.saga::<Sample>("7").await.0.parts, [part]);
+    }
+    stage.close([shop]).await;
+}
+
+/// Publishes a step in each possible way. The last nested transaction rolls back.
+#[handler(consumer = "batches")]
+async fn fork_in_each_way(
+    order: BatchOrdered,
+    batch: NewSaga<Batch>,
+    bus: State<Bus>,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let part = |part| make(&order.key, part);
+    bus.publish(tx, &part(1)).await?;
+    batch.start(Batch::default());
+    bus.publish_all(tx, &Vec::from_iter((100..700).map(part)))
+        .await?;
+    bus.publish_checked(tx, &part(2)).await?;
+    let options = PublishOptions::new().id(uuid::Uuid::now_v7()).delay(DELAY);
+    let delayed = cx.publish_with(tx, &part(3), options.clone()).await?;
+    let cancelled = chain(&cx.cancel(tx, delayed).await.unwrap_err());
+    assert!(cancelled.contains("is the step of a saga"), "{cancelled}");
+    let named = cx
+        .publish_with(tx, &part(3), PublishOptions::new().name("next"))
+        .await;
+    assert!(named.unwrap_err().to_string().contains("remove the name"));
+    let repeated = cx.publish_with(tx, &part(3), options).await.unwrap_err();
+    assert!(repeated.to_string().contains("give each request a new id"));
+    let _pending = bus.request(tx, &part(4)).await?;
+    let kept = tx.begin().await?;
+    cx.publish(&kept, &part(5)).await?;
+    kept.commit().await?;
+    let undone = tx.begin().await?;
+    cx.publish(&undone, &part(6)).await?;
+    Ok(undone.rollback().await?)
+}
+
+on_every_database! {
+    async fn each_way_to_publish_makes_a_step_unless_it_is_rolled_back(db: TestDatabase) {
+        let test = outbox::testing::Test::new(db.connection.clone()).await.unwrap();
+        let bus = test.bus();
+        let runtime = bus.runtime().state(bus.clone()).consumer(handlers![fork_in_each_way, join]);
+        let running = runtime.start().await.unwrap();
+        publish(bus, &ordered("7", &[])).await;
+        test.settle().await.unwrap();
+        assert_eq!(test.dead_letters().await.unwrap(), []);
+        let saga = bus.admin().saga(&outbox::admin::SagaRef::new("batch", "7")).await.unwrap().unwrap();
+        assert_eq!((saga.summary.open_steps, saga.waits_for[0].count), (605, 605));
+        assert_eq!(test.published::<MakePart>().await.unwrap().len(), 605);
+        running.stop().await.unwrap();
+    }
+}
+
+#[handler(consumer = "others")]
+async fn cancel_too(_: BatchCancelled, _: Saga<Batch>) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+#[tokio::test]
+async fn two_handlers_of_which_only_one_can_count_are_refused() {
+    let db = Database::Sqlite.fresh().await;
+    let desk = Desk::open(&db, []).await;
+    for (second, advice) in [
+        (
+            handlers![make_part].named("second"),
+            "let one of them return `()`",
+        ),
+        (handlers![cancel_too], "join the two functions"),
+    ] {
+        let runtime = desk
+            .test
+            .bus()
+            .runtime()
+            .state(tokio::sync::watch::channel(true).1);
+        let runtime = runtime
+            .consumer(handlers![fork, join, count_failure, give_up, cancel])
+            .consumer(workshop());
+        let error = chain(&runtime.consumer(second).start().await.unwrap_err());
+        assert!(error.contains(advice), "{error}");
+    }
+    desk.stop().await;
+}
+
+/// No stream stores the subject of its announcements, and no queue wants it.
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.parts.test", key = key, reply = PartMade, dead_subject = "nowhere.parts")]
+struct TestPart {
+    key: String,
+    part: i64,
+}
+
+#[handler(consumer = "tests")]
+async fn test_part(request: TestPart) -> Result<PartMade, HandlerError> {
+    match request.part {
+        ..0 => Err(HandlerError::reject("the part is broken")),
+        part => Ok(PartMade {
+            key: Some(request.key),
+            part,
+        }),
+    }
+}
+
+#[handler(consumer = "results")]
+async fn note_result(made: PartMade, tx: &DatabaseTransaction) -> Result<(), sea_orm::DbErr> {
+    super::batch::write_effect(tx, made.part).await
+}
+
+on_each_broker!(an_announcement_that_the_broker_does_not_take_blocks_no_event);
+
+async fn an_announcement_that_the_broker_does_not_take_blocks_no_event(cell: Cell) {
+    let world = World::open(cell).await;
+    let bus = world.real_clock_bus();
+    let runtime = bus
+        .runtime()
+        .consumer(handlers![test_part].ordered())
+        .consumer(handlers![note_result].ordered());
+    let running = world.start_as_it_is(runtime).await;
+    // The first announcement opens the circuit of its subject, and the later ones find it open.
+    for round in [[-1, 1, -2, 2], [-3, 3, -4, 4]] {
+        for part in round {
+            publish(
+                &bus,
+                &TestPart {
+                    key: "7".to_owned(),
+                    part,
+                },
+            )
+            .await;
+        }
+        world.await_effects(round[3]).await;
+    }
+    assert_eq!(world.effects().await, [1, 2, 3, 4]);
+    running.stop().await.unwrap();
+
+    // Another leader finds the announcements in the tables.
+    let running = world
+        .start_as_it_is(bus.runtime().consumer(handlers![note_result].ordered()))
+        .await;
+    publish(
+        &bus,
+        &PartMade {
+            key: Some("7".to_owned()),
+            part: 5,
+        },
+    )
+    .await;
+    eventually("the next event of the key", DEADLINE, async || {
+        world.count("effects").await == 5
+    })
+    .await;
+    running.stop().await.unwrap();
+}
