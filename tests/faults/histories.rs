@@ -62,6 +62,11 @@ async fn rage(mut storm: Storm<'_>, world: &World) {
         jobs.cases.values().all(|count| *count > 0),
         "HISTORY_SEED={seed}: the history lacks a case: {jobs:?}"
     );
+    let sagas = findings.sagas.expect("three services have sagas");
+    assert!(
+        sagas.cases.values().all(|count| *count > 0),
+        "HISTORY_SEED={seed}: the history lacks a case: {sagas:?}"
+    );
 }
 
 async fn run(kind: Database, transport: Transport) {

@@ -1,5 +1,7 @@
 //! The builds of a service. Deploys replace one with another.
 
+use super::sagas::SagaBuild;
+
 /// What distinguishes the builds of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Build {
@@ -8,6 +10,8 @@ pub(super) struct Build {
     /// The `subjects` of one consumer leave out half of its messages.
     pub(super) is_narrow: bool,
     pub(super) job_limits: JobLimits,
+    /// Only the nodes of the shop differ in this.
+    pub(super) sagas: SagaBuild,
 }
 
 /// Whether the consumers of the jobs have their options for limits.
@@ -23,6 +27,7 @@ impl Build {
         has_extras: true,
         is_narrow: false,
         job_limits: JobLimits::Set,
+        sagas: SagaBuild::COMPLETE,
     };
 
     /// Handles the fewest messages, and does not limit the jobs.
@@ -30,6 +35,7 @@ impl Build {
         has_extras: false,
         is_narrow: true,
         job_limits: JobLimits::Unset,
+        sagas: SagaBuild::SMALLEST,
     };
 
     pub(super) fn random(random: &mut fastrand::Rng) -> Self {
@@ -37,6 +43,7 @@ impl Build {
             has_extras: random.bool(),
             is_narrow: random.u8(..3) == 0,
             job_limits: JobLimits::Set,
+            sagas: SagaBuild::random(random),
         }
     }
 
@@ -50,6 +57,7 @@ impl Build {
             } else {
                 JobLimits::Set
             },
+            sagas: SagaBuild::of_roles(roles),
         }
     }
 
@@ -61,6 +69,7 @@ impl Build {
             JobLimits::Set => "",
             JobLimits::Unset => ",unlimited",
         };
-        format!("{roles}{extras}{narrow}{limits}")
+        self.sagas
+            .with_roles(&format!("{roles}{extras}{narrow}{limits}"))
     }
 }

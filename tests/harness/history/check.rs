@@ -16,6 +16,7 @@ use super::{
     notes,
     operator::{Action, discarded},
     plan::{Plan, SLOT},
+    sagas::{self, SagaFindings},
     service::Service,
     shop::{GHOST, OF_PLACED, OF_SHIPPED, OrderPlaced, OrderShipped, ReportMade, numbers},
     world::World,
@@ -41,6 +42,8 @@ pub struct Findings {
     pub discarded: usize,
     /// The summary of the jobs. Only a world of three services has jobs.
     pub jobs: Option<JobFindings>,
+    /// The summary of the sagas. Only a world of three services has sagas.
+    pub sagas: Option<SagaFindings>,
     /// The broken promises.
     pub violations: Vec<String>,
 }
@@ -53,6 +56,7 @@ impl fmt::Display for Findings {
             repeated,
             discarded,
             jobs,
+            sagas,
             violations,
         } = self;
         write!(
@@ -62,6 +66,9 @@ impl fmt::Display for Findings {
         )?;
         if let Some(jobs) = jobs {
             write!(f, "; {jobs:?}")?;
+        }
+        if let Some(sagas) = sagas {
+            write!(f, "; {sagas:?}")?;
         }
         // One of each kind, so that many missing effects hide no other violation.
         let mut kinds = HashSet::new();
@@ -120,6 +127,9 @@ pub(super) async fn check(world: &World, violations: Vec<String>) -> Findings {
     }
     if world.has_jobs() {
         findings.jobs = Some(jobs::check(world, &mut findings.violations).await);
+    }
+    if world.has_sagas() {
+        findings.sagas = Some(sagas::check(world, &mut findings.violations).await);
     }
     check_reports(&world.db, nats, &mut findings.violations).await;
     findings

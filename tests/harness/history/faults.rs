@@ -23,6 +23,7 @@ use super::{
     notes,
     operator::{Action, Rejected},
     recovery::{OVERLAP, RECOVERY, Recovery},
+    sagas::{self, SagaBuild},
     service::Service,
     shop::{CONSUMERS, OF_PLACED, has, insert_for},
     world::{NO_LIMIT, World},
@@ -169,7 +170,11 @@ struct Node {
 }
 
 impl Node {
-    fn start(world: &World, slot: i64, build: Build) -> Self {
+    fn start(world: &World, slot: i64, mut build: Build) -> Self {
+        // The other services have no meals. Their nodes would otherwise restart at the end, for no difference.
+        if Service::of_slot(slot) != Service::Shop {
+            build.sagas = SagaBuild::COMPLETE;
+        }
         let roles = match slot {
             WORKER_SLOT => "worker",
             _ => "orders,relay,consumer",
@@ -242,10 +247,12 @@ impl<'a> Storm<'a> {
         };
         for service in world.services() {
             let build = Build::random(&mut storm.random);
-            let slots = service.slots(world.settings.slots);
-            storm
-                .nodes
-                .extend(slots.map(|slot| Node::start(world, slot, build)));
+            // Two builds of the sagas run side by side from the start, because a short storm can lack a deploy of the shop.
+            let of_sagas = [SagaBuild::COMPLETE, SagaBuild::MOVED].into_iter().cycle();
+            for (slot, sagas) in service.slots(world.settings.slots).zip(of_sagas) {
+                let node = Node::start(world, slot, Build { sagas, ..build });
+                storm.nodes.push(node);
+            }
         }
         let worker = Node::start(world, WORKER_SLOT, Build::COMPLETE);
         storm.nodes.push(worker);
@@ -476,6 +483,7 @@ impl<'a> Storm<'a> {
         if service == Service::Shop {
             all.extend(jobs::CONSUMERS);
         }
+        all.extend(sagas::consumer_names(service));
         all[self.random.usize(..all.len())]
     }
 
@@ -705,7 +713,10 @@ impl<'a> Storm<'a> {
             }
         }
         if self.world.settings.three_services {
-            jobs::await_cases(self.world).await;
+            tokio::join!(
+                jobs::await_cases(self.world),
+                sagas::await_cases(self.world)
+            );
         }
         for node in &self.nodes {
             node.process.write_line("no more orders");

@@ -10,6 +10,7 @@
 //! | `build` | the builds of a service |
 //! | `notes` | a stream that drops old messages |
 //! | `jobs` | consumers with limits across processes, and their checks |
+//! | `sagas` | sagas and a caller that share keys and a request type, and their checks |
 //! | `shop` | the events, the handlers and the tables; placing an order |
 //! | `operator` | listing, replaying and discarding dead letters |
 //! | `node` | a process that places, relays, ships and operates, and can be told where to die |
@@ -33,6 +34,7 @@ mod operator;
 mod plan;
 mod recovery;
 mod rest;
+mod sagas;
 mod service;
 mod shop;
 mod world;
@@ -43,5 +45,6 @@ pub use self::{
     jobs::JobFindings,
     node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, STOP_AT, run_node},
     plan::{Handling, Plan, Planned, Publishing, SLOT},
+    sagas::SagaFindings,
     world::{Settings, Transport, World},
 };

@@ -25,6 +25,7 @@ use super::{
     notes::note,
     operator::{Action, Operator},
     plan::{Plan, SLOT},
+    sagas::{self, Waiter},
     service::Service,
     shop::{self, bill, book, confirm, count, follow, numbers, quote, ship},
 };
@@ -63,7 +64,7 @@ const REPORTS: i64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a node with the roles that `args` names: `orders`, `relay`, `consumer`, `operator`, `worker`.
-/// `extras`, `narrow` and `unlimited` choose its build. The slot says to which service the node belongs.
+/// Further roles, such as `extras` and `narrow`, choose its build. The slot says to which service the node belongs.
 /// In odd slots, the messages of `shipping` share transactions.
 ///
 /// It works on `DATABASE_URL` until SIGTERM. Its events go through `NATS_URL` or `AMQP_URL`, or else stay in the database.
@@ -138,7 +139,11 @@ async fn run(
         runtime = runtime.relay(relay());
     }
     if roles.contains("consumer") {
-        let mut consumers = consumers(slot, Build::of_roles(roles));
+        let build = Build::of_roles(roles);
+        let mut consumers = consumers(slot, build);
+        if has_defaults() {
+            consumers.extend(sagas::consumers(Service::of_slot(slot), build.sagas));
+        }
         if has_defaults() && nats.is_some() {
             consumers.push(handlers![note]);
         }
@@ -169,11 +174,20 @@ async fn run(
         db,
         admin: bus.admin().broker(broker.clone()),
     };
+    let waiter = Waiter {
+        seed,
+        bus,
+        db,
+        admin: bus.admin().broker(broker.clone()),
+    };
     let placing = async {
         if roles.contains("orders") {
             orders(bus, db, Plan::new(seed), slot, &enough).await;
         } else if roles.contains("worker") {
-            Box::pin(worker.publish_until(&enough)).await;
+            tokio::join!(
+                Box::pin(worker.publish_until(&enough)),
+                Box::pin(waiter.order_until(&enough))
+            );
         }
         if enough.is_cancelled() && !stop.is_cancelled() {
             println!("{PLACED}");
@@ -188,7 +202,10 @@ async fn run(
             };
             operate(&operator, bus, nats, &stop).await;
         } else if roles.contains("worker") {
-            Box::pin(worker.replay_until(&stop)).await;
+            tokio::join!(
+                Box::pin(worker.replay_until(&stop)),
+                Box::pin(waiter.attend_until(&stop))
+            );
         }
     };
     let running = runtime.start().await?;

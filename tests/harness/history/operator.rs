@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::{
     jobs::rejected_job,
+    sagas::is_rejected_step,
     service::Service,
     shop::{OF_REJECTING, has, insert_for, numbers, rejected_order, violation},
 };
@@ -65,10 +66,14 @@ impl Operator<'_> {
         let mut dead = admin.dead_letters(&all).await?;
         // A rollback leaves these. Their effects must come without an operator.
         dead.retain(|letter| letter.reason != "handler-removed");
+        // A build with an older state of a saga leaves these. The start of a newer build must replay them.
+        dead.retain(|letter| letter.reason != "unreadable-state");
         // The worker replays these.
-        dead.retain(|letter| rejected_job(letter).is_none());
-        // A narrow build leaves these. The operator replays them, and never discards them.
-        let excluded = dead.extract_if(.., |letter| letter.reason == "subject-excluded");
+        dead.retain(|letter| rejected_job(letter).is_none() && !is_rejected_step(letter));
+        // A narrow build and a moved handler leave these. The operator replays them, and never discards them.
+        let excluded = dead.extract_if(.., |letter| {
+            matches!(letter.reason.as_str(), "subject-excluded" | "handler-moved")
+        });
         let excluded: Vec<_> = excluded.map(|letter| letter.id.into()).collect();
         let mut planned = BTreeSet::new();
         for letter in &dead {

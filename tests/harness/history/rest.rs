@@ -13,6 +13,7 @@ use super::{
     node::HEALTH,
     notes,
     operator::{Action, discarded},
+    sagas,
     service::Service,
     shop::{OF_PLACED, OF_SHIPPED, numbers},
     world::World,
@@ -66,7 +67,7 @@ impl World {
         let mut answered = began;
         loop {
             let look = Instant::now();
-            let work = match self.work_with_jobs().await {
+            let work = match self.all_work().await {
                 Ok(work) => work,
                 Err(error) => {
                     assert!(answered.elapsed() < STANDSTILL, "no answer: {error}");
@@ -132,12 +133,14 @@ impl World {
         Ok(found.first().copied().unwrap_or_default())
     }
 
-    /// The unfinished work of each service, including the shop's jobs.
+    /// The unfinished work of each service, including the shop's jobs and the sagas.
     ///
-    /// The jobs are read last, because a job that leaves its queue can become a dead letter.
-    async fn work_with_jobs(&self) -> Result<BTreeMap<Service, Work>, BoxError> {
+    /// These are read last, because a message that leaves its queue can become a dead letter.
+    async fn all_work(&self) -> Result<BTreeMap<Service, Work>, BoxError> {
         let mut work = self.work().await?;
-        for defect in jobs::UNFINISHED.iter().filter(|_| self.has_jobs()) {
+        let of_jobs = jobs::UNFINISHED.iter().filter(|_| self.has_jobs());
+        let of_sagas = sagas::UNFINISHED.iter().filter(|_| self.has_sagas());
+        for defect in of_jobs.chain(of_sagas) {
             let left = numbers(&self.db.connection, defect.sql).await?.len();
             if left > 0 {
                 let of_shop = work.entry(Service::Shop).or_default();

@@ -7,7 +7,8 @@ use super::plan::SLOT;
 /// The slots of a service begin at a multiple of this.
 const SLOTS: i64 = 10;
 
-/// A service. All have the same consumers, under the same names. The shop also has those of the jobs.
+/// A service. All have the same consumers, under the same names. The shop also has those of the jobs, and the
+/// shop and the depot have those of the sagas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Service {
     /// The only service of a small world.

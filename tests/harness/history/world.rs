@@ -14,6 +14,7 @@ use super::{
     node::{DEFAULTS, ORDERS, PACE, SEED, SUBSCRIBED, reports_stream},
     notes,
     operator::{Action, Operator, Rejected},
+    sagas,
     service::Service,
     shop::{OF_THREE_SERVICES, create_tables},
 };
@@ -193,16 +194,16 @@ impl World {
         }
         world.limit_connections(NO_LIMIT).await;
         if world.settings.three_services {
-            world.create_job_tables().await;
+            world.create_job_and_saga_tables().await;
             world.subscribe_all().await;
         }
         world
     }
 
-    async fn create_job_tables(&self) {
-        for sql in jobs::TABLES {
+    async fn create_job_and_saga_tables(&self) {
+        for sql in jobs::TABLES.into_iter().chain(sagas::TABLES) {
             let created = self.db.connection.execute_unprepared(sql).await;
-            created.expect("create the tables of the jobs");
+            created.expect("create the tables of the jobs and sagas");
         }
     }
 
@@ -220,6 +221,11 @@ impl World {
 
     /// Whether the shop has the consumers of the jobs, and a worker.
     pub(super) const fn has_jobs(&self) -> bool {
+        self.settings.three_services
+    }
+
+    /// Whether the shop and the depot have the consumers of the sagas.
+    pub(super) const fn has_sagas(&self) -> bool {
         self.settings.three_services
     }
 

@@ -34,6 +34,6 @@ pub(super) use self::{
     findings::{await_cases, check},
     journal::{JOURNAL, Journal},
     plan::WORKER_SLOT,
-    results::{TABLES, UNFINISHED},
+    results::{Defect, TABLES, UNFINISHED},
     worker::{Worker, rejected_job},
 };
