@@ -23,7 +23,7 @@ use self::{
     report::Report,
     scenarios::{
         consume, costs, drain, hour, latency, libraries, limits, processes, publish, replies,
-        statements,
+        sagas, statements,
     },
     traffic::{driver::Outcome, service},
     world::World,
@@ -71,6 +71,7 @@ async fn main() -> Outcome {
         ("hour", "run of the hour"),
         ("limits", "run of the limits"),
         ("replies", "run of the replies"),
+        ("sagas", "run of the sagas"),
     ] {
         if plan.scenarios.iter().any(|it| it == scenario) {
             report.blocks.insert(name.to_owned(), origin.clone());
@@ -107,6 +108,7 @@ async fn measure(scenario: &str, plan: &Plan, report: &mut Report) -> Outcome {
         "statements" => statements::measure(report).await,
         "limits" => limits::measure(plan, report).await,
         "replies" => replies::measure(report).await,
+        "sagas" => sagas::measure(plan, report).await,
         "hour" => hour::measure(plan, report).await,
         _ => Err(format!("there is no scenario `{scenario}`: see `--help`").into()),
     }

@@ -10,4 +10,5 @@ pub(crate) mod limits;
 pub(crate) mod processes;
 pub(crate) mod publish;
 pub(crate) mod replies;
+pub(crate) mod sagas;
 pub(crate) mod statements;
