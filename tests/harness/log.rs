@@ -37,9 +37,21 @@ impl Log {
         (log, subscriber.set_default())
     }
 
-    /// The lines so far.
+    /// The lines so far, without the warnings about the features `metrics` and `opentelemetry`. The tests enable both,
+    /// and most of them install no recorder and no layer.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
+        let mut lines = self.all_lines();
+        lines.retain(|line| !line.contains("outbox's feature `"));
+        if lines.is_empty() {
+            lines.push(String::new());
+        }
+        lines
+    }
+
+    /// The lines so far. An empty log has one empty line.
+    #[must_use]
+    pub fn all_lines(&self) -> Vec<String> {
         let log = self.0.lock();
         let text = String::from_utf8(log.clone()).expect("a log in UTF-8");
         // Not `lines()`, which takes a carriage return for a part of the line's end.

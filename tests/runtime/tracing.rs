@@ -151,3 +151,31 @@ async fn a_filter_without_the_spans_of_outbox_does_not_cut_the_trace() {
     assert_eq!(packed.parent_span_id, request.span_id());
     running.stop().await;
 }
+
+/// For outbox, a layer or a recorder of another version is the same as none.
+#[tokio::test]
+async fn a_missing_layer_and_a_missing_recorder_are_reported_once() {
+    let (log, _guard) =
+        outbox_tests::Log::of_this_thread(tracing::level_filters::LevelFilter::INFO);
+    let db = Database::Sqlite.fresh().await;
+    let bus = outbox::Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    let running = bus.runtime().start().await.unwrap();
+    let tx = bus.begin().await.unwrap();
+    let events = [1, 2].map(|number| crate::support::shop::OrderShipped { number });
+    bus.publish_all(&tx, &events).await.unwrap();
+    tx.commit().await.unwrap();
+    let count = |text| {
+        log.all_lines()
+            .iter()
+            .filter(|line| line.contains(text))
+            .count()
+    };
+    eventually("the warning", DEADLINE, async || {
+        count("no recorder of metrics") > 0
+    })
+    .await;
+    running.stop().await.unwrap();
+    assert_eq!(count("no recorder of metrics"), 1);
+    assert_eq!(count("no layer of tracing-opentelemetry"), 1);
+}

@@ -18,11 +18,13 @@ use crate::{
     problem::{Debounce, Problem, ProblemKind},
     relay::{RelayState, RelayStatus, SharedStatus},
     store::{Backlog, Component, ProcessStatus},
-    telemetry::{Metrics, describe_metrics},
+    telemetry::{Metrics, describe_metrics, warn_without_recorder},
 };
 
 /// How often the gauges follow the health report.
 const GAUGES_EVERY: Duration = Duration::from_secs(1);
+/// The time after the start of a runtime in which the application can install its recorder without a warning.
+const RECORDER_WAIT: Duration = Duration::from_secs(10);
 
 /// A handle that reports the health of a runtime. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -218,8 +220,12 @@ impl Health {
     pub(crate) async fn keep_gauges(&self) -> Infallible {
         let metrics = self.metrics();
         // The application can install its recorder after the runtime has started.
+        let began = tokio::time::Instant::now();
         while !metrics.are_recorded() {
             tokio::time::sleep(GAUGES_EVERY).await;
+            if began.elapsed() > RECORDER_WAIT {
+                warn_without_recorder();
+            }
         }
         describe_metrics();
         loop {

@@ -10,7 +10,7 @@ mod trace;
 pub(crate) use metrics::Metrics;
 pub use outage_log::Chain;
 pub(crate) use outage_log::{OutageLog, short};
-pub(crate) use recorder::describe_metrics;
+pub(crate) use recorder::{describe_metrics, warn_without_recorder};
 pub(crate) use trace::{
     failed, handling, handling_part, handling_together, in_span, publishing, send_failed, sending,
 };

@@ -77,6 +77,22 @@ impl TimeSeries<'_> {
     }
 }
 
+/// Warns once that the metrics go nowhere. Cargo accepts two versions of `metrics` in one program, and each version has
+/// its own recorder.
+pub(crate) fn warn_without_recorder() {
+    #[cfg(feature = "metrics")]
+    {
+        static WARNING: std::sync::Once = std::sync::Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "outbox's feature `metrics` is enabled, and no recorder of metrics 0.25 is installed, so outbox's \
+                 metrics are not exported. If you have installed a recorder, `cargo tree --duplicates` shows its other \
+                 version"
+            );
+        });
+    }
+}
+
 /// Gives the recorder the help text of each metric.
 pub(crate) fn describe_metrics() {
     #[cfg(feature = "metrics")]

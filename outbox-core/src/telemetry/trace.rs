@@ -134,7 +134,7 @@ const CONSUMER: tracing::field::Empty = tracing::field::Empty;
 
 #[cfg(feature = "opentelemetry")]
 mod otel {
-    use std::str::FromStr;
+    use std::{str::FromStr, sync::Once};
 
     use futures_util::future::Either;
 
@@ -144,7 +144,7 @@ mod otel {
         trace::{SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState},
     };
     use tracing::Span;
-    use tracing_opentelemetry::OpenTelemetrySpanExt;
+    use tracing_opentelemetry::{OpenTelemetrySpanExt, SetParentError};
     use uuid::Uuid;
 
     use crate::{
@@ -177,7 +177,31 @@ mod otel {
         span.set_attribute("messaging.operation.type", kind);
         span.set_attribute("messaging.destination.name", destination.to_owned());
         let name = format!("{operation} {event_type}");
-        span.context().span().update_name(name);
+        let context = span.context();
+        context.span().update_name(name);
+        if !context.has_active_span() {
+            warn_without_layer(span);
+        }
+    }
+
+    /// Warns once if the application has no layer that outbox can use. Cargo accepts two versions of
+    /// `tracing-opentelemetry` in one program, and each version finds only its own layer.
+    fn warn_without_layer(span: &Span) {
+        static WARNING: Once = Once::new();
+        if !WARNING.is_completed()
+            && matches!(
+                span.set_parent(Context::new()),
+                Err(SetParentError::LayerNotFound)
+            )
+        {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    "outbox's feature `opentelemetry` is enabled, and the subscriber has no layer of \
+                     tracing-opentelemetry 0.34, so the traces of publishers and handlers are not linked. If you have \
+                     installed a layer, `cargo tree --duplicates` shows its other version"
+                );
+            });
+        }
     }
 
     pub(super) fn in_trace_if_disabled<F>(
