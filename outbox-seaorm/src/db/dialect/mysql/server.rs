@@ -56,6 +56,12 @@ pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), St
         return Ok(Ok(()));
     };
     let version: String = row.try_get("", "version")?;
+    if let Some(product) = distributed_product(&version) {
+        return Ok(Err(format!(
+            "the server is {product}, whose locks and counters differ from those of MySQL. Two processes could take one \
+             message, and messages could lose their order: use MySQL, MariaDB or PostgreSQL"
+        )));
+    }
     if !new_enough(&version) {
         return Ok(Err(
             "MySQL 8.0 or MariaDB 10.6, or newer, is needed".to_owned()
@@ -106,6 +112,15 @@ async fn variable(connection: &dyn Query, name: &str) -> Result<Option<String>, 
     row.map(|row| row.try_get("", "Value")).transpose()
 }
 
+/// Returns the name of a distributed database that reports a version of MySQL.
+fn distributed_product(version: &str) -> Option<&'static str> {
+    let version = version.to_ascii_lowercase();
+    let products = ["TiDB", "Vitess", "PlanetScale", "OceanBase"];
+    products
+        .into_iter()
+        .find(|product| version.contains(&product.to_ascii_lowercase()))
+}
+
 fn new_enough(version: &str) -> bool {
     let mut numbers = version
         .split(|digit: char| !digit.is_ascii_digit())
@@ -122,7 +137,20 @@ fn new_enough(version: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::new_enough;
+    use super::{distributed_product, new_enough};
+
+    #[test]
+    fn distributed_databases_are_recognised() {
+        for (version, product) in [
+            ("8.0.11-TiDB-v8.5.0", Some("TiDB")),
+            ("8.0.40-Vitess", Some("Vitess")),
+            ("5.7.25-OceanBase_CE-v4.3.5.0", Some("OceanBase")),
+            ("8.0.36-28", None),
+            ("11.4.2-MariaDB", None),
+        ] {
+            assert_eq!(distributed_product(version), product, "{version}");
+        }
+    }
 
     #[test]
     fn old_servers_are_refused() {

@@ -29,8 +29,19 @@ pub(super) async fn requirements(
     connection: &dyn Query,
     tables: &Tables,
 ) -> Result<Result<(), String>, DbErr> {
-    let sql = "SELECT current_setting('server_version_num')::int AS version";
+    let sql =
+        "SELECT current_setting('server_version_num')::int AS version, version() AS description";
     let row = connection.row(statement(sql, vec![])).await?;
+    let description: Option<String> = row
+        .as_ref()
+        .map(|row| row.try_get("", "description"))
+        .transpose()?;
+    if let Some(product) = description.as_deref().and_then(distributed_product) {
+        return Ok(Err(format!(
+            "the server is {product}, whose snapshots and sequences differ from those of PostgreSQL. The relay could \
+             miss an event: use PostgreSQL, MySQL or MariaDB"
+        )));
+    }
     let version: Option<i32> = row.map(|row| row.try_get("", "version")).transpose()?;
     if version.is_some_and(|version| version < MIN_VERSION) {
         return Ok(Err("PostgreSQL 14 or newer is needed".to_owned()));
@@ -49,4 +60,35 @@ pub(super) async fn requirements(
         }
     }
     Ok(Ok(()))
+}
+
+/// Returns the name of a distributed database that speaks the protocol of PostgreSQL, by the result of `version()`.
+fn distributed_product(description: &str) -> Option<&'static str> {
+    let marks = [("CockroachDB", "CockroachDB"), ("-YB-", "YugabyteDB")];
+    let found = marks
+        .into_iter()
+        .find(|(mark, _)| description.contains(mark));
+    found.map(|(_, product)| product)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::distributed_product;
+
+    #[test]
+    fn distributed_databases_are_recognised() {
+        for (description, product) in [
+            (
+                "CockroachDB CCL v25.2.0 (x86_64-pc-linux-gnu)",
+                Some("CockroachDB"),
+            ),
+            (
+                "PostgreSQL 15.12-YB-2025.1.0.0-b0 on x86_64-pc-linux-gnu",
+                Some("YugabyteDB"),
+            ),
+            ("PostgreSQL 17.5 on aarch64-unknown-linux-gnu", None),
+        ] {
+            assert_eq!(distributed_product(description), product, "{description}");
+        }
+    }
 }
