@@ -22,10 +22,12 @@ pub use outbox_seaorm::{Bus, BusBuilder, Runtime};
 // Publishing.
 pub use outbox_core::{
     __private::IntegrationEvent, Cancellation, OpenTx, OrderingKey, PublishOptions, PublishTx,
-    Publishing, TimerRef, TraceContext,
+    Publishing, SqlStatement, SqlValue, TimerRef, TraceContext,
 };
 pub use outbox_macros::IntegrationEvent;
-pub use outbox_seaorm::{InTransaction, SeaOrm, Transaction, migration_sql};
+pub use outbox_seaorm::{
+    InTransaction, MaybeTx, SeaOrm, SqlxDatabase, SqlxTransaction, Transaction, migration_sql,
+};
 
 #[cfg(feature = "cron")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
@@ -36,9 +38,10 @@ pub use outbox_core::Schedule;
 pub use bytes::Bytes;
 pub use outbox_core::{
     Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
-    InboxLayer, Json, State, Tenant, broker::StartAt, handlers, middleware,
+    InboxLayer, InboxRow, Json, SqlxGuard, State, Tenant, broker::StartAt, handlers, middleware,
 };
 pub use outbox_macros::handler;
+pub use outbox_seaorm::AnyTransaction;
 
 // Replies, and the announcements of dead letters.
 pub use outbox_core::{Dead, DeadDetails, DeadMessage, ReplyTo, Request};
@@ -177,6 +180,7 @@ pub mod testing;
 #[doc(hidden)]
 pub mod __private {
     pub use outbox_core::__private::*;
+    pub use outbox_seaorm::SqlxArgument;
     #[cfg(feature = "sagas")]
     pub use outbox_seaorm::saga::{SagaState, store_outcomes_of};
     use sea_orm::DatabaseTransaction;
@@ -186,6 +190,7 @@ pub mod __private {
         message = "a handler cannot borrow `{Self}`",
         label = "expected `DatabaseTransaction`",
         note = "for the transaction, write `tx: &DatabaseTransaction`, with `use sea_orm::DatabaseTransaction;`",
+        note = "with sqlx, write `tx: &mut sqlx::Transaction<'_, Postgres>`, or the same for your database",
         note = "every other argument is taken by value, such as `State<T>` and `Context`"
     )]
     pub trait TransactionArgument: Sized + 'static {
@@ -228,6 +233,7 @@ pub mod __private {
 #[doc = include_str!("../docs/guide/jobs.md")]
 #[doc = include_str!("../docs/guide/layers.md")]
 #[doc = include_str!("../docs/guide/order.md")]
+#[doc = include_str!("../docs/guide/other-drivers.md")]
 #[doc = include_str!("../docs/guide/other-writers.md")]
 #[doc = include_str!("../docs/guide/publish.md")]
 #[doc = include_str!("../docs/guide/recipes.md")]
@@ -243,6 +249,7 @@ pub mod __private {
 #[doc = include_str!("../docs/reference/commands.md")]
 #[doc = include_str!("../docs/reference/replication.md")]
 #[doc = include_str!("../docs/start/existing-service.md")]
+#[doc = include_str!("../docs/start/sqlx.md")]
 #[doc = include_str!("../outbox-macros/docs/event.md")]
 #[doc = include_str!("../outbox-macros/docs/handler.md")]
 #[doc = include_str!("../outbox-macros/docs/saga.md")]

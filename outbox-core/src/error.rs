@@ -206,7 +206,7 @@ impl Error for DecodeError {}
 
 /// An error of the database, or of the connection to it.
 ///
-/// Its text names the operation. Its [`source`](Error::source) is the cause. With SeaORM, `?` converts it to `DbErr`.
+/// Its text names the operation. Its [`source`](Error::source) is the cause. `?` converts it to `DbErr` or `sqlx::Error`.
 #[derive(Debug)]
 pub struct StoreError {
     kind: StoreErrorKind,
@@ -310,7 +310,7 @@ impl Error for StoreError {
 
 /// An event could not be published. Nothing was written.
 ///
-/// With SeaORM, `?` converts it to `DbErr`.
+/// `?` converts it to `DbErr` or `sqlx::Error`.
 #[derive(Debug)]
 pub struct PublishError {
     kind: PublishErrorKind,
@@ -332,6 +332,8 @@ pub enum PublishErrorKind {
     Key,
     /// The name of the timer is not allowed.
     Name,
+    /// An option does not fit this way of publishing, such as one id for several events.
+    Options,
     /// Another request of the service has the request's id.
     ReusedId,
     /// The message is larger than the configured limit.

@@ -29,7 +29,7 @@ mod calls;
 mod component;
 mod consumer;
 #[cfg(feature = "sea-orm")]
-mod db_err;
+mod driver_errors;
 mod handler;
 #[doc(hidden)]
 pub mod loss;
@@ -51,9 +51,12 @@ pub use bus::{AsBus, Bus, BusBuilder, PublishOptions, Publishing};
 pub use bytes::Bytes;
 pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus, DeadDetails, Tenant};
 pub use error::BoxError;
+#[cfg(feature = "sea-orm")]
+pub use handler::SqlxGuard;
 pub use handler::{
-    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, Json,
-    MissingVersions, Payload, Rejection, ReplyTo, Requirements, State, Unavailable, VersionError,
+    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, InboxRow,
+    Json, MissingVersions, Payload, Rejection, ReplyTo, Requirements, State, Unavailable,
+    VersionError,
 };
 pub use health::{Health, HealthReport};
 pub use message::{
@@ -82,13 +85,15 @@ pub use runtime::{
 #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
 pub use schedule::Schedule;
 pub use schedule::ScheduleError;
-pub use store::{Cancellation, OpenTx, PublishTx, Store, TimerRef};
+pub use store::{Cancellation, OpenTx, PublishTx, SqlStatement, SqlValue, Store, TimerRef};
 
 /// Items for the other crates of outbox. No part of the public interface.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "sea-orm")]
+    pub use crate::handler::SqlxCell;
     pub use crate::{
-        bus::{SagaScope, SentEvents, SentSteps, TestHooks},
+        bus::{Due, SagaScope, SentEvents, SentSteps, TestHooks},
         handler::{
             ArgumentRole, BeforeCommit, EventRole, HandlerOutput, LoadedArgument, ObservedReplies,
             SagaArgument, SagaCall, StartsSaga,
@@ -129,7 +134,7 @@ pub mod __private {
     pub use crate::{
         error::{DecodeError, PublishError},
         handler::{
-            AnyTransaction as TransactionArgument, ArgumentRole, EventArgument, Handler,
+            ArgumentRole, BorrowedTransaction as TransactionArgument, EventArgument, Handler,
             HandlerArgument, HandlerCall, HandlerError, HandlerFuture, HandlerInfo, HandlerOptions,
             HandlerReturn, Requirements, check, with_decoded,
         },

@@ -106,16 +106,15 @@ pub(crate) const TRANSACTION_ARGUMENT: &str = "DatabaseTransaction";
 /// SeaORM's names for a connection.
 pub(crate) const CONNECTION_ARGUMENTS: &[&str] = &["DatabaseConnection", "DbConn"];
 
-/// The names of the connections, pools and transactions of sqlx.
-pub(crate) const SQLX_ARGUMENTS: &[&str] = &[
+/// The names of the connections and transactions of sqlx.
+pub(crate) const SQLX_TRANSACTIONS: &[&str] = &[
     "PgConnection",
-    "PgPool",
     "PgTransaction",
     "MySqlConnection",
-    "MySqlPool",
     "MySqlTransaction",
     "SqliteConnection",
-    "SqlitePool",
     "SqliteTransaction",
-    "PoolConnection",
 ];
+
+/// The names of the pools of sqlx, and of their connections.
+pub(crate) const SQLX_POOLS: &[&str] = &["PgPool", "MySqlPool", "SqlitePool", "PoolConnection"];

@@ -124,10 +124,8 @@ fn checked_name(name: Cow<'static, str>) -> Result<HeaderName, String> {
 }
 
 fn checked_value(name: &str, value: Cow<'static, str>) -> Result<HeaderValue, String> {
-    if value.bytes().any(|byte| matches!(byte, b'\r' | b'\n')) {
-        return Err(header_error(name, "its value has a line break"));
-    }
-    Ok(HeaderValue::from(value.into_owned()))
+    HeaderValue::try_from(value.into_owned())
+        .map_err(|_| header_error(name, "its value has a line break"))
 }
 
 fn header_error(name: &str, why: &str) -> String {

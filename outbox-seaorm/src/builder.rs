@@ -14,6 +14,7 @@ use crate::{
         Db,
         clock::Clock,
         dialect::{self, Dialect},
+        driver::SqlxDatabase,
         error::refused,
         opaque::Opaque,
         pools::{PoolLimits, Pools},
@@ -36,19 +37,29 @@ impl From<DatabaseConnection> for SeaOrm {
     }
 }
 
+impl<D: SqlxDatabase> From<sqlx::Pool<D>> for SeaOrm
+where
+    DatabaseConnection: From<sqlx::Pool<D>>,
+{
+    fn from(pool: sqlx::Pool<D>) -> Self {
+        Self::new(pool)
+    }
+}
+
 impl SeaOrm {
-    /// Creates a store with default settings, in the database of `db`.
+    /// Creates a store with default settings, in the database of `db`. `db` is SeaORM's `DatabaseConnection`, or a pool
+    /// of sqlx.
     ///
     /// If `db` is not connected, or the feature of its database is not enabled, all methods of the store return an
     /// error that says so. [`SeaOrmBuilder::build`] returns this error at once.
     #[must_use]
-    pub fn new(db: DatabaseConnection) -> Self {
+    pub fn new(db: impl Into<DatabaseConnection>) -> Self {
         Self::builder(db).build_default()
     }
 
     /// Creates a builder, to change the settings of the store.
-    pub fn builder(db: DatabaseConnection) -> SeaOrmBuilder {
-        SeaOrmBuilder::new(db)
+    pub fn builder(db: impl Into<DatabaseConnection>) -> SeaOrmBuilder {
+        SeaOrmBuilder::new(db.into())
     }
 }
 
@@ -285,6 +296,7 @@ impl SeaOrmBuilder {
                 service: ServiceScope::default(),
                 connections: Arc::new(Pools::new(self.db, dialect, self.limits)),
                 single_flight: Arc::default(),
+                assumptions: Arc::default(),
                 problem,
             }),
             inner: Opaque::new(Inner {

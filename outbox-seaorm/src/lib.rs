@@ -43,11 +43,17 @@ pub use builder::SeaOrmBuilder;
 pub use bus::{Bus, BusBuilder, Relay, Runtime};
 pub use db::{
     clock::{Clock, ManualClock},
+    driver::{AnyTransaction, SqlxDatabase},
     error::DatabaseError,
     tables::NameError,
 };
-pub use outbox::{in_transaction::InTransaction, transaction::Transaction};
+pub use outbox::{
+    in_transaction::InTransaction, maybe_transaction::MaybeTx, sqlx_transaction::SqlxTransaction,
+    transaction::Transaction,
+};
 
+#[doc(hidden)]
+pub use inbox::sqlx_argument::SqlxArgument;
 #[doc(hidden)]
 pub use schema::catalog::{Catalog, CatalogTable};
 pub use schema::migration_sql;

@@ -162,23 +162,18 @@ impl RabbitMqBuilder {
             let key = read(key)?.into();
             tls.identity = Some(OwnedIdentity::PKCS8 { pem, key });
         }
-        // Without an installed provider, rustls panics if the program has none or several.
-        #[cfg(feature = "ring")]
+        // Without an installed provider, rustls panics if the program has several. If the application has installed one,
+        // this call changes nothing.
         if uri.scheme == AMQPScheme::AMQPS {
-            #[allow(deprecated, reason = "this feature asks for ring")]
+            #[allow(deprecated, reason = "the feature `rabbitmq` asks for ring")]
             let _ = rustls::crypto::ring::default_provider().install_default();
         }
-        let has_provider = rustls::crypto::CryptoProvider::get_default().is_some();
         match uri.scheme {
             AMQPScheme::AMQP if tls.cert_chain.is_some() || tls.identity.is_some() => {
                 Err(BrokerError::configuration(
                     "certificates are set for RabbitMQ, and its URL has no TLS: use `amqps://`",
                 ))
             }
-            AMQPScheme::AMQPS if !has_provider => Err(BrokerError::configuration(
-                "TLS to RabbitMQ needs a crypto provider: enable the feature `ring` of outbox, or call \
-                 `rustls::crypto::CryptoProvider::install_default` first",
-            )),
             _ => Ok(tls),
         }
     }

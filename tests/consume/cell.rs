@@ -1,9 +1,12 @@
 //! The dimensions of the matrix. A new broker or mode needs a variant, and an entry in `matrix!`.
 
 use outbox::{Consumer, handlers};
-use outbox_tests::Database;
+use outbox_tests::{Database, of_database};
 
-use super::service::{redo, redo_in_batches, work, work_in_batches, work_without_transaction};
+use super::{
+    service::{redo, redo_in_batches, work, work_in_batches, work_without_transaction},
+    sqlx_service,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Broker {
@@ -59,8 +62,16 @@ impl Mode {
     }
 }
 
+/// The library of the handler's transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Library {
+    SeaOrm,
+    Sqlx,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cell {
+    pub(super) library: Library,
     pub(super) broker: Broker,
     pub(super) mode: Mode,
     pub(super) database: Database,
@@ -70,20 +81,41 @@ impl Cell {
     /// A cell with the broker in the database.
     pub(super) const fn of(mode: Mode, database: Database) -> Self {
         Self {
+            library: Library::SeaOrm,
             broker: Broker::Database,
             mode,
             database,
+        }
+    }
+
+    /// The consumer `worker`, with default settings.
+    pub(super) fn consumer(self) -> Consumer {
+        match self.library {
+            Library::SeaOrm => self.mode.consumer(),
+            Library::Sqlx => of_database!(self.database, sqlx_service, consumer(self.mode)),
+        }
+    }
+
+    /// The same in a release that has a second handler. That handler uses SeaORM in each cell.
+    pub(super) fn larger_consumer(self) -> Consumer {
+        match self.library {
+            Library::SeaOrm => self.mode.larger_consumer(),
+            Library::Sqlx => of_database!(self.database, sqlx_service, larger_consumer(self.mode)),
         }
     }
 }
 
 /// Makes the tests `name::broker::mode::database` of each `async fn name(cell: Cell)`.
 ///
-/// `matrix!(direct: name)` leaves out RabbitMQ and Kafka, and `matrix!(sources: name)` has only these two.
+/// With the broker in the database, the tests `name::database::sqlx::mode::database` have sqlx's transaction.
+/// `matrix!(sea_orm: name)` leaves these out. `matrix!(direct: name)` leaves out RabbitMQ and Kafka, and `matrix!(sources: name)` has only these two.
 /// `tests/select` chooses the tests that run by default.
 macro_rules! matrix {
     ($($name:ident),+ $(,)?) => {
         $(matrix!(@guarantee $name: direct, sources);)+
+    };
+    (sea_orm: $($name:ident),+ $(,)?) => {
+        $(matrix!(@guarantee $name: direct_with_sea_orm, sources);)+
     };
     (direct: $name:ident) => {
         matrix!(@guarantee $name: direct);
@@ -105,6 +137,23 @@ macro_rules! matrix {
     };
     (@direct) => {
         matrix!(@broker jetstream JetStream);
+        mod database {
+            use super::*;
+            matrix!(@modes Database);
+
+            mod sqlx {
+                use super::*;
+
+                fn run(cell: Cell) {
+                    super::run(Cell { library: Library::Sqlx, ..cell });
+                }
+
+                matrix!(@modes Database);
+            }
+        }
+    };
+    (@direct_with_sea_orm) => {
+        matrix!(@broker jetstream JetStream);
         matrix!(@broker database Database);
     };
     (@sources) => {
@@ -116,8 +165,11 @@ macro_rules! matrix {
     (@broker $module:ident $broker:ident) => {
         mod $module {
             use super::*;
-            matrix!(@modes $broker: plain Plain, ordered Ordered, shared Shared, batch Batch, without_tx WithoutTransaction);
+            matrix!(@modes $broker);
         }
+    };
+    (@modes $broker:ident) => {
+        matrix!(@modes $broker: plain Plain, ordered Ordered, shared Shared, batch Batch, without_tx WithoutTransaction);
     };
     (@modes $broker:ident: $($module:ident $mode:ident),+) => {$(
         mod $module {
@@ -129,7 +181,7 @@ macro_rules! matrix {
         #[test]
         fn $database() {
             let database = outbox_tests::test_on!(@$database);
-            run(Cell { broker: Broker::$broker, mode: Mode::$mode, database });
+            run(Cell { library: Library::SeaOrm, broker: Broker::$broker, mode: Mode::$mode, database });
         }
     )+};
 }
@@ -146,7 +198,7 @@ macro_rules! on_servers {
             $(
                 $(#[$cfg])*
                 async fn $variant(database: outbox_tests::Database) {
-                    super::$name(Cell { broker: Broker::$broker, mode: Mode::$mode, database }).await;
+                    super::$name(Cell { library: Library::SeaOrm, broker: Broker::$broker, mode: Mode::$mode, database }).await;
                 }
                 $(#[$cfg])*
                 outbox_tests::test_on!($variant: postgres, mariadb, mysql);

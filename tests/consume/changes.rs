@@ -4,7 +4,7 @@ use outbox::admin::{Action, MessageFilter, MessageState};
 use outbox_tests::{Database, Operate, eventually};
 
 use super::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     service::{Step, jobs, of_one_key},
     world::{World, problems},
 };
@@ -13,6 +13,7 @@ use crate::support::shop::DEADLINE;
 #[tokio::test(flavor = "multi_thread")]
 async fn health_says_why_a_newly_ordered_consumer_waits() {
     let world = World::open(Cell {
+        library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Ordered,
         database: Database::Sqlite,

@@ -13,7 +13,7 @@ use outbox_core::{
 use outbox_tests::{Database, Operate, eventually, read_stream, test_on};
 
 use super::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     publish::message,
     service::{Job, Step, jobs},
     world::World,
@@ -130,6 +130,7 @@ async fn a_copy_that_is_published_again_is_whole_and_keeps_its_id() {
 
 async fn open(database: Database) -> World {
     World::open(Cell {
+        library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Plain,
         database,

@@ -67,14 +67,17 @@ async fn the_first_version_of_an_entity_replaces_no_newer_one() {
     let shop = Shop::open(outbox_tests::Database::Postgres.fresh().await).await;
     let (store, db) = (shop.bus.store(), &shop.db.connection);
     let (older, newer) = (db.begin().await.unwrap(), db.begin().await.unwrap());
-    let applied = store.version(&older, "worker", "entity").await.unwrap();
+    let applied = store
+        .version((&older).into(), "worker", "entity")
+        .await
+        .unwrap();
     store
-        .set_version(&newer, "worker", "entity", applied, 2)
+        .set_version((&newer).into(), "worker", "entity", applied, 2)
         .await
         .unwrap();
     newer.commit().await.unwrap();
     let refused = store
-        .set_version(&older, "worker", "entity", applied, 1)
+        .set_version((&older).into(), "worker", "entity", applied, 1)
         .await;
     assert_eq!(
         refused.unwrap_err().kind(),

@@ -37,7 +37,7 @@ async fn freeze_in_handlers(world: &World) -> Child {
 
 /// One attempt, so a failure that counts makes a dead letter.
 fn consumer(cell: Cell, timeout: Duration) -> Consumer {
-    let consumer = cell.mode.consumer().ack_wait(Duration::from_secs(1));
+    let consumer = cell.consumer().ack_wait(Duration::from_secs(1));
     consumer.options(move |options| options.timeout(timeout).max_attempts(1))
 }
 

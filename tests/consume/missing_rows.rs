@@ -6,7 +6,7 @@ use outbox::StartAt;
 use outbox_tests::{Database, test_on};
 
 use super::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     service::of_one_key,
     world::World,
 };
@@ -32,6 +32,7 @@ async fn deleted_rows_are_made_again(database: Database) {
         (Broker::JetStream, Mode::Ordered, StartAt::Beginning),
     ] {
         let world = World::open(Cell {
+            library: Library::SeaOrm,
             broker,
             mode,
             database,

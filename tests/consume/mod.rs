@@ -34,6 +34,7 @@ mod services;
 mod side_paths;
 #[cfg_attr(not(any(feature = "kafka", feature = "rabbitmq")), allow(unused))]
 mod source;
+mod sqlx_service;
 #[cfg(feature = "all")]
 mod stalls;
 mod stops;

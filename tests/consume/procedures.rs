@@ -9,7 +9,7 @@ use sea_orm::{ConnectionTrait, TransactionTrait};
 use uuid::Uuid;
 
 use super::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     service::{Step, of_one_key},
     world::{World, problems},
 };
@@ -17,6 +17,7 @@ use crate::support::shop::DEADLINE;
 
 async fn on_nats(database: Database) -> World {
     World::open(Cell {
+        library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Ordered,
         database,
@@ -193,6 +194,7 @@ async fn a_consumer_without_a_process_is_reported() {
         Box::pin(async move {
             let (mode, database) = (Mode::Plain, Database::Sqlite);
             let world = World::open(Cell {
+                library: Library::SeaOrm,
                 broker,
                 mode,
                 database,

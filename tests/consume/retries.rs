@@ -12,7 +12,7 @@ use outbox::{Bus, DeadKeyPolicy, HandlerError, State, handler, handlers};
 use outbox_tests::Database;
 
 use super::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     service::{Job, Step, jobs, third_has},
     world::World,
 };
@@ -56,6 +56,7 @@ async fn delay_updates(world: &World, table: &str, text: &str) {
 /// `count` messages fail, and their backoff alone would use all of the consumer's time. The message behind them is handled.
 async fn retries_do_not_stop_new_messages(broker: Broker, slow: Slow, count: i64) {
     let mut world = World::open(Cell {
+        library: Library::SeaOrm,
         broker,
         mode: Mode::Plain,
         database: Database::Postgres,

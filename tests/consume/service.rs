@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use outbox::{BoxError, Context, HandlerError, IntegrationEvent, PublishOptions, State, handler};
+use outbox::{
+    BoxError, Context, HandlerError, IntegrationEvent, PublishOptions, PublishTx, SeaOrm, State,
+    handler,
+};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -116,6 +119,35 @@ impl Probe {
     }
 }
 
+/// What a job does with its transaction, in each library.
+pub(super) trait JobTransaction {
+    async fn run(&mut self, sql: &str) -> Result<(), HandlerError>;
+
+    /// Runs `sql` in a savepoint, and ignores its error.
+    async fn run_optional(&mut self, sql: &str) -> Result<(), HandlerError>;
+
+    fn borrow(&mut self) -> impl PublishTx<'_, SeaOrm>;
+}
+
+impl JobTransaction for &DatabaseTransaction {
+    async fn run(&mut self, sql: &str) -> Result<(), HandlerError> {
+        self.execute_unprepared(sql).await?;
+        Ok(())
+    }
+
+    async fn run_optional(&mut self, sql: &str) -> Result<(), HandlerError> {
+        let savepoint = self.begin().await?;
+        match savepoint.execute_unprepared(sql).await {
+            Ok(_) => Ok(savepoint.commit().await?),
+            Err(_) => Ok(savepoint.rollback().await?),
+        }
+    }
+
+    fn borrow(&mut self) -> impl PublishTx<'_, SeaOrm> {
+        *self
+    }
+}
+
 #[handler(consumer = "worker")]
 pub(super) async fn work(
     job: Job,
@@ -123,15 +155,26 @@ pub(super) async fn work(
     probe: State<Arc<Probe>>,
     cx: Context,
 ) -> Result<(), HandlerError> {
+    run_job(job, tx, &probe, &cx).await
+}
+
+pub(super) async fn run_job(
+    job: Job,
+    mut tx: impl JobTransaction,
+    probe: &Probe,
+    cx: &Context,
+) -> Result<(), HandlerError> {
     let _running = Arc::clone(&probe.running);
     probe.most_at_once.fetch_max(probe.running(), SeqCst);
     probe.calls.lock().unwrap().push((job.number, cx.attempt()));
     if job.steps.contains(&Step::NextVersion) {
         // Boxed, as a handler with another error type would return it.
-        let is_next = cx.is_next(tx, "entity", job.number.try_into()?).await;
+        let is_next = cx
+            .is_next(tx.borrow(), "entity", job.number.try_into()?)
+            .await;
         assert!(is_next.map_err(BoxError::from)?);
     }
-    tx.execute_unprepared(&format!(
+    tx.run(&format!(
         "INSERT INTO effects (number) VALUES ({})",
         job.number
     ))
@@ -170,23 +213,19 @@ pub(super) async fn work(
                 std::thread::sleep(time);
                 return Ok(());
             }
-            Step::Sql(sql) => drop(tx.execute_unprepared(&sql).await),
-            Step::OptionalSql(sql) => {
-                let savepoint = tx.begin().await?;
-                match savepoint.execute_unprepared(&sql).await {
-                    Ok(_) => savepoint.commit().await?,
-                    Err(_) => savepoint.rollback().await?,
-                }
-            }
+            Step::Sql(sql) => drop(tx.run(&sql).await),
+            Step::OptionalSql(sql) => tx.run_optional(&sql).await?,
             Step::NextVersion => {}
             Step::CancelTimer => {
-                let result = cx.cancel(tx, format!("job-{}", job.number)).await?;
+                let result = cx
+                    .cancel(tx.borrow(), format!("job-{}", job.number))
+                    .await?;
                 assert!(result.is_cancelled());
             }
         }
     }
     let later = PublishOptions::new().delay(Duration::from_hours(24 * 300));
-    cx.publish_with(tx, &Done {}, later).await?;
+    cx.publish_with(tx.borrow(), &Done {}, later).await?;
     Ok(())
 }
 

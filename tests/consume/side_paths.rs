@@ -93,7 +93,7 @@ on_servers!(a_replay_waits_for_the_running_message_of_its_key:
 async fn a_replay_that_fails_again_blocks_its_key_again(cell: Cell) {
     let world = World::open(cell).await;
     let running = world
-        .start_consumer(cell.mode.consumer().on_dead_event(DeadKeyPolicy::Block))
+        .start_consumer(cell.consumer().on_dead_event(DeadKeyPolicy::Block))
         .await;
     // The letter's number then differs from its message's number in the stream.
     pass(&world, 5).await;

@@ -21,6 +21,7 @@ use crate::support::shop::DEADLINE;
 
 async fn open(broker: Broker, mode: Mode, database: Database) -> World {
     World::open(Cell {
+        library: crate::consume::cell::Library::SeaOrm,
         broker,
         mode,
         database,

@@ -7,7 +7,7 @@ use outbox::admin::{Action, Component};
 use outbox_tests::{Database, Operate, eventually};
 
 use super::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     service::{Step, jobs, redos},
     world::World,
 };
@@ -23,6 +23,7 @@ const LIMITS: [fn(&mut Config); 4] = [
 /// A world whose consumer has run once, and whose stream has a limit.
 async fn open(limit: fn(&mut Config)) -> World {
     let world = World::open(Cell {
+        library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Plain,
         database: Database::Sqlite,

@@ -17,6 +17,7 @@ use crate::support::shop::DEADLINE;
 /// A world with the stream `JOBS`.
 async fn open(mode: Mode, database: Database) -> World {
     let mut world = World::open(Cell {
+        library: crate::consume::cell::Library::SeaOrm,
         broker: Broker::JetStream,
         mode,
         database,

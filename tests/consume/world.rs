@@ -116,7 +116,7 @@ impl World {
 
     /// Starts the cell's consumer.
     pub(super) async fn start(&self) -> Running {
-        self.start_consumer(self.cell.mode.consumer()).await
+        self.start_consumer(self.cell.consumer()).await
     }
 
     pub(super) async fn start_consumer(&self, consumer: Consumer) -> Running {

@@ -7,8 +7,8 @@ use futures_util::{StreamExt, stream};
 use outbox_tests::{
     Child, Database, eventually,
     history::{
-        Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, STOP_AT, Settings, Transport,
-        World,
+        Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, SQLX, STOP_AT, Settings,
+        Transport, World,
     },
     rotation, test_on,
 };
@@ -67,11 +67,26 @@ const QUEUES: [&str; 6] = [
     "replay dead letters: ",
 ];
 
+/// Parts of the places at which the library of a handler's transaction matters.
+const OF_HANDLERS: [&str; 4] = [
+    "transaction",
+    "in the inbox",
+    "write to the outbox",
+    ": RETURN",
+];
+
 /// The broker of the events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Broker {
     Nats,
     Database,
+}
+
+/// The library of the handlers' transactions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Library {
+    SeaOrm,
+    Sqlx,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -135,8 +150,11 @@ fn direct(world: &World) -> Vec<(&str, &str)> {
 }
 
 /// A node that does everything.
-fn node(world: &World, more: Option<(&str, &str)>) -> Child {
+fn node(world: &World, library: Library, more: Option<(&str, &str)>) -> Child {
     let mut envs = direct(world);
+    if library == Library::Sqlx {
+        envs.push((SQLX, "1"));
+    }
     // One of the relays keeps what is confirmed.
     if world.db.kind == Database::Sqlite {
         envs.push((KEEP, "1"));
@@ -146,10 +164,10 @@ fn node(world: &World, more: Option<(&str, &str)>) -> Child {
 }
 
 /// The places that a whole run passes, and how often.
-async fn places(kind: Database, broker: Broker) -> BTreeMap<String, u32> {
+async fn places(kind: Database, broker: Broker, library: Library) -> BTreeMap<String, u32> {
     assert!(takes_every_path(), "choose another SEED, or more ORDERS");
     let world = world(kind, broker).await;
-    let node = node(&world, Some((LISTING, "1")));
+    let node = node(&world, library, Some((LISTING, "1")));
     node.line_with(PLACED, LONG).await;
     let findings = world.come_to_rest(false).await;
     assert!(findings.violations.is_empty(), "{findings}");
@@ -166,11 +184,17 @@ async fn places(kind: Database, broker: Broker) -> BTreeMap<String, u32> {
 
 /// Ends a node at one place, lets another go on, and returns what is wrong. Says whether the node passed
 /// the place: some are passed only by a run in which something took long.
-async fn end_at(kind: Database, broker: Broker, place: &str, end: End) -> Result<bool, String> {
+async fn end_at(
+    kind: Database,
+    broker: Broker,
+    library: Library,
+    place: &str,
+    end: End,
+) -> Result<bool, String> {
     let world = world(kind, broker).await;
     let here = format!("1, {place}");
     let variable = if end == End::Killed { KILL_AT } else { STOP_AT };
-    let first = node(&world, Some((variable, &here)));
+    let first = node(&world, library, Some((variable, &here)));
     let reached = |node: &Child| {
         node.lines()
             .iter()
@@ -202,7 +226,7 @@ async fn end_at(kind: Database, broker: Broker, place: &str, end: End) -> Result
     if !reached(&first) {
         return Ok(false);
     }
-    let second = node(&world, None);
+    let second = node(&world, library, None);
     second.line_with("ready", LONG).await;
     if end == End::Frozen {
         // Beyond the lease and the ack wait of one second each.
@@ -242,7 +266,7 @@ async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) 
         // It only relays: a handler that is frozen keeps its message for as long.
         let first = world.node(0, "relay", &envs);
         first.line_with("ready", LONG).await;
-        let second = node(&world, None);
+        let second = node(&world, Library::SeaOrm, None);
         first.line_with("reached: ", LONG).await;
         second.line_with(PLACED, 2 * LONG).await;
         let findings = world.come_to_rest(false).await;
@@ -252,8 +276,8 @@ async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) 
 
 test_on!(a_relay_that_is_frozen_with_the_lease_keeps_nobody_out: postgres, mariadb, mysql);
 
-async fn walk(kind: Database, broker: Broker, end: End) {
-    let mut places = places(kind, broker).await;
+async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
+    let mut places = places(kind, broker, library).await;
     if broker == Broker::Database {
         places.retain(|place, _| QUEUES.iter().any(|queues| place.starts_with(queues)));
     }
@@ -271,6 +295,9 @@ async fn walk(kind: Database, broker: Broker, end: End) {
             "nothing passes `{landmark}`; places: {places:#?}"
         );
     }
+    if library == Library::Sqlx {
+        places.retain(|place, _| OF_HANDLERS.iter().any(|part| place.contains(part)));
+    }
     let step = match end {
         _ if std::env::var_os(EVERYWHERE).is_some() => 1,
         _ if broker == Broker::Database => IN_THE_QUEUES_EVERY,
@@ -281,7 +308,7 @@ async fn walk(kind: Database, broker: Broker, end: End) {
     let first = fastrand::Rng::with_seed(rotation() as u64).usize(..step);
     let chosen: Vec<&String> = places.keys().skip(first).step_by(step).collect();
     let ended: Vec<_> = stream::iter(&chosen)
-        .map(|place| async move { (place, end_at(kind, broker, place, end).await) })
+        .map(|place| async move { (place, end_at(kind, broker, library, place, end).await) })
         .buffer_unordered(AT_ONCE)
         .collect()
         .await;
@@ -307,25 +334,37 @@ async fn walk(kind: Database, broker: Broker, end: End) {
 }
 
 async fn killed_at_every_place(kind: Database) {
-    walk(kind, Broker::Nats, End::Killed).await;
+    walk(kind, Broker::Nats, Library::SeaOrm, End::Killed).await;
 }
 
 test_on!(killed_at_every_place: postgres, mariadb, mysql, sqlite);
 
+async fn killed_with_sqlx(kind: Database) {
+    walk(kind, Broker::Nats, Library::Sqlx, End::Killed).await;
+}
+
+test_on!(killed_with_sqlx: postgres, mariadb, mysql, sqlite);
+
+async fn frozen_with_sqlx(kind: Database) {
+    walk(kind, Broker::Nats, Library::Sqlx, End::Frozen).await;
+}
+
+test_on!(frozen_with_sqlx: postgres, mariadb, mysql);
+
 async fn frozen_between_effects(kind: Database) {
-    walk(kind, Broker::Nats, End::Frozen).await;
+    walk(kind, Broker::Nats, Library::SeaOrm, End::Frozen).await;
 }
 
 test_on!(frozen_between_effects: postgres, mariadb, mysql);
 
 async fn killed_in_the_queues(kind: Database) {
-    walk(kind, Broker::Database, End::Killed).await;
+    walk(kind, Broker::Database, Library::SeaOrm, End::Killed).await;
 }
 
 test_on!(killed_in_the_queues: postgres, mariadb, mysql, sqlite);
 
 async fn frozen_in_the_queues(kind: Database) {
-    walk(kind, Broker::Database, End::Frozen).await;
+    walk(kind, Broker::Database, Library::SeaOrm, End::Frozen).await;
 }
 
 test_on!(frozen_in_the_queues: postgres, mysql);

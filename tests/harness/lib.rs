@@ -45,6 +45,7 @@ mod eventually;
 mod log;
 mod nats_raw;
 mod operate;
+mod per_database;
 mod periods;
 mod ports;
 mod process;

@@ -32,6 +32,15 @@ async fn file_note(_: NoteWritten, tx: &DatabaseTransaction) -> Result<(), Handl
     Ok(())
 }
 
+#[handler(consumer = "notes")]
+async fn file_note_with_sqlx(
+    _: NoteWritten,
+    connection: &mut sqlx::PgConnection,
+) -> sqlx::Result<()> {
+    sqlx::raw_sql(EFFECT).execute(connection).await?;
+    Ok(())
+}
+
 struct Scene {
     shop: Shop,
     tap: PostgresTap,
@@ -106,6 +115,16 @@ async fn one_process_takes_ten() {
         ..NOTE
     };
     let trace = scene.trace(&bus, &with_key).await;
+    assert_eq!(trace.len(), 10, "{trace:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_with_sqlx_takes_as_many() {
+    let scene = Scene::open().await;
+    let bus = scene.process().await;
+    let runtime = bus.runtime().consumer(handlers![file_note_with_sqlx]);
+    let _running = runtime.start().await.unwrap();
+    let trace = scene.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 10, "{trace:#?}");
 }
 

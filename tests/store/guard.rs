@@ -31,7 +31,7 @@ on_every_database! {
         let store = migrated(outbox::SeaOrm::new(only.clone())).await;
         for written in 1..=10 {
             let tx = store.begin(PoolKind::User).await.expect("begin");
-            drop(futures_util::FutureExt::now_or_never(tx.begin()));
+            drop(futures_util::FutureExt::now_or_never(of_sea_orm(&tx).begin()));
             store.rollback(tx).await.expect("roll back");
             run(&only, "INSERT INTO notes VALUES (1)").await;
             let notes = crate::support::shop::numbers(&db.connection, "SELECT number FROM notes");
@@ -45,10 +45,10 @@ on_every_database! {
             let before = things(&db).await;
             let tx = store.begin(pool).await.expect("begin");
             run(&tx, &format!("INSERT INTO things VALUES ({before}, 0)")).await;
-            let nested = tx.begin().await.expect("nested");
+            let nested = of_sea_orm(&tx).begin().await.expect("nested");
             run(&nested, "INSERT INTO things VALUES (100, 0)").await;
             nested.rollback().await.expect("roll back");
-            let nested = tx.begin().await.expect("nested");
+            let nested = of_sea_orm(&tx).begin().await.expect("nested");
             run(&nested, &format!("UPDATE things SET n = 7 WHERE id = {before}")).await;
             nested.commit().await.expect("commit");
             store.commit(tx).await.expect("commit");
@@ -68,7 +68,7 @@ on_every_database! {
         for depth in 1..=3 {
             let tx = store.begin(PoolKind::Consumer).await.expect("begin");
             run(&tx, "INSERT INTO things VALUES (1, 0)").await;
-            let mut nested: Vec<DatabaseTransaction> = vec![tx.begin().await.expect("nested")];
+            let mut nested: Vec<DatabaseTransaction> = vec![of_sea_orm(&tx).begin().await.expect("nested")];
             for _ in 1..depth {
                 let deeper = nested[nested.len() - 1].begin().await.expect("nested");
                 nested.push(deeper);
@@ -96,7 +96,7 @@ on_every_database! {
         let store = store_and_table(&db).await;
         let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         run(&tx, "INSERT INTO things VALUES (1, 0)").await;
-        let nested = tx.begin().await.expect("nested");
+        let nested = of_sea_orm(&tx).begin().await.expect("nested");
         run(&nested, "INSERT INTO things VALUES (2, 0)").await;
         store.rollback(tx).await.expect("roll back");
         run(&db.connection, "INSERT INTO things VALUES (1, 0), (2, 0)").await;

@@ -449,7 +449,7 @@ on_databases! {
             tx.execute_unprepared(snapshot).await.expect("a snapshot");
         }
         record_one(&store, "a", &[id]).await;
-        match store.record_ids(&tx, "a", &[id]).await {
+        match store.record_ids(&tx.into(), "a", &[id]).await {
             Ok(fresh) => assert_eq!(fresh, [false]),
             Err(error) => assert_eq!(error.kind(), StoreErrorKind::Busy, "{error:?}"),
         }

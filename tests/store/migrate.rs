@@ -241,7 +241,7 @@ on_every_database! {
         let store = SeaOrm::new(db.connection.clone());
         let tx = store.begin(PoolKind::User).await.expect("begin");
         SeaOrm::builder(sea_orm::DatabaseConnection::default()).migrate_with(&tx).await.expect("migrate");
-        tx.commit().await.expect("commit");
+        store.commit(tx).await.expect("commit");
         store.check_schema().await.expect("it is up to date");
         use_all(&store).await;
     }

@@ -128,7 +128,8 @@ on_every_database! {
                 let mut committed = Vec::new();
                 for round in 0..40 {
                     let records: Vec<_> = (0..1 + round % 3).map(|_| record(None)).collect();
-                    let tx = if round % 2 == 0 { store.begin(PoolKind::Consumer).await.expect("begin") } else { db.begin().await.expect("begin") };
+                    let tx = if round % 2 == 0 { store.begin(PoolKind::Consumer).await.expect("begin") } else { db.begin().await.expect("begin").into() };
+                    let tx = tx.into_sea_orm().expect("of SeaORM");
                     store.insert((&tx).into(), TARGET, &records).await.expect("insert");
                     tokio::time::sleep(Duration::from_micros(fastrand::u64(0..3000))).await;
                     if round % 7 == 3 {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    SeaOrm,
+    AnyTransaction, SeaOrm,
     error::StoreError,
     store::{Clock, ManualClock},
 };
@@ -13,7 +13,7 @@ use outbox_core::store::{
     Recorded, RelayStore, SeqRuns, Settled, Store,
 };
 use outbox_tests::TestDatabase;
-use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};
+use sea_orm::{ConnectionTrait, DatabaseConnection, Statement};
 use uuid::Uuid;
 
 pub const TARGET: &str = "default";
@@ -42,7 +42,7 @@ pub trait ById {
     /// Whether each is new.
     async fn record_ids(
         &self,
-        tx: &DatabaseTransaction,
+        tx: &AnyTransaction,
         consumer: &str,
         ids: &[Uuid],
     ) -> Result<Vec<bool>, StoreError>;
@@ -50,12 +50,20 @@ pub trait ById {
         &self,
         consumer: &str,
         ids: &[Uuid],
-    ) -> Result<(DatabaseTransaction, Vec<bool>), StoreError>;
+    ) -> Result<(AnyTransaction, Vec<bool>), StoreError>;
     async fn is_recorded(&self, consumer: &str, id: Uuid) -> Result<bool, StoreError>;
     /// Records a new start.
     async fn start(&self, consumer: &str, id: Uuid, isolated: bool) -> Result<(), StoreError>;
     /// One step of pruning for consumer `a`, from the beginning. Returns how many rows it has deleted.
     async fn prune_some(&self, age: Duration, limit: u32) -> Result<u64, StoreError>;
+}
+
+/// Returns the transaction of SeaORM inside `tx`.
+pub fn of_sea_orm(tx: &AnyTransaction) -> &sea_orm::DatabaseTransaction {
+    let wanted = std::any::TypeId::of::<sea_orm::DatabaseTransaction>();
+    let lent = <SeaOrm as outbox::store::Store>::lend(tx, wanted);
+    lent.and_then(|tx| tx.downcast_ref())
+        .expect("a transaction of SeaORM")
 }
 
 /// Records messages in a new transaction, and commits it.
@@ -78,7 +86,7 @@ pub fn new(recorded: &[Recorded]) -> Vec<bool> {
 impl ById for SeaOrm {
     async fn record_ids(
         &self,
-        tx: &DatabaseTransaction,
+        tx: &AnyTransaction,
         consumer: &str,
         ids: &[Uuid],
     ) -> Result<Vec<bool>, StoreError> {
@@ -92,7 +100,7 @@ impl ById for SeaOrm {
         &self,
         consumer: &str,
         ids: &[Uuid],
-    ) -> Result<(DatabaseTransaction, Vec<bool>), StoreError> {
+    ) -> Result<(AnyTransaction, Vec<bool>), StoreError> {
         let keys: Vec<_> = ids.iter().map(key).collect();
         let (tx, recorded) = self
             .begin_recorded(&InboxWriter::new(consumer), &keys)

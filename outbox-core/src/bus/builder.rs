@@ -36,10 +36,13 @@ impl<S: Store> BusBuilder<S> {
     pub fn new(service: String, store: S, hooks: TestHooks) -> Self {
         Self {
             store,
-            hooks,
             target: Arc::from(DEFAULT_TARGET),
             routes: Vec::new(),
-            encoder: EncoderSettings::new(service.clone()),
+            encoder: EncoderSettings {
+                test_clock: hooks.clock.clone(),
+                ..EncoderSettings::new(service.clone())
+            },
+            hooks,
             service,
             version: None,
             environment: None,

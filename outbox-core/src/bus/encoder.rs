@@ -3,12 +3,17 @@
 //! The event is serialised once, and checked before it is written. So the publisher gets the error for an event that could
 //! never be delivered, and can still roll its transaction back.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::{options::PublishOptions, provenance::Provenance, timer_name};
+use super::{
+    hooks::TestClock,
+    options::{Due, PublishOptions},
+    provenance::Provenance,
+    timer_name,
+};
 use crate::{
     error::{PublishError, PublishErrorKind},
     message::{
@@ -49,6 +54,7 @@ pub(super) struct EncoderSettings {
     pub(super) trace_source: Option<TraceSource>,
     /// The names of the headers that are copied from the handled message.
     pub(super) forwarded_headers: Vec<String>,
+    pub(super) test_clock: Option<TestClock>,
 }
 
 impl EncoderSettings {
@@ -59,6 +65,7 @@ impl EncoderSettings {
             verify_payloads: true,
             trace_source: None,
             forwarded_headers: Vec::new(),
+            test_clock: None,
         }
     }
 }
@@ -109,6 +116,34 @@ impl EventEncoder {
 
     pub(crate) fn source(&self) -> &str {
         &self.settings.source
+    }
+
+    /// Returns the system's time, or the time of a test's clock.
+    pub(crate) fn now(&self) -> SystemTime {
+        let test_clock = self.settings.test_clock.as_ref();
+        test_clock.map_or_else(SystemTime::now, |now| now())
+    }
+
+    /// Serialises and checks `events`, each with the same `options`.
+    pub(crate) fn records<'e, E: IntegrationEvent>(
+        &self,
+        events: impl IntoIterator<Item = &'e E>,
+        options: &PublishOptions,
+        provenance: &Provenance,
+    ) -> Result<Vec<OutboxRecord>, PublishError> {
+        if options.id.is_some() || options.name.is_some() {
+            let message = format!(
+                "several events `{}` cannot have one id or one name, because only one of them would count: remove the \
+                 option, or call `publish_with` per event",
+                E::TYPE
+            );
+            return Err(PublishError::new(PublishErrorKind::Options, message));
+        }
+        // The clock is read once, so that the events are due in their order.
+        let mut options = options.clone();
+        options.due = options.due.map(|due| Due::After(due.delay(self.now())));
+        let encode = |event| self.record(event, options.clone(), provenance);
+        events.into_iter().map(encode).collect()
     }
 
     /// Serialises and checks `event`.
@@ -198,6 +233,7 @@ impl EventEncoder {
         for (name, value) in &options.attributes {
             headers::push_line(&mut headers, &format!("ce-{name}"), &percent::encode(value));
         }
+        let delay = options.due.map(|due| due.delay(self.now()));
         let record = OutboxRecord {
             id,
             event_type: event.event_type.to_owned(),
@@ -206,7 +242,7 @@ impl EventEncoder {
             key: event.key,
             headers,
             payload: event.payload,
-            delay: options.delay.filter(|delay| !delay.is_zero()),
+            delay: delay.filter(|delay| !delay.is_zero()),
             name: options.name,
             tracking,
         };
@@ -343,7 +379,7 @@ fn track_request(
     let is_plain = options.caller.is_none()
         && options.id.is_none()
         && options.name.is_none()
-        && options.delay.is_none();
+        && options.due.is_none();
     let asking = scope.filter(|_| is_step || is_plain);
     let saga = asking.map(|scope| Box::new(scope.address().clone()));
     let Some(asker) = saga

@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -13,11 +14,14 @@ use crate::store::MessageKey;
 /// function returns `true`, the handler's transaction is rolled back, so that a test sees the handler run again.
 type LosesSuccess = Box<dyn Fn(&str, &[MessageKey]) -> bool + Send + Sync>;
 
+/// A function that returns the time of a test.
+pub(super) type TestClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
+
 /// The hooks of the test kit. The default value changes nothing.
 #[derive(Default)]
 pub struct TestHooks {
     /// Returns the current time of the database layer's clock. The hook is set only if a test controls that clock.
-    pub clock: Option<Box<dyn Fn() -> SystemTime + Send + Sync>>,
+    pub clock: Option<TestClock>,
     /// Decides whether a consumer's successful call is rolled back, as after a crash before the commit.
     pub loses_success: Option<LosesSuccess>,
 }

@@ -9,6 +9,7 @@ mod options;
 mod provenance;
 mod routes;
 mod saga_scope;
+mod statements;
 mod timer_name;
 
 use std::{
@@ -49,7 +50,7 @@ pub use as_bus::AsBus;
 pub use builder::BusBuilder;
 pub use future::Publishing;
 pub use hooks::TestHooks;
-pub use options::PublishOptions;
+pub use options::{Due, PublishOptions};
 pub use saga_scope::{SagaScope, SentEvents, SentSteps};
 
 /// The bus, generic over the database layer `S`. Users see its wrapper `outbox::Bus`, which has the full documentation
@@ -245,23 +246,38 @@ impl<S: Store> Bus<S> {
         self.write(tx.into_bus_tx(), record, &provenance)
     }
 
-    /// Publishes several events of one type, in the given order. One INSERT writes many events.
+    /// Publishes several events of one type, in the given order, each with the same options.
     pub fn publish_all<'a, 'e, E: IntegrationEvent>(
         &'a self,
         tx: impl PublishTx<'a, S>,
         events: impl IntoIterator<Item = &'e E>,
+        options: &PublishOptions,
     ) -> Publishing<'a, Vec<Uuid>> {
         let provenance = Provenance::current();
-        let encoded = events.into_iter().map(|event| {
-            let options = PublishOptions::new();
-            self.encoder().record(event, options, &provenance)
-        });
-        let records: Result<Vec<_>, _> = encoded.collect();
-        let bus_tx = tx.into_bus_tx();
+        let records = self.encoder().records(events, options, &provenance);
+        self.write_all(tx.into_bus_tx(), records, provenance)
+    }
+
+    /// Writes encoded events of one type. One INSERT writes many events.
+    pub(crate) fn write_all<'a>(
+        &'a self,
+        bus_tx: Result<BusTx<'a, S>, StoreError>,
+        records: Result<Vec<OutboxRecord>, PublishError>,
+        provenance: Provenance,
+    ) -> Publishing<'a, Vec<Uuid>> {
         self.publishing(async move {
             let records = records?;
             self.track(&bus_tx, &records).await?;
-            self.insert(bus_tx, &records).await?;
+            let is_delayed = records.iter().any(|record| record.delay.is_some());
+            match bus_tx {
+                // The row of a delayed event has the number of its targets, which a route can change for each subject.
+                Ok(bus_tx) if is_delayed && self.routes.outboxes().next().is_some() => {
+                    for record in &records {
+                        self.write_event(Ok(bus_tx.clone()), record).await?;
+                    }
+                }
+                bus_tx => self.insert(bus_tx, &records).await?,
+            }
             if let Some(saga) = provenance.saga() {
                 records.iter().for_each(|record| saga.record(record));
             }
@@ -388,9 +404,13 @@ impl<S: Store> Bus<S> {
 
     /// Returns the targets that the events of a subject go to.
     pub(crate) fn targets_of(&self, subject: &str) -> Result<Vec<&str>, StoreError> {
-        let routed = self.routes.find(subject)?;
-        let outboxes = routed.unwrap_or(std::slice::from_ref(&self.own));
+        let outboxes = self.outboxes_of(subject)?;
         Ok(outboxes.iter().map(|outbox| &*outbox.target).collect())
+    }
+
+    fn outboxes_of(&self, subject: &str) -> Result<&[TargetOutbox], StoreError> {
+        let routed = self.routes.find(subject)?;
+        Ok(routed.unwrap_or(std::slice::from_ref(&self.own)))
     }
 
     async fn insert(

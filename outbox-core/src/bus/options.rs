@@ -1,6 +1,9 @@
 //! Defines the options of one published event.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use uuid::Uuid;
 
@@ -26,7 +29,7 @@ use crate::message::{
 #[must_use = "options do nothing until they are passed to `publish_with`"]
 pub struct PublishOptions {
     pub(crate) id: Option<Uuid>,
-    pub(crate) delay: Option<Duration>,
+    pub(crate) due: Option<Due>,
     pub(crate) name: Option<String>,
     pub(crate) headers: Vec<(String, String)>,
     /// CloudEvents extensions of outbox itself, with names that lack the prefix `ce-`.
@@ -39,12 +42,32 @@ pub struct PublishOptions {
     pub(crate) closes: Option<Uuid>,
 }
 
+/// When a delayed event is published.
+#[derive(Debug, Clone, Copy)]
+pub enum Due {
+    /// This long after its row is written.
+    After(Duration),
+    /// At this time.
+    At(SystemTime),
+}
+
+impl Due {
+    /// Returns the time from `now` until the event is due.
+    #[must_use]
+    pub fn delay(self, now: SystemTime) -> Duration {
+        match self {
+            Self::After(delay) => delay,
+            Self::At(time) => time.duration_since(now).unwrap_or_default(),
+        }
+    }
+}
+
 impl PublishOptions {
     /// Creates the default options.
     pub const fn new() -> Self {
         Self {
             id: None,
-            delay: None,
+            due: None,
             name: None,
             headers: Vec::new(),
             attributes: Vec::new(),
@@ -66,7 +89,16 @@ impl PublishOptions {
     /// The event takes its place in the order of its ordering key when it becomes due. So it is published after the
     /// events of that key that were written during the delay.
     pub const fn delay(mut self, delay: Duration) -> Self {
-        self.delay = Some(delay);
+        self.due = Some(Due::After(delay));
+        self
+    }
+
+    /// Publishes the event at `time`, or at once if that time has passed. This replaces a [`delay`](Self::delay).
+    ///
+    /// `publish` converts the time into a delay by this host's clock, or by the clock of a test. So the event is never
+    /// early by that clock, even if the database's clock differs.
+    pub const fn at(mut self, time: SystemTime) -> Self {
+        self.due = Some(Due::At(time));
         self
     }
 
@@ -134,7 +166,7 @@ impl fmt::Debug for PublishOptions {
         let names: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();
         f.debug_struct("PublishOptions")
             .field("id", &self.id)
-            .field("delay", &self.delay)
+            .field("due", &self.due)
             .field("headers", &names)
             .finish_non_exhaustive()
     }

@@ -18,7 +18,7 @@ use crate::{
     broker::{ConsumerLimits, KeyLimit, StartAt},
     bus::{Bus, SagaEvents},
     error::check_settings,
-    handler::{Handler, HandlerInfo, HandlerOptions, Requirements, StateMap, UnmetRequirement},
+    handler::{Handler, HandlerInfo, HandlerOptions, Requirements, StateMap},
     middleware::{
         BoxedService, BuiltStack, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack,
         TransactionLayer, TransactionService, build_stack, call_handler, without_inbox,
@@ -110,25 +110,20 @@ struct RegisteredHandler {
 
 impl RegisteredHandler {
     /// Checks that the runtime has the state and the type of transaction that the handler's arguments need.
-    fn check_requirements<S: InboxStore>(&self, state: &StateMap) -> Result<(), String> {
+    fn check_requirements<S: InboxStore>(&self, store: &S, state: &StateMap) -> Result<(), String> {
         let handler = self.info.name;
-        match self.requirements.missing::<S::Tx>(state) {
-            None => Ok(()),
-            Some(UnmetRequirement::State(name)) => {
-                let others = match state.names() {
-                    names if names.is_empty() => String::new(),
-                    names => format!(" (it has {names:?})"),
-                };
-                Err(format!(
-                    "handler `{handler}` takes `State<{name}>`, and the runtime has no `{name}`: add `.state(..)` with \
-                     one{others}"
-                ))
-            }
-            Some(UnmetRequirement::Transaction(name)) => Err(format!(
-                "handler `{handler}` borrows a `{name}`, and the store's transaction is a `{}`",
-                std::any::type_name::<S::Tx>()
-            )),
+        if let Some(name) = self.requirements.missing_state(state) {
+            let others = match state.names() {
+                names if names.is_empty() => String::new(),
+                names => format!(" (it has {names:?})"),
+            };
+            return Err(format!(
+                "handler `{handler}` takes `State<{name}>`, and the runtime has no `{name}`: add `.state(..)` with \
+                 one{others}"
+            ));
         }
+        let checked = self.requirements.check_transaction(store);
+        checked.map_err(|why| format!("handler `{handler}` {why}"))
     }
 }
 
@@ -565,14 +560,14 @@ impl Consumer {
         let mut limits = self.limits.build(&handlers).map_err(refuse)?;
         limits.has_rate_limit = !self.call_intervals.is_empty();
         for handler in &self.handlers {
-            self.check::<S>(handler, state).map_err(refuse)?;
+            self.check(handler, bus.store(), state).map_err(refuse)?;
         }
         let service = self.service(bus).map_err(|why| refuse(why.to_owned()))?;
         let outer = self.outer.iter().chain(layers);
         let connections =
             largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
         Ok(BuiltConsumer {
-            settings: self.settings(bus.service(), subjects, limits, connections, saga_events),
+            settings: self.settings::<S>(bus.service(), subjects, limits, connections, saga_events),
             service: outer.fold(service, |service, layer| layer.wrap(service)),
             state: state.clone(),
             connections: self.mode.has_inbox().then(|| bus.budget().join()),
@@ -665,7 +660,7 @@ impl Consumer {
 
     /// Fills in the defaults of the options. `connections` is the largest number of database connections that the
     /// consumer can get.
-    fn settings(
+    fn settings<S: InboxStore>(
         &self,
         service: &str,
         subjects: Vec<String>,
@@ -699,6 +694,7 @@ impl Consumer {
             let settings = HandlerSettings::new(
                 &handler.info,
                 handler.options,
+                handler.requirements.borrowed::<S>(),
                 self.per_transaction,
                 self.announcements,
             );
@@ -779,9 +775,10 @@ impl Consumer {
     fn check<S: InboxStore>(
         &self,
         handler: &RegisteredHandler,
+        store: &S,
         state: &StateMap,
     ) -> Result<(), String> {
-        handler.check_requirements::<S>(state)?;
+        handler.check_requirements(store, state)?;
         if handler.options.timeout.is_zero() {
             return Err(format!(
                 "handler `{}` has a time-out of zero, so it could never run",
@@ -812,6 +809,10 @@ impl Consumer {
             (
                 info.replies() && !self.mode.has_inbox(),
                 "replies, which needs a transaction: remove `without_inbox` or `on_every_instance`",
+            ),
+            (
+                info.has_own_transaction() && !self.mode.has_inbox(),
+                "takes `InboxRow`, which needs an inbox: remove `without_inbox` or `on_every_instance`",
             ),
             (
                 self.announcements.is_on && info.route.event_type.is_none(),

@@ -61,6 +61,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 .collect(),
             consumer: Arc::clone(consumer),
             mode: handler.inbox_mode,
+            owner: handler.owner,
             state: self.state.clone(),
             saga_events: Arc::clone(&self.settings.saga_events),
             is_answered: handler.info.replies(),

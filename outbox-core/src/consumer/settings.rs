@@ -1,6 +1,6 @@
 //! This module defines the settings of a consumer and its handlers, after the builder has checked them.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use super::decide::RetryLimits;
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
         saga::{SagaHandler, SagaRouting},
         subject::matches,
     },
-    middleware::InboxMode,
+    middleware::{InboxMode, TransactionOwner},
     policy::DeadKeyPolicy,
     store::{ConsumerDescription, HandlerDescription},
 };
@@ -124,6 +124,7 @@ pub(crate) struct HandlerSettings {
     pub(crate) info: HandlerInfo,
     pub(crate) options: HandlerOptions,
     pub(crate) inbox_mode: InboxMode,
+    pub(crate) owner: TransactionOwner,
     /// The handler takes batches or shares transactions, so one call of the stack can have several messages.
     pub(crate) takes_groups: bool,
     /// This is `None` if the handler's dead letters are not announced.
@@ -135,6 +136,7 @@ impl HandlerSettings {
     pub(super) fn new(
         info: &HandlerInfo,
         options: HandlerOptions,
+        borrowed: Option<TypeId>,
         messages_per_transaction: u32,
         announcements: AnnouncementOptions,
     ) -> Self {
@@ -152,6 +154,11 @@ impl HandlerSettings {
             info: *info,
             options,
             inbox_mode,
+            owner: if info.has_own_transaction() {
+                TransactionOwner::Handler
+            } else {
+                TransactionOwner::Inbox { borrowed }
+            },
             takes_groups: info.takes_batches || inbox_mode == InboxMode::Shared,
             announcement: announced.map(|event| AnnouncementSettings {
                 event,

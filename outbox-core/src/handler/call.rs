@@ -1,10 +1,12 @@
 //! A [`HandlerCall`] provides the values from which the arguments of a handler are created.
 
-use std::{any::Any, fmt, pin::Pin, sync::Arc};
+use std::{fmt, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Context, HandlerError, Payload, ReceivedMessage, StateMap, info::HandlerInfo};
+use super::{
+    Context, HandlerError, Payload, ReceivedMessage, StateMap, TransactionSlot, info::HandlerInfo,
+};
 use crate::{bus::SagaEvents, message::envelope::Envelope};
 
 /// A boxed future that borrows from the call.
@@ -16,7 +18,7 @@ pub struct HandlerCall<'a> {
     /// The messages of the call. There is at least one.
     pub(crate) messages: &'a [ReceivedMessage],
     pub(crate) context: &'a Context,
-    pub(crate) tx: Option<&'a (dyn Any + Send + Sync)>,
+    pub(crate) transaction: &'a TransactionSlot,
     pub(crate) state: &'a StateMap,
     pub(crate) handler: &'a HandlerInfo,
     pub(crate) saga_events: &'a Arc<SagaEvents>,
@@ -96,14 +98,15 @@ impl<'a> HandlerCall<'a> {
         self.envelopes().map(enveloped).collect()
     }
 
-    /// The handler's open transaction. With SeaORM, `T` is `DatabaseTransaction`.
+    /// The handler's open transaction. `T` is SeaORM's `DatabaseTransaction`, or `AnyTransaction`, which also works in a
+    /// handler that takes sqlx's transaction.
     ///
     /// # Errors
     ///
     /// There is no transaction, or its type is not `T`. A handler has no transaction if none of its arguments borrows
     /// one, or if its consumer has no inbox.
     pub fn tx<T: 'static>(&self) -> Result<&'a T, HandlerError> {
-        let tx = self.tx.and_then(|tx| tx.downcast_ref());
+        let tx = self.transaction.get();
         tx.ok_or_else(HandlerError::no_transaction)
     }
 }

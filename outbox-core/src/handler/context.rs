@@ -1,39 +1,35 @@
 //! The context gives a handler the metadata of its message, and lets the handler publish events.
 
 use std::{
-    any::Any,
     fmt, io,
     panic::{self, AssertUnwindSafe},
-    sync::{Arc, OnceLock, Weak, atomic::Ordering},
+    sync::{Arc, OnceLock, Weak},
     thread,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::BoxFuture};
-use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::oneshot};
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::{
-    error::HandlerError,
     message::ReceivedMessage,
+    sink::EventSink,
     timer::Timer,
     transaction::{TransactionSlot, cannot_begin},
 };
 use crate::{
     broker::StreamPosition,
-    bus::{Bus, EventEncoder, Provenance, PublishObservers, PublishOptions, Publishing, SagaScope},
-    error::{PublishError, StoreError, StoreErrorKind},
+    bus::{Bus, Provenance, SagaScope},
+    error::StoreError,
     message::{
         envelope::{Envelope, TraceContext},
         event::IntegrationEvent,
         headers::Headers,
-        taken_request::{RequestFailure, TakenRequest},
         wire,
     },
-    store::{self, BusTx, Cancellation, OpenTx, OutboxRecord, Store, TimerRef},
+    store::{self, Store},
 };
 
 /// Metadata of the handled message, and [`publish`](Self::publish). Cheap to clone.
@@ -71,38 +67,6 @@ struct Inner {
     transaction: Weak<TransactionSlot>,
     /// The owner of the transaction's slot in a unit test. In a consumer, the inbox owns the slot.
     _owned: Option<Arc<TransactionSlot>>,
-}
-
-/// The destination of the events that a handler publishes.
-#[derive(Clone)]
-pub(crate) enum EventSink {
-    /// The events go to the outbox of a `Bus<S>`. The bus's type is erased, so that `Context` has no type parameter.
-    Bus {
-        bus: Arc<dyn Any + Send + Sync>,
-        service: Arc<str>,
-        encoder: Arc<EventEncoder>,
-        observers: Arc<PublishObservers>,
-        /// [`write_in_own_transaction`] for the type `S` of the bus's store.
-        write: for<'a> fn(&'a Context, OutboxRecord) -> BoxFuture<'a, Result<(), HandlerError>>,
-    },
-    /// The events stay in a list, which a unit test reads with [`Context::published`].
-    Test(Arc<Mutex<Vec<OutboxRecord>>>),
-}
-
-impl EventSink {
-    pub(crate) fn new<S: Store>(bus: Arc<Bus<S>>) -> Self {
-        Self::Bus {
-            service: Arc::clone(bus.shared_service()),
-            encoder: Arc::clone(bus.encoder()),
-            bus,
-            observers: Arc::default(),
-            write: write_in_own_transaction::<S>,
-        }
-    }
-
-    pub(crate) fn was_used(&self) -> bool {
-        matches!(self, Self::Bus { observers, .. } if observers.has_published.load(Ordering::Relaxed))
-    }
 }
 
 impl Clone for Context {
@@ -199,20 +163,30 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// - [`Busy`](StoreErrorKind::Busy): another process has handled the message meanwhile.
-    /// - [`Configuration`](StoreErrorKind::Configuration): the consumer has no inbox, or the handler has returned.
+    /// - [`Busy`](crate::error::StoreErrorKind::Busy): another process has handled the message meanwhile.
+    /// - [`Configuration`](crate::error::StoreErrorKind::Configuration): the consumer has no inbox, the handler has
+    ///   returned, or it has a transaction of another library.
     #[cfg(feature = "sea-orm")]
     pub async fn begin(&self) -> Result<&sea_orm::DatabaseTransaction, StoreError> {
         self.begin_as().await
     }
 
-    /// Works like `begin`, for the transaction type of any store.
-    #[doc(hidden)]
+    /// Works like `begin`, and borrows the transaction as a `T`. A layer writes `begin_as::<AnyTransaction>()`, and so
+    /// gets the transaction of each handler, whether it uses SeaORM or sqlx.
+    ///
+    /// # Errors
+    ///
+    /// As `begin`.
     pub async fn begin_as<T: 'static>(&self) -> Result<&T, StoreError> {
+        self.slot()?.get_or_begin().await
+    }
+
+    /// Returns the slot of the handler's transaction, and keeps it alive for as long as this value.
+    pub(super) fn slot(&self) -> Result<&TransactionSlot, StoreError> {
         let Some(slot) = self.inner.transaction.upgrade() else {
             return Err(cannot_begin("the handler has already returned"));
         };
-        self.borrowed.get_or_init(|| slot).get_or_begin().await
+        Ok(self.borrowed.get_or_init(|| slot))
     }
 
     /// The context of one message of a batch. Events that are published with it have this message as their cause, and
@@ -420,9 +394,21 @@ impl Context {
         format!("{}.{}:{id}", self.service(), self.inner.consumer)
     }
 
+    /// The current time: the system's time, or in a test that of the [test's clock](testing/struct.Test.html#method.clock).
+    ///
+    /// Use it instead of `SystemTime::now()`, so that a test which skips a month also sees that month pass.
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        self.sink().encoder().now()
+    }
+
+    pub(super) fn sink(&self) -> &EventSink {
+        &self.inner.sink
+    }
+
     pub(super) fn service(&self) -> &str {
         match &self.inner.sink {
-            EventSink::Bus { service, .. } => service,
+            EventSink::Bus { bus, .. } => bus.service(),
             EventSink::Test(_) => "test",
         }
     }
@@ -441,17 +427,7 @@ impl Context {
     /// The consumer has another kind of store than `S`.
     #[doc(hidden)]
     pub fn store<S: Store>(&self) -> Result<Option<&S>, StoreError> {
-        Ok(self.bus()?.map(Bus::store))
-    }
-
-    fn bus<S: Store>(&self) -> Result<Option<&Bus<S>>, StoreError> {
-        match &self.inner.sink {
-            EventSink::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
-                Some(bus) => Ok(Some(bus)),
-                None => Err(other_store("find the store")),
-            },
-            EventSink::Test(_) => Ok(None),
-        }
+        Ok(self.sink().bus()?.map(Bus::store))
     }
 
     /// Returns the handled messages as the cause of the events that the handler publishes.
@@ -463,169 +439,6 @@ impl Context {
         };
         Provenance::new(messages.cloned().collect(), observers)
     }
-
-    /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
-    ///
-    /// The event gets the correlation id, the trace context and the [forwarded
-    /// headers](struct.BusBuilder.html#method.forward_header) of the handled message. This also works in a task that
-    /// the handler has spawned, where [`Bus::publish`](struct.Bus.html#method.publish) does not know the handled
-    /// message.
-    ///
-    /// # Errors
-    ///
-    /// As [`Bus::publish`](struct.Bus.html#method.publish).
-    pub fn publish<'a, S: Store, E: IntegrationEvent>(
-        &'a self,
-        tx: &'a impl OpenTx<S>,
-        event: &E,
-    ) -> Publishing<'a> {
-        self.publish_with(tx, event, PublishOptions::new())
-    }
-
-    /// Publishes an event with options.
-    ///
-    /// # Errors
-    ///
-    /// As [`Bus::publish`](struct.Bus.html#method.publish).
-    pub fn publish_with<'a, S: Store, E: IntegrationEvent>(
-        &'a self,
-        tx: &'a impl OpenTx<S>,
-        event: &E,
-        options: PublishOptions,
-    ) -> Publishing<'a> {
-        self.write(tx, |encoder, provenance| {
-            encoder.record(event, options, provenance)
-        })
-    }
-
-    /// Tells the asker of `request` that it has failed, in the handler's transaction `tx`.
-    #[doc(hidden)]
-    pub fn fail_request<'a, S: Store>(
-        &'a self,
-        tx: &'a impl OpenTx<S>,
-        request: &TakenRequest,
-        failure: RequestFailure,
-    ) -> Publishing<'a> {
-        self.write(tx, |encoder, provenance| {
-            encoder.failure(request, failure, provenance)
-        })
-    }
-
-    /// Writes the event that `encode` returns in the handler's transaction `tx`.
-    fn write<'a, S: Store>(
-        &'a self,
-        tx: &'a impl OpenTx<S>,
-        encode: impl FnOnce(&EventEncoder, &Provenance) -> Result<OutboxRecord, PublishError>,
-    ) -> Publishing<'a> {
-        let provenance = self.provenance();
-        match &self.inner.sink {
-            EventSink::Bus { bus, encoder, .. } => {
-                let record = encode(encoder, &provenance);
-                match bus.downcast_ref::<Bus<S>>() {
-                    Some(bus) => bus.write(tx.for_bus(), record, &provenance),
-                    None => Publishing::new(async {
-                        let error = other_store("publish an event");
-                        Err(PublishError::store(&record?.event_type, error))
-                    }),
-                }
-            }
-            EventSink::Test(events) => {
-                let record = encode(&EventEncoder::for_tests(), &provenance);
-                let events = Arc::clone(events);
-                Publishing::new(async move {
-                    let record = record?;
-                    let id = record.id;
-                    let mut events = events.lock();
-                    if let Some(name) = &record.name {
-                        remove_delayed(&mut events, &name.into());
-                    }
-                    events.push(record);
-                    Ok(id)
-                })
-            }
-        }
-    }
-
-    /// Publishes an event in the handler's transaction, and begins that transaction if the handler has not.
-    ///
-    /// An event that is not valid rejects the message. A retry would repeat the handler's work, while a caller waits.
-    pub(super) fn publish_in_own_transaction<'a, E: IntegrationEvent>(
-        &'a self,
-        event: &E,
-        options: PublishOptions,
-    ) -> BoxFuture<'a, Result<(), HandlerError>> {
-        let provenance = self.provenance();
-        match &self.inner.sink {
-            EventSink::Bus { encoder, write, .. } => {
-                let record = encoder.record(event, options, &provenance);
-                Box::pin(async move { write(self, record.map_err(HandlerError::reject)?).await })
-            }
-            EventSink::Test(events) => {
-                let record = EventEncoder::for_tests().record(event, options, &provenance);
-                Box::pin(async move {
-                    events.lock().push(record.map_err(HandlerError::reject)?);
-                    Ok(())
-                })
-            }
-        }
-    }
-
-    /// Cancels a delayed event of this service in the handler's transaction `tx`, as
-    /// [`Bus::cancel`](struct.Bus.html#method.cancel) does.
-    ///
-    /// With [`Context::test`], this removes the event from [`published`](Self::published), and always returns
-    /// `Cancellation::Cancelled`.
-    ///
-    /// # Errors
-    ///
-    /// As [`Bus::cancel`](struct.Bus.html#method.cancel).
-    pub fn cancel<'a, S: Store>(
-        &'a self,
-        tx: &'a impl OpenTx<S>,
-        timer: impl Into<TimerRef>,
-    ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
-        let timer = timer.into();
-        match &self.inner.sink {
-            EventSink::Bus { bus, .. } => match bus.downcast_ref::<Bus<S>>() {
-                Some(bus) => bus.cancel(tx, timer),
-                None => async { Err(other_store("cancel a delayed event")) }.boxed(),
-            },
-            EventSink::Test(events) => async move {
-                remove_delayed(&mut events.lock(), &timer);
-                Ok(Cancellation::Cancelled)
-            }
-            .boxed(),
-        }
-    }
-}
-
-/// Writes `record` in the transaction of the handler that has the context `cx`.
-fn write_in_own_transaction<S: Store>(
-    cx: &Context,
-    record: OutboxRecord,
-) -> BoxFuture<'_, Result<(), HandlerError>> {
-    Box::pin(async move {
-        let tx = cx.begin_as::<S::Tx>().await?;
-        if let Some(bus) = cx.bus::<S>()? {
-            let bus_tx = BusTx::unwatched(tx.into());
-            bus.write(Ok(bus_tx), Ok(record), &cx.provenance()).await?;
-        }
-        Ok(())
-    })
-}
-
-/// Removes the delayed events that `timer` refers to from the events of a unit test.
-fn remove_delayed(events: &mut Vec<OutboxRecord>, timer: &TimerRef) {
-    let is_meant = |event: &OutboxRecord| match timer {
-        TimerRef::Name(name) => event.name.as_ref() == Some(name),
-        TimerRef::Id(id) => event.id == *id,
-    };
-    events.retain(|event| event.delay.is_none() || !is_meant(event));
-}
-
-fn other_store(operation: &'static str) -> StoreError {
-    let why = "the transaction and the consumer belong to different kinds of store";
-    StoreError::new(StoreErrorKind::Configuration, operation, why)
 }
 
 impl fmt::Debug for Context {

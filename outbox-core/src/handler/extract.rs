@@ -27,7 +27,7 @@ use crate::message::envelope::Envelope;
 /// ```
 #[diagnostic::on_unimplemented(
     message = "a handler cannot take a `{Self}`",
-    label = "expected `&DatabaseTransaction`, `Context`, or `State<T>`",
+    label = "expected a transaction such as `&DatabaseTransaction`, `Context`, or `State<T>`",
     note = "to take a `T` that was given to `Runtime::state`, write `outbox::State<T>`; axum's `State` does not work here",
     note = "to take the state of a saga, derive `SagaState` for it, and write `Saga<T>`, or `NewSaga<T>` to start the saga",
     note = "to take something else from the message, implement `FromDelivery` for your own type"
@@ -107,7 +107,7 @@ impl FromDelivery<'_> for Context {
 ///
 /// Every type implements this trait, so a wrong transaction type is found only when the runtime starts. The crate
 /// `outbox` uses another trait, which only SeaORM's transaction implements, so that the compiler finds a wrong type.
-pub trait AnyTransaction: Sized + 'static {
+pub trait BorrowedTransaction: Sized + 'static {
     /// Borrows the transaction from the call.
     ///
     /// # Errors
@@ -118,7 +118,7 @@ pub trait AnyTransaction: Sized + 'static {
     }
 }
 
-impl<T: 'static> AnyTransaction for T {}
+impl<T: 'static> BorrowedTransaction for T {}
 
 /// A handler argument: the value of type `T` that was passed to [`Runtime::state`](struct.Runtime.html#method.state).
 #[derive(Debug, Clone, Copy, Default)]

@@ -106,6 +106,14 @@ const fn coordination_mistake(handler: &HandlerInfo) -> Option<&'static str> {
     let reply_to = reply_to_among(handler.arguments);
     let observes_replies = matches!(handler.observed_replies, ObservedReplies::All);
     Some(match handler.saga() {
+        _ if handler.has_own_transaction() && handler.takes_transaction => {
+            "a function in this `handlers![..]` takes `InboxRow`, and also outbox's transaction or a saga, which would \
+             commit separately: remove `InboxRow`, or the other argument"
+        }
+        _ if handler.has_own_transaction() && handler.replies() => {
+            "a function in this `handlers![..]` takes `InboxRow` and replies, and the reply would commit separately \
+             from its effect: take a transaction of SeaORM or sqlx, or publish an event with `cx.statements`"
+        }
         None if observes_replies => {
             "a function in this `handlers![..]` has `observes_replies`, and takes no saga, so it gets each reply anyway: \
              remove the option"

@@ -74,6 +74,8 @@ pub enum ArgumentRole {
     LocksSaga(SagaArgument),
     /// The argument lets the handler reply later, to a request with this type.
     ReplyTo(&'static str),
+    /// The argument lets the handler insert its inbox row in its own transaction.
+    RecordsMessage,
 }
 
 /// The description of an argument that locks a saga.
@@ -101,6 +103,18 @@ pub enum StartsSaga {
 }
 
 impl HandlerInfo {
+    /// Returns whether the handler takes `InboxRow`.
+    pub(crate) const fn has_own_transaction(&self) -> bool {
+        let mut arguments = self.arguments;
+        while let [first, others @ ..] = arguments {
+            if matches!(first, ArgumentRole::RecordsMessage) {
+                return true;
+            }
+            arguments = others;
+        }
+        false
+    }
+
     /// Returns the argument that locks a saga, if the handler has one.
     pub(crate) const fn saga(&self) -> Option<SagaArgument> {
         saga_among(self.arguments)

@@ -6,13 +6,19 @@ mod context;
 mod error;
 mod extract;
 mod function;
+mod inbox_row;
 mod info;
 mod macros;
 mod message;
+mod offered_row;
 mod options;
 mod payload;
+mod publish;
 mod reply;
 mod saga_call;
+mod sink;
+#[cfg(feature = "sea-orm")]
+mod sqlx_guard;
 mod state;
 mod timer;
 mod transaction;
@@ -22,20 +28,24 @@ pub use argument::{BeforeCommit, HandlerArgument, LoadedArgument};
 pub use call::{HandlerCall, HandlerFuture};
 pub use context::Context;
 pub use error::{HandlerError, HandlerErrorKind, MissingVersions, Rejection, Unavailable};
-pub use extract::{AnyTransaction, EventArgument, FromDelivery, State};
+pub use extract::{BorrowedTransaction, EventArgument, FromDelivery, State};
 pub use function::{Handler, check};
+pub use inbox_row::InboxRow;
 pub use info::{ArgumentRole, EventRole, HandlerInfo, ObservedReplies, SagaArgument, StartsSaga};
 pub use options::HandlerOptions;
 pub use payload::{Json, Payload, with_decoded};
 pub use reply::{HandlerOutput, HandlerReturn, ReplyTo};
 pub use saga_call::SagaCall;
+#[cfg(feature = "sea-orm")]
+pub use sqlx_guard::{SqlxCell, SqlxGuard};
 pub use state::Requirements;
-pub(crate) use state::{StateMap, UnmetRequirement};
+pub(crate) use state::StateMap;
 pub use versions::VersionError;
 pub(crate) use {
-    context::EventSink,
     error::{TooEarly, UnreadableState, marked_kind},
     message::ReceivedMessage,
+    offered_row::OfferedRow,
+    sink::EventSink,
     timer::Timer,
-    transaction::TransactionSlot,
+    transaction::{TransactionSlot, cannot_begin},
 };

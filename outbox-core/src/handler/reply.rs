@@ -19,7 +19,7 @@ use crate::{
         request::{Request, ReturnAddress},
         taken_request::{RequestFailure, TakenRequest},
     },
-    store::{OpenTx, Store},
+    store::{PublishTx, Store},
 };
 
 /// The return type of a handler of `E`: a `Result` whose error converts into [`HandlerError`].
@@ -102,7 +102,7 @@ impl<Q: Request> ReplyTo<Q> {
     pub fn reply<'a, S: Store>(
         &self,
         cx: &'a Context,
-        tx: &'a impl OpenTx<S>,
+        tx: impl PublishTx<'a, S>,
         reply: &Q::Reply,
     ) -> Publishing<'a> {
         cx.publish_with(tx, reply, PublishOptions::new().answering(&self.request))
@@ -119,7 +119,7 @@ impl<Q: Request> ReplyTo<Q> {
     pub fn fail<'a, S: Store>(
         &self,
         cx: &'a Context,
-        tx: &'a impl OpenTx<S>,
+        tx: impl PublishTx<'a, S>,
         why: impl Into<String>,
     ) -> Publishing<'a> {
         cx.fail_request(tx, &self.request, RequestFailure::OnPurpose(why.into()))

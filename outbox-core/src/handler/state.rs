@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use crate::store::InboxStore;
+
 /// The values that were given to the runtime, one of each type.
 #[derive(Clone, Default)]
 pub(crate) struct StateMap(Arc<Vec<StateValue>>);
@@ -81,13 +83,6 @@ impl RequiredType {
     }
 }
 
-/// A requirement of a handler that the runtime does not meet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UnmetRequirement {
-    State(&'static str),
-    Transaction(&'static str),
-}
-
 impl Requirements {
     /// Requires a `T` that was passed to [`Runtime::state`](../struct.Runtime.html#method.state).
     pub fn state<T: 'static>(&mut self) {
@@ -99,17 +94,51 @@ impl Requirements {
         self.transaction.push(RequiredType::of::<T>());
     }
 
-    /// Returns the first requirement that is not met by `state`, or by a transaction of type `Tx`.
-    pub(crate) fn missing<Tx: 'static>(&self, state: &StateMap) -> Option<UnmetRequirement> {
+    /// Requires a transaction that the store lends as a `T`, for an argument of the type `Argument`.
+    #[doc(hidden)]
+    pub fn transaction_for<T: 'static, Argument>(&mut self) {
+        self.transaction.push(RequiredType {
+            id: TypeId::of::<T>(),
+            name: type_name::<Argument>(),
+        });
+    }
+
+    /// Returns the name of the first required type that `state` lacks.
+    pub(crate) fn missing_state(&self, state: &StateMap) -> Option<&'static str> {
         let is_provided =
-            |required: &RequiredType| state.0.iter().any(|value| value.id == required.id);
-        if let Some(required) = self.state.iter().find(|required| !is_provided(required)) {
-            return Some(UnmetRequirement::State(required.name));
+            |required: &&RequiredType| state.0.iter().any(|value| value.id == required.id);
+        let missing = self.state.iter().find(|required| !is_provided(required));
+        missing.map(|required| required.name)
+    }
+
+    /// Returns the type that selects the library of the handler's transaction. Without one, each library will do.
+    pub(crate) fn borrowed<S: InboxStore>(&self) -> Option<TypeId> {
+        self.specific::<S>().next().map(|required| required.id)
+    }
+
+    /// Checks that one transaction of `store` serves all arguments. The error continues "the handler ..".
+    pub(crate) fn check_transaction<S: InboxStore>(&self, store: &S) -> Result<(), String> {
+        let mut specific = self.specific::<S>();
+        let Some(RequiredType { id, name }) = specific.next() else {
+            return Ok(());
+        };
+        if let Some(other) = specific.find(|other| other.id != *id) {
+            return Err(format!(
+                "borrows a `{name}` and a `{}`, and has only one transaction: let your own argument borrow an \
+                 `AnyTransaction`",
+                other.name
+            ));
         }
+        let lendable = store.check_lendable(*id);
+        lendable.map_err(|why| format!("borrows a `{name}`, and {why}"))
+    }
+
+    /// Returns the required types of transaction that only one library has.
+    fn specific<S: InboxStore>(&self) -> impl Iterator<Item = &RequiredType> {
+        let any = TypeId::of::<S::Tx>();
         self.transaction
             .iter()
-            .find(|required| required.id != TypeId::of::<Tx>())
-            .map(|required| UnmetRequirement::Transaction(required.name))
+            .filter(move |required| required.id != any)
     }
 }
 
@@ -127,16 +156,8 @@ mod tests {
 
         let mut required = Requirements::default();
         required.state::<u8>();
-        required.transaction::<String>();
-        assert_eq!(required.missing::<String>(&state), None);
-        assert_eq!(
-            required.missing::<u8>(&state),
-            Some(UnmetRequirement::Transaction("alloc::string::String"))
-        );
+        assert_eq!(required.missing_state(&state), None);
         required.state::<u16>();
-        assert_eq!(
-            required.missing::<String>(&state),
-            Some(UnmetRequirement::State("u16"))
-        );
+        assert_eq!(required.missing_state(&state), Some("u16"));
     }
 }

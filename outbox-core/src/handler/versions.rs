@@ -6,7 +6,7 @@ use super::{Context, error::MissingVersions};
 use crate::{
     error::StoreError,
     message::row::MAX_KEY,
-    store::{InboxStore, OpenTx},
+    store::{InboxStore, PublishTx},
 };
 
 /// The error of [`Context::is_next`] and [`Context::is_newer`].
@@ -61,7 +61,7 @@ impl Context {
     /// [`is_newer`](Self::is_newer).
     pub fn is_next<'a, S: InboxStore>(
         &'a self,
-        tx: &'a impl OpenTx<S>,
+        tx: impl PublishTx<'a, S>,
         entity: impl Display,
         version: u64,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
@@ -78,7 +78,7 @@ impl Context {
     /// [`VersionError`] if the name of the entity is empty or too long, or if the database returns an error.
     pub fn is_newer<'a, S: InboxStore>(
         &'a self,
-        tx: &'a impl OpenTx<S>,
+        tx: impl PublishTx<'a, S>,
         entity: impl Display,
         version: u64,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
@@ -89,22 +89,22 @@ impl Context {
     /// before.
     fn apply<'a, S: InboxStore>(
         &'a self,
-        tx: &'a impl OpenTx<S>,
+        tx: impl PublishTx<'a, S>,
         entity: Result<String, VersionError>,
         version: u64,
         gaps: VersionGaps,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
         let store = self.store::<S>();
-        let tx = tx.open_tx();
+        let tx = tx.into_bus_tx();
         async move {
             let entity = entity?;
             let Some(store) = store? else {
                 // The context of a unit test has no store, and accepts each version.
                 return Ok(true);
             };
-            let tx = tx?;
+            let writer = tx?.writer;
             let consumer = self.consumer();
-            let applied = store.version(tx, consumer, &entity).await?;
+            let applied = store.version(writer.clone(), consumer, &entity).await?;
             if version <= applied {
                 return Ok(false);
             }
@@ -112,7 +112,7 @@ impl Context {
                 return Err(VersionError::Missing(MissingVersions { version, applied }));
             }
             store
-                .set_version(tx, consumer, &entity, applied, version)
+                .set_version(writer, consumer, &entity, applied, version)
                 .await?;
             Ok(true)
         }

@@ -1,6 +1,6 @@
 //! This module defines the request and the response of the layers around the inbox.
 
-use std::sync::Arc;
+use std::{any::TypeId, sync::Arc};
 
 use bytes::Bytes;
 
@@ -27,6 +27,7 @@ pub struct Delivery {
     pub(crate) messages: Arc<[ReceivedMessage]>,
     pub(crate) consumer: Arc<str>,
     pub(crate) mode: InboxMode,
+    pub(crate) owner: TransactionOwner,
     pub(crate) state: StateMap,
     pub(crate) saga_events: Arc<SagaEvents>,
     /// The handler replies, so a dead letter of its message is the outcome of a request.
@@ -45,6 +46,17 @@ pub(crate) enum InboxMode {
     Deferred,
 }
 
+/// Who begins and commits the transaction of a handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TransactionOwner {
+    Inbox {
+        /// The type as which the handler borrows the transaction, if only one library has that type.
+        borrowed: Option<TypeId>,
+    },
+    /// The handler takes `InboxRow`. For the inbox and the executor, it is a handler without a transaction.
+    Handler,
+}
+
 impl Delivery {
     /// A delivery for a unit test of a layer or a handler: the first attempt at a new message, for the consumer `test`.
     ///
@@ -56,6 +68,7 @@ impl Delivery {
             messages: Arc::new([test_message(event, 1)?]),
             consumer: Arc::from("test"),
             mode: InboxMode::Transaction,
+            owner: TransactionOwner::Inbox { borrowed: None },
             state: StateMap::default(),
             saga_events: Arc::default(),
             is_answered: false,

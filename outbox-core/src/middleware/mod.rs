@@ -34,7 +34,7 @@ pub use self::{
 };
 pub(crate) use self::{
     call_state::{CallReport, CallState, IDLE_MARGIN, Phase, ROLLBACK_WAIT},
-    delivery::InboxMode,
+    delivery::{InboxMode, TransactionOwner},
     error::{Contended, NotReady, PanicText, TransactionEnded},
     inbox::{BuiltStack, build_stack, without_inbox},
 };

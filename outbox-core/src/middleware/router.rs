@@ -35,11 +35,12 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
         let call = HandlerCall {
             messages: &request.delivery.messages,
             context: &request.context,
-            tx: request.transaction.get(),
+            transaction: &request.transaction,
             state: &request.delivery.state,
             handler: const { &H::INFO },
             saga_events: &request.delivery.saga_events,
         };
+        request.transaction.check_layers()?;
         let call_state = &request.delivery.call_state;
         // A retry layer can call again after a time-out layer has cancelled the last call. The blocking work of the
         // cancelled call must end first, or two attempts would run at once.

@@ -92,13 +92,14 @@ impl TransactionalDelivery {
         &self.context
     }
 
-    /// The open transaction. With SeaORM, `T` is `DatabaseTransaction`.
+    /// The open transaction. `T` is `AnyTransaction`, which works with each handler, or SeaORM's `DatabaseTransaction`.
+    /// If a layer asks for a `DatabaseTransaction` and the handler takes sqlx's transaction, the attempt fails.
     ///
     /// `None` if the handler takes no transaction, because none is begun for a layer alone. A layer that must write for
     /// such handlers, too, can call `begin` on the [context of the response](HandledDelivery::context).
     #[must_use]
     pub fn tx<T: 'static>(&self) -> Option<&T> {
-        self.transaction.get()?.downcast_ref()
+        self.transaction.get_for_layer()
     }
 }
 

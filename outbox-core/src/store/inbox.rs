@@ -1,5 +1,6 @@
 //! This module defines what the consumers need from a store: the inbox, the attempt log, and the versions of entities.
 
+use std::any::TypeId;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -72,6 +73,27 @@ pub struct Aborted {
 // while hung handlers occupy that pool. In the methods of the attempt log, `id` is `MessageKey::id_in_source`.
 #[async_trait]
 pub trait InboxStore: Store {
+    /// Checks that the store can begin a transaction that it [lends](Store::lend) as the type `wanted`.
+    ///
+    /// # Errors
+    ///
+    /// The text names the types that a handler can take.
+    #[doc(hidden)]
+    fn check_lendable(&self, wanted: TypeId) -> Result<(), String>;
+
+    /// Returns a plain INSERT of the inbox rows of `messages`, which [`look_up`](Self::look_up) has found to be new. The
+    /// statement fails with a duplicate key if one of the messages has been recorded since.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the inbox cannot be read.
+    #[doc(hidden)]
+    async fn record_statement(
+        &self,
+        consumer: &str,
+        messages: &[MessageKey],
+    ) -> Result<super::SqlStatement, StoreError>;
+
     /// Inserts the inbox rows of `messages` in `tx`, and returns for each message whether it is new. If a message is in
     /// `messages` twice, the second is a [`Duplicate`](Recorded::Duplicate).
     ///
@@ -359,8 +381,12 @@ pub trait InboxStore: Store {
     ///
     /// [`StoreError`]; `Busy` if the wait for another transaction ended in a deadlock or a time-out.
     #[doc(hidden)]
-    async fn version(&self, tx: &Self::Tx, consumer: &str, entity: &str)
-    -> Result<u64, StoreError>;
+    async fn version(
+        &self,
+        tx: Self::Writer<'_>,
+        consumer: &str,
+        entity: &str,
+    ) -> Result<u64, StoreError>;
 
     /// Records inside `tx` that `consumer` has applied `version` of `entity`. `applied` is the previous version, which
     /// is the result of [`version`](Self::version).
@@ -371,7 +397,7 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn set_version(
         &self,
-        tx: &Self::Tx,
+        tx: Self::Writer<'_>,
         consumer: &str,
         entity: &str,
         applied: u64,

@@ -1,6 +1,6 @@
 //! An [`InboxWriter`] carries what a store must remember between the statements of one inbox transaction.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -15,6 +15,7 @@ pub struct InboxWriter {
     unfinished: Mutex<Vec<Uuid>>,
     session: Mutex<Option<String>>,
     idle_limit: Option<Duration>,
+    borrowed: Mutex<Option<TypeId>>,
 }
 
 impl InboxWriter {
@@ -25,6 +26,7 @@ impl InboxWriter {
             unfinished: Mutex::default(),
             session: Mutex::default(),
             idle_limit: None,
+            borrowed: Mutex::default(),
         }
     }
 
@@ -39,6 +41,17 @@ impl InboxWriter {
     /// The value of [`with_idle_limit`](Self::with_idle_limit).
     pub const fn idle_limit(&self) -> Option<Duration> {
         self.idle_limit
+    }
+
+    /// Notes the type as which the handler will borrow the next transaction. That type selects the library that begins
+    /// the transaction.
+    pub fn set_borrowed(&self, borrowed: Option<TypeId>) {
+        *self.borrowed.lock() = borrowed;
+    }
+
+    /// The last value of [`set_borrowed`](Self::set_borrowed).
+    pub fn borrowed(&self) -> Option<TypeId> {
+        *self.borrowed.lock()
     }
 
     /// The consumer's name.

@@ -32,6 +32,7 @@ mod relay;
 mod runtime;
 mod sagas;
 mod schedules;
+mod statement;
 mod timers;
 mod unit_of_work;
 
@@ -56,6 +57,7 @@ pub use self::{
     runtime::RuntimeStore,
     sagas::{CanReadState, OpenSagas, SagaRows, Tracked},
     schedules::{PeriodState, StoredSchedule},
+    statement::{SqlStatement, SqlValue},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     unit_of_work::{Coverage, UnitOfWork},
 };

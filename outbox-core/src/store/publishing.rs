@@ -1,6 +1,12 @@
 //! Defines the store's part of publishing: the store opens transactions, and writes events in them.
 
-use std::{any::Any, convert::Infallible, error::Error, fmt, future::Future};
+use std::{
+    any::{Any, TypeId},
+    convert::Infallible,
+    error::Error,
+    fmt,
+    future::Future,
+};
 
 use async_trait::async_trait;
 use tokio::runtime::Handle;
@@ -8,6 +14,7 @@ use tokio::runtime::Handle;
 use super::sagas::Tracked;
 use super::{
     budget::ConnectionPermit,
+    statement::SqlStatement,
     timers::{Cancellation, TimerRef},
     unit_of_work::UnitOfWork,
 };
@@ -26,12 +33,19 @@ pub const DEFAULT_TARGET: &str = "default";
 /// `SeaOrm` is the only implementation. Name this trait only as a bound: its methods are internal.
 #[async_trait]
 pub trait Store: Clone + Send + Sync + 'static {
-    /// An open transaction.
+    /// An open transaction, of any library that the store supports.
     type Tx: Send + Sync + 'static;
 
-    /// The connection on which events are written: a borrowed [`Tx`](Self::Tx), or a transaction of another library.
+    /// The connection on which events are written: a borrowed [`Tx`](Self::Tx), or a transaction of the application.
     #[doc(hidden)]
     type Writer<'a>: From<&'a Self::Tx> + Clone + Send + Sync;
+
+    /// Returns `tx` as the type `wanted`, which a handler or a layer borrows. Returns `None` if another library has
+    /// begun `tx`.
+    #[doc(hidden)]
+    fn lend(tx: &Self::Tx, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
+        (wanted == TypeId::of::<Self::Tx>()).then_some(tx)
+    }
 
     /// Writes `records` to the outbox of `target` inside `tx`, in order and in as few statements
     /// as the database allows. Records with a delay go to the held table.
@@ -65,6 +79,18 @@ pub trait Store: Clone + Send + Sync + 'static {
             .await?;
         Ok(None)
     }
+
+    /// Returns the statements that write `record`, which has no name, for each of `targets`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the record does not fit the columns, or if the store has no outbox for a target.
+    #[doc(hidden)]
+    fn insert_statements(
+        &self,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> Result<Vec<SqlStatement>, StoreError>;
 
     /// Changes the rows of the requests that `records` open or close, inside `tx`. Several records are always requests
     /// with new ids.
@@ -206,46 +232,39 @@ pub enum PoolKind {
     Consumer,
 }
 
-/// Proof that a value is an open transaction of the store `S`.
+/// Proof that a shared reference to a value is an open transaction of the store `S`.
 ///
 /// Publishing asks for it, so that an event cannot be written outside a transaction. With SeaORM, the bound
 /// `outbox::InTransaction` includes this trait, and also allows queries.
 #[diagnostic::on_unimplemented(
     message = "this needs an open transaction of SeaORM, but `{Self}` is not one",
     label = "expected a `DatabaseTransaction`, or the result of `bus.begin()`",
-    note = "in a handler, take `tx: &DatabaseTransaction` and write `cx.publish(tx, &event)`",
-    note = "a handler does not use a transaction of sqlx, which would commit separately from the record that the message is handled",
+    note = "for a transaction of sqlx, write `&mut *tx`",
     note = "in generic code, use the bound `outbox::InTransaction` instead of `ConnectionTrait`"
 )]
 pub trait OpenTx<S: Store> {
-    /// Returns the store's transaction.
-    ///
-    /// # Errors
-    ///
-    /// The database has ended the transaction.
-    fn open_tx(&self) -> Result<&S::Tx, StoreError>;
-
-    /// Returns the store's transaction with its [`UnitOfWork`], to which the bus reports its statements.
+    /// Returns the transaction in the form in which the bus writes. Fails if the database has ended the transaction.
     #[doc(hidden)]
-    fn for_bus(&self) -> Result<BusTx<'_, S>, StoreError> {
-        Ok(BusTx::unwatched(self.open_tx()?.into()))
-    }
+    fn for_bus(&self) -> Result<BusTx<'_, S>, StoreError>;
 }
 
 /// A borrowed transaction that `bus.publish` accepts.
 ///
 /// | transaction | pass it as |
 /// |---|---|
-/// | that of `bus.begin()`, of a handler, or of SeaORM | `&tx` |
-/// | a `Transaction` of sqlx 0.9 | `&mut tx` |
+/// | that of `bus.begin()`, or of SeaORM | `&tx` |
+/// | that of `bus.begin_sqlx()`, of `cx.begin_sqlx()`, or of sqlx 0.9 | `&mut tx` |
+/// | a handler's `&DatabaseTransaction` | `tx` |
+/// | a handler's `&mut Transaction` of sqlx | `&mut *tx` |
 #[diagnostic::on_unimplemented(
     message = "publishing needs an open transaction, but `{Self}` is not one",
     label = "expected `&tx` for a transaction of outbox or SeaORM, or `&mut tx` for one of sqlx",
     note = "begin one: `let tx = bus.begin().await?; bus.publish(&tx, &event).await?; tx.commit().await?;`",
-    note = "in a handler, take `tx: &DatabaseTransaction` and write `cx.publish(tx, &event)`",
+    note = "in a handler, take `tx: &DatabaseTransaction` and pass `tx`, or take `tx: &mut sqlx::Transaction<'_, _>` and pass `&mut *tx`",
     note = "in your own generic code, use the bound `outbox::InTransaction` instead of `ConnectionTrait`",
     note = "in a hook such as `after_save`, which cannot change its bound, call `bus.publish_checked(db, &event)`",
-    note = "with sqlx 0.9, pass a `&mut Transaction`; a pool or a connection may be outside a transaction"
+    note = "a connection of sqlx may be outside a transaction, so pass it to `bus.publish_checked(&mut *connection, &event)`",
+    note = "with Diesel, tokio-postgres or an older sqlx, run the statements of `bus.statements(&event)` in your transaction"
 )]
 pub trait PublishTx<'a, S: Store> {
     /// Returns the transaction in the form in which the bus writes.
@@ -301,10 +320,6 @@ impl<S: Store> fmt::Debug for BusTx<'_, S> {
 
 #[diagnostic::do_not_recommend]
 impl<S: Store, T: OpenTx<S> + ?Sized> OpenTx<S> for &T {
-    fn open_tx(&self) -> Result<&S::Tx, StoreError> {
-        (**self).open_tx()
-    }
-
     fn for_bus(&self) -> Result<BusTx<'_, S>, StoreError> {
         (**self).for_bus()
     }
@@ -376,13 +391,13 @@ impl<S: Store> TxGuard<S> {
 
 /// A [`TxGuard`] with its store's type erased, so that the types which carry the guard need no type parameter.
 pub(crate) trait AnyTxGuard: Any + Send + Sync {
-    /// Returns the guarded transaction, which the caller downcasts to the store's type.
-    fn tx(&self) -> &(dyn Any + Send + Sync);
+    /// Returns the guarded transaction as the type `wanted`, as [`Store::lend`] does.
+    fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)>;
 }
 
 impl<S: Store> AnyTxGuard for TxGuard<S> {
-    fn tx(&self) -> &(dyn Any + Send + Sync) {
-        self.get()
+    fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
+        S::lend(self.get(), wanted)
     }
 }
 

@@ -54,27 +54,38 @@ pub(crate) fn handle(
     let mut values = Vec::new();
     let mut steps = Vec::new();
     let mut steps_before_commit = Vec::new();
+    // sqlx's transaction is locked only during the user's function, because the other steps run statements in it, too.
+    let mut lock = TokenStream::new();
     for (index, argument) in arguments {
-        let (Argument::Transaction(ty) | Argument::Extractor(ty)) = argument;
+        let (Argument::Transaction(ty) | Argument::SqlxTransaction(ty) | Argument::Extractor(ty)) =
+            argument;
         let private = attr.root.private_at(ty.span());
         let value = local(&format!("argument{index}"), ty.span());
-        if let Argument::Transaction(_) = argument {
-            let borrowed =
-                quote_spanned!(ty.span()=> <#ty as #private::TransactionArgument>::borrow(&#call));
-            steps.push(quote!(let #value = #borrowed?;));
-            values.push(quote!(#value));
-        } else {
-            // The call spans the whole type, so that the compiler merges its errors with those of the type.
-            let parameters = quote_spanned!(tokens::last_span(ty)=> (#call));
-            let loading = quote_spanned!(ty.span()=> <#ty as #private::HandlerArgument<'_>>::load #parameters);
-            let private = attr.root.private();
-            steps.push(quote! {
-                let #private::Some(#value) = #loading.await? else {
-                    return #private::Ok(());
-                };
-            });
-            values.push(quote!(#value.value));
-            steps_before_commit.push(quote!(#value.before_commit.run().await?;));
+        match argument {
+            Argument::Transaction(_) => {
+                let borrowed = quote_spanned!(ty.span()=> <#ty as #private::TransactionArgument>::borrow(&#call));
+                steps.push(quote!(let #value = #borrowed?;));
+                values.push(quote!(#value));
+            }
+            Argument::SqlxTransaction(_) => {
+                let locked =
+                    quote_spanned!(ty.span()=> <#ty as #private::SqlxArgument>::lock(&#call));
+                lock = quote!(let mut #value = #locked?;);
+                values.push(quote!(&mut #value));
+            }
+            Argument::Extractor(_) => {
+                // The call spans the whole type, so that the compiler merges its errors with those of the type.
+                let parameters = quote_spanned!(tokens::last_span(ty)=> (#call));
+                let loading = quote_spanned!(ty.span()=> <#ty as #private::HandlerArgument<'_>>::load #parameters);
+                let private = attr.root.private();
+                steps.push(quote! {
+                    let #private::Some(#value) = #loading.await? else {
+                        return #private::Ok(());
+                    };
+                });
+                values.push(quote!(#value.value));
+                steps_before_commit.push(quote!(#value.before_commit.run().await?;));
+            }
         }
     }
 
@@ -93,7 +104,7 @@ pub(crate) fn handle(
     let block = quote! {{
         let #first = __take::<Self>(&#call)?;
         #(#steps)*
-        let #result = #name(#first #(, #values)*).await;
+        let #result = { #lock #name(#first #(, #values)*).await };
         let #reply = #converted?;
         #(#steps_before_commit)*
         #reply.run().await
@@ -125,6 +136,9 @@ pub(crate) fn requirements(attr: &HandlerAttr, shape: &Shape<'_>) -> TokenStream
     let private = attr.root.private();
     let steps = shape.arguments.iter().map(|argument| match argument {
         Argument::Transaction(ty) => quote!(#private::Requirements::transaction::<#ty>(required);),
+        Argument::SqlxTransaction(ty) => {
+            quote!(<#ty as #private::SqlxArgument>::requirements(required);)
+        }
         Argument::Extractor(ty) => {
             quote!(<#ty as #private::HandlerArgument<'_>>::requirements(required);)
         }
@@ -144,7 +158,7 @@ pub(crate) fn roles(function: &Function, attr: &HandlerAttr, shape: &Shape<'_>) 
         .arguments
         .iter()
         .filter_map(|argument| match argument {
-            Argument::Transaction(_) => None,
+            Argument::Transaction(_) | Argument::SqlxTransaction(_) => None,
             Argument::Extractor(ty) => Some(quote!(<#ty as #private::HandlerArgument<'_>>::ROLE)),
         });
     let returns_reply = match &function.sig.output {

@@ -7,7 +7,7 @@ use crate::{
     ctxt::Ctxt,
     symbol::{
         BATCH_ARGUMENT, CONNECTION_ARGUMENTS, CONTEXT_ARGUMENT, ENVELOPE_ARGUMENT, SAGA_ARGUMENTS,
-        SQLX_ARGUMENTS, STATE_ARGUMENT, TRANSACTION_ARGUMENT,
+        SQLX_POOLS, SQLX_TRANSACTIONS, STATE_ARGUMENT, TRANSACTION_ARGUMENT,
     },
     tokens,
 };
@@ -39,7 +39,7 @@ pub(crate) fn shape<'a>(sig: &'a Signature, ctxt: &Ctxt) -> Shape<'a> {
             "a handler takes its event as the first argument",
         ),
     }
-    let is_transaction = |argument: &Argument<'_>| matches!(argument, Argument::Transaction(_));
+    let is_transaction = |argument: &Argument<'_>| !matches!(argument, Argument::Extractor(_));
     for written in arguments {
         match argument(written, ctxt) {
             Some(argument)
@@ -100,7 +100,7 @@ fn event<'a>(
     if let Type::Reference(TypeReference { elem, .. }) = ty {
         ctxt.error(
             ty,
-            if tokens::is_named(elem, TRANSACTION_ARGUMENT) {
+            if tokens::is_named(elem, TRANSACTION_ARGUMENT) || is_sqlx_transaction(elem) {
                 "the first argument of a handler is its event: put it before the transaction"
             } else {
                 "the first argument of a handler is its event, by value: remove the `&`"
@@ -175,13 +175,8 @@ fn argument<'a>(argument: &'a PatType, ctxt: &Ctxt) -> Option<Argument<'a>> {
         ctxt.error(ty, "a handler cannot be generic: name the argument's type");
         return None;
     }
-    if is_of_sqlx(ty) {
-        ctxt.error(
-            ty,
-            "a handler works in SeaORM's transaction, which also records that the message is handled: take \
-             `tx: &DatabaseTransaction`, and run your SQL with `tx.execute_raw(raw_sql!(..))`. A write through sqlx \
-             would commit separately, and a retry would repeat it",
-        );
+    if let Some(message) = sqlx_mistake(ty) {
+        ctxt.error(ty, message);
         return None;
     }
     if tokens::is_named(ty, TRANSACTION_ARGUMENT) {
@@ -214,10 +209,11 @@ fn argument<'a>(argument: &'a PatType, ctxt: &Ctxt) -> Option<Argument<'a>> {
             return None;
         }
     }
-    if reference.mutability.is_some() {
+    let is_mutable = reference.mutability.is_some();
+    if is_mutable && tokens::is_named(&reference.elem, TRANSACTION_ARGUMENT) {
         ctxt.error(
             ty,
-            "remove `mut`: a handler takes its transaction as a shared reference",
+            "remove `mut`: a handler takes SeaORM's transaction as a shared reference",
         );
         return None;
     }
@@ -227,6 +223,9 @@ fn argument<'a>(argument: &'a PatType, ctxt: &Ctxt) -> Option<Argument<'a>> {
             "remove the lifetime: a handler borrows its transaction only while it runs",
         );
         return None;
+    }
+    if is_mutable {
+        return Some(Argument::SqlxTransaction(&reference.elem));
     }
     if tokens::has_lifetime(&reference.elem) {
         ctxt.error(
@@ -238,14 +237,34 @@ fn argument<'a>(argument: &'a PatType, ctxt: &Ctxt) -> Option<Argument<'a>> {
     Some(Argument::Transaction(&reference.elem))
 }
 
-/// Returns whether `ty` has the name of a connection, a pool or a transaction of sqlx, or is a reference to one.
-fn is_of_sqlx(ty: &Type) -> bool {
-    if let Type::Reference(reference) = ty {
-        return is_of_sqlx(tokens::peel(&reference.elem));
+/// Returns the error for an argument that has the name of a type of sqlx, and that a handler cannot take in this form.
+fn sqlx_mistake(ty: &Type) -> Option<&'static str> {
+    let (inner, is_mutable) = match ty {
+        Type::Reference(reference) => (
+            tokens::peel(&reference.elem),
+            reference.mutability.is_some(),
+        ),
+        _ => (ty, false),
+    };
+    if SQLX_POOLS.iter().any(|name| tokens::is_named(inner, name)) {
+        return Some(
+            "a write through the pool would commit separately, and a retry would repeat it: take \
+             `tx: &mut sqlx::Transaction<'_, Postgres>`, or the same for your database. That transaction also records \
+             that the message is handled. To only read through the pool, take it as `State<PgPool>`",
+        );
     }
+    (is_sqlx_transaction(inner) && !is_mutable)
+        .then_some("a handler borrows the transaction or connection of sqlx mutably: write `&mut` before the type")
+}
+
+/// Returns whether `ty` has the name of a connection or a transaction of sqlx.
+fn is_sqlx_transaction(ty: &Type) -> bool {
     // Of the types named `Transaction`, only that of sqlx has a lifetime.
     let is_transaction = tokens::is_named(ty, "Transaction") && tokens::has_lifetime(ty);
-    is_transaction || SQLX_ARGUMENTS.iter().any(|name| tokens::is_named(ty, name))
+    is_transaction
+        || SQLX_TRANSACTIONS
+            .iter()
+            .any(|name| tokens::is_named(ty, name))
 }
 
 fn check_attributes(argument: &PatType, ctxt: &Ctxt) {

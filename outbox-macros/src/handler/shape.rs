@@ -35,6 +35,8 @@ pub(crate) enum Event<'a> {
 pub(crate) enum Argument<'a> {
     /// A reference such as `&DatabaseTransaction`. The variant holds the type after the `&`.
     Transaction(&'a Type),
+    /// A mutable reference to a transaction or a connection of sqlx. The variant holds the type after the `&mut`.
+    SqlxTransaction(&'a Type),
     /// An argument by value, whose type has to implement `FromDelivery`.
     Extractor(&'a Type),
 }
@@ -44,7 +46,7 @@ impl Argument<'_> {
     /// borrow the transaction.
     pub(crate) fn may_use_transaction(&self) -> bool {
         match self {
-            Argument::Transaction(_) => true,
+            Argument::Transaction(_) | Argument::SqlxTransaction(_) => true,
             Argument::Extractor(ty) => tokens::has_lifetime(ty),
         }
     }

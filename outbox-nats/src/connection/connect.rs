@@ -3,7 +3,8 @@
 use std::{error::Error, fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use async_nats::{
-    Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr, Subscriber,
+    Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ReconnectToServer, Server,
+    ServerAddr, Subscriber,
 };
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
 use tokio::sync::mpsc;
@@ -101,6 +102,15 @@ pub(crate) struct Dialer {
     connection_count: u64,
 }
 
+/// Selects [`NOWHERE`] for a reconnect. Before the handshake, the list lacks it, and async-nats selects as usual.
+fn nowhere_among(servers: Vec<Server>) -> Option<ReconnectToServer> {
+    let nowhere = servers.into_iter().find(|server| server.addr.port() == 0)?;
+    Some(ReconnectToServer {
+        addr: nowhere.addr,
+        delay: None,
+    })
+}
+
 impl Dialer {
     pub(crate) fn new(settings: Arc<ConnectSettings>) -> Self {
         Self {
@@ -147,6 +157,8 @@ impl Dialer {
             .await?
             .max_reconnects(addresses.len())
             .reconnect_delay_callback(|_| Duration::ZERO)
+            // A cluster announces its servers again after each change, and async-nats adds them to its list.
+            .reconnect_to_server_callback(|servers, _| std::future::ready(nowhere_among(servers)))
             .event_callback(move |event| {
                 let _ = sender.send(event);
                 std::future::ready(())
@@ -234,6 +246,7 @@ impl Dialer {
     fn connect_error(&self, error: ConnectError) -> DialError {
         let kind = match error.kind() {
             ConnectErrorKind::ServerParse
+            | ConnectErrorKind::Configuration
             | ConnectErrorKind::Authentication
             | ConnectErrorKind::AuthorizationViolation
             | ConnectErrorKind::Tls => BrokerErrorKind::Configuration,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use async_nats::{HeaderMap, Subject, header::NATS_EXPECTED_STREAM};
+use async_nats::{HeaderMap, HeaderValue, Subject, header::NATS_EXPECTED_STREAM};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
@@ -35,7 +35,7 @@ impl PermissionProbe {
         let headers = match self {
             Self::Message => Some(HeaderMap::from_iter([(
                 NATS_EXPECTED_STREAM,
-                "outbox-check".into(),
+                HeaderValue::from_lossy("outbox-check"),
             )])),
             Self::Request | Self::Acknowledgement => None,
         };

@@ -12,6 +12,8 @@ impl Bus {
     /// `service` is the source of the events, and the owner of the consumers and dead letters. Use the same name in all
     /// processes of the service, and do not change it: under another name, the service's consumers start anew.
     ///
+    /// `store` is SeaORM's `DatabaseConnection`, a pool of sqlx, or a [`SeaOrm`] with other settings.
+    ///
     /// The name has 1 to 64 ASCII letters, digits, `-` and `_`. With an invalid name, `migrate`, `publish` and the
     /// start of a runtime return an error.
     #[must_use]
@@ -34,7 +36,7 @@ impl BusBuilder {
     fn new(service: String, store: &SeaOrm) -> Self {
         let mut hooks = TestHooks::default();
         if let Clock::Manual(clock) = store.clock.clone() {
-            hooks.clock = Some(Box::new(move || clock.now()));
+            hooks.clock = Some(Arc::new(move || clock.now()));
         }
         #[cfg(feature = "testing")]
         {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    Broker, Cancellation, IntegrationEvent, PublishOptions, PublishTx, Publishing, TimerRef,
-    error::StoreError, store::BusTx,
+    Broker, Cancellation, IntegrationEvent, PublishOptions, PublishTx, Publishing, SqlStatement,
+    TimerRef,
+    error::{PublishError, StoreError},
 };
-use sea_orm::ConnectionTrait;
 use uuid::Uuid;
 
-use crate::{SeaOrm, Transaction, outbox::writer::Writer};
+use crate::{MaybeTx, SeaOrm, SqlxDatabase, SqlxTransaction, Transaction};
 
 /// Publishes events through the outbox, and starts relay and consumers.
 ///
@@ -88,15 +88,16 @@ impl Bus {
     ///
     /// Returns the message's id.
     ///
-    /// Pass a transaction of [`begin`](Self::begin) or of SeaORM as `&tx`, and one of sqlx as `&mut tx`. After the commit of
-    /// a transaction of SeaORM or sqlx, call [`notify_relay`](Self::notify_relay), so that the relay does not wait for a poll.
+    /// Pass a transaction of [`begin`](Self::begin) or of SeaORM as `&tx`, and one of sqlx as `&mut tx`. If the bus has
+    /// not begun the transaction, call [`notify_relay`](Self::notify_relay) after the commit, so that the
+    /// relay does not wait for a poll.
     ///
     /// In a handler, and in the functions that it calls, this works like
     /// [`Context::publish`](outbox_core::Context::publish).
     ///
     /// # Errors
     ///
-    /// [`PublishError`](outbox_core::error::PublishError) if the event is not valid, or if the INSERT failed. In both
+    /// [`PublishError`] if the event is not valid, or if the INSERT failed. In both
     /// cases nothing was written. After a failed INSERT on PostgreSQL, the transaction can only be rolled back. If
     /// [routes](crate::BusBuilder::route) name several targets, roll back after each error of the database.
     ///
@@ -146,10 +147,27 @@ impl Bus {
         tx: impl PublishTx<'a, SeaOrm>,
         events: impl IntoIterator<Item = &'e E>,
     ) -> Publishing<'a, Vec<Uuid>> {
-        self.0.publish_all(tx, events)
+        self.publish_all_with(tx, events, PublishOptions::new())
     }
 
-    /// Publishes `event` from code that has only SeaORM's `ConnectionTrait`, such as the hook `after_save`.
+    /// Works like [`publish_all`](Self::publish_all), and gives each event the same options.
+    ///
+    /// # Errors
+    ///
+    /// As [`publish_all`](Self::publish_all). The options must have no id and no name, because only one event could
+    /// have them.
+    #[expect(clippy::needless_pass_by_value, reason = "as `publish_with`")]
+    pub fn publish_all_with<'a, 'e, E: IntegrationEvent>(
+        &'a self,
+        tx: impl PublishTx<'a, SeaOrm>,
+        events: impl IntoIterator<Item = &'e E>,
+        options: PublishOptions,
+    ) -> Publishing<'a, Vec<Uuid>> {
+        self.0.publish_all(tx, events, &options)
+    }
+
+    /// Publishes `event` from code that has only SeaORM's `ConnectionTrait`, such as the hook `after_save`, or only a
+    /// connection of sqlx, such as `&mut PgConnection`.
     ///
     /// The compiler cannot tell whether `db` is a transaction. So this method asks the database, which takes one more round
     /// trip. A transaction of [`begin`](Self::begin) takes two more, for a savepoint.
@@ -158,13 +176,13 @@ impl Bus {
     ///
     /// # Errors
     ///
-    /// [`PublishError`](outbox_core::error::PublishError) if `db` has no open transaction. No event is written then. But
+    /// [`PublishError`] if `db` has no open transaction. No event is written then. But
     /// the caller's earlier statements on `db` have committed, such as the INSERT before an `after_save`.
     ///
     /// Otherwise as [`publish`](Self::publish).
     pub fn publish_checked<'a, E: IntegrationEvent>(
         &'a self,
-        db: &'a impl ConnectionTrait,
+        db: impl MaybeTx<'a>,
         event: &E,
     ) -> Publishing<'a> {
         self.publish_checked_with(db, event, PublishOptions::new())
@@ -177,12 +195,44 @@ impl Bus {
     /// As those two methods.
     pub fn publish_checked_with<'a, E: IntegrationEvent>(
         &'a self,
-        db: &'a impl ConnectionTrait,
+        db: impl MaybeTx<'a>,
         event: &E,
         options: PublishOptions,
     ) -> Publishing<'a> {
-        let bus_tx = BusTx::unwatched(Writer::unchecked(db));
-        self.0.publish_with(bus_tx, event, options)
+        self.0.publish_with(db.into_checked(), event, options)
+    }
+
+    /// Returns the statements that publish `event`, for a transaction of another library, such as Diesel, tokio-postgres
+    /// or an older sqlx. There is one INSERT per target of the event, so usually one.
+    ///
+    /// Run each statement in your transaction, on the database of this bus. After the commit, call
+    /// [`notify_relay`](Self::notify_relay). In a handler, the event inherits from the handled message, as with
+    /// [`publish`](Self::publish).
+    ///
+    /// outbox cannot check that a transaction is open. On PostgreSQL, MySQL and SQLite, a statement that runs outside a
+    /// transaction publishes the event at once.
+    ///
+    /// # Errors
+    ///
+    /// [`PublishError`] if the event is not valid.
+    pub fn statements<E: IntegrationEvent>(
+        &self,
+        event: &E,
+    ) -> Result<Vec<SqlStatement>, PublishError> {
+        self.statements_with(event, PublishOptions::new())
+    }
+
+    /// Works like [`statements`](Self::statements), with the options of [`publish_with`](Self::publish_with).
+    ///
+    /// # Errors
+    ///
+    /// [`PublishError`] if the event is not valid, or if it has a [name](PublishOptions::name).
+    pub fn statements_with<E: IntegrationEvent>(
+        &self,
+        event: &E,
+        options: PublishOptions,
+    ) -> Result<Vec<SqlStatement>, PublishError> {
+        self.0.statements(event, options)
     }
 
     /// Cancels a delayed event of this service in the transaction `tx`, by its [name](PublishOptions::name) or by its id.
@@ -220,6 +270,21 @@ impl Bus {
         Transaction::start(&self.0).await
     }
 
+    /// Works like [`begin`](Self::begin), and returns a transaction of sqlx for the database `D`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database cannot begin a transaction, or if `D` is not the database of this bus.
+    pub async fn begin_sqlx<D: SqlxDatabase>(&self) -> Result<SqlxTransaction<D>, StoreError> {
+        SqlxTransaction::start(&self.0).await
+    }
+
+    /// The pool that this bus was created with, or `None` if `D` is not its database.
+    #[must_use]
+    pub fn sqlx_pool<D: SqlxDatabase>(&self) -> Option<&sqlx::Pool<D>> {
+        D::pool(self.store().connections.user())
+    }
+
     /// Runs `work` in a transaction. Commits if `work` returns `Ok`, rolls back if it returns an error or panics.
     ///
     /// `work` is not retried: a deadlock is returned as an error.
@@ -251,7 +316,7 @@ impl Bus {
 
     /// Notifies the relays that events were committed.
     ///
-    /// Transactions of [`begin`](Self::begin) do this automatically. Call it after the commit of any other transaction,
+    /// Transactions of [`begin`](Self::begin) and [`begin_sqlx`](Self::begin_sqlx) do this automatically. Call it after the commit of any other transaction,
     /// so that the relay does not wait for its next poll.
     pub fn notify_relay(&self) {
         self.0.notify_relay()

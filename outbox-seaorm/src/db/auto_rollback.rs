@@ -6,12 +6,12 @@
 //!
 //! See <https://sqlite.org/lang_transaction.html#response_to_errors_within_a_transaction>.
 
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
+use sea_orm::{ConnectionTrait, DbErr};
 
-use super::dialect;
+use super::{dialect, driver::AnyTransaction};
 
 /// Commits `tx`, and fails if the database has already rolled it back.
-pub(super) async fn commit(tx: DatabaseTransaction) -> Result<(), DbErr> {
+pub(super) async fn commit(tx: AnyTransaction) -> Result<(), DbErr> {
     if is_possible(&tx)
         && let Err(error) = tx.execute_unprepared("COMMIT; BEGIN").await
     {
@@ -22,7 +22,7 @@ pub(super) async fn commit(tx: DatabaseTransaction) -> Result<(), DbErr> {
 }
 
 /// Rolls `tx` back, and succeeds even if the database has already done so.
-pub(super) async fn rollback(tx: DatabaseTransaction) -> Result<(), DbErr> {
+pub(super) async fn rollback(tx: AnyTransaction) -> Result<(), DbErr> {
     if is_possible(&tx) {
         // BEGIN fails if the transaction is still open. In both cases, the driver then has a transaction to roll back.
         let _ = tx.execute_unprepared("BEGIN").await;
@@ -31,6 +31,6 @@ pub(super) async fn rollback(tx: DatabaseTransaction) -> Result<(), DbErr> {
 }
 
 /// Returns whether the database of `tx` can roll a transaction back without the driver noticing. Only SQLite can.
-pub(super) fn is_possible(tx: &DatabaseTransaction) -> bool {
+pub(super) fn is_possible(tx: &impl ConnectionTrait) -> bool {
     dialect::of_usable(tx).can_roll_back_unnoticed()
 }

@@ -6,6 +6,11 @@
 use outbox_core::error::StoreErrorKind;
 use sqlx::error::DatabaseError;
 
+/// What the user must change if a pooler does not support prepared statements.
+pub(super) const POOLER_ADVICE: &str = "a pooler such as PgBouncer shares the server's sessions between clients, and does not \
+    support their prepared statements. Set its `max_prepared_statements` to 200, which needs PgBouncer 1.21, or connect \
+    through its session mode, or directly. `statement-cache-capacity=0` does not help";
+
 /// A database's own error code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Code {
@@ -96,6 +101,11 @@ impl Code {
             Self::Sqlite(code) => *code & 0xff == 13,
             _ => false,
         }
+    }
+
+    /// Returns whether PostgreSQL already has a prepared statement of the driver's name, or no longer has it.
+    pub(crate) fn is_mix_up_of_statements(&self) -> bool {
+        matches!(self, Self::Postgres(code) if code == "42P05" || code == "26000")
     }
 
     /// Returns whether the statement failed for a character that the database's encoding lacks.

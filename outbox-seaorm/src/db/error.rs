@@ -8,7 +8,7 @@ use outbox_core::{
 };
 use sea_orm::{ConnAcquireErr, DbErr, RuntimeErr, TransactionError};
 
-use crate::db::text::clip;
+use crate::db::{code::POOLER_ADVICE, text::clip};
 
 /// The message for a pool's time-out. It lists the possible causes, because sqlx hides why it could not connect.
 const NO_CONNECTION: &str = "no connection of the pool became free in time: all are in use, or the database is down or \
@@ -136,6 +136,9 @@ pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
              database: name outbox's schema with `SeaOrm::builder(..).schema(..)`",
         );
     }
+    if cause.typed_code.is_mix_up_of_statements() {
+        cause.message.extend([": probably ", POOLER_ADVICE]);
+    }
     StoreError::new(kind, operation, cause).with_original(error.clone())
 }
 
@@ -211,7 +214,9 @@ fn own_kind(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
         return runtime_kind(error);
     }
     if let Some(error) = error.downcast_ref::<sqlx::Error>() {
-        return Some(sqlx_kind(error));
+        // `?` can have converted a store error, whose kind then counts.
+        let is_converted = chain(error).any(<dyn Error>::is::<StoreError>);
+        return (!is_converted).then(|| sqlx_kind(error));
     }
     server_error(error).map(|error| Code::of(error).kind())
 }

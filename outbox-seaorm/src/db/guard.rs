@@ -27,11 +27,12 @@ use outbox_core::{
 };
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, IsolationLevel, RuntimeErr,
-    TransactionOptions, TransactionTrait,
+    TransactionTrait,
 };
 
 use crate::db::{
     auto_rollback, dialect,
+    driver::{AnyTransaction, Nesting, SqlLibrary},
     error::{Code, DatabaseError, code, failed, kind, was_answered},
     pools::{PoolRole, Pools, SessionFilter},
     rollback,
@@ -50,7 +51,7 @@ pub(crate) const RELEASE: &str = "RELEASE SAVEPOINT outbox_guard";
 
 /// A transaction that has just begun on the handlers' pool or on the system's pool.
 pub(crate) struct BegunTransaction {
-    pub(crate) tx: DatabaseTransaction,
+    pub(crate) tx: AnyTransaction,
     /// The transaction's session on the server. It is `None` if the session also serves other clients, and on SQLite.
     pub(crate) session: Option<SessionFilter>,
 }
@@ -59,10 +60,11 @@ pub(crate) struct BegunTransaction {
 /// transaction needs one now.
 pub(crate) async fn begin(
     db: DatabaseConnection,
+    driver: SqlLibrary,
     guard: Option<&'static str>,
-) -> Result<DatabaseTransaction, StoreError> {
+) -> Result<AnyTransaction, StoreError> {
     let begun = run_to_completion(async move {
-        let tx = db.begin_with_options(options(&db, None)).await?;
+        let tx = AnyTransaction::begin(db, driver, None).await?;
         if let Some(guard) = guard {
             tx.execute_unprepared(guard).await?;
         }
@@ -76,9 +78,10 @@ pub(crate) async fn begin(
 /// more statements in the same round trip.
 pub(crate) async fn begin_unguarded(
     pools: Arc<Pools>,
+    driver: SqlLibrary,
     isolation: Option<IsolationLevel>,
 ) -> Result<BegunTransaction, StoreError> {
-    let begun = begin_on_live_connection(pools, PoolRole::Handlers, isolation)
+    let begun = begin_on_live_connection(pools, PoolRole::Handlers, driver, isolation)
         .await
         .map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
@@ -90,16 +93,16 @@ pub(crate) async fn begin_unguarded(
 async fn begin_on_live_connection(
     pools: Arc<Pools>,
     role: PoolRole,
+    driver: SqlLibrary,
     isolation: Option<IsolationLevel>,
 ) -> Result<BegunTransaction, DbErr> {
     let mut dead_connections = 0;
     loop {
         let acquired = pools.acquire_with_session(role).await?;
-        let db = acquired.db;
-        let begin = async move { db.begin_with_options(options(&db, isolation)).await };
+        let begin = AnyTransaction::begin(acquired.db, driver, isolation);
         match uncancelled(pools.bounded_detached(None, begin)).await {
             Ok(tx) => {
-                // `db` has been dropped, so only the transaction keeps the connection from returning to the pool. This
+                // Only the transaction now keeps the connection from returning to the pool. This
                 // relies on undocumented behaviour of SeaORM, which `check` verifies.
                 if let Some(attachment) = &acquired.attachment {
                     attachment.check()?;
@@ -116,10 +119,7 @@ async fn begin_on_live_connection(
 }
 
 /// Runs the statement `guard`, which sets the guard savepoint of a transaction that has just begun.
-pub(crate) async fn set(
-    tx: DatabaseTransaction,
-    guard: &str,
-) -> Result<DatabaseTransaction, StoreError> {
+pub(crate) async fn set(tx: AnyTransaction, guard: &str) -> Result<AnyTransaction, StoreError> {
     match tx.execute_unprepared(guard).await {
         Ok(_) => Ok(tx),
         Err(error) => Err(failed(BEGIN, &error)),
@@ -142,9 +142,10 @@ pub(crate) async fn begin_plain(
     let begin = begin_on_live_connection(
         Arc::clone(&pools),
         PoolRole::System,
+        SqlLibrary::SeaOrm,
         dialect.system_isolation(),
     );
-    let tx = begin.await?.tx;
+    let tx = begin.await?.tx.into_sea_orm()?;
     let Some(settings) = settings else {
         return Ok(tx);
     };
@@ -170,19 +171,11 @@ fn panic_as_error<T>(done: Result<Result<T, DbErr>, DriverPanic>) -> Result<T, D
     done.unwrap_or_else(|panic| Err(DbErr::Exec(RuntimeErr::Internal(panic.to_string()))))
 }
 
-fn options(db: &DatabaseConnection, isolation_level: Option<IsolationLevel>) -> TransactionOptions {
-    TransactionOptions {
-        isolation_level,
-        access_mode: None,
-        sqlite_transaction_mode: dialect::of_usable(db).begin_mode(),
-    }
-}
-
 /// Runs `last_statements`, which must begin with [`RELEASE`], and commits. `reset` undoes the settings that would outlast
 /// the transaction.
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
-    tx: DatabaseTransaction,
+    tx: AnyTransaction,
     last_statements: String,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
@@ -197,7 +190,7 @@ pub(crate) async fn commit(
 /// Runs `check`, and commits the transaction that it returns. Both steps continue if the caller is cancelled.
 pub(super) async fn commit_after(
     pools: &Arc<Pools>,
-    check: impl Future<Output = Result<DatabaseTransaction, StoreError>> + Send + 'static,
+    check: impl Future<Output = Result<AnyTransaction, StoreError>> + Send + 'static,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
     let work = async move {
@@ -217,10 +210,10 @@ pub(super) async fn commit_after(
 
 /// Runs `sql`, which releases the guard. Rolls back and fails if the guarded transaction has ended, or cannot be committed.
 async fn release(
-    tx: DatabaseTransaction,
+    tx: AnyTransaction,
     sql: &str,
     reset: Option<&str>,
-) -> Result<DatabaseTransaction, StoreError> {
+) -> Result<AnyTransaction, StoreError> {
     if let Err(error) = tx.execute_unprepared(sql).await {
         let _ = rollback::end(tx, reset).await;
         return Err(not_released(&error));
@@ -228,11 +221,13 @@ async fn release(
     // Usually SeaORM's `commit()` detects an open nested transaction. Two cases need an earlier check. With a `reset`,
     // outbox sends the COMMIT itself, which would also commit the nested transaction. With a single writer, a nested
     // transaction that is never dropped would hold the only write lock forever.
-    let must_check_nested = reset.is_some() || dialect::of_usable(&tx).has_single_writer();
-    if !must_check_nested {
-        return Ok(tx);
-    }
-    let error = match has_nested(&tx).await {
+    let must_probe = reset.is_some() || dialect::of_usable(&tx).has_single_writer();
+    let is_nested = match tx.nesting().await {
+        Nesting::Depth(depth) => Ok(depth > 1),
+        Nesting::Hidden(tx) if must_probe => has_nested(tx).await,
+        Nesting::Hidden(_) => Ok(false),
+    };
+    let error = match is_nested {
         Ok(false) => return Ok(tx),
         Ok(true) => nested_still_alive(),
         Err(error) => failed(COMMIT, &error),
@@ -269,7 +264,7 @@ async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     Ok(!probe_is_outermost)
 }
 
-async fn send_commit(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), DbErr> {
+async fn send_commit(tx: AnyTransaction, reset: Option<&str>) -> Result<(), DbErr> {
     // The reset removes the time-out for idle transactions, so it goes in one round trip with the COMMIT. Otherwise a
     // process that froze between the two would keep its locks forever.
     if let Some(reset) = reset {

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, SystemTime},
 };
 
@@ -26,6 +26,7 @@ use super::{
     single_flight::SingleFlight,
     tables::{Table, Tables},
     text::ascii,
+    upstream::probe::Assumptions,
 };
 
 /// A database, as one service sees it. Clones share their connections.
@@ -37,6 +38,8 @@ pub struct Db {
     pub(crate) service: ServiceScope,
     pub(crate) connections: Arc<Pools>,
     pub(crate) single_flight: Arc<SingleFlight>,
+    /// The result of the [probe](Self::check_libraries), once one has ended.
+    pub(crate) assumptions: Arc<OnceLock<Assumptions>>,
     /// The reason why the user's connection cannot be used, if there is one.
     pub(crate) problem: Option<&'static str>,
 }

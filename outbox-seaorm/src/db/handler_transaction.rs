@@ -6,11 +6,12 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
 };
-use sea_orm::{DatabaseTransaction, DbErr, IsolationLevel};
+use sea_orm::{DbErr, IsolationLevel};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     Db,
+    driver::{AnyTransaction, SqlLibrary},
     error::{overdue, refused},
     guard,
     pools::Pools,
@@ -22,19 +23,19 @@ use crate::db::dialect::ConnectionOwner;
 /// outbox has set. On MySQL, that time-out would otherwise stay on a connection of the user's pool.
 pub(crate) struct ResetOnDrop<'a> {
     db: &'a Db,
-    tx: Option<DatabaseTransaction>,
+    tx: Option<AnyTransaction>,
 }
 
 impl<'a> ResetOnDrop<'a> {
-    pub(crate) const fn new(db: &'a Db, tx: DatabaseTransaction) -> Self {
+    pub(crate) const fn new(db: &'a Db, tx: AnyTransaction) -> Self {
         Self { db, tx: Some(tx) }
     }
 
-    pub(crate) fn get(&self) -> Result<&DatabaseTransaction, StoreError> {
+    pub(crate) fn get(&self) -> Result<&AnyTransaction, StoreError> {
         self.tx.as_ref().ok_or_else(ended)
     }
 
-    pub(crate) fn into_inner(mut self) -> Result<DatabaseTransaction, StoreError> {
+    pub(crate) fn into_inner(mut self) -> Result<AnyTransaction, StoreError> {
         self.tx.take().ok_or_else(ended)
     }
 }
@@ -62,11 +63,12 @@ impl Db {
     /// Begins a transaction on the handlers' pool. The caller must set the guard.
     pub(crate) async fn begin_handling(
         &self,
+        driver: SqlLibrary,
         isolation: Option<IsolationLevel>,
     ) -> Result<guard::BegunTransaction, StoreError> {
         let connections = &self.connections;
         let pools = Arc::clone(connections);
-        let begin = move || guard::begin_unguarded(Arc::clone(&pools), isolation);
+        let begin = move || guard::begin_unguarded(Arc::clone(&pools), driver, isolation);
         let beginning = async {
             if connections.handlers_must_queue() {
                 self.in_turn(begin).await
@@ -78,6 +80,18 @@ impl Db {
             .bounded(connections.acquire_timeout(), beginning)
             .await;
         begun.unwrap_or_else(|| Err(overdue(guard::BEGIN)))
+    }
+
+    /// Begins a guarded transaction on the application's pool.
+    pub(crate) async fn begin_for_application(
+        &self,
+        driver: SqlLibrary,
+    ) -> Result<AnyTransaction, StoreError> {
+        self.check_connection(guard::BEGIN)?;
+        let db = self.connections.user().clone();
+        let guard = self.dialect().guard(ConnectionOwner::Application);
+        self.in_turn(move || guard::begin(db.clone(), driver, Some(guard)))
+            .await
     }
 
     /// Runs `begin`, which begins a transaction. SQLite has only one write lock, so there the writers of this process
@@ -125,7 +139,7 @@ impl Db {
     /// Rolls a guarded transaction back, even if the caller is cancelled.
     pub(crate) async fn roll_back(
         &self,
-        tx: DatabaseTransaction,
+        tx: AnyTransaction,
     ) -> Result<rollback::StateAtRollback, StoreError> {
         self.roll_back_with(rollback::end(tx, self.handling_reset()))
             .await

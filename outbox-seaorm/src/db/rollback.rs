@@ -8,10 +8,11 @@
 //! the driver's savepoints: the *placeholder*.
 
 use outbox_core::error::StoreErrorKind;
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, TransactionTrait};
+use sea_orm::{ConnectionTrait, DbErr, TransactionTrait};
 
 use crate::db::{
     dialect,
+    driver::{AnyTransaction, Nesting},
     error::{kind, was_answered},
     upstream::NestedSavepoint,
 };
@@ -45,10 +46,7 @@ enum Placeholder {
 
 /// Rolls back a transaction that has the guard savepoint, and returns whether the transaction was still open. `reset`
 /// is the statement that undoes the settings that would outlast the transaction.
-pub(crate) async fn end(
-    tx: DatabaseTransaction,
-    reset: Option<&str>,
-) -> Result<StateAtRollback, DbErr> {
+pub(crate) async fn end(tx: AnyTransaction, reset: Option<&str>) -> Result<StateAtRollback, DbErr> {
     let state = replace_guarded(&tx).await?;
     if let Some(reset) = reset {
         tx.execute_unprepared(reset).await?;
@@ -59,7 +57,7 @@ pub(crate) async fn end(
 
 /// Rolls a guarded transaction back on the server. Then begins the placeholder: an empty transaction for the driver to
 /// end.
-async fn replace_guarded(tx: &DatabaseTransaction) -> Result<StateAtRollback, DbErr> {
+async fn replace_guarded(tx: &AnyTransaction) -> Result<StateAtRollback, DbErr> {
     // The first statement fails if the guard is gone, and the server then skips the others.
     let replace_if_open = format!(
         "ROLLBACK TO SAVEPOINT outbox_guard; ROLLBACK; {}",
@@ -83,7 +81,7 @@ async fn replace_guarded(tx: &DatabaseTransaction) -> Result<StateAtRollback, Db
 
 /// Rolls a transaction without a guard back on the server. Then begins the placeholder: an empty transaction for the
 /// driver to end.
-pub(super) async fn replace_unguarded(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+pub(super) async fn replace_unguarded(tx: &AnyTransaction) -> Result<(), DbErr> {
     skip_unread_answers(tx).await?;
     // The errors of cancelled statements can arrive late, as the results of later statements. This loop consumes them,
     // so that they do not fail the statements of `force_placeholder`.
@@ -97,7 +95,7 @@ pub(super) async fn replace_unguarded(tx: &DatabaseTransaction) -> Result<(), Db
 
 /// Rolls back any open transaction, and begins the empty placeholder transaction. If the driver no longer counts `tx`
 /// as open, it would never end the placeholder, so this function ends it.
-async fn force_placeholder(tx: &DatabaseTransaction) -> Result<Placeholder, DbErr> {
+async fn force_placeholder(tx: &AnyTransaction) -> Result<Placeholder, DbErr> {
     // The ROLLBACK goes separately, because SQLite refuses it outside a transaction.
     try_execute(tx, "ROLLBACK").await?;
     try_execute(tx, &placeholder(tx)).await?;
@@ -110,14 +108,14 @@ async fn force_placeholder(tx: &DatabaseTransaction) -> Result<Placeholder, DbEr
 
 /// Consumes the error of a cancelled statement, which SeaORM's rollback would otherwise return as its own. `tx` must have
 /// no nested transactions.
-pub(super) async fn read_late_error(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+pub(super) async fn read_late_error(tx: &AnyTransaction) -> Result<(), DbErr> {
     skip_unread_answers(tx).await?;
     try_execute(tx, "ROLLBACK; BEGIN").await.map(drop)
 }
 
 /// Brings the driver back in step with its server after a cancelled statement, on databases that need this. Returns the
 /// kind of the error that the driver has read, which can be a late error of the cancelled statement.
-async fn skip_unread_answers(tx: &DatabaseTransaction) -> Result<Option<StoreErrorKind>, DbErr> {
+async fn skip_unread_answers(tx: &AnyTransaction) -> Result<Option<StoreErrorKind>, DbErr> {
     let Some(failing) = dialect::of_usable(tx).resynchronizing_statement() else {
         return Ok(None);
     };
@@ -126,7 +124,7 @@ async fn skip_unread_answers(tx: &DatabaseTransaction) -> Result<Option<StoreErr
 }
 
 /// Runs `sql`. Returns the database's error as a value, and fails only if the connection fails.
-async fn try_execute(tx: &DatabaseTransaction, sql: &str) -> Result<Option<DbErr>, DbErr> {
+async fn try_execute(tx: &AnyTransaction, sql: &str) -> Result<Option<DbErr>, DbErr> {
     match tx.execute_unprepared(sql).await {
         Err(error) if !was_answered(&error) => Err(error),
         result => Ok(result.err()),
@@ -135,11 +133,15 @@ async fn try_execute(tx: &DatabaseTransaction, sql: &str) -> Result<Option<DbErr
 
 /// Returns whether the driver still counts `tx` as open. The placeholder must be open.
 ///
-/// The function begins a nested transaction and rolls it back. If the driver counts `tx` as open, it uses a savepoint,
+/// With SeaORM, the function begins a nested transaction and rolls it back. If the driver counts `tx` as open, it uses a savepoint,
 /// and the placeholder survives. Otherwise it sends `BEGIN` and `ROLLBACK`. The database then either refuses that
 /// `BEGIN`, or ends the placeholder with all its savepoints.
-async fn driver_counts_as_open(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
-    let Ok(nested) = tx.begin().await else {
+async fn driver_counts_as_open(tx: &AnyTransaction) -> Result<bool, DbErr> {
+    let outer = match tx.nesting().await {
+        Nesting::Depth(depth) => return Ok(depth > 0),
+        Nesting::Hidden(outer) => outer,
+    };
+    let Ok(nested) = outer.begin().await else {
         return Ok(false);
     };
     nested.rollback().await?;
@@ -149,7 +151,7 @@ async fn driver_counts_as_open(tx: &DatabaseTransaction) -> Result<bool, DbErr> 
 
 /// Returns the statements that begin the placeholder. It is read-only where the database allows that, so that a nested
 /// transaction which is still alive cannot commit any writes.
-fn placeholder(tx: &DatabaseTransaction) -> String {
+fn placeholder(tx: &AnyTransaction) -> String {
     let mut sql = dialect::of_usable(tx).begin_read_only().to_owned();
     for depth in 1..=DEEPEST_SAVEPOINT.depth {
         sql += &format!("; SAVEPOINT {}", NestedSavepoint { depth });

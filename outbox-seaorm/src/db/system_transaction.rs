@@ -164,7 +164,7 @@ impl ResettingTransaction {
                 .execute_unprepared(&format!("{reset}; COMMIT"))
                 .await?;
         }
-        auto_rollback::commit(self.tx.take().ok_or_else(ended)?).await
+        auto_rollback::commit(self.tx.take().ok_or_else(ended)?.into()).await
     }
 
     async fn rollback(mut self) -> Result<(), DbErr> {
@@ -196,7 +196,7 @@ async fn rollback(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), Db
             tx.execute_unprepared(&sql).await?;
         }
     }
-    auto_rollback::rollback(tx).await
+    auto_rollback::rollback(tx.into()).await
 }
 
 fn ended() -> DbErr {

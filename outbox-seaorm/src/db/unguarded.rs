@@ -9,6 +9,7 @@ use outbox_core::error::StoreError;
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, TransactionTrait};
 
 use super::{
+    driver::AnyTransaction,
     guard::{self, RELEASE, SAVEPOINT},
     pools::Pools,
     rollback,
@@ -43,7 +44,7 @@ pub(crate) async fn commit(
 ) -> Result<(), StoreError> {
     let checked = async move {
         match probe(&tx, history).await {
-            Ok(()) => Ok(tx),
+            Ok(()) => Ok(tx.into()),
             Err(error) => {
                 let _ = roll_back(tx, history).await;
                 Err(guard::not_released(&error))
@@ -90,6 +91,7 @@ pub(crate) async fn roll_back(
     tx: DatabaseTransaction,
     history: TransactionHistory,
 ) -> Result<(), DbErr> {
+    let tx = AnyTransaction::from(tx);
     match history {
         TransactionHistory::Intact => {}
         TransactionHistory::Interrupted => rollback::read_late_error(&tx).await?,

@@ -2,15 +2,15 @@
 //! failure.
 
 use outbox_core::{error::StoreError, store::MessageKey, wire::ANNOUNCEMENT};
-use sea_orm::{ConnectionTrait, DatabaseTransaction};
+use sea_orm::ConnectionTrait;
 
-use crate::{SeaOrm, db::error::failed};
+use crate::{AnyTransaction, SeaOrm, db::error::failed};
 
 const LOOK_UP: &str = "look for the dead letter of a request";
 
 pub(super) async fn exists(
     store: &SeaOrm,
-    tx: Option<&DatabaseTransaction>,
+    tx: Option<&AnyTransaction>,
     consumer: &str,
     message: MessageKey,
 ) -> Result<bool, StoreError> {

@@ -11,5 +11,7 @@ pub(crate) mod prune;
 mod record;
 pub(crate) mod replaced;
 mod shared_transaction;
+pub(crate) mod sqlx_argument;
+mod statement;
 mod store;
 mod versions;

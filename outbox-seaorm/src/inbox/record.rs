@@ -17,18 +17,16 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{Identity, InboxStore, InboxWriter, MessageKey, Recorded},
 };
-use sea_orm::{
-    ConnectionTrait, DatabaseTransaction, DbErr, ExecResult, IsolationLevel, QueryResult,
-    Statement, Value,
-};
+use sea_orm::{ConnectionTrait, DbErr, ExecResult, IsolationLevel, QueryResult, Statement, Value};
 use uuid::Uuid;
 
 use super::handler_commit;
 use crate::{
-    SeaOrm,
+    AnyTransaction, SeaOrm,
     db::{
         clock::duration_micros,
         dialect::{Column, Items, binds, literal},
+        driver::SqlLibrary,
         error::{failed, is_duplicate},
         guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
@@ -132,8 +130,13 @@ pub(crate) async fn begin(
     isolation: Option<IsolationLevel>,
     writer: &InboxWriter,
     messages: &[MessageKey],
-) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
-    let BegunTransaction { tx, session } = store.begin_handling(isolation).await?;
+) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
+    let backend = store.dialect().backend();
+    let driver = writer
+        .borrowed()
+        .and_then(|wanted| SqlLibrary::lending(wanted, backend));
+    let beginning = store.begin_handling(driver.unwrap_or(SqlLibrary::SeaOrm), isolation);
+    let BegunTransaction { tx, session } = beginning.await?;
     let tx = ResetOnDrop::new(store, tx);
     let opening = handler_commit::after_begin(store, writer);
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
@@ -163,7 +166,7 @@ pub(crate) async fn begin(
 /// for an inbox row.
 async fn record_in_shared_session(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     opening: String,
     writer: &InboxWriter,
     messages: &[MessageKey],
@@ -182,7 +185,7 @@ async fn record_in_shared_session(
 /// Runs the statements of `opening`, and records `messages`. For a single new message, both take one round trip together.
 async fn guard_and_record(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     opening: &str,
     writer: &InboxWriter,
     messages: &[MessageKey],
@@ -274,7 +277,7 @@ impl InsertRound {
 /// source has used a message's id, a second round records that message under its `id_in_source`.
 pub(super) async fn record(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<Vec<Recorded>, DbErr> {
@@ -297,7 +300,9 @@ pub(super) async fn record(
             }
             recorded[message.index] = decision;
         }
-        extend_retention(store, tx, writer.consumer(), &ids_of_others).await?;
+        if let Some(update) = retention_extension(store, writer.consumer(), &ids_of_others) {
+            tx.execute_raw(update).await?;
+        }
     }
     // A message is still undecided if other messages have taken both its id and its `id_in_source`.
     let decisions = recorded
@@ -332,7 +337,7 @@ fn undecided_messages(
 /// Inserts the rows of `undecided`, and reads the rows whose ids were taken.
 async fn insert_round(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     writer: &InboxWriter,
     undecided: &[UndecidedMessage],
 ) -> Result<InsertRound, DbErr> {
@@ -363,7 +368,7 @@ async fn insert_round(
 /// If an open transaction has inserted one of the ids, the statement waits for that transaction to end.
 async fn insert(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     writer: &InboxWriter,
     rows: &[NewInboxRow],
 ) -> Result<HashSet<Uuid>, DbErr> {
@@ -422,7 +427,7 @@ fn has_inserted(result: Result<ExecResult, DbErr>) -> Result<bool, DbErr> {
 /// Runs the statements of `opening`, and records one message.
 pub(crate) async fn guard_and_record_one(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     opening: &str,
     writer: &InboxWriter,
     message: MessageKey,
@@ -448,7 +453,7 @@ pub(crate) async fn guard_and_record_one(
 /// sent together, so the INSERT has literals.
 async fn guard_and_insert(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     opening: &str,
     writer: &InboxWriter,
     row: NewInboxRow,
@@ -477,19 +482,19 @@ async fn guard_and_insert(
     has_inserted(tx.execute_unprepared(&sql).await)
 }
 
-/// Makes the rows with these `ids` outlive the rows that are being recorded now.
+/// Returns the statement that makes the rows with these `ids` outlive the rows that are being recorded now.
 ///
 /// A message is recorded under its `id_in_source` because one of these rows has taken the message's own id. If that row
 /// were pruned earlier, the next copy of the message would find its own id free, and would count as new.
-async fn extend_retention(
+pub(super) fn retention_extension(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
     consumer: &str,
     ids: &BTreeSet<Uuid>,
-) -> Result<(), DbErr> {
-    const MARGIN: Duration = Duration::from_secs(1);
+) -> Option<Statement> {
+    // A handler with its own transaction inserts its row later, within its time-out.
+    const MARGIN: Duration = Duration::from_hours(1);
     if ids.is_empty() {
-        return Ok(());
+        return None;
     }
     let sql = format!(
         "UPDATE {} SET processed_at = {} WHERE consumer = ? AND message_id IN ({})",
@@ -502,5 +507,5 @@ async fn extend_retention(
         store.service.qualify(consumer).into(),
     ];
     values.extend(ids.iter().map(|id| (*id).into()));
-    tx.execute_raw(store.sql(&sql, values)).await.map(drop)
+    Some(store.sql(&sql, values))
 }

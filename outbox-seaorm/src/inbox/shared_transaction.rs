@@ -11,14 +11,14 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{InboxStore, InboxWriter, MessageKey, Recorded},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
+use sea_orm::{ConnectionTrait, DbErr};
 
 use super::{
     handler_commit,
     record::{self, RECORD, guard_and_record_one},
 };
 use crate::{
-    SeaOrm,
+    AnyTransaction, SeaOrm,
     db::{
         dialect::{binds, padded},
         error::{DatabaseError, failed, kind},
@@ -38,7 +38,7 @@ pub(super) async fn begin_shared(
     store: &SeaOrm,
     writer: &InboxWriter,
     messages: &[MessageKey],
-) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
     match messages {
         [first, ..] if !handler_commit::is_prevented(store) => {
             let isolation = store.dialect().shared_transaction_isolation();
@@ -53,7 +53,7 @@ pub(super) async fn begin_shared(
 /// and records the `next` message.
 pub(super) async fn checkpoint(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     writer: &InboxWriter,
     next: Option<MessageKey>,
     lock_wait: Option<Duration>,
@@ -78,7 +78,7 @@ pub(super) async fn checkpoint(
 /// Deletes the rows of messages that were recorded in advance, and whose handlers have not run.
 pub(super) async fn unrecord(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    tx: &AnyTransaction,
     writer: &InboxWriter,
     skipped: &[MessageKey],
 ) -> Result<(), StoreError> {

@@ -1,6 +1,6 @@
 //! Implements the engine's `InboxStore`, through which consumers record messages and attempts.
 
-use std::time::Duration;
+use std::{any::TypeId, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -8,10 +8,9 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
         Aborted, AttemptEnd, AttemptLog, AttemptStart, CallFailure, HandledAges, InboxStore,
-        InboxWriter, MessageKey, PruneProgress, Recorded, RetryNote,
+        InboxWriter, MessageKey, PruneProgress, Recorded, RetryNote, SqlStatement,
     },
 };
-use sea_orm::DatabaseTransaction;
 use uuid::Uuid;
 
 use super::{
@@ -19,18 +18,20 @@ use super::{
     coalesce::CoalescedStep,
     handler_commit, prune,
     record::{begin, by_id, finish_recording, record},
-    replaced, shared_transaction, versions,
+    replaced, shared_transaction, statement, versions,
 };
 use crate::{
-    SeaOrm,
+    AnyTransaction, SeaOrm,
     db::{
         connection_limit,
+        driver::SqlLibrary,
         error::{DatabaseError, cause, failed, find_code},
         guard,
         pools::SessionFilter,
         rollback::StateAtRollback,
         row_security,
     },
+    outbox::writer::Writer,
     store::CoalescedRow,
 };
 
@@ -41,9 +42,19 @@ const HANDLED: &str = "look for what a consumer has handled";
 #[async_trait]
 #[doc(hidden)]
 impl InboxStore for SeaOrm {
+    fn check_lendable(&self, wanted: TypeId) -> Result<(), String> {
+        let backend = self.dialect().backend();
+        SqlLibrary::lending(wanted, backend).map(drop).ok_or_else(|| {
+            format!(
+                "the database of the bus is {backend:?}: use SeaORM's `DatabaseTransaction`, or \
+                 `sqlx::Transaction<'_, {backend:?}>`"
+            )
+        })
+    }
+
     async fn record(
         &self,
-        tx: &DatabaseTransaction,
+        tx: &AnyTransaction,
         writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<Vec<Recorded>, StoreError> {
@@ -51,17 +62,25 @@ impl InboxStore for SeaOrm {
         finish_recording(self, recorded)
     }
 
+    async fn record_statement(
+        &self,
+        consumer: &str,
+        messages: &[MessageKey],
+    ) -> Result<SqlStatement, StoreError> {
+        statement::build(self, consumer, messages).await
+    }
+
     async fn begin_recorded(
         &self,
         writer: &InboxWriter,
         messages: &[MessageKey],
-    ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+    ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
         begin(self, None, writer, messages).await
     }
 
     async fn commit_recorded(
         &self,
-        tx: DatabaseTransaction,
+        tx: AnyTransaction,
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
         let last_statements = handler_commit::before_commit(self, writer);
@@ -76,7 +95,7 @@ impl InboxStore for SeaOrm {
 
     async fn abort(
         &self,
-        tx: DatabaseTransaction,
+        tx: AnyTransaction,
         writer: &InboxWriter,
         failure: CallFailure,
     ) -> Result<Aborted, StoreError> {
@@ -142,7 +161,7 @@ impl InboxStore for SeaOrm {
 
     async fn is_announced(
         &self,
-        tx: Option<&DatabaseTransaction>,
+        tx: Option<&AnyTransaction>,
         consumer: &str,
         message: MessageKey,
     ) -> Result<bool, StoreError> {
@@ -237,13 +256,13 @@ impl InboxStore for SeaOrm {
         &self,
         writer: &InboxWriter,
         messages: &[MessageKey],
-    ) -> Result<(DatabaseTransaction, Vec<Recorded>), StoreError> {
+    ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
         shared_transaction::begin_shared(self, writer, messages).await
     }
 
     async fn checkpoint(
         &self,
-        tx: &DatabaseTransaction,
+        tx: &AnyTransaction,
         writer: &InboxWriter,
         next: Option<MessageKey>,
         lock_wait: Option<Duration>,
@@ -253,7 +272,7 @@ impl InboxStore for SeaOrm {
 
     async fn unrecord(
         &self,
-        tx: &DatabaseTransaction,
+        tx: &AnyTransaction,
         writer: &InboxWriter,
         skipped: &[MessageKey],
     ) -> Result<(), StoreError> {
@@ -306,7 +325,7 @@ impl InboxStore for SeaOrm {
 
     async fn version(
         &self,
-        tx: &DatabaseTransaction,
+        tx: Writer<'_>,
         consumer: &str,
         entity: &str,
     ) -> Result<u64, StoreError> {
@@ -315,7 +334,7 @@ impl InboxStore for SeaOrm {
 
     async fn set_version(
         &self,
-        tx: &DatabaseTransaction,
+        tx: Writer<'_>,
         consumer: &str,
         entity: &str,
         applied: u64,

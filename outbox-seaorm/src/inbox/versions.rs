@@ -1,7 +1,6 @@
 //! Reads and writes the last version of each entity that a consumer has applied, inside the handler's transaction.
 
 use outbox_core::error::{StoreError, StoreErrorKind};
-use sea_orm::{ConnectionTrait, DatabaseTransaction};
 
 use crate::{
     SeaOrm,
@@ -9,15 +8,16 @@ use crate::{
         error::{failed, is_duplicate, refused},
         rows::read_all,
     },
+    outbox::writer::Writer,
 };
 
 const READ: &str = "read the version of an entity";
 const RECORD: &str = "record the version of an entity";
 
-/// Reads the entity's version, and locks its row until `tx` ends. Returns 0 if the entity has no row.
+/// Reads the entity's version, and locks its row until the transaction ends. Returns 0 if the entity has no row.
 pub(super) async fn version(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    writer: Writer<'_>,
     consumer: &str,
     entity: &str,
 ) -> Result<u64, StoreError> {
@@ -30,7 +30,7 @@ pub(super) async fn version(
         &sql,
         vec![store.service.qualify(consumer).into(), entity.into()],
     );
-    let found = tx.query_all_raw(statement).await;
+    let found = writer.transaction(store, READ).await?.rows(statement).await;
     let mut versions = found
         .and_then(|rows| read_all(&rows, |row| row.get("version")))
         .map_err(|error| failed(READ, &error))?;
@@ -41,7 +41,7 @@ pub(super) async fn version(
 /// entity had no row.
 pub(super) async fn set_version(
     store: &SeaOrm,
-    tx: &DatabaseTransaction,
+    writer: Writer<'_>,
     consumer: &str,
     entity: &str,
     applied: u64,
@@ -60,7 +60,8 @@ pub(super) async fn set_version(
         store.service.qualify(consumer).into(),
         entity.into(),
     ];
-    match tx.execute_raw(store.sql(&sql, values)).await {
+    let tx = writer.transaction(store, RECORD).await?;
+    match tx.run(store.sql(&sql, values)).await {
         Ok(_) => Ok(()),
         Err(error) if is_duplicate(&error) => Err(refused(
             StoreErrorKind::Busy,

@@ -24,7 +24,7 @@ use crate::{SeaOrm, outbox::transaction::Transaction};
 #[diagnostic::on_unimplemented(
     message = "this needs an open transaction of SeaORM, but `{Self}` is not one",
     label = "expected a `DatabaseTransaction`, or the result of `bus.begin()`",
-    note = "a transaction of sqlx cannot run the queries of SeaORM; to publish in it, call `bus.publish(&mut tx, &event)`",
+    note = "a transaction of sqlx cannot run the queries of SeaORM; let your function take `&mut sqlx::Transaction<'_, _>`, and call `bus.publish(&mut *tx, &event)`",
     note = "pass the `tx` of a handler, or begin one: `let tx = bus.begin().await?;`"
 )]
 pub trait InTransaction:

@@ -3,7 +3,7 @@
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
-    store::{OutboxRecord, OutboxRow},
+    store::{OutboxRecord, OutboxRow, SqlStatement},
 };
 use sea_orm::{DbErr, ExecResult, Statement};
 
@@ -12,7 +12,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Column, Items, Query},
+        dialect::{Column, Items, Query, exported},
         error::{failed, refused},
         packet::PacketLimit,
         rows::{SqlRow, read_all},
@@ -137,6 +137,36 @@ pub(super) async fn insert_copy(
     id.map_err(|error| failed(INSERT, &error))
 }
 
+/// Returns the statements with which the application writes an event without a name, one per target.
+pub(super) fn statements(
+    store: &SeaOrm,
+    targets: &[&str],
+    record: &OutboxRecord,
+) -> Result<Vec<SqlStatement>, StoreError> {
+    store.check_connection(INSERT)?;
+    check(record)?;
+    let dialect = store.dialect();
+    let statement = |target: &&str| {
+        let outbox = store.outbox(target, INSERT)?;
+        let (table, columns) = match record.delay {
+            None => (outbox, message(store, &[record])),
+            Some(_) => (
+                &store.tables().held,
+                scheduled_message(store, target, &[record], targets.len()),
+            ),
+        };
+        let columns = columns
+            .into_iter()
+            .map(|column| exported::column(dialect.backend(), column));
+        Ok(exported::statement(dialect.insert(
+            table,
+            &Vec::from_iter(columns),
+            1,
+        )))
+    };
+    targets.iter().map(statement).collect()
+}
+
 /// Returns the INSERT of delayed events into the held table.
 fn insert_scheduled(
     store: &SeaOrm,
@@ -144,6 +174,19 @@ fn insert_scheduled(
     rows: &[&OutboxRecord],
     copies: usize,
 ) -> Statement {
+    let columns = scheduled_message(store, target, rows, copies);
+    store
+        .dialect()
+        .insert(&store.tables().held, &columns, rows.len())
+}
+
+/// Returns the columns of delayed events in the held table.
+fn scheduled_message(
+    store: &SeaOrm,
+    target: &str,
+    rows: &[&OutboxRecord],
+    copies: usize,
+) -> Vec<Column> {
     let dialect = store.dialect();
     let mut columns = message(store, rows);
     let names = rows.iter().map(|row| row.name.clone().unwrap_or_default());
@@ -155,7 +198,7 @@ fn insert_scheduled(
         Items::Texts(names.collect()),
     ));
     columns.push(Column::constant("copies", copies.to_string()));
-    dialect.insert(&store.tables().held, &columns, rows.len())
+    columns
 }
 
 /// Returns the columns that the outbox and the held table have in common.

@@ -26,6 +26,8 @@ use tokio::sync::OnceCell;
 use crate::{
     SeaOrm,
     db::{
+        driver::SqlLibrary,
+        error::failed,
         guard,
         unguarded::{self, TransactionHistory, is_plain},
     },
@@ -56,17 +58,22 @@ enum GuardState {
 
 impl LazyGuard {
     pub(super) async fn begin(store: &SeaOrm) -> Result<Self, StoreError> {
+        store.check_connection(guard::BEGIN)?;
+        store
+            .check_libraries(store.connections.user(), guard::BEGIN)
+            .await?;
         let guards_at_once = store.inner.has_lent_handle.load(SeqCst)
             || store.dialect().savepoint_begins_transaction();
         let tx = if guards_at_once {
             store.begin(PoolKind::User).await?
         } else {
-            store.check_connection(guard::BEGIN)?;
-            guard::begin(store.connections.user().clone(), None).await?
+            guard::begin(store.connections.user().clone(), SqlLibrary::SeaOrm, None).await?
         };
         Ok(Self {
             store: store.clone(),
-            tx,
+            tx: tx
+                .into_sea_orm()
+                .map_err(|error| failed(guard::BEGIN, &error))?,
             guard: OnceCell::new_with(guards_at_once.then_some(GuardState::Set)),
             was_needed: AtomicBool::new(false),
             is_lent: AtomicBool::new(false),
@@ -146,7 +153,7 @@ impl LazyGuard {
 
     pub(super) async fn commit(self, seen: TransactionHistory) -> Result<(), StoreError> {
         let Some(history) = self.unguarded_history(seen) else {
-            return self.store.commit(self.tx).await;
+            return self.store.commit(self.tx.into()).await;
         };
         let commit = unguarded::commit(&self.store.connections, self.tx, history);
         self.store.committed(commit).await
@@ -154,7 +161,7 @@ impl LazyGuard {
 
     pub(super) async fn rollback(self, seen: TransactionHistory) -> Result<(), StoreError> {
         let Some(history) = self.unguarded_history(seen) else {
-            return self.store.rollback(self.tx).await;
+            return self.store.rollback(self.tx.into()).await;
         };
         self.store
             .roll_back_with(unguarded::roll_back(self.tx, history))

@@ -1,12 +1,20 @@
 //! Implements [`Store`], the trait that each process needs: transactions, writing events, and checks of the database.
 
-use std::{convert::Infallible, error::Error, time::Duration};
+use std::{
+    any::{Any, TypeId},
+    convert::Infallible,
+    error::Error,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, Store, TimerRef, Tracked},
+    store::{
+        BusTx, Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, SqlStatement, Store,
+        TimerRef, Tracked,
+    },
 };
 use sea_orm::DatabaseTransaction;
 
@@ -18,7 +26,7 @@ use super::{
 };
 use crate::{
     db::{
-        dialect::ConnectionOwner,
+        driver::{AnyTransaction, SqlLibrary},
         error::{self, failed, overdue, refused},
         guard,
     },
@@ -34,8 +42,12 @@ const CANCEL: &str = "cancel a delayed event";
 #[async_trait]
 #[doc(hidden)]
 impl Store for SeaOrm {
-    type Tx = DatabaseTransaction;
+    type Tx = AnyTransaction;
     type Writer<'a> = Writer<'a>;
+
+    fn lend(tx: &AnyTransaction, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
+        tx.lend(wanted)
+    }
 
     fn notify(&self) {
         self.send_notification(Notification::Events, &[]);
@@ -67,6 +79,14 @@ impl Store for SeaOrm {
             insert::insert_returning(self, tx, target, record).await
         };
         self.within_timeout(WRITE, insert).await
+    }
+
+    fn insert_statements(
+        &self,
+        targets: &[&str],
+        record: &OutboxRecord,
+    ) -> Result<Vec<SqlStatement>, StoreError> {
+        insert::statements(self, targets, record)
     }
 
     async fn track_requests(
@@ -110,21 +130,17 @@ impl Store for SeaOrm {
         self.within_timeout(CANCEL, cancel).await
     }
 
-    async fn begin(&self, pool: PoolKind) -> Result<DatabaseTransaction, StoreError> {
-        self.check_connection(guard::BEGIN)?;
+    async fn begin(&self, pool: PoolKind) -> Result<AnyTransaction, StoreError> {
         if pool != PoolKind::Consumer {
-            let db = self.connections.user().clone();
-            let guard = self.dialect().guard(ConnectionOwner::Application);
-            return self
-                .in_turn(move || guard::begin(db.clone(), Some(guard)))
-                .await;
+            return self.begin_for_application(SqlLibrary::SeaOrm).await;
         }
-        let tx = self.begin_handling(None).await?.tx;
+        self.check_connection(guard::BEGIN)?;
+        let tx = self.begin_handling(SqlLibrary::SeaOrm, None).await?.tx;
         let guarded = guard::set(tx, self.handling_guard());
         self.within_timeout(guard::BEGIN, guarded).await
     }
 
-    async fn commit(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
+    async fn commit(&self, tx: AnyTransaction) -> Result<(), StoreError> {
         self.committed(guard::commit(
             &self.connections,
             tx,
@@ -134,7 +150,7 @@ impl Store for SeaOrm {
         .await
     }
 
-    async fn rollback(&self, tx: DatabaseTransaction) -> Result<(), StoreError> {
+    async fn rollback(&self, tx: AnyTransaction) -> Result<(), StoreError> {
         self.roll_back(tx).await.map(drop)
     }
 
@@ -184,7 +200,13 @@ impl Store for SeaOrm {
 }
 
 impl OpenTx<SeaOrm> for DatabaseTransaction {
-    fn open_tx(&self) -> Result<&Self, StoreError> {
-        Ok(self)
+    fn for_bus(&self) -> Result<BusTx<'_, SeaOrm>, StoreError> {
+        Ok(BusTx::unwatched(self.into()))
+    }
+}
+
+impl OpenTx<SeaOrm> for AnyTransaction {
+    fn for_bus(&self) -> Result<BusTx<'_, SeaOrm>, StoreError> {
+        Ok(BusTx::unwatched(self.into()))
     }
 }

@@ -1,108 +1,177 @@
-//! Lets the bus write in a transaction of sqlx. The statements are the same as in a transaction of SeaORM.
+//! Defines the transaction that `bus.begin_sqlx()` returns, and lets the bus write in each transaction of sqlx.
+
+use std::{
+    fmt,
+    ops::{Deref, DerefMut},
+};
 
 use outbox_core::{
-    error::StoreError,
-    store::{BusTx, PublishTx},
+    SqlxGuard,
+    error::{StoreError, StoreErrorKind},
+    store::{BusTx, Coverage, PublishTx, Store, UnitOfWork},
 };
-use sea_orm::{DbBackend, DbErr, ExecResult, QueryResult, RuntimeErr, Statement, Values};
-use sea_query_sqlx::SqlxValues;
-use sqlx::{AssertSqlSafe, Database, Executor, IntoArguments, Transaction};
-use tokio::sync::Mutex;
+use sqlx::Transaction;
+use tokio::runtime::Handle;
 
-use super::writer::Writer;
+use super::{
+    transaction::{spawn_rollback, still_open},
+    writer::{TransactionState, Writer},
+};
 use crate::{
     SeaOrm,
-    db::dialect::{self, Query, Task},
+    db::{
+        dialect::backend_of_driver,
+        driver::{AnyTransaction, SqlLibrary, SqlxDatabase},
+        error::{failed, refused},
+        guard::BEGIN,
+    },
 };
 
-#[cfg(feature = "postgres")]
-impl<'a> PublishTx<'a, SeaOrm> for &'a mut Transaction<'_, sqlx::Postgres> {
-    fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
-        Ok(bus_tx(self))
-    }
+/// An open transaction, from `bus.begin_sqlx()`. It dereferences to sqlx's `Transaction`.
+///
+/// Pass `&mut tx` to `publish` and to your functions, and `&mut **tx` to a query:
+///
+/// ```no_run
+/// # use outbox_core::IntegrationEvent;
+/// # async fn example(bus: outbox_seaorm::Bus, order_placed: impl IntegrationEvent) -> sqlx::Result<()> {
+/// # #[cfg(feature = "postgres")] {
+/// let mut tx = bus.begin_sqlx::<sqlx::Postgres>().await?;
+/// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut **tx).await?;
+/// bus.publish(&mut tx, &order_placed).await?;
+/// tx.commit().await?;
+/// # }
+/// # Ok(()) }
+/// ```
+///
+/// Dropping it rolls back.
+///
+/// sqlx's own `commit()` reports success without committing if the program has ignored an error on PostgreSQL, or a
+/// deadlock on MySQL. [`commit`](Self::commit) returns an error then. For that check, the transaction sets and releases
+/// a savepoint, which takes two round trips.
+///
+/// On MySQL and MariaDB, never ignore a deadlock. The database has rolled everything back, and commits each of your
+/// later statements separately.
+pub struct SqlxTransaction<D: SqlxDatabase> {
+    /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
+    open: Option<Transaction<'static, D>>,
+    store: SeaOrm,
+    unit: UnitOfWork,
+    /// The Tokio runtime for the rollback after a drop. The drop can happen on a thread outside any runtime.
+    runtime: Handle,
 }
 
-#[cfg(feature = "mysql")]
-impl<'a> PublishTx<'a, SeaOrm> for &'a mut Transaction<'_, sqlx::MySql> {
-    fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
-        Ok(bus_tx(self))
-    }
-}
-
-#[cfg(feature = "sqlite")]
-impl<'a> PublishTx<'a, SeaOrm> for &'a mut Transaction<'_, sqlx::Sqlite> {
-    fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
-        Ok(bus_tx(self))
-    }
-}
-
-fn bus_tx<'a, D: Database>(tx: &'a mut Transaction<'_, D>) -> BusTx<'a, SeaOrm>
-where
-    SqlxTransaction<'a, D>: Query,
-{
-    let tx = SqlxTransaction::<D> {
-        connection: Mutex::new(&mut **tx),
-    };
-    BusTx::unwatched(Writer::of_sqlx(tx))
-}
-
-/// The connection of a borrowed transaction of sqlx.
-struct SqlxTransaction<'a, D: Database> {
-    /// sqlx needs exclusive access for each statement, and the store has only a shared reference.
-    connection: Mutex<&'a mut D::Connection>,
-}
-
-impl<D: Database> Query for SqlxTransaction<'_, D>
-where
-    for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
-    SqlxValues: IntoArguments<D>,
-    QueryResult: From<D::Row>,
-    ExecResult: From<D::QueryResult>,
-{
-    fn backend(&self) -> DbBackend {
-        dialect::backend_of_driver::<D>()
-    }
-
-    fn row(&self, statement: Statement) -> Task<'_, Option<QueryResult>> {
-        Box::pin(async move { Ok(self.rows(statement).await?.into_iter().next()) })
-    }
-
-    fn rows(&self, statement: Statement) -> Task<'_, Vec<QueryResult>> {
-        Box::pin(async move {
-            let mut connection = self.connection.lock().await;
-            let rows = connection.fetch_all(prepare::<D>(statement)).await;
-            let rows = rows.map_err(db_error)?;
-            Ok(rows.into_iter().map(QueryResult::from).collect())
+impl<D: SqlxDatabase> SqlxTransaction<D> {
+    pub(crate) async fn start(bus: &outbox_core::Bus<SeaOrm>) -> Result<Self, StoreError> {
+        let store = bus.store();
+        let begin = async {
+            store.check_connection(BEGIN)?;
+            let backend = store.dialect().backend();
+            if backend != backend_of_driver::<D>() {
+                let message = format!(
+                    "the database of the bus is {backend:?}: write `begin_sqlx::<{backend:?}>()`"
+                );
+                return Err(refused(StoreErrorKind::Configuration, BEGIN, message));
+            }
+            let tx = store.begin_for_application(SqlLibrary::Sqlx).await?;
+            tx.into_sqlx().map_err(|error| failed(BEGIN, &error))
+        };
+        let (open, unit) = bus.begin(begin).await?;
+        Ok(Self {
+            open: Some(open),
+            store: store.clone(),
+            unit,
+            runtime: Handle::current(),
         })
     }
 
-    fn run(&self, statement: Statement) -> Task<'_, ExecResult> {
-        Box::pin(async move {
-            let mut connection = self.connection.lock().await;
-            let done = connection.execute(prepare::<D>(statement)).await;
-            done.map(ExecResult::from).map_err(db_error)
-        })
+    /// Commits, and notifies the relay.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. After [`CommitUnknown`](StoreErrorKind::CommitUnknown) the work may have been committed. After
+    /// every other error, this call has committed nothing.
+    ///
+    /// # Cancel safety
+    ///
+    /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its
+    /// outcome is unknown.
+    pub async fn commit(mut self) -> Result<(), StoreError> {
+        let Some(tx) = self.take() else {
+            return Ok(());
+        };
+        // outbox has not seen the application's statements, which can have rolled back to a savepoint.
+        let commit = self.store.commit(tx);
+        self.unit
+            .commit(Coverage::Partial, commit, || self.store.notify())
+            .await
     }
 
-    fn run_unprepared(&self, sql: &'static str) -> Task<'_, ExecResult> {
-        Box::pin(async move {
-            let mut connection = self.connection.lock().await;
-            let done = connection.execute(sql).await;
-            done.map(ExecResult::from).map_err(db_error)
+    /// Rolls back, and waits until the rollback is complete.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the connection broke. The database then rolls back on its own.
+    pub async fn rollback(mut self) -> Result<(), StoreError> {
+        match self.take() {
+            Some(tx) => self.store.rollback(tx).await,
+            None => Ok(()),
+        }
+    }
+
+    fn take(&mut self) -> Option<AnyTransaction> {
+        self.open.take().map(AnyTransaction::of_sqlx)
+    }
+}
+
+impl<D: SqlxDatabase> Drop for SqlxTransaction<D> {
+    fn drop(&mut self) {
+        if let Some(tx) = self.take() {
+            let store = self.store.clone();
+            spawn_rollback(&self.runtime, async move { store.rollback(tx).await });
+        }
+    }
+}
+
+impl<D: SqlxDatabase> Deref for SqlxTransaction<D> {
+    type Target = Transaction<'static, D>;
+
+    fn deref(&self) -> &Self::Target {
+        still_open(self.open.as_ref())
+    }
+}
+
+impl<D: SqlxDatabase> DerefMut for SqlxTransaction<D> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        still_open(self.open.as_mut())
+    }
+}
+
+impl<D: SqlxDatabase> fmt::Debug for SqlxTransaction<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SqlxTransaction").finish_non_exhaustive()
+    }
+}
+
+impl<'a, D: SqlxDatabase> PublishTx<'a, SeaOrm> for &'a mut SqlxTransaction<D> {
+    fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
+        Ok(BusTx {
+            unit: Some(&self.unit),
+            ..still_open(self.open.as_mut()).into_bus_tx()?
         })
     }
 }
 
-fn prepare<D: Database>(statement: Statement) -> sqlx::query::Query<'static, D, SqlxValues>
-where
-    SqlxValues: IntoArguments<D>,
-{
-    let values = statement.values.unwrap_or(Values(Vec::new()));
-    // The store has written the text, and has passed all data as parameters.
-    sqlx::query_with(AssertSqlSafe(statement.sql), SqlxValues(values))
+impl<'a, D: SqlxDatabase> PublishTx<'a, SeaOrm> for &'a mut SqlxGuard<'_, D> {
+    fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
+        (&mut **self).into_bus_tx()
+    }
 }
 
-/// Wraps the driver's error as SeaORM does, so that the store classifies it in the same way.
-fn db_error(error: sqlx::Error) -> DbErr {
-    DbErr::Exec(RuntimeErr::SqlxError(error.into()))
+impl<'a, D: SqlxDatabase> PublishTx<'a, SeaOrm> for &'a mut Transaction<'_, D> {
+    fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
+        Ok(BusTx::unwatched(Writer::of_sqlx::<D>(
+            self,
+            TransactionState::Open,
+        )))
+    }
 }

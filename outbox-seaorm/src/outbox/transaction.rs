@@ -148,11 +148,7 @@ impl Transaction {
     }
 
     fn open(&self) -> &LazyGuard {
-        match &self.open {
-            Some(open) => open,
-            // Proof: only `commit`, `rollback` and `drop` take the transaction, and each consumes this value.
-            None => unreachable!("a transaction was used after its end"),
-        }
+        still_open(self.open.as_ref())
     }
 
     /// Returns the open transaction, or an error if the database is known to have rolled it back.
@@ -195,22 +191,31 @@ fn ends_transaction(error: &DbErr) -> bool {
 impl Drop for Transaction {
     fn drop(&mut self) {
         if let Some(open) = self.open.take() {
-            let rollback = open.rollback(self.history());
-            self.runtime.spawn(async move {
-                if let Err(error) = rollback.await {
-                    tracing::debug!(%error, "a dropped transaction could not be rolled back; \
-                        the database rolls it back when the connection closes");
-                }
-            });
+            spawn_rollback(&self.runtime, open.rollback(self.history()));
         }
     }
 }
 
-impl OpenTx<SeaOrm> for Transaction {
-    fn open_tx(&self) -> Result<&DatabaseTransaction, StoreError> {
-        Ok(self.open_unless_ended()?.lend())
-    }
+/// Runs the rollback of a dropped transaction in a separate task, because `drop` cannot await it.
+pub(super) fn spawn_rollback(
+    runtime: &Handle,
+    rollback: impl Future<Output = Result<(), StoreError>> + Send + 'static,
+) {
+    runtime.spawn(async move {
+        if let Err(error) = rollback.await {
+            tracing::debug!(%error, "a dropped transaction could not be rolled back; \
+                the database rolls it back when the connection closes");
+        }
+    });
+}
 
+/// Returns the transaction in the field `open` of its owner.
+pub(super) fn still_open<T>(open: Option<T>) -> T {
+    // Proof: only `commit`, `rollback` and `drop` take the transaction, and each consumes its owner.
+    open.unwrap_or_else(|| unreachable!("a transaction was used after its end"))
+}
+
+impl OpenTx<SeaOrm> for Transaction {
     fn for_bus(&self) -> Result<BusTx<'_, SeaOrm>, StoreError> {
         Ok(BusTx {
             writer: self.open_unless_ended()?.plain().into(),

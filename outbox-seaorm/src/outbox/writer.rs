@@ -8,31 +8,47 @@ use sea_orm::DatabaseTransaction;
 use super::open_check::check_in_transaction;
 use crate::{
     SeaOrm,
-    db::{dialect::Query, error::refused},
+    db::{
+        dialect::Query,
+        driver::{AnyTransaction, SqlxConnection, SqlxDatabase},
+        error::refused,
+    },
 };
 
 /// The connection on which the store writes a publisher's events.
 #[derive(Clone)]
-pub struct Writer<'a>(Connection<'a>);
+pub struct Writer<'a> {
+    connection: Connection<'a>,
+    state: TransactionState,
+}
 
 #[derive(Clone)]
 enum Connection<'a> {
-    /// A transaction of SeaORM.
-    SeaOrm(&'a DatabaseTransaction),
-    /// A transaction of sqlx.
-    Sqlx(Arc<dyn Query + Send + 'a>),
-    /// A transaction or a pool. Before each write, the store asks the database whether a transaction is open.
-    Unknown(&'a dyn Query),
+    Shared(&'a dyn Query),
+    /// A connection of sqlx, which needs a lock around it.
+    Exclusive(Arc<dyn Query + Send + 'a>),
+}
+
+/// What the type of a connection says about its transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TransactionState {
+    Open,
+    /// Before each write, the store asks the database whether a transaction is open.
+    Unknown,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn of_sqlx(tx: impl Query + Send + 'a) -> Self {
-        Self(Connection::Sqlx(Arc::new(tx)))
+    pub(super) const fn of_sea_orm(connection: &'a dyn Query, state: TransactionState) -> Self {
+        let connection = Connection::Shared(connection);
+        Self { connection, state }
     }
 
-    /// Wraps a connection that may have no open transaction.
-    pub(crate) const fn unchecked(connection: &'a dyn Query) -> Self {
-        Self(Connection::Unknown(connection))
+    pub(super) fn of_sqlx<D: SqlxDatabase>(
+        connection: &'a mut D::Connection,
+        state: TransactionState,
+    ) -> Self {
+        let connection = Connection::Exclusive(Arc::new(SqlxConnection::<D, _>::new(connection)));
+        Self { connection, state }
     }
 
     /// Returns the transaction. Fails if the connection has none, or belongs to another kind of database, which would
@@ -43,16 +59,15 @@ impl<'a> Writer<'a> {
         operation: &'static str,
     ) -> Result<&dyn Query, StoreError> {
         store.check_connection(operation)?;
-        let tx: &dyn Query = match &self.0 {
-            Connection::SeaOrm(tx) => *tx,
-            Connection::Sqlx(tx) => tx.as_ref(),
-            Connection::Unknown(connection) => *connection,
+        let tx: &dyn Query = match &self.connection {
+            Connection::Shared(tx) => *tx,
+            Connection::Exclusive(tx) => tx.as_ref(),
         };
         if tx.backend() != store.dialect().backend() {
             let message = "the transaction belongs to another kind of database than the store";
             return Err(refused(StoreErrorKind::Configuration, operation, message));
         }
-        if let Connection::Unknown(_) = self.0 {
+        if self.state == TransactionState::Unknown {
             check_in_transaction(store, tx, operation).await?;
         }
         Ok(tx)
@@ -61,7 +76,13 @@ impl<'a> Writer<'a> {
 
 impl<'a> From<&'a DatabaseTransaction> for Writer<'a> {
     fn from(tx: &'a DatabaseTransaction) -> Self {
-        Self(Connection::SeaOrm(tx))
+        Self::of_sea_orm(tx, TransactionState::Open)
+    }
+}
+
+impl<'a> From<&'a AnyTransaction> for Writer<'a> {
+    fn from(tx: &'a AnyTransaction) -> Self {
+        Self::of_sea_orm(tx, TransactionState::Open)
     }
 }
 

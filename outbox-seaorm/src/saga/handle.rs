@@ -8,14 +8,17 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
-use outbox_core::{Context, IntegrationEvent, PublishOptions, Publishing, internal::SagaScope};
-use sea_orm::DatabaseTransaction;
+use outbox_core::{
+    Context, IntegrationEvent, PublishOptions, Publishing,
+    internal::{Due, SagaScope},
+};
 use tokio::sync::{OwnedMappedMutexGuard, OwnedMutexGuard};
 
 use super::state::SagaState;
+use crate::AnyTransaction;
 
 /// An open saga, as an argument of a handler. It dereferences to the state `S`.
 ///
@@ -121,11 +124,11 @@ pub(super) struct SagaInstance<S> {
 
 /// A deadline that is published when the saga is saved.
 pub(super) struct NewDeadline {
-    pub(super) delay: Duration,
+    pub(super) due: Due,
     pub(super) publish: Box<PublishDeadline>,
 }
 
-type PublishDeadline = dyn for<'a> FnOnce(&'a Context, &'a DatabaseTransaction, PublishOptions) -> Publishing<'a>
+type PublishDeadline = dyn for<'a> FnOnce(&'a Context, &'a AnyTransaction, PublishOptions) -> Publishing<'a>
     + Send
     + Sync;
 
@@ -208,8 +211,18 @@ impl<S: SagaState> Saga<S> {
     ///
     /// The event is published when the handler has returned `Ok`. If it is not valid, the handler's attempt fails.
     pub fn set_deadline<E: IntegrationEvent>(&mut self, delay: Duration, event: E) {
+        self.replace_deadline(Due::After(delay), event);
+    }
+
+    /// Works like [`set_deadline`](Self::set_deadline), and sends `event` at `time`. If that time has passed, the event
+    /// is sent at once.
+    pub fn set_deadline_at<E: IntegrationEvent>(&mut self, time: SystemTime, event: E) {
+        self.replace_deadline(Due::At(time), event);
+    }
+
+    fn replace_deadline<E: IntegrationEvent>(&mut self, due: Due, event: E) {
         let deadline = NewDeadline {
-            delay,
+            due,
             publish: Box::new(move |cx, tx, options| cx.publish_with(tx, &event, options)),
         };
         self.0.deadlines.insert(E::TYPE, Some(deadline));

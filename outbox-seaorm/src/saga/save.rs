@@ -9,7 +9,6 @@ use outbox_core::{
         announcement_type,
     },
 };
-use sea_orm::DatabaseTransaction;
 use uuid::Uuid;
 
 use super::{
@@ -20,6 +19,7 @@ use super::{
     state::{self, SagaState},
     steps, taken_requests,
 };
+use crate::AnyTransaction;
 
 impl<'a, S: SagaState> SagaSession<'a, S> {
     /// Returns `value` as the handler's argument, with the work that saves the saga.
@@ -202,7 +202,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
 
     async fn fail_unanswered(&self) -> Result<(), HandlerError> {
         let call = self.call.0;
-        let tx = call.tx::<DatabaseTransaction>()?;
+        let tx = call.tx::<AnyTransaction>()?;
         for request in taken_requests::unanswered(self.tx, self.run).await? {
             let failure = RequestFailure::SagaEnded;
             call.context().fail_request(tx, &request, failure).await?;
@@ -223,12 +223,13 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             {
                 self.cancel(deadlines.remove(position).message_id).await?;
             }
-            let Some(NewDeadline { delay, publish }) = new else {
+            let Some(NewDeadline { due, publish }) = new else {
                 continue;
             };
             if !self.scope.handles(event_type) {
                 return Err(unhandled_deadline::<S>(event_type));
             }
+            let delay = due.delay(call.context().now());
             let options = PublishOptions::new()
                 .delay(delay)
                 .attribute(DEADLINE_OF, self.address().to_string());
@@ -244,7 +245,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
     /// Cancels the delayed event of a deadline. If that is too late, the event is dropped when it arrives.
     async fn cancel(&self, deadline: Uuid) -> Result<(), HandlerError> {
         let call = self.call.0;
-        let tx = call.tx::<DatabaseTransaction>()?;
+        let tx = call.tx::<AnyTransaction>()?;
         let _ = call.context().cancel(tx, deadline).await?;
         Ok(())
     }

@@ -7,7 +7,6 @@ use outbox_core::{
     HandlerCall, HandlerError,
     internal::{EventRole, SagaAddress, SagaCall, SagaScope, StartsSaga, one_line},
 };
-use sea_orm::DatabaseTransaction;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
@@ -21,7 +20,7 @@ use super::{
     taken_requests,
 };
 use crate::{
-    SeaOrm,
+    AnyTransaction, SeaOrm,
     outbox::{caller_transaction::CallerTransaction, requests},
 };
 
@@ -367,7 +366,7 @@ fn handler_transaction(call: HandlerCall<'_>) -> Result<CallerTransaction<'_>, H
     };
     Ok(CallerTransaction {
         store,
-        tx: call.tx::<DatabaseTransaction>()?,
+        tx: call.tx::<AnyTransaction>()?,
         operation: USE,
     })
 }

@@ -23,7 +23,7 @@ use crate::{
     db::{
         dialect::{self, Dialect, Durability, StepSql},
         error::{failed, refused},
-        guard,
+        guard, pooler,
         pools::PoolRole,
         public_access,
         retry::retried,
@@ -333,6 +333,8 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         .acquire(PoolRole::System)
         .await
         .map_err(|error| failed(CHECK, &error))?;
+    pooler::check(store, &system, CHECK).await?;
+    store.check_libraries(&system, CHECK).await?;
     let requirements = store
         .dialect()
         .check_requirements(&system, tables)

@@ -22,7 +22,7 @@ macro_rules! on_brokers {
                 $(#[cfg(feature = $feature)])?
                 #[tokio::test(flavor = "multi_thread")]
                 async fn $module() {
-                    let cell = Cell { broker: Broker::$broker, mode: Mode::Ordered, database: Database::Postgres };
+                    let cell = Cell { library: crate::consume::cell::Library::SeaOrm, broker: Broker::$broker, mode: Mode::Ordered, database: Database::Postgres };
                     Box::pin(super::$name(World::open(cell).await)).await;
                 }
             )+

@@ -10,7 +10,7 @@ use outbox_tests::{Database, create_stream, publish_raw};
 use serde_json::json;
 
 use crate::consume::{
-    cell::{Broker, Cell, Mode},
+    cell::{Broker, Cell, Library, Mode},
     service::{Job, jobs},
     world::World,
 };
@@ -66,6 +66,7 @@ struct Audit {
 impl Audit {
     async fn open(broker: Broker, database: Database) -> Self {
         let cell = Cell {
+            library: Library::SeaOrm,
             broker,
             mode: Mode::Plain,
             database,

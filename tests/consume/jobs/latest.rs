@@ -229,6 +229,7 @@ async fn a_burst_leaves_rabbitmq_while_the_consumer_is_busy() {
     use crate::consume::cell::{Broker, Mode};
 
     let cell = Cell {
+        library: crate::consume::cell::Library::SeaOrm,
         broker: Broker::RabbitMq,
         mode: Mode::Plain,
         database: Database::Postgres,

@@ -27,7 +27,7 @@ fn impatient(consumer: Consumer) -> Consumer {
 
 /// In a process from [`spawn`], runs the cell's consumer and a second one, and never returns.
 async fn serve_if_spawned(cell: Cell) {
-    child::serve_if_spawned(cell, [cell.mode.consumer(), handlers![send]].map(impatient)).await;
+    child::serve_if_spawned(cell, [cell.consumer(), handlers![send]].map(impatient)).await;
 }
 
 /// Its neighbours and the slow message of another consumer die with it, and are handled in the end.
@@ -66,7 +66,7 @@ async fn a_commit_and_a_crash_lose_nothing(cell: Cell) {
     world.probe.repair();
     // The other process has written its claims with the real clock.
     world.advance(Duration::from_mins(10)).await;
-    let running = world.start_consumer(impatient(cell.mode.consumer())).await;
+    let running = world.start_consumer(impatient(cell.consumer())).await;
     if cell.database == Database::Postgres {
         // The COMMIT was refused.
         return world.finish(running, 1..=6, &[]).await;

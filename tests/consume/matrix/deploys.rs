@@ -30,7 +30,7 @@ async fn an_added_handler_gets_the_events_that_were_published_before(cell: Cell)
         world.publish(&of_one_key([number])).await;
         world.publish(&redos([number + 1])).await;
     }
-    let new = world.start_consumer(cell.mode.larger_consumer()).await;
+    let new = world.start_consumer(cell.larger_consumer()).await;
     world.until_effects(8).await;
     // An old worker restarts beside the new one.
     let old = world.start().await;
@@ -56,7 +56,7 @@ async fn an_added_handler_gets_the_events_that_follow_its_start(cell: Cell) {
     world.until_effects(1).await;
     world.settle(&old).await;
     // The old worker still reads from the broker for both.
-    let new = world.start_consumer(cell.mode.larger_consumer()).await;
+    let new = world.start_consumer(cell.larger_consumer()).await;
     world.publish(&redos(3..=9)).await;
     world.publish(&of_one_key([10])).await;
     world.until_effects(9).await;
@@ -72,7 +72,7 @@ async fn an_added_handler_gets_the_events_that_follow_its_start(cell: Cell) {
 async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cell) {
     let world = World::open(cell).await;
     world.declare("mailer", Mail::SUBJECT).await;
-    let runtime = world.bus.runtime().consumer(cell.mode.larger_consumer());
+    let runtime = world.bus.runtime().consumer(cell.larger_consumer());
     let old = world.start_runtime(runtime.consumer(handlers![send])).await;
     world.publish(&redos([1])).await;
     world.publish(&[Mail(Default::default())]).await;
@@ -121,7 +121,7 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     );
 
     // The deploy is rolled back.
-    let old = world.start_consumer(cell.mode.larger_consumer()).await;
+    let old = world.start_consumer(cell.larger_consumer()).await;
     world.publish(&redos([6])).await;
     // The dead letters need no operator. With the backfill, they repeat no effect.
     world.until_effects(6).await;

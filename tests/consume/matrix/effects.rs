@@ -118,7 +118,6 @@ async fn a_rollback_and_a_time_out_repeat_nothing(cell: Cell) {
         .publish(&jobs(1, |_| vec![sql("ROLLBACK"), sql(write), Step::Hang]))
         .await;
     let consumer = cell
-        .mode
         .consumer()
         .options(|options| options.timeout(Duration::from_secs(2)).max_attempts(2));
     let running = world.start_consumer(consumer).await;

@@ -11,7 +11,7 @@ use crate::consume::{
     world::World,
 };
 
-matrix!(plain_json_is_retried_replayed_and_handled_once);
+matrix!(sea_orm: plain_json_is_retried_replayed_and_handled_once);
 
 fn number(message: &Envelope<Json<Job>>) -> i64 {
     message.payload.number

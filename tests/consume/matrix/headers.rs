@@ -18,7 +18,7 @@ use crate::consume::{
     world::World,
 };
 
-matrix!(a_forwarded_header_follows_its_chain);
+matrix!(sea_orm: a_forwarded_header_follows_its_chain);
 
 const HOPS: usize = 6;
 

@@ -7,11 +7,11 @@ use std::{
 };
 
 use outbox::{
-    Backoff, BoxError, InboxLayer,
+    AnyTransaction, Backoff, BoxError, InboxLayer,
     extract::Rejection,
     middleware::{self, Delivery, DeliveryError, HandledDelivery, Next, TransactionalDelivery},
 };
-use sea_orm::{ConnectionTrait, DatabaseTransaction};
+use sea_orm::ConnectionTrait;
 use tower::{ServiceBuilder, util::MapErrLayer};
 
 use crate::consume::{
@@ -28,7 +28,7 @@ matrix!(
 async fn time_out_attempts_backoff_and_concurrency_apply(cell: Cell) {
     let world = World::open(cell).await;
     world.publish(&third_has(6, &Step::Hang)).await;
-    let consumer = cell.mode.consumer().concurrency(1).options(|options| {
+    let consumer = cell.consumer().concurrency(1).options(|options| {
         let backoff = Backoff::fixed(Duration::from_mins(50));
         options
             .timeout(Duration::from_secs(2))
@@ -51,9 +51,9 @@ async fn audit(
     next: Next<TransactionalDelivery>,
 ) -> Result<HandledDelivery, BoxError> {
     let takes_tx = request.delivery().state() != Some(&Mode::WithoutTransaction);
-    assert_eq!(request.tx::<DatabaseTransaction>().is_some(), takes_tx);
+    assert_eq!(request.tx::<AnyTransaction>().is_some(), takes_tx);
     let handled = next.run(request).await?;
-    let tx = handled.context().begin().await?;
+    let tx = handled.context().begin_as::<AnyTransaction>().await?;
     let keys: Vec<_> = handled
         .delivery()
         .envelopes()
@@ -82,7 +82,7 @@ async fn layers_see_failures_and_share_the_transaction(cell: Cell) {
             error
         })
     };
-    let consumer = cell.mode.consumer().stack(|router| {
+    let consumer = cell.consumer().stack(|router| {
         ServiceBuilder::new()
             .concurrency_limit(8)
             .layer(middleware::from_fn(|delivery: Delivery, next: Next| {

@@ -12,7 +12,7 @@ use tracing::level_filters::LevelFilter;
 use crate::{
     admin::command_line::Cli,
     consume::{
-        cell::{Broker, Cell, Mode, matrix},
+        cell::{Broker, Cell, Library, Mode, matrix},
         service::{Job, jobs, of_one_key, redos},
         world::World,
     },
@@ -44,7 +44,7 @@ fn other_job(number: i64) -> [Job; 1] {
 /// Runs the build with the second handler once.
 async fn deploy_larger_build(world: &World, adapt: impl Fn(Consumer) -> Consumer) {
     let new = world
-        .start_consumer(adapt(world.cell.mode.larger_consumer()))
+        .start_consumer(adapt(world.cell.larger_consumer()))
         .await;
     new.stop().await.unwrap();
 }
@@ -64,15 +64,13 @@ async fn a_restart_beside_an_older_build_loses_nothing(cell: Cell) {
     world.publish(&redos(1..=20)).await;
 
     // With a test's clock, no message waits for a process that has ended.
-    let old = world
-        .start_on_real_clock(from_now(cell.mode.consumer()))
-        .await;
+    let old = world.start_on_real_clock(from_now(cell.consumer())).await;
     world.publish(&other_job(100)).await;
     world.await_effects(1).await;
     assert_eq!(world.count("outbox_dead_letter").await, 0);
 
     let new = world
-        .start_on_real_clock(from_now(cell.mode.larger_consumer()))
+        .start_on_real_clock(from_now(cell.larger_consumer()))
         .await;
     world.await_effects(21).await;
     old.stop().await.unwrap();
@@ -82,7 +80,7 @@ async fn a_restart_beside_an_older_build_loses_nothing(cell: Cell) {
 async fn a_rollback_of_an_added_handler_loses_nothing(cell: Cell) {
     let world = World::open(cell).await;
     deploy_larger_build(&world, from_now).await;
-    let old = world.start_consumer(from_now(cell.mode.consumer())).await;
+    let old = world.start_consumer(from_now(cell.consumer())).await;
     world.publish(&redos(1..=5)).await;
     until_letters(&world, 5).await;
     // The consumer is still subscribed.
@@ -105,9 +103,7 @@ async fn a_rollback_of_an_added_handler_loses_nothing(cell: Cell) {
     }
 
     // The old build still runs, and leaves the replays to the new one.
-    let new = world
-        .start_consumer(from_now(cell.mode.larger_consumer()))
-        .await;
+    let new = world.start_consumer(from_now(cell.larger_consumer())).await;
     world.until_effects(11).await;
     old.stop().await.unwrap();
     world.finish(new, (1..=10).chain([100]), &[]).await;
@@ -128,9 +124,7 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
             .act(Action::RemoveSubject(removal.clone()))
             .await
     };
-    let new = world
-        .start_consumer(from_now(cell.mode.larger_consumer()))
-        .await;
+    let new = world.start_consumer(from_now(cell.larger_consumer())).await;
     let refused = remove().await;
     assert!(
         matches!(&refused, Err(AdminError::Refused(why)) if why.contains("still handles")),
@@ -138,7 +132,7 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
     );
     new.stop().await.unwrap();
 
-    let old = world.start_consumer(from_now(cell.mode.consumer())).await;
+    let old = world.start_consumer(from_now(cell.consumer())).await;
     world.publish(&redos(1..=3)).await;
     until_letters(&world, 3).await;
     remove().await.unwrap();
@@ -159,6 +153,7 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
 
 async fn a_key_stays_in_order_across_a_rollback(database: Database, broker: Broker) {
     let world = World::open(Cell {
+        library: Library::SeaOrm,
         broker,
         mode: Mode::Ordered,
         database,
@@ -337,9 +332,7 @@ async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
     let count = std::env::var("OUTBOX_TEST_ROLLBACK_EVENTS").map_or(300, |it| it.parse().unwrap());
     let world = World::open(cell).await;
     deploy_larger_build(&world, from_now).await;
-    let old = world
-        .start_on_real_clock(from_now(cell.mode.consumer()))
-        .await;
+    let old = world.start_on_real_clock(from_now(cell.consumer())).await;
     let began = Instant::now();
     for (job, first) in jobs(10, |_| Vec::new())
         .into_iter()
@@ -364,7 +357,7 @@ async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
     old.stop().await.unwrap();
 
     let new = world
-        .start_on_real_clock(from_now(cell.mode.larger_consumer()))
+        .start_on_real_clock(from_now(cell.larger_consumer()))
         .await;
     eventually("the replays", LONG, async || {
         world.count("outbox_dead_letter").await == 0
@@ -382,6 +375,7 @@ mod other_subjects_go_on_during_a_large_rollback {
 
     async fn run(broker: Broker, mode: Mode) {
         let cell = Cell {
+            library: Library::SeaOrm,
             broker,
             mode,
             database: Database::Postgres,

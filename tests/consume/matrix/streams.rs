@@ -25,7 +25,7 @@ async fn events_of_two_streams_have_one_effect(cell: Cell) {
         world.publish(&redos([number])).await;
         world.publish(&of_one_key([number + 1])).await;
     }
-    let running = world.start_consumer(cell.mode.larger_consumer()).await;
+    let running = world.start_consumer(cell.larger_consumer()).await;
     world.until_effects(6).await;
     world.finish(running, 1..=6, &[]).await;
     let effects = world.effects().await;

@@ -10,11 +10,11 @@ use outbox_tests::{Database, chain};
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction};
 
 use crate::consume::{
-    cell::{Broker, Cell, Mode, matrix},
+    cell::{Broker, Cell, Library, Mode, matrix},
     world::World,
 };
 
-matrix!(
+matrix!(sea_orm:
     a_handler_gets_the_subjects_of_all_tenants,
     a_consumer_gets_only_its_subjects,
     a_narrowed_consumer_handles_no_other_subject,
@@ -163,6 +163,7 @@ async fn remember(placed: Placed, db: State<DatabaseConnection>) -> Result<(), B
 async fn every_instance_gets_only_its_subjects() {
     for broker in [Broker::Database, Broker::JetStream] {
         let world = World::open(Cell {
+            library: Library::SeaOrm,
             broker,
             mode: Mode::Plain,
             database: Database::Postgres,

@@ -15,7 +15,7 @@ use outbox_tests::{Database, eventually, sentences};
 
 use crate::{
     consume::{
-        cell::{Broker, Cell, Mode},
+        cell::{Broker, Cell, Library, Mode},
         service::{Job, Step, of_one_key, third_has, work},
         world::{World, problems},
     },
@@ -64,6 +64,7 @@ fn first_attempts(numbers: impl IntoIterator<Item = i64>) -> Vec<(i64, u32)> {
 
 async fn each_gets_all(broker: Broker, database: Database) {
     let world = World::open(Cell {
+        library: Library::SeaOrm,
         broker,
         mode: Mode::Plain,
         database,
@@ -154,6 +155,7 @@ outbox_tests::test_on!(each_instance_gets_each_event_of_nats: postgres, sqlite);
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_misses_no_event_of_an_outage_of_nats() {
     let cell = Cell {
+        library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Plain,
         database: Database::Sqlite,
@@ -289,6 +291,7 @@ async fn what_needs_shared_state_is_refused_on_every_instance() {
 async fn a_work_queue_is_refused_on_every_instance() {
     use async_nats::jetstream::stream::{Config, RetentionPolicy};
     let cell = Cell {
+        library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Plain,
         database: Database::Sqlite,

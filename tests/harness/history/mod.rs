@@ -37,13 +37,14 @@ mod rest;
 mod sagas;
 mod service;
 mod shop;
+mod sqlx_shop;
 mod world;
 
 pub use self::{
     check::Findings,
     faults::{Fault, Restart, Storm},
     jobs::JobFindings,
-    node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, STOP_AT, run_node},
+    node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, SQLX, STOP_AT, run_node},
     plan::{Handling, Plan, Planned, Publishing, SLOT},
     sagas::SagaFindings,
     world::{Settings, Transport, World},

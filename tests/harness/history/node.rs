@@ -28,6 +28,7 @@ use super::{
     sagas::{self, Waiter},
     service::Service,
     shop::{self, bill, book, confirm, count, follow, numbers, quote, ship},
+    sqlx_shop,
 };
 use crate::{connect, sentences};
 
@@ -46,6 +47,9 @@ pub const LISTING: &str = "HISTORY_LISTING";
 
 /// The environment variable that makes the relay keep what it has published.
 pub const KEEP: &str = "HISTORY_KEEP";
+
+/// The environment variable that gives the consumers `shipping` and `following` sqlx's transaction.
+pub const SQLX: &str = "HISTORY_SQLX";
 
 /// The environment variable that makes the node keep the default settings.
 pub(super) const DEFAULTS: &str = "HISTORY_DEFAULTS";
@@ -140,7 +144,7 @@ async fn run(
     }
     if roles.contains("consumer") {
         let build = Build::of_roles(roles);
-        let mut consumers = consumers(slot, build);
+        let mut consumers = consumers(slot, build, db);
         if has_defaults() {
             consumers.extend(sagas::consumers(Service::of_slot(slot), build.sagas));
         }
@@ -273,15 +277,22 @@ async fn print_health(health: Health) {
     }
 }
 
-fn consumers(slot: i64, build: Build) -> Vec<Consumer> {
-    let mut shipping = handlers![ship].concurrency(8);
+fn consumers(slot: i64, build: Build, db: &DatabaseConnection) -> Vec<Consumer> {
+    let (shipping, following) = match db.get_database_backend() {
+        _ if std::env::var_os(SQLX).is_none() => (handlers![ship], handlers![follow]),
+        sea_orm::DbBackend::Postgres => sqlx_shop::postgres::consumers(),
+        #[cfg(feature = "all")]
+        sea_orm::DbBackend::MySql => sqlx_shop::mysql::consumers(),
+        _ => sqlx_shop::sqlite::consumers(),
+    };
+    let mut shipping = shipping.concurrency(8);
     if slot % 2 == 1 {
         shipping = shipping.messages_per_transaction(8);
     }
     let (billing, following) = if build.has_extras {
         (handlers![bill, quote], handlers![follow, confirm])
     } else {
-        (handlers![bill], handlers![follow])
+        (handlers![bill], following)
     };
     let following = following.ordered().on_dead_event(DeadKeyPolicy::Block);
     let mut booking = handlers![book].batch_size(10);

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use outbox::{Bus, Context, HandlerError, IntegrationEvent, PublishOptions, handler};
+use outbox::{
+    Bus, Context, HandlerError, IntegrationEvent, OpenTx, PublishOptions, SeaOrm, handler,
+};
 use outbox_core::failpoint::Failpoint;
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, Statement,
@@ -102,6 +104,14 @@ pub(super) async fn ship(
     tx: &DatabaseTransaction,
     cx: Context,
 ) -> Result<(), HandlerError> {
+    ship_in(tx, order, cx).await
+}
+
+pub(super) async fn ship_in(
+    tx: &(impl ConnectionTrait + OpenTx<SeaOrm>),
+    order: OrderPlaced,
+    cx: Context,
+) -> Result<(), HandlerError> {
     let first = cx.attempt() == 1;
     misbehave(&order, tx, &cx).await?;
     let (number, service) = (order.number, service(&cx));
@@ -127,9 +137,16 @@ pub(super) async fn ship(
     timeout = Duration::from_secs(1)
 )]
 pub(super) async fn follow(order: OrderPlaced, cx: Context) -> Result<(), HandlerError> {
-    let tx = cx.begin().await?;
-    misbehave(&order, tx, &cx).await?;
-    let (number, service) = (order.number, service(&cx));
+    follow_in(cx.begin().await?, order, &cx).await
+}
+
+pub(super) async fn follow_in(
+    tx: &impl ConnectionTrait,
+    order: OrderPlaced,
+    cx: &Context,
+) -> Result<(), HandlerError> {
+    misbehave(&order, tx, cx).await?;
+    let (number, service) = (order.number, service(cx));
     let sql = match order.customer {
         Some(customer) => format!(
             "INSERT INTO steps (service, number, customer, previous) \
@@ -178,7 +195,7 @@ pub(super) async fn count(
 /// The step of a handler before its effect.
 async fn misbehave(
     order: &OrderPlaced,
-    tx: &DatabaseTransaction,
+    tx: &impl ConnectionTrait,
     cx: &Context,
 ) -> Result<(), HandlerError> {
     let first = cx.attempt() == 1;
@@ -240,7 +257,7 @@ pub(super) async fn confirm(
     Ok(insert_for(tx, "receipts", &service(&cx), shipped.number).await?)
 }
 
-async fn kill_connection(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+async fn kill_connection(tx: &impl ConnectionTrait) -> Result<(), DbErr> {
     let kill = match tx.get_database_backend() {
         DbBackend::Postgres => "SELECT pg_terminate_backend(pg_backend_pid())",
         DbBackend::MySql => "KILL CONNECTION_ID()",

@@ -26,6 +26,19 @@ impl PgBouncer {
     ///
     /// When PgBouncer is not installed or does not start.
     pub async fn start(postgres: u16) -> Self {
+        Self::start_with(
+            postgres,
+            "pool_mode = transaction\nmax_prepared_statements = 200",
+        )
+        .await
+    }
+
+    /// The same with other lines for the mode and for prepared statements.
+    ///
+    /// # Panics
+    ///
+    /// As [`start`](Self::start).
+    pub async fn start_with(postgres: u16, settings: &str) -> Self {
         // It refuses to run as root.
         let user = User::unprivileged("postgres");
         let dir = WorkDir::owned_by("pgbouncer", user);
@@ -34,7 +47,7 @@ impl PgBouncer {
             let text = format!(
                 "[databases]\n* = host=127.0.0.1 port={postgres} user=postgres\n\
                  [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
-                 auth_type = any\npool_mode = transaction\nmax_prepared_statements = 200\n\
+                 auth_type = any\n{settings}\n\
                  default_pool_size = 8\nmax_client_conn = 500\n\
                  ignore_startup_parameters = extra_float_digits\n"
             );

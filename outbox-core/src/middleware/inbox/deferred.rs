@@ -1,25 +1,29 @@
 //! This mode of the inbox serves handlers that take no transaction. Their inbox rows are written in `Context::begin`,
-//! or after their success.
+//! or after their success. A handler with its own transaction writes them there.
 //!
 //! A call to another service can take seconds. An open transaction would hold a connection meanwhile, and on SQLite
 //! block all other writers. Without a transaction, no uncommitted inbox row locks the message. Instead, a lock in the
 //! attempt log (an exclusive start, see `consumer/start.rs`) keeps copies of the message from running at the same time.
 
-use std::time::Duration;
+use std::{any::TypeId, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
 use super::session::{FAILED_BEFORE, InboxSession, InboxTransaction, roll_back, with_second_key};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
-    handler::TransactionSlot,
-    middleware::{Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionService},
+    handler::{HandlerError, OfferedRow, TransactionSlot, cannot_begin},
+    middleware::{
+        Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionOwner, TransactionService,
+    },
     policy::Backoff,
     store::{AnyTxGuard, InboxStore, Recorded},
     telemetry::Chain,
 };
 
 const RECORD: &str = "record a message in the inbox";
+const NOT_COMMITTED: &str = "the handler has taken the statement of its `InboxRow` and returned `Ok`, but the row is not \
+    in the inbox: run the statement, commit the transaction, and return each error of both";
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(2));
 /// The time-out of one try to begin a transaction.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(45);
@@ -38,10 +42,14 @@ pub(super) async fn handle<S: InboxStore>(
         return Ok(DeliveryOutcome::of(&recorded));
     };
     check_unlocked(&session, &new).await?;
+    if new.owner == TransactionOwner::Handler {
+        call_with_own_transaction(&session, &mut inner, &new).await?;
+        return Ok(DeliveryOutcome::of(&recorded));
+    }
     let slot = TransactionSlot::lazy(Box::new({
         let session = session.clone();
         let new = new.clone();
-        move || Box::pin(begin_for_handler(session.clone(), new.clone()))
+        move |borrowed| Box::pin(begin_for_handler(session.clone(), new.clone(), borrowed))
     }));
     let tx = session.call(&mut inner, new.clone(), slot).await?;
     session.call_state.release_fetch_permit();
@@ -50,6 +58,45 @@ pub(super) async fn handle<S: InboxStore>(
         None => until_done(&session, || record(&session, &new)).await,
     }
     Ok(DeliveryOutcome::of(&recorded))
+}
+
+/// Calls a handler that takes `InboxRow`. The inbox cannot see that handler's commit, so it looks for the rows afterwards.
+async fn call_with_own_transaction<S: InboxStore>(
+    session: &InboxSession<S>,
+    inner: &mut TransactionService,
+    delivery: &Delivery,
+) -> Result<(), BoxError> {
+    let store = session.store();
+    let keys = delivery.keys();
+    let statement = store.record_statement(&delivery.consumer, &keys).await;
+    let row = OfferedRow::new(statement.map_err(DeliveryError::from)?);
+    let slot = TransactionSlot::offering(&row);
+    let result = session.call(inner, delivery.clone(), slot).await.map(drop);
+    session.call_state.release_fetch_permit();
+    if !row.is_taken() {
+        result?;
+        until_done(session, || record(session, delivery)).await;
+        session.notify_relay();
+        return Ok(());
+    }
+    session.notify_relay();
+    let recorded = until_done(session, || store.look_up(&delivery.consumer, &keys)).await;
+    if recorded
+        .iter()
+        .any(|recorded| *recorded != Recorded::Duplicate)
+    {
+        result?;
+        return Err(DeliveryError::from(HandlerError::retry(NOT_COMMITTED)).into());
+    }
+    if result.is_err() {
+        // The error is not logged here, because a database's message can quote the payload.
+        tracing::warn!(
+            consumer = &*delivery.consumer, message_id = %delivery.envelope().id,
+            "the handler has failed, and its message counts as handled, because the inbox row is committed: \
+             either the handler failed after its commit, or another process has handled a copy"
+        );
+    }
+    Ok(())
 }
 
 async fn look_up<S: InboxStore>(
@@ -76,11 +123,16 @@ async fn check_unlocked<S: InboxStore>(
     Ok(())
 }
 
-/// Begins the transaction that the handler asks for with `Context::begin`.
+/// Begins the transaction that the handler asks for with `Context::begin`, and borrows as the type `borrowed`.
 async fn begin_for_handler<S: InboxStore>(
     session: InboxSession<S>,
     delivery: Delivery,
+    borrowed: TypeId,
 ) -> Result<Box<dyn AnyTxGuard>, StoreError> {
+    let lendable = session.store().check_lendable(borrowed);
+    lendable
+        .map_err(|why| cannot_begin(format!("the handler asks for another database, and {why}")))?;
+    session.writer().set_borrowed(Some(borrowed));
     let previous_phase = session.call_state.enter_phase(Phase::Beginning);
     let InboxTransaction { tx, recorded } =
         until_done(&session, || begin(&session, &delivery)).await;

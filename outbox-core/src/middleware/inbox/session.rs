@@ -11,7 +11,7 @@ use crate::{
     message::request::REPLY_TO,
     middleware::{
         CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
-        TransactionService, TransactionalDelivery,
+        TransactionOwner, TransactionService, TransactionalDelivery,
     },
     store::{CallFailure, InboxStore, InboxWriter, Recorded, TxGuard},
 };
@@ -46,6 +46,9 @@ impl<S: InboxStore> InboxSession<S> {
             .timeout()
             .saturating_add(IDLE_MARGIN);
         let writer = InboxWriter::new(Arc::clone(&delivery.consumer));
+        if let TransactionOwner::Inbox { borrowed } = delivery.owner {
+            writer.set_borrowed(borrowed);
+        }
         Self {
             bus: Arc::clone(bus),
             sink: EventSink::new(Arc::clone(bus)),
@@ -108,8 +111,7 @@ impl<S: InboxStore> InboxSession<S> {
         if self.call_state.has_ended_transaction() {
             return Err(TransactionEnded.into());
         }
-        let open = slot.get().and_then(|tx| tx.downcast_ref());
-        let has_failed = self.has_failed_before(&delivery, open).await;
+        let has_failed = self.has_failed_before(&delivery, slot.get()).await;
         if has_failed.map_err(DeliveryError::from)? {
             if let Some(tx) = Arc::into_inner(slot).and_then(TransactionSlot::into_guard::<S>) {
                 roll_back(tx).await;
@@ -214,10 +216,15 @@ impl<S: InboxStore> InboxSession<S> {
         committed
             .await
             .map_err(|error| self.error_after_call(error, called))?;
+        self.notify_relay();
+        Ok(())
+    }
+
+    /// Wakes the relay if a handler has published.
+    pub(super) fn notify_relay(&self) {
         if self.sink.was_used() {
             self.bus.notify_relay();
         }
-        Ok(())
     }
 }
 

@@ -162,6 +162,13 @@ impl Store for Fake {
     async fn insert(&self, _: &(), _: &str, _: &[OutboxRecord]) -> Result<(), StoreError> {
         Ok(())
     }
+    fn insert_statements(
+        &self,
+        _: &[&str],
+        _: &OutboxRecord,
+    ) -> Result<Vec<crate::SqlStatement>, StoreError> {
+        Ok(Vec::new())
+    }
     async fn track_requests(
         &self,
         _: &(),

@@ -4,6 +4,12 @@ use super::sessions::SessionSql;
 
 /// The part of a dialect that the pools and the listener for notifications use.
 pub(crate) trait ConnectionSql {
+    /// Returns a query with a row if the session has prepared `sql` under a name of sqlx. `sql` has no quotes. `None` if
+    /// the database's poolers do not pass such statements on.
+    fn find_prepared_statement(&self, _sql: &str) -> Option<String> {
+        None
+    }
+
     /// Returns the SQL for the server's sessions, or `None` if the database has no server.
     fn sessions(&self) -> Option<&'static dyn SessionSql>;
 

@@ -9,6 +9,7 @@
 
 mod connections;
 mod diagnostics;
+pub(crate) mod exported;
 mod inbox;
 mod interface;
 pub(crate) mod literal;
@@ -36,13 +37,13 @@ use sea_orm::{
 pub(crate) use connections::NotificationMethod;
 pub(crate) use interface::Dialect;
 pub(crate) use outbox::{EndDetection, MESSAGE, OutboxKey, ProbeFailure};
-pub(crate) use parameters::{Column, InboxKey, Items, binds, padded};
+pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padded};
 pub(crate) use planner::SESSION_FITS;
-pub(crate) use query::{Query, Task};
+pub(crate) use query::Query;
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify};
 pub(crate) use statement::{Fragment, portable, together};
-pub(crate) use transactions::{ConnectionOwner, Durability};
+pub(crate) use transactions::{ConnectionOwner, Durability, ProbeQueries};
 pub(crate) use types::Types;
 
 /// Returns the dialect of `backend`, if its feature is enabled.

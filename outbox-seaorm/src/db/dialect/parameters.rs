@@ -10,7 +10,6 @@ use outbox_core::store::SeqRuns;
 use sea_orm::Value;
 use uuid::Uuid;
 
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
 use crate::db::{dialect::statement::Fragment, tables::Table};
 
 /// Returns a list of `count` placeholders, such as `?, ?, ?`.
@@ -176,7 +175,6 @@ pub(crate) fn listed(columns: &[Column]) -> String {
 }
 
 /// Returns an INSERT with `VALUES` for `rows` rows.
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) fn insert_values(table: &Table, columns: &[Column], rows: usize) -> Fragment {
     let places: Vec<_> = columns.iter().map(|column| column.sql.as_str()).collect();
     let row = format!("({})", places.join(", "));

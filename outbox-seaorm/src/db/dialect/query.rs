@@ -21,7 +21,7 @@ pub(crate) trait Query: Sync {
     fn run(&self, statement: Statement) -> Task<'_, ExecResult>;
 
     /// Runs a text without parameters, which can have several statements.
-    fn run_unprepared(&self, sql: &'static str) -> Task<'_, ExecResult>;
+    fn run_unprepared<'a>(&'a self, sql: &'a str) -> Task<'a, ExecResult>;
 }
 
 impl<C: ConnectionTrait> Query for C {
@@ -41,7 +41,7 @@ impl<C: ConnectionTrait> Query for C {
         self.execute_raw(statement)
     }
 
-    fn run_unprepared(&self, sql: &'static str) -> Task<'_, ExecResult> {
+    fn run_unprepared<'a>(&'a self, sql: &'a str) -> Task<'a, ExecResult> {
         self.execute_unprepared(sql)
     }
 }

@@ -11,7 +11,10 @@ pub(crate) trait TransactionSql {
         false
     }
 
-    /// Returns the mode in which SQLite begins a transaction.
+    /// Returns the statements that begin a transaction, at the level `isolation` or at the server's default.
+    fn begin(&self, isolation: Option<IsolationLevel>) -> String;
+
+    /// Returns the mode in which SeaORM begins a transaction on SQLite.
     fn begin_mode(&self) -> Option<SqliteTransactionMode> {
         None
     }
@@ -27,6 +30,12 @@ pub(crate) trait TransactionSql {
     /// They run if the server is configured with another default isolation level. The caller detects that right after
     /// `BEGIN`: the statement from [`transaction_settings`](Self::transaction_settings) then returns no row.
     fn restart_at_read_committed(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Returns the queries for two assumptions on which outbox relies only on some databases. The number of rows of
+    /// several statements shows whether an inbox row is new, and a late error makes the transaction fail.
+    fn probe_queries(&self) -> Option<ProbeQueries> {
         None
     }
 
@@ -82,6 +91,15 @@ pub(crate) trait TransactionSql {
     fn reset_settings(&self) -> Option<&'static str> {
         None
     }
+}
+
+/// The queries with which outbox [probes](crate::db::upstream::probe) the libraries on one database.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProbeQueries {
+    /// Several statements that return two rows together, and none of which returns both.
+    pub(crate) two_rows: &'static str,
+    /// A query that fails after its first row.
+    pub(crate) late_error: &'static str,
 }
 
 /// The owner of the connection on which a transaction runs.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sea_orm::{DatabaseConnection, DatabaseTransaction, DbErr};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr};
 
 use super::monitor::Monitor;
 use crate::db::{
@@ -33,7 +33,7 @@ impl SessionFilter {
     /// To save a round trip, this function may put a statement in front of `next_statements`. The caller must run them next.
     pub(crate) async fn of_transaction(
         monitor: &Monitor,
-        tx: &DatabaseTransaction,
+        tx: &impl ConnectionTrait,
         next_statements: &mut String,
     ) -> Result<Option<Self>, DbErr> {
         let lookup = monitor.session_sql()?.transaction_session();

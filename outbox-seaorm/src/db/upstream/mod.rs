@@ -1,18 +1,25 @@
 //! The behaviour of SeaORM and sqlx on which outbox depends, although their documentation does not promise it.
 //!
-//! Each assumption has a test that asserts it directly. Run these tests before you allow a new version of either
-//! library in `Cargo.toml`. A *unit* test is in `tests.rs` beside this file, and a *server* test is in
+//! Users can take each compatible version of both libraries. Each assumption has a test that asserts it directly, and
+//! the weekly workflow runs these tests with the newest and the oldest versions. A *unit* test is in `tests.rs` beside this file, and a *server* test is in
 //! `tests/store/upstream.rs`. Add a row and a test before you rely on more.
 //!
-//! # Assumptions that would break silently
+//! # Assumptions that could lose an effect
 //!
-//! Only the tests and the bounds on the versions protect users from a change of these.
+//! The [`probe`] checks these once per store: at the start of a runtime, or before the application's first transaction.
 //!
 //! | assumption | used by | a change would | test |
 //! |---|---|---|---|
 //! | `execute_unprepared` runs all statements of a text, and adds up their rows | `inbox::record`, `guard` | take a new message for a duplicate | server: `the_rows_of_all_statements_are_added_up` |
 //! | While a nested transaction is open, `commit` only releases its savepoint | `guard` | commit half of the nested work | server: `a_commit_releases_the_innermost_savepoint` |
 //! | On PostgreSQL, `query_one_raw` reports an error that follows the first row | `unguarded`, `outbox::transaction` | report success for a transaction that rolls back | server: `a_query_for_one_row_reports_a_later_error` |
+//!
+//! # Assumptions that would break silently
+//!
+//! Only the tests protect users from a change of these.
+//!
+//! | assumption | used by | a change would | test |
+//! |---|---|---|---|
 //! | A clone of a pool's options keeps the hooks | [`sqlx_pool::derive`] | run without the user's role or search path | unit: `a_derived_pool_keeps_the_hooks` |
 //! | A connection becomes idle only after its statement has ended | [`sqlx_pool::returned`] | leave abandoned statements running | server: `a_connection_is_idle_only_after_its_statement` |
 //! | A returning connection wakes a queued `acquire` | [`sqlx_pool::returned`] | close each connection after a wait | unit: `a_returning_connection_wakes_its_waiter`, `a_closing_connection_wakes_its_waiter` |
@@ -28,6 +35,7 @@
 //! | A transaction keeps its connection's metric callback | [`Attachment`] | fail each `BEGIN` in [`Attachment::check`] | unit: `a_transaction_keeps_the_attached_value`; server: `a_transaction_keeps_the_metric_callback` |
 //! | Earlier clones of a connection do not get its callback | [`Attachment`] | exhaust the pools | unit: `an_earlier_clone_does_not_keep_the_attached_value` |
 //! | A nested transaction is the savepoint `_sqlx_savepoint_<depth>` | [`NestedSavepoint`], in `guard`, `unguarded` and `rollback` | refuse commits, because the probes find a nested transaction | unit and server: `a_nested_transaction_is_named_by_its_depth` |
+//! | The `Debug` text of PostgreSQL's options has the capacity of the cache | [`sqlx_pool`] | mix up statements behind a pooler, if the user has turned the cache off | `tests/drivers/poolers.rs` |
 //! | sqlx counts open transactions itself, and ends one that outbox has replaced | `rollback`, `guard`, `system_transaction` | fail rollbacks, and commits on MySQL | server: `the_driver_ends_a_replaced_transaction`, `a_commit_after_a_manual_commit_succeeds` |
 //!
 //! # Workarounds
@@ -45,6 +53,7 @@
 //! | A pool's task for time-outs can loop forever | [`sqlx_pool::derive`] |
 
 mod attachment;
+pub(crate) mod probe;
 mod savepoint;
 pub(crate) mod sqlx_pool;
 #[cfg(test)]

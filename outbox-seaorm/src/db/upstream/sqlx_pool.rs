@@ -109,7 +109,14 @@ pub(crate) fn closed(db: &DatabaseConnection) -> BoxFuture<'static, ()> {
 /// `role`, and the user's own `application_name`.
 #[cfg(feature = "postgres")]
 pub(crate) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOptions {
-    let options = PgConnectOptions::clone(&user.connect_options());
+    /// The number of prepared statements that sqlx keeps per connection by default.
+    const CACHED_STATEMENTS: usize = 100;
+    let mut options = PgConnectOptions::clone(&user.connect_options());
+    // Without a cache, sqlx uses the session's unnamed statement, which a pooler lets other clients replace. sqlx has no
+    // method that returns the capacity.
+    if format!("{options:?}").contains("statement_cache_capacity: 0,") {
+        options = options.statement_cache_capacity(CACHED_STATEMENTS);
+    }
     let name = format!(
         "outbox {role} {}",
         options.get_application_name().unwrap_or_default()

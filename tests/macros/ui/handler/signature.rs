@@ -143,12 +143,12 @@ fn main() {
 }
 
 #[handler(consumer = "a")]
-async fn takes_a_connection_of_sqlx(_: OrderPlaced, _: &mut sea_orm::sqlx::PgConnection) -> Result<(), HandlerError> {
+async fn takes_a_connection_of_sqlx(_: OrderPlaced, _: &sea_orm::sqlx::PgConnection) -> Result<(), HandlerError> {
     Ok(())
 }
 
 #[handler(consumer = "a")]
-async fn takes_a_transaction_of_sqlx(_: OrderPlaced, _: &mut sea_orm::sqlx::Transaction<'_, sea_orm::sqlx::Postgres>) -> Result<(), HandlerError> {
+async fn takes_a_transaction_of_sqlx(_: OrderPlaced, _: sea_orm::sqlx::Transaction<'_, sea_orm::sqlx::Postgres>) -> Result<(), HandlerError> {
     Ok(())
 }
 

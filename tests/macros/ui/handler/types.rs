@@ -83,4 +83,11 @@ async fn keeps_an_rc(event: OrderPlaced) -> Result<(), HandlerError> {
     Ok(())
 }
 
+struct AsyncPgConnection;
+
+#[handler(consumer = "a")]
+async fn takes_a_connection_of_diesel(_: OrderPlaced, _: &mut AsyncPgConnection) -> Result<(), HandlerError> {
+    Ok(())
+}
+
 fn main() {}

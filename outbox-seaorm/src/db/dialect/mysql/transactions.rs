@@ -11,6 +11,13 @@ use super::{
 };
 
 impl TransactionSql for MySql {
+    fn begin(&self, isolation: Option<IsolationLevel>) -> String {
+        match isolation {
+            Some(level) => format!("SET TRANSACTION ISOLATION LEVEL {level}; BEGIN"),
+            None => "BEGIN".to_owned(),
+        }
+    }
+
     fn system_isolation(&self) -> Option<IsolationLevel> {
         Some(IsolationLevel::ReadCommitted)
     }

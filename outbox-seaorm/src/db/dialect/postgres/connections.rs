@@ -10,6 +10,12 @@ use super::{
 };
 
 impl ConnectionSql for Postgres {
+    fn find_prepared_statement(&self, sql: &str) -> Option<String> {
+        Some(format!(
+            "SELECT 1::bigint AS id FROM pg_prepared_statements WHERE name LIKE 'sqlx%' AND statement = '{sql}'"
+        ))
+    }
+
     fn sessions(&self) -> Option<&'static dyn SessionSql> {
         Some(&PostgresSessions)
     }

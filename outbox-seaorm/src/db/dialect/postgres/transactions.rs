@@ -2,16 +2,33 @@
 
 use std::time::Duration;
 
+use sea_orm::IsolationLevel;
+
 use super::{
-    super::transactions::{Durability, TransactionSql},
+    super::transactions::{Durability, ProbeQueries, TransactionSql},
     Postgres,
 };
 
 impl TransactionSql for Postgres {
+    fn begin(&self, isolation: Option<IsolationLevel>) -> String {
+        match isolation {
+            Some(level) => format!("BEGIN ISOLATION LEVEL {level}"),
+            None => "BEGIN".to_owned(),
+        }
+    }
+
     /// READ COMMITTED is PostgreSQL's usual default, so outbox's own transactions do not spend a round trip to request
     /// it. They begin again with these statements if the server turns out to have another default.
     fn restart_at_read_committed(&self) -> Option<&'static str> {
         Some("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED")
+    }
+
+    fn probe_queries(&self) -> Option<ProbeQueries> {
+        Some(ProbeQueries {
+            two_rows: "SELECT 1; SELECT 1 WHERE false; SELECT 1",
+            // The comment explains the error in the server's log.
+            late_error: "SELECT 1 / (2 - n) FROM generate_series(1, 2) AS n /* outbox checks its driver, and expects this error */",
+        })
     }
 
     fn begin_read_only(&self) -> &'static str {

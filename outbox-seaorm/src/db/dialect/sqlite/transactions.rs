@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sea_orm::SqliteTransactionMode;
+use sea_orm::{IsolationLevel, SqliteTransactionMode};
 
 use super::{
     super::transactions::{Durability, TransactionSql},
@@ -16,6 +16,10 @@ impl TransactionSql for Sqlite {
 
     /// A transaction takes the write lock when it begins. If it read first, its first write would fail at once whenever
     /// another transaction has written in between.
+    fn begin(&self, _isolation: Option<IsolationLevel>) -> String {
+        "BEGIN IMMEDIATE".to_owned()
+    }
+
     fn begin_mode(&self) -> Option<SqliteTransactionMode> {
         Some(SqliteTransactionMode::Immediate)
     }

@@ -1,7 +1,7 @@
-//! This module converts outbox's errors into SeaORM's `DbErr`. The orphan rule allows these conversions only in the
-//! crate that defines the errors.
+//! This module converts outbox's errors into those of SeaORM and sqlx. The orphan rule allows these conversions only in
+//! the crate that defines the errors.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use sea_orm::{DbErr, RuntimeErr};
 
@@ -10,12 +10,14 @@ use crate::{
     telemetry::Chain,
 };
 
-/// Wraps a `StoreError` for `DbErr::TryIntoErr`. That variant keeps its error in an `Arc`, and a downcast sees only the
-/// `Arc`. So a `StoreError` directly in the `Arc` could not be found. As this wrapper's source, the `StoreError` is
-/// found by a search through the error's sources.
+/// Wraps a `StoreError` for `DbErr::TryIntoErr` and `io::Error`. Both hide the error that they contain from a downcast.
+/// As this wrapper's source, the `StoreError` is found by a search through the error's sources.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct BusyError(#[source] StoreError);
+#[error("{text}")]
+struct WrappedError {
+    text: String,
+    source: StoreError,
+}
 
 /// An error of the database becomes the `DbErr` that SeaORM has returned, with the database's code and message.
 impl From<StoreError> for DbErr {
@@ -34,7 +36,10 @@ impl From<StoreError> for DbErr {
             StoreErrorKind::Busy => Self::TryIntoErr {
                 from: "StoreError",
                 into: "DbErr",
-                source: Arc::new(BusyError(error)),
+                source: Arc::new(WrappedError {
+                    text,
+                    source: error,
+                }),
             },
             _ => Self::Custom(text),
         }
@@ -54,6 +59,26 @@ impl From<PublishError> for DbErr {
             // Unlike the cause's text, the whole text names the event.
             None | Some(Self::Custom(_)) => Self::Custom(text),
             Some(cause) => cause,
+        }
+    }
+}
+
+/// The error becomes `sqlx::Error::Io`, with the `StoreError` among its sources.
+impl From<StoreError> for sqlx::Error {
+    fn from(source: StoreError) -> Self {
+        let text = Chain(&source).to_string();
+        Self::Io(io::Error::other(WrappedError { text, source }))
+    }
+}
+
+/// An event that is not valid becomes `sqlx::Error::Encode`. A failed INSERT becomes `sqlx::Error::Io`, with the
+/// `StoreError` among its sources.
+impl From<PublishError> for sqlx::Error {
+    fn from(mut error: PublishError) -> Self {
+        let text = Chain(&error).to_string();
+        match error.source.take() {
+            Some(source) => Self::Io(io::Error::other(WrappedError { text, source })),
+            None => Self::Encode(Box::new(error)),
         }
     }
 }

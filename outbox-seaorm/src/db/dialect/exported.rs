@@ -1,0 +1,54 @@
+//! Builds statements that the application runs with another database library.
+//!
+//! Their values have only the types that each library can bind, so an id is a text or bytes. On PostgreSQL, each
+//! parameter has a cast, because some libraries let the server infer the types.
+
+use outbox_core::{SqlStatement, SqlValue};
+use sea_orm::{DbBackend, Statement, Value};
+
+use super::{Column, Items};
+
+/// Returns `column` with values that [`statement`] can export.
+pub(crate) fn column(backend: DbBackend, column: Column) -> Column {
+    let Some(items) = column.items else {
+        return column;
+    };
+    let is_postgres = backend == DbBackend::Postgres;
+    let (cast, items) = match items {
+        Items::Ids(ids) if is_postgres => (
+            "text::uuid",
+            Items::Texts(ids.iter().map(ToString::to_string).collect()),
+        ),
+        Items::Ids(ids) => (
+            "bytea",
+            Items::Bytes(ids.iter().map(|id| id.as_bytes().to_vec()).collect()),
+        ),
+        Items::Numbers(_) => ("bigint", items),
+        Items::Texts(_) => ("text", items),
+        Items::Bytes(_) => ("bytea", items),
+    };
+    if is_postgres {
+        Column::with(
+            column.name,
+            column.sql.replace('?', &format!("?::{cast}")),
+            items,
+        )
+    } else {
+        Column::with(column.name, column.sql, items)
+    }
+}
+
+/// Converts a statement whose values all come from [`column()`], and are no arrays.
+pub(crate) fn statement(statement: Statement) -> SqlStatement {
+    let values = statement.values.into_iter().flat_map(|values| values.0);
+    let values = values.filter_map(|value| match value {
+        Value::BigInt(Some(number)) => Some(SqlValue::BigInt(number)),
+        Value::String(Some(text)) => Some(SqlValue::Text(text)),
+        Value::Bytes(Some(bytes)) => Some(SqlValue::Bytes(bytes)),
+        _ => None,
+    });
+    SqlStatement {
+        sql: statement.sql,
+        values: values.collect(),
+    }
+}

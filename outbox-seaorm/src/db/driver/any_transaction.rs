@@ -1,0 +1,205 @@
+//! Defines the transaction that outbox owns, and lends to handlers and layers.
+
+use std::{
+    any::{Any, TypeId},
+    fmt,
+};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use outbox_core::internal::SqlxCell;
+use sea_orm::{
+    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, ExecResult,
+    IsolationLevel, QueryResult, Statement, TransactionOptions, TransactionTrait,
+};
+
+use super::{
+    SqlxConnection, SqlxDatabase, for_each_database,
+    sqlx_transaction::{ErasedTransaction, OwnedTransaction},
+};
+use crate::db::dialect::{self, Query, backend_of_driver};
+
+/// The transaction of a handler, whether the handler uses SeaORM or sqlx.
+///
+/// A layer that serves both kinds of handler gets it from `delivery.tx::<AnyTransaction>()`. SeaORM's entities and
+/// queries accept it, and so does `publish`.
+pub struct AnyTransaction(Inner);
+
+enum Inner {
+    SeaOrm(DatabaseTransaction),
+    Sqlx(Box<dyn ErasedTransaction>),
+}
+
+/// The library that begins a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SqlLibrary {
+    SeaOrm,
+    Sqlx,
+}
+
+impl SqlLibrary {
+    /// Returns the library whose transaction on `backend` can be borrowed as the type `wanted`.
+    pub(crate) fn lending(wanted: TypeId, backend: DbBackend) -> Option<Self> {
+        macro_rules! check {
+            ($database:ident, $($other:ident),*) => {
+                if wanted == TypeId::of::<SqlxCell<sqlx::$database>>() {
+                    return (backend == backend_of_driver::<sqlx::$database>())
+                        .then_some(Self::Sqlx);
+                }
+            };
+        }
+        for_each_database!(check);
+        let of_sea_orm = [
+            TypeId::of::<DatabaseTransaction>(),
+            TypeId::of::<AnyTransaction>(),
+        ];
+        of_sea_orm.contains(&wanted).then_some(Self::SeaOrm)
+    }
+}
+
+impl AnyTransaction {
+    /// Begins a transaction on `db`. Dropping the future can leave the connection inside a transaction.
+    pub(crate) async fn begin(
+        db: DatabaseConnection,
+        driver: SqlLibrary,
+        isolation_level: Option<IsolationLevel>,
+    ) -> Result<Self, DbErr> {
+        macro_rules! begin_with_sqlx {
+            ($database:ident, $($other:ident),*) => {
+                if driver == SqlLibrary::Sqlx && sqlx::$database::pool(&db).is_some() {
+                    let begin: BoxFuture<'_, _> = Box::pin(
+                        OwnedTransaction::<sqlx::$database>::begin(db, isolation_level),
+                    );
+                    return Ok(Self(Inner::Sqlx(Box::new(begin.await?))));
+                }
+            };
+        }
+        for_each_database!(begin_with_sqlx);
+        let options = TransactionOptions {
+            isolation_level,
+            access_mode: None,
+            sqlite_transaction_mode: dialect::of_usable(&db).begin_mode(),
+        };
+        db.begin_with_options(options).await.map(Self::from)
+    }
+
+    /// Takes over a transaction on the application's pool.
+    pub(crate) fn of_sqlx<D: SqlxDatabase>(tx: sqlx::Transaction<'static, D>) -> Self {
+        let owned = OwnedTransaction {
+            connection: SqlxConnection::<D, _>::new(tx),
+            _db: None,
+        };
+        Self(Inner::Sqlx(Box::new(owned)))
+    }
+
+    /// Returns this transaction as the type `wanted`, or `None` if another library has begun it.
+    pub(crate) fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
+        let inner: &(dyn Any + Send + Sync) = match &self.0 {
+            Inner::SeaOrm(tx) => tx,
+            Inner::Sqlx(tx) => tx.cell(),
+        };
+        [self, inner]
+            .into_iter()
+            .find(|view| <dyn Any>::type_id(*view) == wanted)
+    }
+
+    /// Returns SeaORM's transaction. Fails if sqlx has begun this transaction.
+    #[doc(hidden)]
+    pub fn into_sea_orm(self) -> Result<DatabaseTransaction, DbErr> {
+        match self.0 {
+            Inner::SeaOrm(tx) => Ok(tx),
+            Inner::Sqlx(_) => Err(of_other_driver()),
+        }
+    }
+
+    /// Returns sqlx's transaction. Fails if SeaORM has begun this transaction, or if `D` is not its database.
+    pub(crate) fn into_sqlx<D: SqlxDatabase>(self) -> Result<sqlx::Transaction<'static, D>, DbErr> {
+        let Inner::Sqlx(tx) = self.0 else {
+            return Err(of_other_driver());
+        };
+        let tx: Box<dyn Any> = tx;
+        let owned = tx
+            .downcast::<OwnedTransaction<D>>()
+            .map_err(|_| of_other_driver())?;
+        Ok(owned.connection.cell.into_inner())
+    }
+
+    /// Returns the means to find out which nested transactions are open.
+    pub(crate) async fn nesting(&self) -> Nesting<'_> {
+        match &self.0 {
+            Inner::SeaOrm(tx) => Nesting::Hidden(tx),
+            Inner::Sqlx(tx) => Nesting::Depth(tx.depth().await),
+        }
+    }
+
+    /// Lets the driver commit. Unlike outbox's [guard](crate::db::guard), the driver checks nothing.
+    pub(crate) async fn commit(self) -> Result<(), DbErr> {
+        match self.0 {
+            Inner::SeaOrm(tx) => tx.commit().await,
+            Inner::Sqlx(tx) => tx.commit().await,
+        }
+    }
+
+    /// Lets the driver roll back.
+    pub(crate) async fn rollback(self) -> Result<(), DbErr> {
+        match self.0 {
+            Inner::SeaOrm(tx) => tx.rollback().await,
+            Inner::Sqlx(tx) => tx.rollback().await,
+        }
+    }
+
+    fn connection(&self) -> &dyn Query {
+        match &self.0 {
+            Inner::SeaOrm(tx) => tx,
+            Inner::Sqlx(tx) => tx.connection(),
+        }
+    }
+}
+
+/// What a driver says about the transactions that it counts as open.
+pub(crate) enum Nesting<'a> {
+    /// SeaORM says nothing, so the caller must probe with a nested transaction.
+    Hidden(&'a DatabaseTransaction),
+    /// The number of open transactions, with the outermost one.
+    Depth(usize),
+}
+
+fn of_other_driver() -> DbErr {
+    DbErr::Custom("the transaction belongs to another library".to_owned())
+}
+
+#[doc(hidden)]
+impl From<DatabaseTransaction> for AnyTransaction {
+    fn from(tx: DatabaseTransaction) -> Self {
+        Self(Inner::SeaOrm(tx))
+    }
+}
+
+#[async_trait]
+impl ConnectionTrait for AnyTransaction {
+    fn get_database_backend(&self) -> DbBackend {
+        self.connection().backend()
+    }
+
+    async fn execute_raw(&self, statement: Statement) -> Result<ExecResult, DbErr> {
+        self.connection().run(statement).await
+    }
+
+    async fn execute_unprepared(&self, sql: &str) -> Result<ExecResult, DbErr> {
+        self.connection().run_unprepared(sql).await
+    }
+
+    async fn query_one_raw(&self, statement: Statement) -> Result<Option<QueryResult>, DbErr> {
+        self.connection().row(statement).await
+    }
+
+    async fn query_all_raw(&self, statement: Statement) -> Result<Vec<QueryResult>, DbErr> {
+        self.connection().rows(statement).await
+    }
+}
+
+impl fmt::Debug for AnyTransaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AnyTransaction").finish_non_exhaustive()
+    }
+}

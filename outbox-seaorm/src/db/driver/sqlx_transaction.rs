@@ -1,0 +1,97 @@
+//! Begins and ends a transaction of sqlx that outbox owns.
+
+use std::any::Any;
+
+use async_trait::async_trait;
+use sea_orm::{ConnAcquireErr, DatabaseConnection, DbErr, IsolationLevel, RuntimeErr};
+use sqlx::{AssertSqlSafe, SqlSafeStr, Transaction};
+use sqlx_core::transaction::TransactionManager;
+
+use super::{SqlxConnection, SqlxDatabase, sqlx_connection::db_error};
+use crate::db::dialect::{self, Query, backend_of_driver};
+
+/// A transaction of sqlx on the database `D`.
+pub(super) struct OwnedTransaction<D: SqlxDatabase> {
+    pub(super) connection: SqlxConnection<D, Transaction<'static, D>>,
+    /// outbox's pools count the connection as taken until this value is dropped.
+    pub(super) _db: Option<DatabaseConnection>,
+}
+
+/// An [`OwnedTransaction`] on any database.
+#[async_trait]
+pub(super) trait ErasedTransaction: Any + Send + Sync {
+    fn connection(&self) -> &dyn Query;
+
+    /// Returns the `SqlxCell` that handlers borrow.
+    fn cell(&self) -> &(dyn Any + Send + Sync);
+
+    /// Returns the number of transactions that the driver counts as open: this one, and its nested ones.
+    async fn depth(&self) -> usize;
+
+    async fn commit(self: Box<Self>) -> Result<(), DbErr>;
+
+    async fn rollback(self: Box<Self>) -> Result<(), DbErr>;
+}
+
+impl<D: SqlxDatabase> OwnedTransaction<D> {
+    pub(super) async fn begin(
+        db: DatabaseConnection,
+        isolation: Option<IsolationLevel>,
+    ) -> Result<Self, DbErr> {
+        let pool = D::pool(&db).ok_or_else(|| {
+            let message = format!("the pool does not lead to {}", D::NAME);
+            DbErr::Exec(RuntimeErr::Internal(message))
+        })?;
+        // The pool's errors become those of SeaORM, because a failure to connect must not count as a broken connection.
+        let connection = pool.acquire().await.map_err(|error| match error {
+            sqlx::Error::PoolTimedOut => DbErr::ConnectionAcquire(ConnAcquireErr::Timeout),
+            sqlx::Error::PoolClosed => DbErr::ConnectionAcquire(ConnAcquireErr::ConnectionClosed),
+            error => DbErr::Conn(RuntimeErr::SqlxError(error.into())),
+        })?;
+        let begin = dialect::require(backend_of_driver::<D>())?.begin(isolation);
+        let begun =
+            Transaction::<D>::begin(connection, Some(AssertSqlSafe(begin).into_sql_str())).await;
+        Ok(Self {
+            connection: SqlxConnection::new(begun.map_err(db_error)?),
+            _db: Some(db),
+        })
+    }
+}
+
+#[async_trait]
+impl<D: SqlxDatabase> ErasedTransaction for OwnedTransaction<D> {
+    fn connection(&self) -> &dyn Query {
+        &self.connection
+    }
+
+    fn cell(&self) -> &(dyn Any + Send + Sync) {
+        &self.connection.cell
+    }
+
+    async fn depth(&self) -> usize {
+        D::TransactionManager::get_transaction_depth(&*self.connection.cell.lock().await)
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), DbErr> {
+        let Self { connection, _db } = *self;
+        connection
+            .cell
+            .into_inner()
+            .commit()
+            .await
+            .map_err(db_error)
+    }
+
+    async fn rollback(self: Box<Self>) -> Result<(), DbErr> {
+        let Self { connection, _db } = *self;
+        let mut tx = connection.cell.into_inner();
+        // A nested transaction that was leaked is never dropped. If the driver still counted it, the next transaction
+        // on this connection would be only a savepoint.
+        for _ in 1..D::TransactionManager::get_transaction_depth(&tx) {
+            D::TransactionManager::rollback(&mut tx)
+                .await
+                .map_err(db_error)?;
+        }
+        tx.rollback().await.map_err(db_error)
+    }
+}

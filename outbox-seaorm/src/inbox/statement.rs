@@ -1,0 +1,60 @@
+//! Builds the INSERT with which a handler records its messages in its own transaction.
+
+use std::collections::BTreeSet;
+
+use outbox_core::{SqlStatement, error::StoreError, store::MessageKey};
+
+use super::record::{RECORD, by_id, retention_extension};
+use crate::{
+    SeaOrm,
+    db::{
+        dialect::{Column, Items, exported, insert_values},
+        error::failed,
+    },
+};
+
+pub(super) async fn build(
+    store: &SeaOrm,
+    consumer: &str,
+    messages: &[MessageKey],
+) -> Result<SqlStatement, StoreError> {
+    let existing = match store.existing_rows_query(consumer, messages.iter().map(MessageKey::id)) {
+        Some(query) => store.query(RECORD, query).await?,
+        None => Vec::new(),
+    };
+    let existing = by_id(&existing).map_err(|error| failed(RECORD, &error))?;
+    // As in `record`, a message has its `id_in_source` if another source has used its own id.
+    let mut ids_of_others = BTreeSet::new();
+    let mut rows = Vec::new();
+    for message in messages {
+        let is_taken = existing
+            .get(&message.id())
+            .is_some_and(|row| row.compare(message).is_none());
+        if is_taken {
+            ids_of_others.insert(message.id());
+        }
+        let id = if is_taken {
+            message.id_in_source()
+        } else {
+            message.id()
+        };
+        rows.push((id, message.fingerprint()));
+    }
+    if let Some(update) = retention_extension(store, consumer, &ids_of_others) {
+        store.execute(RECORD, update).await?;
+    }
+    // The rows go in ascending order. Two transactions with several common ids then wait for each other without a deadlock.
+    rows.sort_unstable();
+    let (ids, fingerprints) = rows.into_iter().unzip();
+    let consumers = vec![store.service.qualify(consumer); messages.len()];
+    let columns = [
+        Column::new("message_id", Items::Ids(ids)),
+        Column::new("fingerprint", Items::Ids(fingerprints)),
+        Column::new("consumer", Items::Texts(consumers)),
+        Column::constant("unfinished", "0"),
+        Column::constant("processed_at", store.now()),
+    ];
+    let columns = columns.map(|column| exported::column(store.dialect().backend(), column));
+    let insert = insert_values(&store.tables().inbox, &columns, messages.len());
+    Ok(exported::statement(store.sql(&insert.sql, insert.values)))
+}
