@@ -1,8 +1,8 @@
 //! Kills a service at each of its steps, to find out whether the service loses or repeats anything.
 //!
 //! The test first runs the scenario in a child process without a crash, and that child lists the *crash points* that it
-//! passes. Then one child per crash point runs the scenario on a new database file, and aborts at its point. The test's
-//! own process continues the work in each file, and runs the user's check.
+//! passes. Then one child per crash point runs the scenario on a new database, and aborts at its point. The test's
+//! own process continues the work in each database, and runs the user's check.
 
 use std::{
     collections::BTreeMap,
@@ -14,23 +14,31 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use futures_util::future::join_all;
 use outbox_core::failpoint;
 use outbox_seaorm::{SeaOrm, SeaOrmBuilder};
 use parking_lot::Mutex;
-use sea_orm::DatabaseConnection;
+use sea_orm::{Database, DatabaseConnection};
+
+use tokio::time::sleep;
 
 use super::{
     Test,
-    scenario::{Folder, Scenario, open, run_check},
+    databases::{Folder, with_new_database},
+    scenario::{Scenario, run_check},
 };
 use crate::{BoxError, causes::with_causes};
 
-/// The environment variable with the database file of a child process.
+/// The environment variable with the path beside which a child process writes its reports.
 const FILE: &str = "OUTBOX_CRASH_FILE";
+/// The environment variable with the URL of a child process's database.
+const DATABASE: &str = "OUTBOX_CRASH_DATABASE";
 /// The environment variable with the crash point at which a child process aborts.
 const CRASH_POINT: &str = "OUTBOX_CRASH_PLACE";
 /// The environment variable that says which call of [`crash_everywhere`] in the test has started a child process.
 const CALL: &str = "OUTBOX_CRASH_CALL";
+/// The most runs at the same time. More could exceed a server's limit on connections.
+const MOST_PARALLEL_RUNS: usize = 4;
 /// The longest time that a child process may run.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time by which the clock is advanced after a crash. By then, the lease and the claims of the killed process have
@@ -55,9 +63,10 @@ impl fmt::Debug for CrashError {
 /// work, and your check runs. Returns the number of runs. That number grows with the number of messages, so keep the
 /// scenario small.
 ///
-/// Each run has a new database file. Memory does not survive a crash, so a fake of another system must store its calls:
-/// in the database if the handler has no transaction, or else in a file beside the database. `PRAGMA database_list`
-/// returns the path.
+/// Each run has a new database, on the scenario's [`server`](Scenario::server) or in SQLite. Memory does not survive a
+/// crash, so a fake of another system must store its calls in the database, outside the handler's transaction. SQLite has
+/// only one writer, so there a handler with a transaction uses a file beside the database. `PRAGMA database_list` returns
+/// the path.
 ///
 /// Call this function in a separate test, because it starts the calling test again in other processes.
 ///
@@ -119,7 +128,7 @@ pub async fn crash_everywhere(scenario: &impl Scenario) -> Result<usize, CrashEr
         }
         process::exit(0);
     }
-    let folder = Folder::create().map_err(|error| failed(error.into()))?;
+    let folder = Folder::create().map_err(failed)?;
     let result = crash_at_each_point(scenario, &test, &folder).await;
     let CrashReport { crashes, failures } = result.map_err(failed)?;
     if failures.is_empty() {
@@ -137,6 +146,8 @@ struct CallingTest {
     name: String,
     /// The position of this call among the test's calls of `crash_everywhere`, counted from 1.
     call: usize,
+    /// Lets one run at a time recover, because the user's `service` and `check` can share fakes in memory.
+    recovery: tokio::sync::Mutex<()>,
 }
 
 impl CallingTest {
@@ -147,13 +158,18 @@ impl CallingTest {
         let mut calls = CALLS.lock();
         let call = calls.entry(name.clone()).or_default();
         *call += 1;
-        Self { name, call: *call }
+        Self {
+            name,
+            call: *call,
+            recovery: tokio::sync::Mutex::default(),
+        }
     }
 }
 
 /// One run of the scenario that is to end with a crash.
 struct CrashRun<'a> {
     file: PathBuf,
+    /// The crash point. If it is empty, the child runs to its end.
     point: &'a str,
 }
 
@@ -179,19 +195,7 @@ async fn crash_at_each_point(
     test: &CallingTest,
     folder: &Folder,
 ) -> Result<CrashReport, BoxError> {
-    let whole = folder.file("whole.db");
-    prepare(scenario, &whole).await?;
-    run_child(test, &whole, "")?;
-    let points = fs::read_to_string(points_file(&whole)).map_err(|_| {
-        format!(
-            "`{}` is not the name of a test: call `crash_everywhere` in the test itself, not in another task or thread",
-            test.name
-        )
-})?;
-    let db = open(&whole).await?;
-    let checked = run_check(scenario, &db).await;
-    checked.map_err(|error| format!("without a crash: {}", with_causes(error.as_ref())))?;
-
+    let points = list_points(scenario, test, folder).await?;
     let runs: Vec<_> = points
         .lines()
         .enumerate()
@@ -200,45 +204,74 @@ async fn crash_at_each_point(
             point,
         })
         .collect();
-    for run in &runs {
-        prepare(scenario, &run.file).await?;
-    }
     let parallelism = thread::available_parallelism().map_or(1, usize::from);
     let mut report = CrashReport::default();
-    for batch in runs.chunks(parallelism) {
-        report.crashes += run_children(test, batch)?;
-        for CrashRun { file, point } in batch {
-            if let Err(error) = recover(scenario, file).await {
+    for batch in runs.chunks(parallelism.min(MOST_PARALLEL_RUNS)) {
+        let ended = join_all(
+            batch
+                .iter()
+                .map(|run| crash_and_recover(scenario, test, run)),
+        )
+        .await;
+        for (run, ended) in batch.iter().zip(ended) {
+            let (exit, recovered) = ended?;
+            report.crashes += usize::from(exit == ChildExit::Crashed);
+            if let Err(error) = recovered {
                 let cause = with_causes(error.as_ref());
                 report
                     .failures
-                    .push(format!("crash after \"{point}\": {cause}"));
+                    .push(format!("crash after \"{}\": {cause}", run.point));
             }
         }
     }
     Ok(report)
 }
 
-/// Starts one child process per run, all at the same time. Returns the number of children that have crashed.
-fn run_children(test: &CallingTest, runs: &[CrashRun<'_>]) -> Result<usize, BoxError> {
-    thread::scope(|scope| {
-        let children: Vec<_> = runs
-            .iter()
-            .map(|run| scope.spawn(move || run_child(test, &run.file, run.point)))
-            .collect();
-        let mut crashes = 0;
-        for child in children {
-            let exit = child.join().map_err(|_| "a thread has panicked")??;
-            if exit == ChildExit::Crashed {
-                crashes += 1;
-            }
-        }
-        Ok(crashes)
-    })
+/// Runs and checks the scenario without a crash. Returns the crash points that it has passed, one per line.
+async fn list_points(
+    scenario: &impl Scenario,
+    test: &CallingTest,
+    folder: &Folder,
+) -> Result<String, BoxError> {
+    let whole = CrashRun {
+        file: folder.file("whole.db"),
+        point: "",
+    };
+    let run = async |url: &str| {
+        prepare(scenario, url).await?;
+        run_child(test, &whole, url).await?;
+        let points = fs::read_to_string(points_file(&whole.file)).map_err(|_| {
+            format!(
+                "`{}` is not the name of a test: call `crash_everywhere` in the test itself, not in another task or thread",
+                test.name
+            )
+        })?;
+        let db = Database::connect(url).await?;
+        let checked = run_check(scenario, &db).await;
+        checked.map_err(|error| format!("without a crash: {}", with_causes(error.as_ref())))?;
+        db.close().await?;
+        Ok(points)
+    };
+    with_new_database(scenario, &whole.file, run).await
 }
 
-async fn prepare(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
-    let db = open(file).await?;
+/// Lets a child crash, and finishes its work. Returns how the child has ended, and the result of the scenario's check.
+async fn crash_and_recover(
+    scenario: &impl Scenario,
+    test: &CallingTest,
+    run: &CrashRun<'_>,
+) -> Result<(ChildExit, Result<(), BoxError>), BoxError> {
+    let crash = async |url: &str| {
+        prepare(scenario, url).await?;
+        let exit = run_child(test, run, url).await?;
+        let _turn = test.recovery.lock().await;
+        Ok((exit, recover(scenario, url).await))
+    };
+    with_new_database(scenario, &run.file, crash).await
+}
+
+async fn prepare(scenario: &impl Scenario, url: &str) -> Result<(), BoxError> {
+    let db = Database::connect(url).await?;
     scenario.prepare(&db).await?;
     SeaOrm::new(db.clone()).migrate().await?;
     Ok(db.close().await?)
@@ -254,12 +287,17 @@ fn error_file(file: &Path) -> PathBuf {
     file.with_extension("problem")
 }
 
-/// Runs the calling test in a child process, and waits for its end. The child aborts at `point`, or runs to its end if
-/// `point` is empty.
-fn run_child(test: &CallingTest, file: &Path, point: &str) -> Result<ChildExit, BoxError> {
+/// Runs the calling test in a child process on the database at `url`, and waits for its end.
+async fn run_child(
+    test: &CallingTest,
+    run: &CrashRun<'_>,
+    url: &str,
+) -> Result<ChildExit, BoxError> {
+    let CrashRun { file, point } = run;
     let mut child = Command::new(env::current_exe()?)
         .args([&test.name, "--exact", "--nocapture", "--include-ignored"])
         .env(FILE, file)
+        .env(DATABASE, url)
         .env(CRASH_POINT, point)
         .env(CALL, test.call.to_string())
         .stdout(Stdio::null())
@@ -283,14 +321,14 @@ fn run_child(test: &CallingTest, file: &Path, point: &str) -> Result<ChildExit, 
             let seconds = TIMEOUT.as_secs();
             return Err(format!("the scenario did not end within {seconds} s").into());
         }
-        thread::sleep(Duration::from_millis(5));
+        sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Runs the whole scenario in a child process. The process aborts if it reaches the crash point in [`CRASH_POINT`].
 /// Otherwise it ends by writing all points that it has passed to a file.
 async fn run_until_crash(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
-    let db = open(file).await?;
+    let db = Database::connect(env::var(DATABASE)?).await?;
     failpoint::observe(abort_at_crash_point);
     let test = start_test(scenario, &db, SystemTime::now()).await?;
     let running = scenario.service(test.bus()).start().await?;
@@ -301,9 +339,9 @@ async fn run_until_crash(scenario: &impl Scenario, file: &Path) -> Result<(), Bo
     Ok(fs::write(points_file(file), points)?)
 }
 
-/// Finishes the work that a crashed child has left in `file`, and runs the scenario's check.
-async fn recover(scenario: &impl Scenario, file: &Path) -> Result<(), BoxError> {
-    let db = open(file).await?;
+/// Finishes the work that a crashed child has left in a database, and runs the scenario's check.
+async fn recover(scenario: &impl Scenario, url: &str) -> Result<(), BoxError> {
+    let db = Database::connect(url).await?;
     let test = start_test(scenario, &db, SystemTime::now() + LATER).await?;
     let running = scenario.service(test.bus()).start().await?;
     test.settle_for_at_most(scenario.duration()).await?;

@@ -1,7 +1,7 @@
 //! Tests of your service: without waiting, with faults, and with a crash at each step.
 //!
 //! Enable the feature `testing` in your `dev-dependencies`. A [`Test`] works with each database that outbox supports.
-//! With SQLite it needs no server. [`crash_everywhere`] always uses SQLite.
+//! With SQLite it needs no server.
 //!
 //! ```
 //! use outbox::{BoxError, Bus, Context, HandlerError, IntegrationEvent, Runtime, handler, handlers, testing::Test};
@@ -44,6 +44,7 @@
 //! ```
 
 mod crash;
+mod databases;
 mod field_types;
 mod golden;
 #[cfg(feature = "sagas")]
@@ -63,7 +64,8 @@ use outbox_core::{
     broker::{PublishingBroker, StreamPosition, WireMessage},
 };
 use outbox_seaorm::SeaOrmBuilder;
-use sea_orm::DatabaseConnection;
+#[doc(no_inline)]
+pub use sea_orm::DatabaseConnection;
 
 use crate::{
     Bus, BusBuilder, IntegrationEvent, SeaOrm,
@@ -107,7 +109,8 @@ pub struct Test {
 }
 
 impl Test {
-    /// Creates outbox's tables in a database, for example in `sqlite::memory:`.
+    /// Creates outbox's tables in a database, for example in `sqlite::memory:`. `db` is SeaORM's
+    /// `DatabaseConnection`, or a pool of sqlx.
     ///
     /// The tables have a random prefix, such as `test_5f3a09c1_`, so tests can share a database and run in parallel.
     /// They are dropped when the test, its runtimes and all clones of its bus are dropped. Your own tables are not
@@ -116,7 +119,7 @@ impl Test {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    pub async fn new(db: DatabaseConnection) -> Result<Self, StoreError> {
+    pub async fn new(db: impl Into<DatabaseConnection>) -> Result<Self, StoreError> {
         Self::with_bus(db, |bus| bus).await
     }
 
@@ -127,10 +130,10 @@ impl Test {
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn with_bus(
-        db: DatabaseConnection,
+        db: impl Into<DatabaseConnection>,
         configure: impl FnOnce(BusBuilder) -> BusBuilder,
     ) -> Result<Self, StoreError> {
-        Self::starting_at(db, SystemTime::now(), SeaOrm::temporary, configure).await
+        Self::starting_at(db.into(), SystemTime::now(), SeaOrm::temporary, configure).await
     }
 
     async fn starting_at(

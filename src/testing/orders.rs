@@ -15,12 +15,14 @@ use std::{
 use outbox_core::{Delivery, DeliveryOutcome, internal::ReturnAddress, subject};
 use outbox_seaorm::SeaOrmBuilder;
 use parking_lot::Mutex;
+use sea_orm::Database;
 use tower::load_shed::error::Overloaded;
 use uuid::Uuid;
 
 use super::{
     Test,
-    scenario::{Folder, Scenario, open, run_check},
+    databases::{Folder, with_new_database},
+    scenario::{Scenario, run_check},
 };
 use crate::{
     BoxError, Bytes, Runtime,
@@ -61,7 +63,8 @@ impl fmt::Debug for OrderError {
 /// Replies and failures come in each order. Two events with one key keep their order if the scenario's `act` or one call
 /// of a handler has published both. A run ends after the scenario's [`duration`](Scenario::duration).
 ///
-/// Each run has a new SQLite file. Other handlers run as usual. The number of orders grows quickly, so start one saga.
+/// Each run has a new database, on the scenario's [`server`](Scenario::server) or in SQLite.
+/// Other handlers run as usual. The number of orders grows quickly, so start one saga.
 /// The orders are complete only if each run publishes the same payloads, so use no random values in them.
 ///
 /// ```no_run
@@ -127,7 +130,12 @@ struct OrderedRun {
 impl OrderedRun {
     async fn run(&mut self, scenario: &impl Scenario) -> Result<(), BoxError> {
         let folder = Folder::create()?;
-        let db = open(&folder.file("order.db")).await?;
+        let run = async |url: &str| self.run_on(scenario, url).await;
+        with_new_database(scenario, &folder.file("order.db"), run).await
+    }
+
+    async fn run_on(&mut self, scenario: &impl Scenario, url: &str) -> Result<(), BoxError> {
+        let db = Database::connect(url).await?;
         scenario.prepare(&db).await?;
         let configure = |bus| scenario.configure(bus);
         let test = Test::starting_at(

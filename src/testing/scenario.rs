@@ -1,21 +1,22 @@
 //! Defines a scenario, and what the tests that run a scenario many times have in common.
 
-use std::{
-    env, fs, io,
-    panic::AssertUnwindSafe,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
-use sea_orm::{Database, DatabaseConnection};
-use uuid::Uuid;
+use sea_orm::DatabaseConnection;
 
 use crate::{BoxError, Bus, BusBuilder, Runtime};
 
 /// A service and its user's actions, for a test that runs them many times: with crashes, or in each order.
 pub trait Scenario {
-    /// Creates the service's own tables in an empty SQLite database.
+    /// Returns the URL of a PostgreSQL, MySQL or MariaDB server. Each run then creates a database on that server, and
+    /// drops it afterwards, so the URL's user needs the right to do both. By default, each run has a new file of SQLite.
+    fn server(&self) -> Option<String> {
+        None
+    }
+
+    /// Creates the service's own tables in an empty database, for example with its migrations. With sqlx, take the pool
+    /// from `db.get_postgres_connection_pool()`, or from the method for your database.
     fn prepare(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
 
     /// Adds the settings of the service's bus, such as `bus.forward_header("tenant")`. The default adds none.
@@ -40,34 +41,6 @@ pub trait Scenario {
     ///
     /// The service's name is `test`. So `Bus::new("test", db.clone())` finds its sagas and its dead letters.
     fn check(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
-}
-
-/// A temporary folder for the database files. It is removed when this value is dropped.
-pub(super) struct Folder(PathBuf);
-
-impl Folder {
-    pub(super) fn create() -> io::Result<Self> {
-        let path = env::temp_dir().join(format!("outbox-scenario-{}", Uuid::new_v4().simple()));
-        fs::create_dir_all(&path)?;
-        Ok(Self(path))
-    }
-
-    pub(super) fn file(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // Temporary files that stay do no harm.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-pub(super) async fn open(file: &Path) -> Result<DatabaseConnection, BoxError> {
-    let path = file.display().to_string().replace('\\', "/");
-    let url = format!("sqlite://{path}?mode=rwc");
-    Ok(Database::connect(url).await?)
 }
 
 /// Runs the scenario's check. A failed assertion becomes an error, so that the test can say which run has failed.
