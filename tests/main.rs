@@ -21,6 +21,8 @@ mod checks;
 #[cfg(feature = "all")]
 mod conformance;
 #[cfg(feature = "all")]
+mod drivers;
+#[cfg(feature = "all")]
 mod guide;
 #[cfg(feature = "all")]
 #[path = "harness/tests.rs"]

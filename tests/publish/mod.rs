@@ -9,6 +9,8 @@ mod schedules;
 #[cfg(feature = "all")]
 mod sqlx_transactions;
 #[cfg(feature = "all")]
+mod sqlx_traps;
+#[cfg(feature = "all")]
 mod subjects;
 mod timers;
 #[cfg(feature = "all")]

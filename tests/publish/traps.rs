@@ -1,12 +1,12 @@
 //! The ways in which SeaORM's own commit reports success and saves nothing, against each transaction that outbox begins.
 
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 
 use futures_util::FutureExt;
 use outbox::{Bus, InTransaction, SeaOrm};
 use outbox_core::store::{InboxStore, InboxWriter};
 use outbox_tests::{Database, PgBouncer, Postgres, TestDatabase, on_every_database};
-use sea_orm::{DatabaseTransaction, Statement, TransactionTrait};
+use sea_orm::{DatabaseConnection, DatabaseTransaction, Statement, TransactionTrait};
 use uuid::Uuid;
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trap {
+pub(super) enum Trap {
     Nothing,
     NestedCommitted,
     NestedRolledBack,
@@ -32,7 +32,7 @@ enum Trap {
     Commit,
 }
 
-const TRAPS: [Trap; 14] = [
+pub(super) const TRAPS: [Trap; 14] = [
     Trap::Nothing,
     Trap::NestedCommitted,
     Trap::NestedRolledBack,
@@ -85,6 +85,7 @@ impl Trap {
             tx.execute_raw(Statement::from_string(tx.get_database_backend(), sql))
                 .await
         };
+        let unprepared = async |sql: &'static str| tx.execute_unprepared(sql).await.map(drop);
         let nested_write = async || {
             let nested = tx.begin().await.unwrap();
             run(&nested, "INSERT INTO things VALUES (2)").await;
@@ -111,10 +112,10 @@ impl Trap {
                     .await
                     .unwrap_err();
             }
-            Self::CancelledFailingStatement => cancel_a_failing_statement(tx, db).await,
+            Self::CancelledFailingStatement => cancel_a_failing_statement(unprepared, db).await,
             Self::Rollback => run(tx, "ROLLBACK").await,
             Self::RollbackAndBegin => run(tx, "ROLLBACK; BEGIN").await,
-            Self::SwallowedDeadlock => lose_a_deadlock(tx, db).await,
+            Self::SwallowedDeadlock => lose_a_deadlock(unprepared, db).await,
             // PostgreSQL refuses the COMMIT of a handler.
             Self::Commit => drop(tx.execute_unprepared("COMMIT").await),
         }
@@ -122,26 +123,29 @@ impl Trap {
     }
 }
 
-async fn cancel_a_failing_statement(tx: &impl InTransaction, db: &TestDatabase) {
+pub(super) async fn cancel_a_failing_statement<E: Error>(
+    mut execute: impl AsyncFnMut(&'static str) -> Result<(), E>,
+    db: &TestDatabase,
+) {
     if db.kind == Database::Sqlite {
-        return drop(
-            tx.execute_unprepared("INSERT INTO things VALUES (1)")
-                .now_or_never(),
-        );
+        return drop(execute("INSERT INTO things VALUES (1)").now_or_never());
     }
     let rival = db.connection.begin().await.unwrap();
     run(&rival, "INSERT INTO things VALUES (10)").await;
     tokio::select! {
-        ended = tx.execute_unprepared("INSERT INTO things VALUES (10)") => panic!("{ended:?}"),
+        ended = execute("INSERT INTO things VALUES (10)") => panic!("{ended:?}"),
         () = until_waiting(db, "INSERT INTO things") => {}
     }
     rival.commit().await.unwrap();
 }
 
 /// SQLite has no deadlock, but other errors that end a transaction.
-async fn lose_a_deadlock(tx: &impl InTransaction, db: &TestDatabase) {
+pub(super) async fn lose_a_deadlock<E: Error>(
+    mut execute: impl AsyncFnMut(&'static str) -> Result<(), E>,
+    db: &TestDatabase,
+) {
     if db.kind == Database::Sqlite {
-        tx.execute_unprepared("INSERT OR ROLLBACK INTO things VALUES (1)")
+        execute("INSERT OR ROLLBACK INTO things VALUES (1)")
             .await
             .unwrap_err();
         return;
@@ -162,10 +166,7 @@ async fn lose_a_deadlock(tx: &impl InTransaction, db: &TestDatabase) {
         rival.rollback().await.unwrap();
     });
     until_waiting(db, "INSERT INTO things").await;
-    let error = tx
-        .execute_unprepared("INSERT INTO things VALUES (10)")
-        .await
-        .unwrap_err();
+    let error = execute("INSERT INTO things VALUES (10)").await.unwrap_err();
     assert!(
         error.to_string().to_lowercase().contains("deadlock"),
         "{error}"
@@ -178,7 +179,7 @@ async fn lose_a_deadlock(tx: &impl InTransaction, db: &TestDatabase) {
 }
 
 /// The rows of the transaction under test.
-async fn things(db: &TestDatabase) -> Vec<i64> {
+pub(super) async fn things(db: &TestDatabase) -> Vec<i64> {
     numbers(
         &db.connection,
         "SELECT number FROM things WHERE number < 10 ORDER BY number",
@@ -205,22 +206,42 @@ async fn try_each_trap(db: TestDatabase) {
             }
             let store = SeaOrm::new(only_connection.clone());
             let is_committed = commit(&store, way, trap, &db).await;
-            let case = format!("{trap:?}, {way:?}");
-            match trap.committed(db.kind) {
-                Some(rows) if is_committed => assert_eq!(things(&db).await, rows, "{case}"),
-                Some(_) => assert_eq!(trap, Trap::CancelledFailingStatement, "{case}"),
-                None => assert!(!is_committed, "{case}"),
-            }
-            if !is_committed && trap != Trap::Commit {
-                assert_eq!(things(&db).await, [0; 0], "{case}");
-            }
-            // This would not be visible if the connection were still in a transaction.
-            run(&only_connection, "DELETE FROM things").await;
-            run(&only_connection, "INSERT INTO things VALUES (9)").await;
-            assert_eq!(things(&db).await, [9], "{case}");
-            run(&only_connection, "DELETE FROM things").await;
+            check_commit(
+                trap,
+                is_committed,
+                &db,
+                &only_connection,
+                &format!("{trap:?}, {way:?}"),
+            )
+            .await;
         }
     }
+}
+
+/// Checks the result of a commit against the rows, and empties the table.
+pub(super) async fn check_commit(
+    trap: Trap,
+    is_committed: bool,
+    db: &TestDatabase,
+    only_connection: &DatabaseConnection,
+    case: &str,
+) {
+    match trap.committed(db.kind) {
+        Some(rows) if is_committed => assert_eq!(things(db).await, rows, "{case}"),
+        Some(_) => assert_eq!(trap, Trap::CancelledFailingStatement, "{case}"),
+        None => assert!(!is_committed, "{case}"),
+    }
+    if !is_committed && trap != Trap::Commit {
+        assert_eq!(things(db).await, [0; 0], "{case}");
+    }
+    // This would not be visible if the connection were still in a transaction, or if the driver still counted one.
+    run(only_connection, "DELETE FROM things").await;
+    let next = only_connection.begin().await.unwrap();
+    run(&next, "INSERT INTO things VALUES (9)").await;
+    next.commit().await.unwrap();
+    assert_eq!(things(db).await, [9], "{case}");
+    run(only_connection, "DELETE FROM things").await;
+    assert_eq!(things(db).await, [0; 0], "{case}");
 }
 
 async fn commit(store: &SeaOrm, way: Way, trap: Trap, db: &TestDatabase) -> bool {
@@ -228,8 +249,9 @@ async fn commit(store: &SeaOrm, way: Way, trap: Trap, db: &TestDatabase) -> bool
         let writer = InboxWriter::new("traps");
         let id = Uuid::now_v7();
         let (tx, _) = store.begin_recorded(&writer, &[key(&id)]).await.unwrap();
+        let tx = tx.into_sea_orm().unwrap();
         let _nested = trap.spring(&tx, db).await;
-        return store.commit_recorded(tx, &writer).await.is_ok();
+        return store.commit_recorded(tx.into(), &writer).await.is_ok();
     }
     let bus = Bus::new("shop", store.clone());
     if way == Way::LaterDeref {

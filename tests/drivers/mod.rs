@@ -1,0 +1,9 @@
+//! Services that do not use SeaORM: those with sqlx, and those that run outbox's statements with another library.
+
+mod kit;
+mod poolers;
+mod sqlx_handlers;
+mod sqlx_mistakes;
+mod sqlx_sagas;
+mod statements;
+mod support;

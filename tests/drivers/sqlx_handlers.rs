@@ -1,0 +1,105 @@
+//! A service with sqlx publishes and handles without SeaORM. The matrix has the guarantees of its consumers.
+
+use outbox_tests::{TestDatabase, of_database, on_every_database};
+
+use super::sqlx_handlers;
+
+outbox_tests::per_database! {
+    use std::time::Duration;
+
+    use outbox::{Bus, Context, PublishOptions, State, handler, handlers, testing::Test};
+    use outbox_tests::{TestDatabase, chain, eventually, set_periods};
+    use sqlx::{Executor, Pool, Transaction};
+
+    use crate::drivers::support::{CREATE_EFFECTS, Placed, Shipped, effect, effects, open, place, shipped, start};
+
+    fn pool(db: &TestDatabase) -> Pool<Db> {
+        Bus::new("any", db.connection.clone()).sqlx_pool().unwrap().clone()
+    }
+
+    #[handler(consumer = "shipping")]
+    async fn ship_on_connection(order: Placed, connection: &mut DbConnection, bus: State<Bus>) -> sqlx::Result<()> {
+        connection.execute(effect(order.number)).await?;
+        bus.publish_checked(connection, &Shipped(order.number)).await?;
+        Ok(())
+    }
+
+    pub(super) async fn connection(db: TestDatabase) {
+        let pool = pool(&db);
+        pool.execute(CREATE_EFFECTS).await.unwrap();
+        let test = Test::new(pool.clone()).await.unwrap();
+        test.deliver_twice(true);
+        let running = start(&test, [handlers![ship_on_connection]]).await;
+        let mut outside = pool.acquire().await.unwrap();
+        let refused = test.bus().publish_checked(&mut *outside, &Placed { number: 9 }).await;
+        assert!(chain(&refused.unwrap_err()).contains("has published nothing"));
+        drop(outside);
+        place(test.bus(), 1..=3).await;
+        test.settle().await.unwrap();
+        assert_eq!(effects(&db.connection).await, [1, 2, 3]);
+        assert_eq!(shipped(&test).await, [1, 2, 3]);
+        running.stop().await.unwrap();
+    }
+
+    pub(super) async fn wakes(db: TestDatabase) {
+        set_periods(|periods| *periods = outbox_tests::Periods::DEFAULT);
+        let pool = pool(&db);
+        pool.execute(CREATE_EFFECTS).await.unwrap();
+        let bus = Bus::new("shop", pool);
+        bus.migrate().await.unwrap();
+        let relay = outbox::RelayOptions::default().idle_poll(Duration::from_mins(1));
+        let runtime = bus.runtime().relay(relay).state(bus.clone());
+        let running = runtime.consumer(handlers![ship_on_connection]).start().await.unwrap();
+        for number in 1..=5 {
+            let mut tx = bus.begin_sqlx::<Db>().await.unwrap();
+            bus.publish(&mut tx, &Placed { number }).await.unwrap();
+            tx.commit().await.unwrap();
+            let has_effect = async || effects(&db.connection).await.contains(&number);
+            // The wait ends before the relay's next poll.
+            eventually("the effect", Duration::from_secs(30), has_effect).await;
+        }
+        running.stop().await.unwrap();
+    }
+
+    const MONTH: Duration = Duration::from_hours(30 * 24);
+
+    #[handler(consumer = "shipping")]
+    async fn ship_next_month(order: Placed, tx: &mut Transaction<'_, Db>, cx: Context) -> sqlx::Result<()> {
+        let parts = [Shipped(order.number), Shipped(order.number + 1)];
+        cx.publish_all_with(&mut *tx, &parts, PublishOptions::new().at(cx.now() + MONTH)).await?;
+        cx.publish_all_with(&mut *tx, &[Shipped(-1)], PublishOptions::new().at(cx.now() - MONTH)).await?;
+        cx.publish_all(&mut *tx, &[Shipped(0)]).await?;
+        let one_id = PublishOptions::new().id(uuid::Uuid::now_v7());
+        let refused = cx.publish_all_with(&mut *tx, &parts, one_id).await.unwrap_err();
+        assert!(refused.to_string().contains("cannot have one id"), "{refused}");
+        tx.execute(effect(cx.now().duration_since(cx.occurred_at()).unwrap().as_secs().cast_signed())).await?;
+        Ok(())
+    }
+
+    pub(super) async fn times(db: TestDatabase) {
+        let test = open(&db).await;
+        place(test.bus(), [7]).await;
+        test.clock().advance(3 * MONTH);
+        let running = start(&test, [handlers![ship_next_month]]).await;
+        test.settle_within(MONTH - Duration::from_secs(1)).await.unwrap();
+        assert_eq!(shipped(&test).await, [-1, 0]);
+        assert_eq!(effects(&db.connection).await, [(3 * MONTH).as_secs().cast_signed()]);
+        test.settle_within(MONTH).await.unwrap();
+        assert_eq!(shipped(&test).await, [-1, 0, 7, 8]);
+        running.stop().await.unwrap();
+    }
+}
+
+on_every_database! {
+    async fn a_connection_publishes_only_inside_a_transaction(db: TestDatabase) {
+        of_database!(db.kind, sqlx_handlers, connection(db).await);
+    }
+
+    async fn the_commit_of_sqlx_wakes_the_relay(db: TestDatabase) {
+        of_database!(db.kind, sqlx_handlers, wakes(db).await);
+    }
+
+    async fn a_handler_sets_timers_for_a_time_of_the_tests_clock(db: TestDatabase) {
+        of_database!(db.kind, sqlx_handlers, times(db).await);
+    }
+}
