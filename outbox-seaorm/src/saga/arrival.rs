@@ -19,9 +19,7 @@ pub(super) enum ArrivalKind {
     Deadline,
     /// The reply or the failure of a step, which has the saga's address.
     Outcome { request: Uuid },
-    /// The outcome of a request that was published as an ordinary event. It is not for a saga that asks for itself.
-    OutcomeWithoutAsker,
-    /// The outcome for another asker. It can only start a saga.
+    /// The outcome of a request that the saga has not sent. It can only start a saga.
     OutcomeForOthers,
     /// An event that no saga can have asked for, or that the handler wants to observe.
     Observed,
@@ -73,7 +71,6 @@ impl SagaArrival {
         let kind = match address {
             _ if sagas.starts == StartsSaga::Always => ArrivalKind::Observed,
             _ if call.observed_replies() == ObservedReplies::All => ArrivalKind::Observed,
-            Some(address) if address.asker.is_empty() => ArrivalKind::OutcomeWithoutAsker,
             Some(_) => ArrivalKind::OutcomeForOthers,
             // A consumer that only observes the request has announced its own dead letter.
             None if call.event_role() == EventRole::FailedRequest => ArrivalKind::OutcomeForOthers,
@@ -82,13 +79,7 @@ impl SagaArrival {
         if kind == ArrivalKind::OutcomeForOthers && sagas.starts == StartsSaga::Never {
             return Ok(None);
         }
-        let key = match (call.key()?, kind) {
-            (Some(key), _) => key,
-            (None, ArrivalKind::OutcomeWithoutAsker) if sagas.starts == StartsSaga::Never => {
-                return Ok(None);
-            }
-            (None, _) => return Err(without_key()),
-        };
+        let key = call.key()?.ok_or_else(without_key)?;
         check_identity(sagas.name, &key)?;
         let saga = SagaAddress {
             service: sagas.service.to_owned(),

@@ -196,10 +196,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             .filter(|_| phase != SagaPhase::NotStarted);
         let journal = started.map(|row| &row.journal);
         let kind = self.arrival.kind;
-        let is_outcome = matches!(
-            kind,
-            ArrivalKind::OutcomeForOthers | ArrivalKind::OutcomeWithoutAsker
-        );
+        let is_outcome = kind == ArrivalKind::OutcomeForOthers;
         // A saga that asks for such outcomes itself could take this one for its own.
         let is_for_others =
             is_outcome && journal.is_some_and(|journal| journal.has_asked_for(event_type));

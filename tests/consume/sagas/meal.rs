@@ -196,5 +196,5 @@ fn the_guide_shows_this_saga_in_at_most_60_lines() {
     let saga = page[start..].split_once("```").unwrap().0;
     let block = format!("```rust\n{saga}```");
     assert_eq!(not_quoted(&block, include_str!("meal.rs")), [""; 0]);
-    assert!(saga.lines().count() <= 60, "{}", saga.lines().count());
+    assert!(saga.lines().count() <= 55, "{}", saga.lines().count());
 }

@@ -24,6 +24,7 @@ use crate::{
 };
 
 on_direct_brokers!(
+    the_outcome_of_a_request_that_was_only_published_reaches_no_saga,
     an_outcome_reaches_only_its_asker,
     a_step_has_one_outcome_and_a_later_reply_is_late,
     a_saga_sees_each_message_once_when_its_handlers_move,
@@ -116,6 +117,26 @@ async fn an_outcome_reaches_only_its_asker(cell: Cell) {
     assert_eq!(stage.saga::<Sample>("7").await.0.parts, [20]);
     assert_eq!(stage.saga::<Statistics>("all").await.0.parts, 7);
     assert_eq!(stage.world.effects().await, [0; 0]);
+    stage.assert_dead(&[]).await;
+    stage.close(runtimes).await;
+}
+
+async fn the_outcome_of_a_request_that_was_only_published_reaches_no_saga(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let runtimes = [
+        stage.start("shop", [batches()]).await,
+        stage.start("factory", [workshop()]).await,
+    ];
+    // Saga 7 has asked nothing yet, and there is no saga 8.
+    stage.send(&ordered("7", &[])).await;
+    for (key, part) in [("7", 6), ("7", -6), ("8", 6), ("8", -6)] {
+        publish(&stage.bus("depot"), &make(key, part)).await;
+    }
+    stage.settle().await;
+    stage.send(&ordered("8", &[])).await;
+    for key in ["7", "8"] {
+        assert_eq!(stage.saga(key).await, (Batch::default(), false));
+    }
     stage.assert_dead(&[]).await;
     stage.close(runtimes).await;
 }
