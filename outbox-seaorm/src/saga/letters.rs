@@ -9,11 +9,13 @@ use outbox_core::{
     store::SagaRows,
     wire,
 };
+use uuid::Uuid;
 
 use super::read;
 use crate::{
     SeaOrm,
     dead_letter::replay::{schedule, unhandled::make_due},
+    outbox::requests::own_request_id,
     queue::message,
 };
 
@@ -72,6 +74,21 @@ pub(super) async fn needed_keys(
         }
     }
     Ok(keys)
+}
+
+/// Returns the rows of the callers' requests that have a dead letter in this database. A repetition of such a request
+/// would neither run nor fail again, so it needs the first outcome.
+pub(super) async fn needed_requests(store: &SeaOrm) -> Result<HashSet<Uuid>, StoreError> {
+    let sql = format!(
+        "SELECT message_id FROM {} WHERE message_id IS NOT NULL AND headers LIKE ?",
+        store.tables().dead_letter
+    );
+    let service = store.service.name().unwrap_or_default();
+    let asker = format!("%ce-replyto: {service}\n%");
+    let rows = store.fetch(READ, store.sql(&sql, vec![asker.into()]), |row| {
+        Ok(own_request_id(store, row.get("message_id")?))
+    });
+    Ok(HashSet::from_iter(rows.await?))
 }
 
 /// Replays the letters that died because a build could not read their saga, if this build can. Returns their number.

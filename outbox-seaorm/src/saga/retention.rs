@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Deletes the finished rows among `rows` whose status is older than `age`.
 ///
 /// Open sagas stay, with the steps and requests that they wait for or have to answer. So do a caller's requests without an
-/// outcome, and all rows of a saga that has a dead letter.
+/// outcome or with a dead letter, and all rows of a saga that has a dead letter.
 pub(crate) async fn prune(
     store: &SeaOrm,
     rows: &SagaRows,
@@ -58,11 +58,16 @@ pub(crate) async fn prune(
             "status IN ({statuses}) AND name IN ({})",
             binds(names.len())
         );
-        delete_all(store, older(condition, names), &rows.consumers).await?;
+        delete_all(
+            store,
+            older(condition, names),
+            Spared::SagasWithLetters(&rows.consumers),
+        )
+        .await?;
     }
     if rows.has_requests {
         let condition = format!("status IN ('{REPLIED}', '{FAILED}')");
-        delete_all(store, older(condition, Vec::new()), &[]).await?;
+        delete_all(store, older(condition, Vec::new()), Spared::DeadRequests).await?;
     }
     Ok(())
 }
@@ -73,16 +78,45 @@ pub(crate) async fn forget_requests(store: &SeaOrm, event_type: &str) -> Result<
         sql: format!("status = '{REQUESTED}' AND name = ?"),
         values: vec![event_type.into()],
     };
-    delete_all(store, condition, &[]).await
+    delete_all(store, condition, Spared::Nothing).await
 }
 
-/// Deletes the service's rows that meet `condition`, unless a dead letter in one of `consumers` needs their saga.
+/// The rows that a deletion leaves, because a dead letter needs them.
+#[derive(Clone, Copy)]
+enum Spared<'a> {
+    Nothing,
+    /// All rows of the sagas with a dead letter in one of these consumers.
+    SagasWithLetters(&'a [String]),
+    DeadRequests,
+}
+
+#[derive(Default)]
+struct NeededRows {
+    saga_keys: HashSet<String>,
+    ids: HashSet<Uuid>,
+}
+
+impl Spared<'_> {
+    async fn find(self, store: &SeaOrm) -> Result<NeededRows, StoreError> {
+        let mut needed = NeededRows::default();
+        match self {
+            Self::Nothing => {}
+            Self::SagasWithLetters(consumers) => {
+                needed.saga_keys = letters::needed_keys(store, consumers).await?
+            }
+            Self::DeadRequests => needed.ids = letters::needed_requests(store).await?,
+        }
+        Ok(needed)
+    }
+}
+
+/// Deletes the service's rows that meet `condition`, except the `spared` ones.
 ///
 /// The rows are read without locks, and then deleted by their keys. A DELETE by time would also lock open sagas on MySQL.
 async fn delete_all(
     store: &SeaOrm,
     condition: Fragment,
-    consumers: &[String],
+    spared: Spared<'_>,
 ) -> Result<(), StoreError> {
     let table = &store.tables().saga;
     let own = store.service.owns("service");
@@ -90,7 +124,7 @@ async fn delete_all(
         "SELECT id, saga_key FROM {table} WHERE {own} AND {} ORDER BY status, status_at LIMIT {PAGE} OFFSET ?",
         condition.sql
     );
-    let mut needed: Option<HashSet<String>> = None;
+    let mut needed: Option<NeededRows> = None;
     let mut kept = 0_i64;
     loop {
         let values = [condition.values.clone(), vec![kept.into()]].concat();
@@ -105,13 +139,14 @@ async fn delete_all(
             return Ok(());
         }
         let needed = match &mut needed {
-            Some(keys) => keys,
-            None => needed.insert(letters::needed_keys(store, consumers).await?),
+            Some(rows) => rows,
+            None => needed.insert(spared.find(store).await?),
         };
         let mut ids = Vec::new();
         for (id, key) in &page {
             match key {
-                Some(key) if needed.contains(key) => kept += 1,
+                Some(key) if needed.saga_keys.contains(key) => kept += 1,
+                _ if needed.ids.contains(id) => kept += 1,
                 _ => ids.push(*id),
             }
         }

@@ -23,6 +23,7 @@ use super::{
 use crate::{consume::cell::Cell, support::shop::DEADLINE};
 
 on_direct_brokers!(
+    a_failure_stays_the_outcome_while_its_request_is_a_dead_letter,
     a_request_with_the_id_of_another_is_a_repetition_or_an_error,
     a_saga_gives_each_request_one_outcome,
 );
@@ -72,6 +73,29 @@ async fn a_request_with_the_id_of_another_is_a_repetition_or_an_error(cell: Cell
     assert_eq!(other.kind(), PublishErrorKind::ReusedId);
     stage.settle().await;
     assert_eq!(stage.world.effects().await, [0; 0]);
+    stage.close([shop]).await;
+}
+
+async fn a_failure_stays_the_outcome_while_its_request_is_a_dead_letter(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let bus = &stage.world.bus;
+    let shop = stage.start("shop", [workshop(), replies![MakePart]]).await;
+    let options = PublishOptions::new().id(Uuid::now_v7());
+    let _failed = ask(bus, &make("7", -1), options.clone()).await.unwrap();
+    let _replied = ask(bus, &make("7", 1), PublishOptions::new()).await;
+    stage.settle().await;
+    shop.stop().await.unwrap();
+    let eight_days = std::time::Duration::from_hours(8 * 24);
+    stage.world.advance(eight_days).await;
+
+    let shop = stage.start("shop", [workshop(), replies![MakePart]]).await;
+    eventually("the pruning", DEADLINE, async || {
+        stage.world.count("outbox_saga").await < 2
+    })
+    .await;
+    let again = ask(bus, &make("7", -1), options).await.unwrap();
+    stage.settle().await;
+    assert!(matches!(again.get().await, Err(ReplyError::DeadLetter(_))));
     stage.close([shop]).await;
 }
 
