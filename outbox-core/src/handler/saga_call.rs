@@ -42,6 +42,12 @@ impl SagaCall<'_> {
         self.0.messages[0].key.fingerprint()
     }
 
+    /// Returns whether the message is a replayed dead letter.
+    #[must_use]
+    pub fn is_replayed(self) -> bool {
+        self.0.messages[0].is_replayed()
+    }
+
     /// Returns the outcomes that the handler wants to get.
     #[must_use]
     pub const fn observed_replies(self) -> ObservedReplies {

@@ -2,11 +2,11 @@
 //!
 //! `store.rs` implements the engine's `InboxStore`, and calls the other files. `record.rs` has the path of a usual message.
 
-mod announced;
 mod attempt_log;
 mod coalesce;
 pub(crate) mod discard;
 mod handler_commit;
+pub(crate) mod letter;
 pub(crate) mod prune;
 mod record;
 pub(crate) mod replaced;

@@ -14,9 +14,9 @@ use outbox_core::{
 use uuid::Uuid;
 
 use super::{
-    announced, attempt_log,
+    attempt_log,
     coalesce::CoalescedStep,
-    handler_commit, prune,
+    handler_commit, letter, prune,
     record::{begin, by_id, finish_recording, record},
     replaced, shared_transaction, statement, versions,
 };
@@ -24,6 +24,7 @@ use crate::{
     AnyTransaction, SeaOrm,
     db::{
         connection_limit,
+        dialect::Query,
         driver::SqlLibrary,
         error::{DatabaseError, cause, failed, find_code},
         guard,
@@ -165,7 +166,9 @@ impl InboxStore for SeaOrm {
         consumer: &str,
         message: MessageKey,
     ) -> Result<bool, StoreError> {
-        announced::exists(self, tx, consumer, message).await
+        let tx = tx.map(|tx| tx as &dyn Query);
+        let letter = letter::find(self, tx, consumer, message.fingerprint()).await?;
+        Ok(letter.is_some_and(|letter| letter.is_announced))
     }
 
     async fn look_up(

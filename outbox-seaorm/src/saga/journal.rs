@@ -3,11 +3,11 @@
 //! Each part has a bound, or one entry per type of event. So a message costs an old saga no more than a new one.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, SystemTime},
 };
 
-use outbox_core::{internal::announcement_type, serde_time};
+use outbox_core::{broker::StreamPosition, internal::announcement_type, serde_time};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -20,6 +20,9 @@ const KEPT_MESSAGES: usize = 50;
 pub(super) struct Journal {
     /// The hash of the start's subject and payload, until a plain event follows. An equal start is a repetition.
     pub(super) start: Option<Uuid>,
+    /// The position of the start in its stream, if the key had an earlier run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restart: Option<StreamPosition>,
     /// The fields in the subject of the start, such as `tenant`, with their values.
     pub(super) fields: BTreeMap<String, String>,
     /// The deadlines that are not handled yet, at most one per event type. Any other deadline is dropped when it arrives.
@@ -59,6 +62,25 @@ impl Journal {
         self.deadlines
             .retain(|deadline| deadline.message_id != message_id);
         self.deadlines.len() < count
+    }
+
+    /// Returns whether the message at `position` is older than the start that has followed an earlier run.
+    pub(super) fn is_before_restart(&self, position: &StreamPosition) -> bool {
+        // A stream that was created again repeats its sequences, at later times.
+        self.restart.as_ref().is_some_and(|restart| {
+            position.stream == restart.stream
+                && position.sequence < restart.sequence
+                && position.stored_at <= restart.stored_at
+        })
+    }
+
+    /// Returns the consumers of the listed messages.
+    pub(super) fn consumers(&self) -> BTreeSet<&str> {
+        BTreeSet::from_iter(
+            self.messages
+                .iter()
+                .map(|message| message.consumer.as_str()),
+        )
     }
 
     pub(super) fn first_due_at(&self) -> Option<SystemTime> {

@@ -1,6 +1,6 @@
 //! Connects the dead letters of a saga's consumers with their sagas, by the header `outbox-saga`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use outbox_core::{
     broker::{DeadReason, WireMessage},
@@ -15,7 +15,8 @@ use super::read;
 use crate::{
     SeaOrm,
     dead_letter::replay::{schedule, unhandled::make_due},
-    outbox::requests::own_request_id,
+    inbox::letter,
+    outbox::{caller_transaction::CallerTransaction, requests::own_request_id},
     queue::message,
 };
 
@@ -89,6 +90,26 @@ pub(super) async fn needed_requests(store: &SeaOrm) -> Result<HashSet<Uuid>, Sto
         Ok(own_request_id(store, row.get("message_id")?))
     });
     Ok(HashSet::from_iter(rows.await?))
+}
+
+/// Returns whether one of `consumers` has given up the message with this fingerprint. A letter that only waits for
+/// another build does not count.
+pub(super) async fn is_given_up(
+    tx: CallerTransaction<'_>,
+    consumers: BTreeSet<&str>,
+    fingerprint: Uuid,
+) -> Result<bool, StoreError> {
+    let store = tx.store;
+    for consumer in consumers {
+        let letter = letter::find(store, Some(tx.tx), consumer, fingerprint).await?;
+        let waits_for_build = |reason: DeadReason| {
+            reason.is_missing_handler() || reason == DeadReason::UnreadableState
+        };
+        if letter.is_some_and(|letter| !letter.reason.is_some_and(waits_for_build)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Replays the letters that died because a build could not read their saga, if this build can. Returns their number.

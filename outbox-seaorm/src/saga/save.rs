@@ -115,6 +115,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
 
     /// Returns the journal of the run that the message starts or continues.
     fn take_journal(&mut self) -> Journal {
+        let had_run = self.stored.is_some();
         let mut journal = self
             .stored
             .take()
@@ -123,6 +124,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         if self.phase != SagaPhase::Open {
             return Journal {
                 start: Some(self.start_hash()),
+                restart: self.call.0.context().origin().filter(|_| had_run).cloned(),
                 fields: self.call.subject_fields(),
                 ..Journal::default()
             };

@@ -14,6 +14,7 @@ use super::{
     arrival::{ArrivalKind, SagaArrival, SagaKind},
     handle::{NewSaga, Saga, SagaInstance},
     journal::{Journal, SagaEffect, SagaMessage},
+    letters,
     row::{self, RelatedRow, SEEN, SagaChange, SagaRow},
     state::{self, SagaState, UnknownFields},
     steps::{self, StepClosing},
@@ -221,7 +222,29 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
                 }
             }
         }
+        self.check_backfill().await?;
         Ok(SagaAdmission::Call(phase))
+    }
+
+    /// Fails if the saga must not get an old message without an operator's replay. A handler that is added, or that moves
+    /// to another consumer, gets all messages that the stream still has.
+    async fn check_backfill(&self) -> Result<(), HandlerError> {
+        let Some(row) = self.stored.as_ref().filter(|_| !self.call.is_replayed()) else {
+            return Ok(());
+        };
+        let context = self.call.0.context();
+        if context
+            .origin()
+            .is_some_and(|position| row.journal.is_before_restart(position))
+        {
+            return Err(of_earlier_run::<S>());
+        }
+        let mut others = row.journal.consumers();
+        others.remove(context.consumer());
+        if letters::is_given_up(self.tx, others, self.call.fingerprint()).await? {
+            return Err(given_up::<S>());
+        }
+        Ok(())
     }
 
     /// Records that the saga has got the message. Returns `false` if the saga has got it before, in another consumer.
@@ -379,6 +402,22 @@ fn not_started<S: SagaState>() -> HandlerError {
 fn erased<S: SagaState>() -> HandlerError {
     HandlerError::reject(format!(
         "an operator has erased the message's saga `{}`: check whether the message needs a compensation, and discard it",
+        S::NAME
+    ))
+}
+
+fn of_earlier_run<S: SagaState>() -> HandlerError {
+    HandlerError::reject(format!(
+        "the message belongs to an earlier run of its saga `{}`, whose key has started again since: discard the message, \
+         or replay it if it also applies to the new run",
+        S::NAME
+    ))
+}
+
+fn given_up<S: SagaState>() -> HandlerError {
+    HandlerError::reject(format!(
+        "the message is dead or discarded in another consumer of its saga `{}`: discard it here too, or replay it here to \
+         let it run",
         S::NAME
     ))
 }

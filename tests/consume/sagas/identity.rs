@@ -1,22 +1,30 @@
 //! No start is dropped silently, two tenants share no saga by accident, and a key can start again.
 
 use outbox::{
-    HandlerError, IntegrationEvent, handler, handlers,
+    HandlerError, IntegrationEvent,
+    admin::MessageFilter,
+    handler, handlers,
     saga::{NewSaga, Saga, SagaEntry, SagaState},
 };
+use outbox_tests::{Operate, eventually};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    batch::{Batch, BatchCancelled, DELAY, PATIENCE, SLOW, batches, ordered, workshop},
+    batch::{
+        Batch, BatchCancelled, DELAY, PATIENCE, SLOW, batches, fork, give_up, join, ordered,
+        workshop,
+    },
     stage::{Stage, on_direct_brokers},
     tally::{Change, Opened, Tally, changed, opened, tallies},
 };
-use crate::consume::cell::Cell;
+use crate::{consume::cell::Cell, support::shop::DEADLINE};
 
 on_direct_brokers!(
     a_message_of_another_tenant_is_a_dead_letter_that_names_the_fix,
     only_a_repeated_start_is_ignored,
     a_key_starts_again_and_gets_nothing_of_its_earlier_run,
+    an_added_handler_gives_a_run_no_event_of_an_earlier_run,
+    a_moved_handler_runs_no_discarded_message,
 );
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -154,4 +162,58 @@ async fn a_key_starts_again_and_gets_nothing_of_its_earlier_run(cell: Cell) {
     assert_eq!(stage.saga("again").await, (Batch::with(&[4, SLOW]), true));
     stage.assert_dead(&[]).await;
     stage.close(runtimes).await;
+}
+
+/// Waits for the dead letter of a backfill, which `settle` does not see coming.
+async fn until_dead(stage: &Stage, error: &str) {
+    eventually("the dead letter", DEADLINE, async || {
+        !stage.letters("shop").await.is_empty()
+    })
+    .await;
+    stage.settle().await;
+    stage.assert_dead(&[error]).await;
+}
+
+async fn an_added_handler_gives_a_run_no_event_of_an_earlier_run(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let factory = stage.start("factory", [workshop()]).await;
+    let older = stage.start("shop", [handlers![fork, join, give_up]]).await;
+    stage.send(&ordered("7", &[2])).await;
+    stage.send(&BatchCancelled { key: "7".into() }).await;
+    stage.send(&ordered("7", &[SLOW])).await;
+    older.stop().await.unwrap();
+
+    let newer = stage.start("shop", [batches()]).await;
+    until_dead(&stage, "belongs to an earlier run").await;
+    assert_eq!(stage.saga("7").await, (Batch::default(), false));
+    stage.replay_all("shop").await;
+    assert_eq!(stage.saga("7").await, (Batch::default(), true));
+    stage.close([factory, newer]).await;
+}
+
+async fn a_moved_handler_runs_no_discarded_message(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let factory = stage.start("factory", [workshop()]).await;
+    let older = stage.start("shop", [batches()]).await;
+    stage.send(&ordered("7", &[SLOW])).await;
+    stage.send(&ordered("7", &[2])).await;
+    assert!(
+        stage
+            .admin("shop")
+            .discard(MessageFilter::default())
+            .await
+            .unwrap()
+    );
+    stage.repair();
+    stage.pass(DELAY).await;
+    older.stop().await.unwrap();
+
+    let newer = stage
+        .start("shop", [batches(), batches().named("moved")])
+        .await;
+    until_dead(&stage, "discarded in another consumer").await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[SLOW]), true));
+    stage.replay_all("shop").await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), true));
+    stage.close([factory, newer]).await;
 }
