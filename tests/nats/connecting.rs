@@ -111,9 +111,7 @@ async fn tls_that_the_server_does_not_speak_is_said() {
     let server = NatsServer::start().await;
     let builder = JetStream::builder().require_tls();
     let start = Instant::now();
-    let broker = builder.connect(server.nats().url()).await;
-    let broker = broker.expect("connecting goes on");
-    let error = broker.connection_error().expect("the reason");
+    let error = builder.connect(server.nats().url()).await.unwrap_err();
     assert!(start.elapsed() < SOON);
     assert!(chain(&error).to_lowercase().contains("tls"), "{error}");
 }

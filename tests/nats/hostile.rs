@@ -38,8 +38,7 @@ async fn unreadable_headers_stop_nothing() {
     let publisher = publisher(&broker).await;
 
     publish(&publisher, "shop.a", "good 1").await;
-    let bad: [&[u8]; 5] = [
-        b"NATS/1.0\r\nce-id: a\rb\r\n\r\n",
+    let bad: [&[u8]; 4] = [
         b"NATS/1.0\r\nce-id: \xff\xfe\r\n\r\n",
         b"NATS/1.0\r\nno colon here\r\n\r\n",
         b"NATS/1.0\r\na b: c\r\n\r\n",

@@ -101,10 +101,7 @@ pub(crate) fn parse_headers(block: &[u8]) -> Option<Headers> {
             value.push_str(more);
         }
         value.truncate(value.trim_end().len());
-        if value.contains(['\r', '\n']) {
-            return None;
-        }
-        headers.append(name.to_owned(), value);
+        headers.append(name.to_owned(), value.replace('\r', " "));
     }
     Some(headers)
 }
@@ -121,7 +118,6 @@ mod tests {
             b"NATS/1.0\r\na b: c\r\n\r\n",
             b"NATS/1.0abc\r\na: b\r\n\r\n",
             b"HTTP/1.1\r\n\r\n",
-            b"NATS/1.0\r\na: b\rc\r\n\r\n",
         ] {
             assert!(
                 parse_headers(block).is_none(),
@@ -129,9 +125,9 @@ mod tests {
                 String::from_utf8_lossy(block)
             );
         }
-        let headers = parse_headers(b"NATS/1.0\r\na: b\r\nc:  d \r\na: e\r\n\r\n").unwrap();
+        let headers = parse_headers(b"NATS/1.0\r\na: b\r\nc:  d \r\na: e\rf\r\n\r\n").unwrap();
         let headers: Vec<_> = headers.iter().collect();
-        assert_eq!(headers, [("a", "b"), ("c", "d"), ("a", "e")]);
+        assert_eq!(headers, [("a", "b"), ("c", "d"), ("a", "e f")]);
         assert!(parse_headers(b"").unwrap().is_empty());
         assert!(parse_headers(b"NATS/1.0 503\r\n\r\n").is_some());
     }
