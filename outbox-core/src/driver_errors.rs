@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc};
 
-use sea_orm::{DbErr, RuntimeErr};
+use sea_orm::{ConnAcquireErr, DbErr, RuntimeErr};
 
 use crate::{
     error::{PublishError, StoreError, StoreErrorKind},
@@ -51,10 +51,6 @@ impl From<StoreError> for DbErr {
 impl From<PublishError> for DbErr {
     fn from(error: PublishError) -> Self {
         let text = Chain(&error).to_string();
-        let is_actionable = |cause: &StoreError| {
-            let constraint = cause.original::<Self>().and_then(Self::sql_err);
-            cause.kind() != StoreErrorKind::Other || constraint.is_some()
-        };
         match error.source.filter(is_actionable).map(Self::from) {
             // Unlike the cause's text, the whole text names the event.
             None | Some(Self::Custom(_)) => Self::Custom(text),
@@ -63,22 +59,62 @@ impl From<PublishError> for DbErr {
     }
 }
 
-/// The error becomes `sqlx::Error::Io`, with the `StoreError` among its sources.
+/// An error of the database or of the pool becomes the error that sqlx has returned, with the database's code.
+///
+/// An error that outbox has found becomes `sqlx::Error::Configuration` or `sqlx::Error::Io`, with the `StoreError` among
+/// its sources.
 impl From<StoreError> for sqlx::Error {
-    fn from(source: StoreError) -> Self {
-        let text = Chain(&source).to_string();
-        Self::Io(io::Error::other(WrappedError { text, source }))
+    fn from(mut error: StoreError) -> Self {
+        let text = Chain(&error).to_string();
+        take_sqlx_error(&mut error).unwrap_or_else(|| wrap_for_sqlx(text, error))
     }
 }
 
-/// An event that is not valid becomes `sqlx::Error::Encode`. A failed INSERT becomes `sqlx::Error::Io`, with the
-/// `StoreError` among its sources.
+/// An event that is not valid becomes `sqlx::Error::Encode`. A deadlock, an outage and a constraint violation become the
+/// error that sqlx has returned. Other errors are wrapped, because the database's message can quote the payload.
 impl From<PublishError> for sqlx::Error {
     fn from(mut error: PublishError) -> Self {
         let text = Chain(&error).to_string();
-        match error.source.take() {
-            Some(source) => Self::Io(io::Error::other(WrappedError { text, source })),
-            None => Self::Encode(Box::new(error)),
+        let Some(mut cause) = error.source.take() else {
+            return Self::Encode(Box::new(error));
+        };
+        if is_actionable(&cause)
+            && let Some(original) = take_sqlx_error(&mut cause)
+        {
+            return original;
         }
+        wrap_for_sqlx(text, cause)
+    }
+}
+
+/// Returns whether a program may want to match the database's own error.
+fn is_actionable(cause: &StoreError) -> bool {
+    let constraint = cause.original::<DbErr>().and_then(DbErr::sql_err);
+    cause.kind() != StoreErrorKind::Other || constraint.is_some()
+}
+
+fn take_sqlx_error(error: &mut StoreError) -> Option<sqlx::Error> {
+    // For a missing table, only outbox's text says what to do.
+    if error.kind() == StoreErrorKind::Schema {
+        return None;
+    }
+    match error.take_original()? {
+        DbErr::Conn(RuntimeErr::SqlxError(error))
+        | DbErr::Exec(RuntimeErr::SqlxError(error))
+        | DbErr::Query(RuntimeErr::SqlxError(error)) => Arc::into_inner(error),
+        DbErr::ConnectionAcquire(ConnAcquireErr::Timeout) => Some(sqlx::Error::PoolTimedOut),
+        DbErr::ConnectionAcquire(ConnAcquireErr::ConnectionClosed) => Some(sqlx::Error::PoolClosed),
+        _ => None,
+    }
+}
+
+fn wrap_for_sqlx(text: String, source: StoreError) -> sqlx::Error {
+    let kind = source.kind();
+    let wrapped = WrappedError { text, source };
+    match kind {
+        StoreErrorKind::Configuration | StoreErrorKind::Schema => {
+            sqlx::Error::Configuration(Box::new(wrapped))
+        }
+        _ => sqlx::Error::Io(io::Error::other(wrapped)),
     }
 }

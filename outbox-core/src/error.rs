@@ -266,6 +266,11 @@ impl StoreError {
         self.original.as_ref()?.downcast_ref()
     }
 
+    #[cfg(feature = "sea-orm")]
+    pub(crate) fn take_original<T: Any>(&mut self) -> Option<T> {
+        Some(*self.original.take()?.downcast().ok()?)
+    }
+
     /// Returns the kind of the error.
     #[must_use]
     pub const fn kind(&self) -> StoreErrorKind {

@@ -22,7 +22,7 @@ async fn serve(postgres: &Postgres, settings: &str, parameters: &str) -> Result<
     let direct = connect(&direct_url, 2).await.unwrap();
     direct.execute_unprepared(CREATE_EFFECTS).await.unwrap();
     SeaOrm::new(direct.clone()).migrate().await.unwrap();
-    let mut url = url::Url::parse(&pooler.server().url()).unwrap();
+    let mut url = url::Url::parse(pooler.server().url()).unwrap();
     url.set_path(url::Url::parse(&direct_url).unwrap().path());
     let pool = connect(&format!("{url}{parameters}"), 1).await.unwrap();
     let bus = Bus::new(

@@ -101,3 +101,25 @@ fn an_error_of_the_bus_keeps_its_kind_as_an_error_of_sqlx() {
         assert_eq!(outbox::store::Store::classify(&store, &error), Some(kind));
     }
 }
+
+#[tokio::test]
+async fn a_program_can_still_match_the_errors_of_sqlx() {
+    let db = Database::Postgres.fresh().await;
+    let bus = outbox::Bus::new("shop", db.connect(1).await);
+    let mut tx = bus.begin_sqlx::<Postgres>().await.unwrap();
+    let fails_at_commit = "CREATE TABLE t (n INT UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO t VALUES (1), (1)";
+    tx.execute(fails_at_commit).await.unwrap();
+    let error = sqlx::Error::from(tx.commit().await.unwrap_err());
+    assert!(
+        error
+            .as_database_error()
+            .is_some_and(|error| error.is_unique_violation()),
+        "{error}"
+    );
+
+    let error = sqlx::Error::from(bus.begin_sqlx::<Sqlite>().await.unwrap_err());
+    assert!(matches!(error, sqlx::Error::Configuration(_)), "{error}");
+    bus.sqlx_pool::<Postgres>().unwrap().close().await;
+    let error = sqlx::Error::from(bus.begin_sqlx::<Postgres>().await.unwrap_err());
+    assert!(matches!(error, sqlx::Error::PoolClosed), "{error}");
+}
