@@ -205,6 +205,11 @@ impl Test {
             left.held,
             left.messages
         );
+        if left.held > 0 {
+            text.push_str(
+                "; if a timer's handler always sets the next timer, call `settle_within`",
+            );
+        }
         let overview = self.bus.admin().overview().await;
         for problem in overview.problems {
             text.push_str(&format!("; {problem}"));

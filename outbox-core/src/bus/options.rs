@@ -97,8 +97,8 @@ impl PublishOptions {
     ///
     /// `publish` converts the time into a delay by this host's clock, or by the clock of a test. So the event is never
     /// early by that clock, even if the database's clock differs.
-    pub const fn at(mut self, time: SystemTime) -> Self {
-        self.due = Some(Due::At(time));
+    pub fn at(mut self, time: impl Into<SystemTime>) -> Self {
+        self.due = Some(Due::At(time.into()));
         self
     }
 

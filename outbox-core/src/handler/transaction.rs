@@ -99,7 +99,8 @@ impl TransactionSlot {
                     "the handler takes `InboxRow`, and so has its own transaction: run all statements in that one",
                 )),
                 None => Err(cannot_begin(
-                    "there is no inbox: in a unit test, use `with_transaction`; in a consumer, remove `.without_inbox()`",
+                    "there is no inbox: in a unit test, use `with_transaction` or `with_sqlx_transaction`; in a consumer, \
+                     remove `.without_inbox()`",
                 )),
             }
         };

@@ -84,7 +84,8 @@ fn warn_if_exceeded(limit: &ConnectionLimit, maxima: &[i64]) {
     let sum: i64 = maxima.iter().sum();
     if processes > 1 && sum > *allowed {
         tracing::warn!(
-            "{name} allows {allowed} connections, and the {processes} processes of this database can need {sum}: {REMEDY}"
+            "{name} allows {allowed} connections, and the {processes} processes of this database can need {sum}: {REMEDY}. \
+             A killed process counts until its heartbeat expires"
         );
     }
 }

@@ -216,8 +216,8 @@ impl<S: SagaState> Saga<S> {
 
     /// Works like [`set_deadline`](Self::set_deadline), and sends `event` at `time`. If that time has passed, the event
     /// is sent at once.
-    pub fn set_deadline_at<E: IntegrationEvent>(&mut self, time: SystemTime, event: E) {
-        self.replace_deadline(Due::At(time), event);
+    pub fn set_deadline_at<E: IntegrationEvent>(&mut self, time: impl Into<SystemTime>, event: E) {
+        self.replace_deadline(Due::At(time.into()), event);
     }
 
     fn replace_deadline<E: IntegrationEvent>(&mut self, due: Due, event: E) {
