@@ -273,11 +273,9 @@ async fn processes_that_start_together_write_no_error_to_the_servers_log() {
     });
     let _processes = futures_util::future::join_all(starts).await;
     count_polls(&shop, 2).await;
-    assert!(
-        !server.log_tail().contains("ERROR"),
-        "{}",
-        server.log_tail()
-    );
+    // The probe of the driver causes this error on purpose.
+    let log = server.log_tail().replace("ERROR:  division by zero", "");
+    assert!(!log.contains("ERROR"), "{log}");
 }
 
 /// At a stricter level, a lock on a queue's row would fail after each concurrent change of that row.
