@@ -12,6 +12,7 @@ mod handler;
 mod options;
 mod root;
 mod saga;
+mod sql;
 mod suggest;
 mod symbol;
 mod tokens;
@@ -53,6 +54,13 @@ pub fn derive_core_integration_event(input: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn core_handler(options: TokenStream, item: TokenStream) -> TokenStream {
     debug(handler::handler(options.into(), item.into(), Root::core()))
+}
+
+/// Builds a piece of SQL with its values. Only `outbox-seaorm` can use this macro.
+#[doc(hidden)]
+#[proc_macro]
+pub fn sql(input: TokenStream) -> TokenStream {
+    sql::expand(input.into()).into()
 }
 
 fn debug(expansion: proc_macro2::TokenStream) -> TokenStream {

@@ -15,8 +15,8 @@ use sea_orm::{ConnectionTrait, DbErr, ExecResult, QueryResult, Statement, Value}
 use tokio::time::Instant;
 
 use super::{
-    clock::{Clock, ManualClock},
-    dialect::{self, Dialect},
+    clock::{Clock, ManualClock, duration_micros},
+    dialect::{self, Dialect, Fragment},
     error::{DatabaseError, cause, failed, is_untranslatable, overdue, refused},
     guard,
     pools::Pools,
@@ -76,6 +76,16 @@ impl Db {
         self.dialect().add_micros(&self.now(), "?")
     }
 
+    /// Returns the expression for the present time plus `delay`.
+    pub(crate) fn after(&self, delay: Duration) -> Fragment {
+        self.shifted(&self.now(), duration_micros(delay))
+    }
+
+    /// Returns the expression for the SQL expression `time` plus `micros` microseconds.
+    pub(crate) fn shifted(&self, time: &str, micros: i64) -> Fragment {
+        Fragment::around(&micros, |micros| self.dialect().add_micros(time, micros))
+    }
+
     /// Returns the expression that turns a parameter into a time. The parameter gives microseconds since 1970.
     pub(crate) fn time_parameter(&self) -> String {
         let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
@@ -117,6 +127,11 @@ impl Db {
     /// Builds a statement from SQL that all databases understand, with `?` for parameters.
     pub(crate) fn sql(&self, sql: &str, values: Vec<Value>) -> Statement {
         dialect::portable(self.dialect().backend(), sql, values)
+    }
+
+    /// Builds a statement from SQL that all databases understand.
+    pub(crate) fn statement(&self, fragment: Fragment) -> Statement {
+        self.sql(&fragment.sql, fragment.values)
     }
 
     /// Runs a statement outside any transaction, on the system pool, and [`with_ascii_fallback`].

@@ -5,7 +5,11 @@ use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::{dialect::Query, error::failed, rows::read_all},
+    db::{
+        dialect::{Query, sql},
+        error::failed,
+        rows::read_all,
+    },
 };
 
 const LOOK_UP: &str = "look for the dead letter of a message";
@@ -28,14 +32,12 @@ pub(crate) async fn find(
     consumer: &str,
     fingerprint: Uuid,
 ) -> Result<Option<EarlierLetter>, StoreError> {
-    // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the consumer.
-    let sql = format!(
-        "SELECT reason, headers FROM {} WHERE consumer = ? AND fingerprint BETWEEN ? AND ? ORDER BY fingerprint",
-        store.tables().dead_letter
-    );
     let consumer = store.service.qualify(consumer);
-    let values = vec![consumer.into(), fingerprint.into(), fingerprint.into()];
-    let query = store.sql(&sql, values);
+    // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the consumer.
+    let query = store.statement(sql!(
+        "SELECT reason, headers FROM {store.tables().dead_letter} \
+         WHERE consumer = ${consumer} AND fingerprint BETWEEN ${fingerprint} AND ${fingerprint} ORDER BY fingerprint"
+    ));
     // On MySQL, a query in the transaction would fix its snapshot before the handler has taken its locks. With
     // `share_connections`, a second connection may never become free.
     let would_fix_snapshot = store.dialect().reads_old_snapshot() && !store.connections.shared();

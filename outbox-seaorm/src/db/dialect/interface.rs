@@ -7,13 +7,13 @@ use sea_orm::{DbBackend, Statement};
 use super::{
     connections::ConnectionSql,
     diagnostics::DiagnosticSql,
+    fragment::Fragment,
     inbox::InboxSql,
     outbox::OutboxSql,
     parameters::{Column, InboxKey, Items},
     query::{Query, Task},
     queues::QueueSql,
     schema::SchemaSql,
-    statement::Fragment,
     transactions::TransactionSql,
 };
 use crate::db::{

@@ -10,6 +10,7 @@
 mod connections;
 mod diagnostics;
 pub(crate) mod exported;
+mod fragment;
 mod inbox;
 mod interface;
 pub(crate) mod literal;
@@ -35,14 +36,16 @@ use sea_orm::{
 };
 
 pub(crate) use connections::NotificationMethod;
+pub(crate) use fragment::Fragment;
 pub(crate) use interface::Dialect;
 pub(crate) use outbox::{EndDetection, MESSAGE, OutboxKey, ProbeFailure};
+pub(crate) use outbox_macros::sql;
 pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padded};
 pub(crate) use planner::SESSION_FITS;
 pub(crate) use query::Query;
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify};
-pub(crate) use statement::{Fragment, portable, together};
+pub(crate) use statement::{portable, together};
 pub(crate) use transactions::{ConnectionOwner, Durability, ProbeQueries};
 pub(crate) use types::Types;
 

@@ -10,7 +10,7 @@ use outbox_core::store::SeqRuns;
 use sea_orm::Value;
 use uuid::Uuid;
 
-use crate::db::{dialect::statement::Fragment, tables::Table};
+use crate::db::{dialect::fragment::Fragment, tables::Table};
 
 /// Returns a list of `count` placeholders, such as `?, ?, ?`.
 pub(crate) fn binds(count: usize) -> String {

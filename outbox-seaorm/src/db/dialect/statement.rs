@@ -2,13 +2,6 @@
 
 use sea_orm::{DbBackend, Statement, Value};
 
-/// A part of a statement, with the values of its parameters.
-pub(crate) struct Fragment {
-    /// The SQL, with `?` for parameters.
-    pub(crate) sql: String,
-    pub(crate) values: Vec<Value>,
-}
-
 /// Builds a statement from SQL with `?` for parameters. For PostgreSQL, each `?` becomes `$1`, `$2` and so on.
 pub(crate) fn portable(backend: DbBackend, sql: &str, values: Vec<Value>) -> Statement {
     if backend != DbBackend::Postgres {

@@ -16,10 +16,11 @@ use std::time::Duration;
 use sea_orm::{DbBackend, Statement, Value};
 
 use super::{
+    fragment::Fragment,
     interface::Dialect,
     parameters::{self, Column, InboxKey, Items, insert_values, json, names, padded},
     query::{Query, Task},
-    statement::{Fragment, mysql as statement},
+    statement::mysql as statement,
 };
 use crate::db::{
     clock::{Clock, duration_micros},

@@ -20,9 +20,10 @@ use sea_orm::{DbBackend, Statement};
 
 use self::array::{array_of, array_placeholder};
 use super::{
+    fragment::Fragment,
     interface::Dialect,
     parameters::{Column, InboxKey, Items, listed, names},
-    statement::{Fragment, portable},
+    statement::portable,
 };
 use crate::db::{
     clock::{Clock, duration_micros},

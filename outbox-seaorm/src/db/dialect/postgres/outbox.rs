@@ -7,13 +7,14 @@ use super::{Postgres, read};
 use crate::db::{
     code::Code,
     dialect::{
+        fragment::Fragment,
         interface::Dialect,
         literal,
         outbox::{
             EndDetection, OutboxKey, OutboxSql, ProbeFailure, TransactionProbe, WatermarkQueries,
         },
         parameters::Items,
-        statement::{Fragment, portable},
+        statement::portable,
     },
     tables::Table,
 };

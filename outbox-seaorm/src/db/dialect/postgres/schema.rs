@@ -5,11 +5,12 @@ use sea_orm::{DatabaseTransaction, DbBackend, Statement};
 use super::{Postgres, server};
 use crate::db::{
     dialect::{
+        fragment::Fragment,
         interface::Dialect,
         parameters::Items,
         query::{Query, Task},
         schema::{ColumnType, SchemaSql, StepSql, TableComment},
-        statement::{Fragment, portable},
+        statement::portable,
         types::Types,
     },
     tables::{NameRules, Table, Tables},

@@ -14,9 +14,10 @@ use std::time::Duration;
 use sea_orm::{DbBackend, Statement, Value};
 
 use super::{
+    fragment::Fragment,
     interface::Dialect,
     parameters::{self, Column, InboxKey, Items, insert_values, json, names, padded, tuples},
-    statement::{Fragment, sqlite as statement},
+    statement::sqlite as statement,
 };
 use crate::db::{
     clock::{Clock, duration_micros},
