@@ -309,7 +309,6 @@ impl SeaOrmBuilder {
                 poll_rate: crate::state::poll_rate::PollRate::default(),
                 #[cfg(feature = "sagas")]
                 reply_waiters: crate::state::reply_waiters::ReplyWaiters::default(),
-                has_lent_handle: false.into(),
                 coalesced: parking_lot::Mutex::default(),
                 renewals: OnceLock::new(),
                 handled: parking_lot::Mutex::default(),

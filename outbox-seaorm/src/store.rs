@@ -6,7 +6,7 @@ use std::{
     ops::Deref,
     sync::{
         Arc, Once, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -122,9 +122,6 @@ pub(crate) struct Inner {
     pub(crate) poll_rate: PollRate,
     #[cfg(feature = "sagas")]
     pub(crate) reply_waiters: crate::state::reply_waiters::ReplyWaiters,
-    /// Whether a transaction of `bus.begin()` was ever used as SeaORM's `&DatabaseTransaction`. If so, later
-    /// transactions set their guard savepoint at once.
-    pub(crate) has_lent_handle: AtomicBool,
     /// The rows of concurrent handlers that wait to be combined into one statement. There is one queue per consumer and
     /// kind of statement.
     pub(crate) coalesced: Mutex<HashMap<String, CoalescingQueue>>,

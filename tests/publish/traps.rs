@@ -54,9 +54,8 @@ pub(super) const TRAPS: [Trap; 14] = [
 enum Way {
     /// By the methods of `Transaction`.
     Direct,
-    /// As a `&DatabaseTransaction`, for the first time on this bus.
-    FirstDeref,
-    LaterDeref,
+    /// As a `&DatabaseTransaction`.
+    Deref,
     Handler,
 }
 
@@ -195,13 +194,10 @@ async fn try_each_trap(db: TestDatabase) {
     )
     .await;
     let only_connection = db.connect(1).await;
-    for way in [Way::Direct, Way::FirstDeref, Way::LaterDeref, Way::Handler] {
+    for way in [Way::Direct, Way::Deref, Way::Handler] {
         for trap in TRAPS {
             // The documented limit.
-            if way == Way::FirstDeref
-                && trap == Trap::RollbackAndBegin
-                && db.kind != Database::Sqlite
-            {
+            if way == Way::Deref && trap == Trap::RollbackAndBegin && db.kind != Database::Sqlite {
                 continue;
             }
             let store = SeaOrm::new(only_connection.clone());
@@ -254,11 +250,6 @@ async fn commit(store: &SeaOrm, way: Way, trap: Trap, db: &TestDatabase) -> bool
         return store.commit_recorded(tx.into(), &writer).await.is_ok();
     }
     let bus = Bus::new("shop", store.clone());
-    if way == Way::LaterDeref {
-        let earlier = bus.begin().await.unwrap();
-        run(&*earlier, "SELECT 1").await;
-        earlier.commit().await.unwrap();
-    }
     let tx = bus.begin().await.unwrap();
     let _nested = match way {
         Way::Direct => trap.spring(&tx, db).await,
@@ -276,7 +267,7 @@ on_every_database! {
         store(&db).await;
         run(&db.connection, "CREATE TABLE things (number BIGINT PRIMARY KEY)").await;
         let only_connection = db.connect(1).await;
-        for way in [Way::Direct, Way::FirstDeref] {
+        for way in [Way::Direct, Way::Deref] {
             for trap in TRAPS.into_iter().filter(|trap| *trap != Trap::Commit) {
                 let tx = Bus::new("shop", only_connection.clone()).begin().await.unwrap();
                 let nested = match way {

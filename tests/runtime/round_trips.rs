@@ -110,6 +110,12 @@ async fn one_process_takes_ten() {
     let trace = scene.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 10, "{trace:#?}");
 
+    // A transaction that lends its handle pays for that alone.
+    let lending = bus.begin().await.unwrap();
+    DatabaseTransaction::execute_unprepared(&lending, "SELECT 1")
+        .await
+        .unwrap();
+    lending.commit().await.unwrap();
     let with_key = NoteWritten {
         author: Some("ada".to_owned()),
         ..NOTE

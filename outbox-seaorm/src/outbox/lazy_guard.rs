@@ -6,7 +6,6 @@
 //! | the guard is set | because |
 //! |---|---|
 //! | before a nested transaction, or a statement that is not [plain](is_plain) | it can end the transaction without an error |
-//! | at the beginning, once any transaction of the store has lent its handle | outbox cannot see the statements on it |
 //! | at the beginning, on SQLite | a savepoint outside a transaction would begin a new one |
 //!
 //! A transaction that lends its handle before it has a guard never gets one. The application may already have begun a
@@ -62,8 +61,7 @@ impl LazyGuard {
         store
             .check_libraries(store.connections.user(), guard::BEGIN)
             .await?;
-        let guards_at_once = store.inner.has_lent_handle.load(SeqCst)
-            || store.dialect().savepoint_begins_transaction();
+        let guards_at_once = store.dialect().savepoint_begins_transaction();
         let tx = if guards_at_once {
             store.begin(PoolKind::User).await?
         } else {
@@ -119,11 +117,9 @@ impl LazyGuard {
         Ok(&self.tx)
     }
 
-    /// Returns SeaORM's transaction for code whose statements outbox cannot see. The application will probably ask for
-    /// it again, so the store's later transactions set their guard as soon as they begin.
+    /// Returns SeaORM's transaction for code whose statements outbox cannot see.
     pub(super) fn lend(&self) -> &DatabaseTransaction {
         self.is_lent.store(true, SeqCst);
-        self.store.inner.has_lent_handle.store(true, SeqCst);
         &self.tx
     }
 
