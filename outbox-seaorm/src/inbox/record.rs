@@ -17,15 +17,14 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{Identity, InboxStore, InboxWriter, MessageKey, Recorded},
 };
-use sea_orm::{ConnectionTrait, DbErr, ExecResult, IsolationLevel, QueryResult, Statement, Value};
+use sea_orm::{ConnectionTrait, DbErr, ExecResult, IsolationLevel, QueryResult, Statement};
 use uuid::Uuid;
 
 use super::handler_commit;
 use crate::{
     AnyTransaction, SeaOrm,
     db::{
-        clock::duration_micros,
-        dialect::{Column, Items, binds, literal},
+        dialect::{Column, Fragment, Items, literal, sql},
         driver::SqlLibrary,
         error::{failed, is_duplicate},
         guard::{self, BegunTransaction},
@@ -58,16 +57,11 @@ impl SeaOrm {
         if ids.is_empty() {
             return None;
         }
-        let sql = format!(
-            "SELECT message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished FROM {} \
-             WHERE consumer = ? AND message_id IN ({})",
-            self.tables().inbox,
-            binds(ids.len())
-        );
-        let mut values: Vec<Value> = Vec::with_capacity(1 + ids.len());
-        values.push(self.service.qualify(consumer).into());
-        values.extend(ids.into_iter().map(Value::from));
-        Some(self.sql(&sql, values))
+        Some(self.statement(sql!(
+            "SELECT message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished \
+             FROM {self.tables().inbox} \
+             WHERE consumer = ${self.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
+        )))
     }
 }
 
@@ -464,22 +458,28 @@ async fn guard_and_insert(
         let inserted = insert(store, tx, writer, &[row]).await?;
         return Ok(inserted.contains(&row.id));
     }
-    let backend = dialect.backend();
-    let inbox = &store.tables().inbox;
-    let now = store.now();
+    let insert = literal_insert(store, writer, row);
     let skip_duplicates = dialect.skip_duplicates().unwrap_or_default();
     // The tag is an SQL comment by which outbox finds this statement among the server's running statements, to cancel
     // it. The tag occurs twice, because PostgreSQL lists the whole text, and MySQL lists only the INSERT.
     let tag = store.connections.tag();
-    let sql = format!(
-        "{tag}{opening}; {tag}INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
-         VALUES ({}, {}, {}, {}, {now}) {skip_duplicates}",
-        literal::id(backend, row.id),
-        literal::id(backend, row.fingerprint),
-        literal::text(backend, &store.service.qualify(writer.consumer())),
-        initial_unfinished(store)
-    );
+    let sql = format!("{tag}{opening}; {tag}{insert} {skip_duplicates}");
     has_inserted(tx.execute_unprepared(&sql).await)
+}
+
+/// Returns a plain INSERT of `row` without parameters.
+fn literal_insert(store: &SeaOrm, writer: &InboxWriter, row: NewInboxRow) -> String {
+    let backend = store.dialect().backend();
+    format!(
+        "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
+         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now})",
+        inbox = store.tables().inbox,
+        id = literal::id(backend, row.id),
+        fingerprint = literal::id(backend, row.fingerprint),
+        consumer = literal::text(backend, &store.service.qualify(writer.consumer())),
+        unfinished = initial_unfinished(store),
+        now = store.now(),
+    )
 }
 
 /// Returns the statement that makes the rows with these `ids` outlive the rows that are being recorded now.
@@ -496,16 +496,8 @@ pub(super) fn retention_extension(
     if ids.is_empty() {
         return None;
     }
-    let sql = format!(
-        "UPDATE {} SET processed_at = {} WHERE consumer = ? AND message_id IN ({})",
-        store.tables().inbox,
-        store.later(),
-        binds(ids.len())
-    );
-    let mut values = vec![
-        duration_micros(MARGIN).into(),
-        store.service.qualify(consumer).into(),
-    ];
-    values.extend(ids.iter().map(|id| (*id).into()));
-    Some(store.sql(&sql, values))
+    Some(store.statement(sql!(
+        "UPDATE {store.tables().inbox} SET processed_at = {store.after(MARGIN)} \
+         WHERE consumer = ${store.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
+    )))
 }
