@@ -1,5 +1,6 @@
 //! Services that do not use SeaORM: those with sqlx, and those that run outbox's statements with another library.
 
+mod combined;
 mod kit;
 mod poolers;
 mod sqlx_handlers;

@@ -79,7 +79,7 @@ impl Scene {
             let effect = trace.iter().position(|sql| sql == EFFECT).unwrap();
             let commit = trace[effect..]
                 .iter()
-                .position(|sql| sql == "COMMIT")
+                .position(|sql| sql == "COMMIT" || sql.ends_with("; COMMIT AND CHAIN"))
                 .unwrap();
             traces.push(trace[begin..=effect + commit].to_vec());
         }
@@ -124,14 +124,15 @@ async fn one_process_takes_ten() {
     assert_eq!(trace.len(), 10, "{trace:#?}");
 }
 
+/// The handler has 3 in place of 5.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handler_with_sqlx_takes_as_many() {
+async fn a_handler_with_sqlx_takes_eight() {
     let scene = Scene::open().await;
     let bus = scene.process().await;
     let runtime = bus.runtime().consumer(handlers![file_note_with_sqlx]);
     let _running = runtime.start().await.unwrap();
     let trace = scene.trace(&bus, &NOTE).await;
-    assert_eq!(trace.len(), 10, "{trace:#?}");
+    assert_eq!(trace.len(), 8, "{trace:#?}");
 }
 
 /// Two notifications, the relay's read and the fetch are added.

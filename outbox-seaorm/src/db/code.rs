@@ -103,6 +103,12 @@ impl Code {
         }
     }
 
+    /// Returns whether PostgreSQL has no transaction, has a failed one, has ended an idle one, or lacks
+    /// a savepoint or a cursor.
+    pub(crate) fn is_failure_of_guard(&self) -> bool {
+        matches!(self, Self::Postgres(code) if ["25P01", "25P02", "25P03", "3B001", "34000"].contains(&code.as_str()))
+    }
+
     /// Returns whether PostgreSQL already has a prepared statement of the driver's name, or no longer has it.
     pub(crate) fn is_mix_up_of_statements(&self) -> bool {
         matches!(self, Self::Postgres(code) if code == "42P05" || code == "26000")

@@ -64,10 +64,19 @@ pub(crate) async fn begin(
     guard: Option<&'static str>,
 ) -> Result<AnyTransaction, StoreError> {
     let begun = run_to_completion(async move {
-        let tx = AnyTransaction::begin(db, driver, None).await?;
-        if let Some(guard) = guard {
-            tx.execute_unprepared(guard).await?;
-        }
+        let can_combine =
+            driver == SqlLibrary::Sqlx && dialect::of_usable(&db).combines_boundaries();
+        let tx = match guard {
+            None => AnyTransaction::begin(db, driver, None).await?,
+            Some(guard) if can_combine => {
+                AnyTransaction::begin_sqlx(db, format!("BEGIN; {guard}")).await?
+            }
+            Some(guard) => {
+                let tx = AnyTransaction::begin(db, driver, None).await?;
+                tx.execute_unprepared(guard).await?;
+                tx
+            }
+        };
         Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
         Ok(tx)
     });
@@ -179,6 +188,10 @@ pub(crate) async fn commit(
     last_statements: String,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
+    // Only sqlx says whether a nested transaction is open, which a combined COMMIT would commit too.
+    if pools.dialect().combines_boundaries() && matches!(tx.nesting().await, Nesting::Depth(1)) {
+        return complete_commit(pools, release_and_commit(tx, last_statements)).await;
+    }
     let released = async move {
         let tx = release(tx, &last_statements, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
@@ -197,7 +210,34 @@ pub(super) async fn commit_after(
         let tx = check.await?;
         send_commit(tx, reset)
             .await
-            .map_err(|error| commit_failed(&error))?;
+            .map_err(|error| commit_failed(&error))
+    };
+    complete_commit(pools, work).await
+}
+
+/// Releases the guard and commits, in one round trip. The server skips the COMMIT if an earlier statement fails.
+///
+/// sqlx still counts the transaction as open, and sends a ROLLBACK with the ping that returns the connection to its pool.
+/// `AND CHAIN` begins an empty transaction for that ROLLBACK, which would otherwise cause a warning in the server's log.
+async fn release_and_commit(tx: AnyTransaction, last_statements: String) -> Result<(), StoreError> {
+    let sql = format!("{last_statements}; COMMIT AND CHAIN");
+    let Err(error) = tx.execute_unprepared(&sql).await else {
+        return Ok(());
+    };
+    if code(&error).is_some_and(|code| code.is_failure_of_guard()) {
+        let _ = rollback::end(tx, None).await;
+        return Err(not_released(&error));
+    }
+    Err(commit_failed(&error))
+}
+
+/// Runs `commit` to completion, even if the caller is cancelled.
+async fn complete_commit(
+    pools: &Arc<Pools>,
+    commit: impl Future<Output = Result<(), StoreError>> + Send + 'static,
+) -> Result<(), StoreError> {
+    let work = async move {
+        commit.await?;
         Failpoint::after(|| format!("{COMMIT}: COMMIT")).passed();
         Ok(())
     };

@@ -6,6 +6,7 @@ mod auto_rollback;
 pub(crate) mod batches;
 pub(crate) mod clock;
 mod code;
+pub(crate) mod combined_begin;
 pub(crate) mod connection_limit;
 pub(crate) mod dialect;
 pub(crate) mod driver;

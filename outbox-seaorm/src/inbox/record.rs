@@ -24,6 +24,7 @@ use super::handler_commit;
 use crate::{
     AnyTransaction, SeaOrm,
     db::{
+        combined_begin,
         dialect::{Column, Fragment, Items, literal, sql},
         driver::SqlLibrary,
         error::{failed, is_duplicate},
@@ -70,6 +71,15 @@ impl SeaOrm {
 struct NewInboxRow {
     id: Uuid,
     fingerprint: Uuid,
+}
+
+impl NewInboxRow {
+    fn of(message: MessageKey) -> Self {
+        Self {
+            id: message.id(),
+            fingerprint: message.fingerprint(),
+        }
+    }
 }
 
 /// An inbox row that exists.
@@ -129,6 +139,13 @@ pub(crate) async fn begin(
     let driver = writer
         .borrowed()
         .and_then(|wanted| SqlLibrary::lending(wanted, backend));
+    if let [message] = messages
+        && driver == Some(SqlLibrary::Sqlx)
+        && combined_begin::is_available(store)
+        && let Some(tx) = Box::pin(begin_with_row(store, writer, *message)).await?
+    {
+        return Ok((tx, vec![Recorded::New]));
+    }
     let beginning = store.begin_handling(driver.unwrap_or(SqlLibrary::SeaOrm), isolation);
     let BegunTransaction { tx, session } = beginning.await?;
     let tx = ResetOnDrop::new(store, tx);
@@ -153,6 +170,34 @@ pub(crate) async fn begin(
     };
     let recorded = recording.await?;
     Ok((tx.into_inner()?, recorded))
+}
+
+/// Begins sqlx's transaction, sets its guard, and records a new message, all in one round trip.
+///
+/// Returns `None` if the message's id is taken, or if the connection was dead. Nothing is open then, and separate
+/// statements handle both cases.
+async fn begin_with_row(
+    store: &SeaOrm,
+    writer: &InboxWriter,
+    message: MessageKey,
+) -> Result<Option<AnyTransaction>, StoreError> {
+    let connection = combined_begin::acquire(store).await?;
+    // The statements depend on what the pool has learned from its first connection.
+    let opening = handler_commit::after_begin(store, writer);
+    // sqlx's `begin_with` returns no number of rows, so a copy must cause an error.
+    let insert = literal_insert(store, writer, NewInboxRow::of(message));
+    let statements = format!("{opening}; {insert}");
+    match connection.begin(&statements, ROW_WAIT).await {
+        Err(error) if is_duplicate(&error) || guard::lost_its_connection(&error) => {
+            store.connections.replace_if_stale(&error);
+            Ok(None)
+        }
+        begun => {
+            let BegunTransaction { tx, session } = finish_recording(store, begun)?;
+            writer.set_session(session.map(|session| session.0));
+            Ok(Some(tx))
+        }
+    }
 }
 
 /// Sets the guard and records `messages` behind a pooler or on the application's pool. There, outbox does not know
@@ -426,10 +471,7 @@ pub(crate) async fn guard_and_record_one(
     writer: &InboxWriter,
     message: MessageKey,
 ) -> Result<Recorded, DbErr> {
-    let row = NewInboxRow {
-        id: message.id(),
-        fingerprint: message.fingerprint(),
-    };
+    let row = NewInboxRow::of(message);
     let inserting = guard_and_insert(store, tx, opening, writer, row);
     let is_new = with_row_wait_limit(store, writer, inserting).await?;
     if is_new {

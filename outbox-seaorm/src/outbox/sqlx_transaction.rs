@@ -47,7 +47,7 @@ use crate::{
 ///
 /// sqlx's own `commit()` reports success without committing if the program has ignored an error on PostgreSQL, or a
 /// deadlock on MySQL. [`commit`](Self::commit) returns an error then. For that check, the transaction sets and releases
-/// a savepoint, which takes two round trips.
+/// a savepoint. On MySQL and MariaDB, that takes two round trips.
 ///
 /// On MySQL and MariaDB, never ignore a deadlock. The database has rolled everything back, and commits each of your
 /// later statements separately.

@@ -14,6 +14,12 @@ pub(crate) trait TransactionSql {
     /// Returns the statements that begin a transaction, at the level `isolation` or at the server's default.
     fn begin(&self, isolation: Option<IsolationLevel>) -> String;
 
+    /// Returns whether a transaction of sqlx sends its BEGIN and its COMMIT together with other statements. The database
+    /// must keep a failed transaction open, and have `COMMIT AND CHAIN`.
+    fn combines_boundaries(&self) -> bool {
+        false
+    }
+
     /// Returns the mode in which SeaORM begins a transaction on SQLite.
     fn begin_mode(&self) -> Option<SqliteTransactionMode> {
         None

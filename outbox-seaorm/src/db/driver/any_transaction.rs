@@ -64,23 +64,32 @@ impl AnyTransaction {
         driver: SqlLibrary,
         isolation_level: Option<IsolationLevel>,
     ) -> Result<Self, DbErr> {
-        macro_rules! begin_with_sqlx {
-            ($database:ident, $($other:ident),*) => {
-                if driver == SqlLibrary::Sqlx && sqlx::$database::pool(&db).is_some() {
-                    let begin: BoxFuture<'_, _> = Box::pin(
-                        OwnedTransaction::<sqlx::$database>::begin(db, isolation_level),
-                    );
-                    return Ok(Self(Inner::Sqlx(Box::new(begin.await?))));
-                }
-            };
+        if driver == SqlLibrary::Sqlx {
+            let text = dialect::of_usable(&db).begin(isolation_level);
+            return Self::begin_sqlx(db, text).await;
         }
-        for_each_database!(begin_with_sqlx);
         let options = TransactionOptions {
             isolation_level,
             access_mode: None,
             sqlite_transaction_mode: dialect::of_usable(&db).begin_mode(),
         };
         db.begin_with_options(options).await.map(Self::from)
+    }
+
+    /// Begins a transaction of sqlx with the statements of `text`.
+    pub(crate) async fn begin_sqlx(db: DatabaseConnection, text: String) -> Result<Self, DbErr> {
+        macro_rules! begin {
+            ($database:ident, $($other:ident),*) => {
+                if let Some(pool) = sqlx::$database::pool(&db).cloned() {
+                    let begin: BoxFuture<'_, _> = Box::pin(OwnedTransaction::begin(db, pool, text));
+                    return Ok(Self(Inner::Sqlx(Box::new(begin.await?))));
+                }
+            };
+        }
+        for_each_database!(begin);
+        Err(DbErr::Custom(
+            "the connection has no pool of sqlx".to_owned(),
+        ))
     }
 
     /// Takes over a transaction on the application's pool.

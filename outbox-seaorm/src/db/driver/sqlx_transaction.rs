@@ -3,12 +3,12 @@
 use std::any::Any;
 
 use async_trait::async_trait;
-use sea_orm::{ConnAcquireErr, DatabaseConnection, DbErr, IsolationLevel, RuntimeErr};
-use sqlx::{AssertSqlSafe, SqlSafeStr, Transaction};
+use sea_orm::{ConnAcquireErr, DatabaseConnection, DbErr};
+use sqlx::{AssertSqlSafe, Pool, Transaction};
 use sqlx_core::transaction::TransactionManager;
 
 use super::{SqlxConnection, SqlxDatabase, sqlx_connection::db_error};
-use crate::db::dialect::{self, Query, backend_of_driver};
+use crate::db::dialect::Query;
 
 /// A transaction of sqlx on the database `D`.
 pub(super) struct OwnedTransaction<D: SqlxDatabase> {
@@ -34,25 +34,25 @@ pub(super) trait ErasedTransaction: Any + Send + Sync {
 }
 
 impl<D: SqlxDatabase> OwnedTransaction<D> {
+    /// `pool` is the pool inside `db`.
     pub(super) async fn begin(
         db: DatabaseConnection,
-        isolation: Option<IsolationLevel>,
+        pool: Pool<D>,
+        text: String,
     ) -> Result<Self, DbErr> {
-        let pool = D::pool(&db).ok_or_else(|| {
-            let message = format!("the pool does not lead to {}", D::NAME);
-            DbErr::Exec(RuntimeErr::Internal(message))
-        })?;
-        // The pool's errors become those of SeaORM, because a failure to connect must not count as a broken connection.
-        let connection = pool.acquire().await.map_err(|error| match error {
-            sqlx::Error::PoolTimedOut => DbErr::ConnectionAcquire(ConnAcquireErr::Timeout),
-            sqlx::Error::PoolClosed => DbErr::ConnectionAcquire(ConnAcquireErr::ConnectionClosed),
-            error => DbErr::Conn(RuntimeErr::SqlxError(error.into())),
-        })?;
-        let begin = dialect::require(backend_of_driver::<D>())?.begin(isolation);
-        let begun =
-            Transaction::<D>::begin(connection, Some(AssertSqlSafe(begin).into_sql_str())).await;
+        // The pool's errors become those of SeaORM, because a lack of connections must not count as a broken one.
+        let tx = pool
+            .begin_with(AssertSqlSafe(text))
+            .await
+            .map_err(|error| match error {
+                sqlx::Error::PoolTimedOut => DbErr::ConnectionAcquire(ConnAcquireErr::Timeout),
+                sqlx::Error::PoolClosed => {
+                    DbErr::ConnectionAcquire(ConnAcquireErr::ConnectionClosed)
+                }
+                error => db_error(error),
+            })?;
         Ok(Self {
-            connection: SqlxConnection::new(begun.map_err(db_error)?),
+            connection: SqlxConnection::new(tx),
             _db: Some(db),
         })
     }

@@ -17,6 +17,10 @@ impl TransactionSql for Postgres {
         }
     }
 
+    fn combines_boundaries(&self) -> bool {
+        true
+    }
+
     /// READ COMMITTED is PostgreSQL's usual default, so outbox's own transactions do not spend a round trip to request
     /// it. They begin again with these statements if the server turns out to have another default.
     fn restart_at_read_committed(&self) -> Option<&'static str> {
