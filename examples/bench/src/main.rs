@@ -23,7 +23,7 @@ use self::{
     report::Report,
     scenarios::{
         consume, costs, drain, hour, latency, libraries, limits, processes, publish, replies,
-        sagas, statements,
+        river, sagas, statements,
     },
     traffic::{driver::Outcome, service},
     world::World,
@@ -60,7 +60,7 @@ async fn main() -> Outcome {
         seconds => format!("{} minutes", seconds / 60),
     };
     let origin = format!(
-        "Measured in one run of {duration}: commit {commit}, {}, {}.\n",
+        "Measured in {duration}: commit {commit}, {}, {}.\n",
         usage::machine()?,
         Vec::from_iter(report.servers.iter().map(String::as_str)).join(", ")
     );
@@ -71,6 +71,7 @@ async fn main() -> Outcome {
         ("hour", "run of the hour"),
         ("limits", "run of the limits"),
         ("replies", "run of the replies"),
+        ("river", "runs beside River"),
         ("sagas", "run of the sagas"),
     ] {
         if plan.scenarios.iter().any(|it| it == scenario) {
@@ -108,6 +109,7 @@ async fn measure(scenario: &str, plan: &Plan, report: &mut Report) -> Outcome {
         "statements" => statements::measure(report).await,
         "limits" => limits::measure(plan, report).await,
         "replies" => replies::measure(report).await,
+        "river" => river::measure(plan, report).await,
         "sagas" => sagas::measure(plan, report).await,
         "hour" => hour::measure(plan, report).await,
         _ => Err(format!("there is no scenario `{scenario}`: see `--help`").into()),

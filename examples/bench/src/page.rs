@@ -6,8 +6,9 @@ use std::{fs, process::Command};
 
 use crate::{plot, report::Report, traffic::driver::Outcome};
 
-const PAGES: [&str; 5] = [
+const PAGES: [&str; 6] = [
     "docs/evaluate/benchmarks.md",
+    "docs/evaluate/river.md",
     "docs/evaluate/scale.md",
     "docs/guide/requests.md",
     "docs/production/scaling.md",

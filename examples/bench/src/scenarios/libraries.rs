@@ -26,14 +26,17 @@ const FIXED_RATE: u32 = 100;
 const DELAY: Duration = Duration::from_micros(400);
 
 #[derive(Clone, Copy)]
-enum Program {
+pub(super) enum Program {
     Outbox(Mode),
     /// The library's name in the program of the peers.
     Peer(&'static str),
 }
 
-/// Each promise with the libraries that make it. outbox is the first.
-const PROMISES: [(&str, &[(&str, Program)]); 2] = [
+/// A promise, with the names and programs of the libraries that make it.
+pub(super) type Promise = (&'static str, &'static [(&'static str, Program)]);
+
+/// outbox is the first library of each promise.
+const PROMISES: [Promise; 2] = [
     (
         "exactly once",
         &[
@@ -54,14 +57,14 @@ const PROMISES: [(&str, &[(&str, Program)]); 2] = [
 ];
 
 #[derive(Clone, Copy)]
-struct Network {
-    name: &'static str,
+pub(super) struct Network {
+    pub(super) name: &'static str,
     has_delay: bool,
     /// The messages of a backlog.
     backlog: usize,
 }
 
-const NETWORKS: [Network; 2] = [
+pub(super) const NETWORKS: [Network; 2] = [
     Network {
         name: "nearby",
         has_delay: false,
@@ -75,14 +78,14 @@ const NETWORKS: [Network; 2] = [
 ];
 
 /// A library on one network.
-struct Contender {
-    name: &'static str,
+pub(super) struct Contender {
+    pub(super) name: &'static str,
     promise: &'static str,
     program: Program,
     network: Network,
-    workers: u32,
+    pub(super) workers: u32,
     /// Messages per second in each round.
-    rates: Vec<f64>,
+    pub(super) rates: Vec<f64>,
 }
 
 pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
@@ -97,11 +100,9 @@ pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
     );
     for network in NETWORKS {
         let table = format!("steady traffic, {}", network.name);
-        let all = compare(plan, network, Load::Highest, report).await?;
+        let all = compare(plan, &PROMISES, network, Load::Highest, report).await?;
         for contender in &all {
-            let latency = contender
-                .run(plan, Load::Fixed(FIXED_RATE), plan.length / 3)
-                .await?;
+            let latency = contender.latency(plan).await?;
             let mut cells = contender.cells(&all, &table, report);
             cells.extend([
                 ("median latency", format!("{} ms", number(latency.median))),
@@ -115,7 +116,14 @@ pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
 
 pub(crate) async fn backlog(plan: &Plan, report: &mut Report) -> Outcome {
     for network in NETWORKS {
-        let all = compare(plan, network, Load::Backlog(network.backlog), report).await?;
+        let all = compare(
+            plan,
+            &PROMISES,
+            network,
+            Load::Backlog(network.backlog),
+            report,
+        )
+        .await?;
         for contender in &all {
             let mut cells = vec![("database", network.name.to_owned())];
             cells.extend(contender.cells(&all, &format!("backlog, {}", network.name), report));
@@ -126,8 +134,9 @@ pub(crate) async fn backlog(plan: &Plan, report: &mut Report) -> Outcome {
 }
 
 /// Measures the speed of each library, with its best number of workers.
-async fn compare(
+pub(super) async fn compare(
     plan: &Plan,
+    promises: &[Promise],
     network: Network,
     load: Load,
     report: &mut Report,
@@ -140,7 +149,7 @@ async fn compare(
         _ => (plan.rounds, plan.length),
     };
     let mut all = Vec::new();
-    for (promise, libraries) in PROMISES {
+    for &(promise, libraries) in promises {
         let mut group = Vec::new();
         for &(name, program) in libraries {
             if plan.includes(&format!("{name} {promise} {}", network.name))
@@ -176,6 +185,11 @@ async fn compare(
 }
 
 impl Contender {
+    pub(super) async fn latency(&self, plan: &Plan) -> Outcome<Sample> {
+        self.run(plan, Load::Fixed(FIXED_RATE), plan.length / 3)
+            .await
+    }
+
     async fn best_workers(&mut self, plan: &Plan, load: Load, report: &mut Report) -> Outcome<u32> {
         let kind = if matches!(load, Load::Highest) {
             "steady traffic"
@@ -283,7 +297,7 @@ async fn delaying(world: &World) -> Proxy {
     proxy
 }
 
-async fn round_trip(world: World) -> Outcome<Duration> {
+pub(super) async fn round_trip(world: World) -> Outcome<Duration> {
     const STATEMENTS: u32 = 50;
     let proxy = delaying(&world).await;
     let tx = connect(&proxy.through(&world.url), 1)

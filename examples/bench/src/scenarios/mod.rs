@@ -10,5 +10,6 @@ pub(crate) mod limits;
 pub(crate) mod processes;
 pub(crate) mod publish;
 pub(crate) mod replies;
+pub(crate) mod river;
 pub(crate) mod sagas;
 pub(crate) mod statements;

@@ -3,7 +3,7 @@
 use std::{sync::OnceLock, time::Duration};
 
 use outbox::{Bus, HandlerError, JetStream, Running, SeaOrm, State, handler, handlers};
-use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction};
+use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, sqlx};
 use serde::{Deserialize, Serialize};
 
 use super::driver::{
@@ -18,6 +18,7 @@ use crate::{
 pub(crate) const SERVE: &str = "--serve";
 /// The connections that outbox does not use for handlers.
 const SYSTEM_CONNECTIONS: u32 = 4;
+const SHARED: u32 = 32;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Service {
@@ -35,6 +36,10 @@ pub(crate) struct Service {
 pub(crate) enum Mode {
     #[default]
     Inbox,
+    /// Writers and handlers have sqlx's transaction.
+    Sqlx,
+    /// The handlers of up to [`SHARED`] messages have one transaction.
+    Shared,
     WithoutInbox,
     /// The handler waits for 50 ms in its transaction.
     Slow,
@@ -43,6 +48,13 @@ pub(crate) enum Mode {
 #[handler(consumer = "effects")]
 async fn insert(placed: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
     execute(tx, EFFECT).await?;
+    handled(placed.number);
+    Ok(())
+}
+
+#[handler(consumer = "effects")]
+async fn insert_with_sqlx(placed: Placed, connection: &mut sqlx::PgConnection) -> sqlx::Result<()> {
+    sqlx::query(EFFECT).execute(connection).await?;
     handled(placed.number);
     Ok(())
 }
@@ -103,6 +115,12 @@ impl Library for Outbox {
     }
 
     async fn place(&self, planned: u64) -> Outcome {
+        if matches!(self.service.mode, Mode::Sqlx) {
+            let mut tx = self.bus.begin_sqlx::<sqlx::Postgres>().await?;
+            sqlx::query(ORDER).execute(&mut **tx).await?;
+            self.bus.publish(&mut tx, &Placed::new(planned, 0)).await?;
+            return Ok(tx.commit().await?);
+        }
         let tx = self.bus.begin().await?;
         execute(&tx, ORDER).await?;
         self.bus.publish(&tx, &Placed::new(planned, 0)).await?;
@@ -113,6 +131,8 @@ impl Library for Outbox {
         let mut runtime = self.bus.runtime();
         let mut consumer = match self.service.mode {
             Mode::Inbox => handlers![insert],
+            Mode::Sqlx => handlers![insert_with_sqlx],
+            Mode::Shared => handlers![insert].messages_per_transaction(SHARED),
             Mode::Slow => handlers![slow],
             Mode::WithoutInbox => {
                 runtime = runtime.state(pool(&run.url, CONNECTIONS - SYSTEM_CONNECTIONS).await?);
