@@ -100,7 +100,7 @@ async fn a_settlement_does_not_read_the_whole_chain() {
     })
     .await;
     reset(&shop).await;
-    const NEXT: &str = "SELECT r.a AS chain, (SELECT f.seq%";
+    const NEXT: &str = "%SELECT wanted.chain, (SELECT claim.seq%";
     await_count("settlements", 20, async || sum(&shop, "calls", NEXT).await).await;
     let pages = sum(&shop, "shared_blks_hit", NEXT).await / sum(&shop, "calls", NEXT).await;
     assert!(pages < 30, "{pages}");

@@ -88,8 +88,19 @@ impl Db {
 
     /// Returns the expression that turns a parameter into a time. The parameter gives microseconds since 1970.
     pub(crate) fn time_parameter(&self) -> String {
+        self.time_of("?")
+    }
+
+    /// Returns the expression for the time that is `micros` microseconds after 1970.
+    pub(crate) fn time_at(&self, micros: i64) -> Fragment {
+        Fragment::around(&micros, |micros| self.time_of(micros))
+    }
+
+    /// Converts the SQL expression `micros`, in microseconds since 1970, to a time.
+    pub(crate) fn time_of(&self, micros: &str) -> String {
         let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
-        self.dialect().add_micros(&self.dialect().now(&epoch), "?")
+        self.dialect()
+            .add_micros(&self.dialect().now(&epoch), micros)
     }
 
     /// Returns the expression for `time` in microseconds since 1970. Its value is NULL if `time` is NULL.

@@ -11,8 +11,11 @@ use sea_orm::{DbErr, Value};
 
 use crate::{
     SeaOrm,
-    db::rows::{SqlRow, signed},
-    queue::{message, prefilter::Prefilter},
+    db::{
+        dialect::Fragment,
+        rows::{SqlRow, signed},
+    },
+    queue::{message, prefilter},
 };
 
 const LIST: &str = "list dead letters";
@@ -97,7 +100,10 @@ pub(crate) async fn with(
     store: &SeaOrm,
     wanted: &MessageQuery,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let Prefilter { condition, values } = Prefilter::of(wanted);
+    let Fragment {
+        sql: condition,
+        values,
+    } = prefilter::of(wanted);
     let latest = format!("{condition} ORDER BY number DESC LIMIT {MAX_FOUND}");
     select(store, "dead", &latest, values).await
 }

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox_core::error::StoreError;
-use sea_orm::{ConnectionTrait, ExecResult, Statement, Value};
+use sea_orm::{ConnectionTrait, ExecResult, Statement};
 use uuid::Uuid;
 
 use crate::{
     db::{
         batches::Batches,
         clock::duration_micros,
-        dialect::{Column, Fragment, Items, binds, literal, padded},
+        dialect::{Column, Fragment, Items, literal, padded, sql},
         error::failed,
         rows,
         tables::Table,
@@ -205,7 +205,9 @@ fn start_columns(store: &SeaOrm, starts: Vec<Uuid>, exclusive_for: Duration) -> 
     let durations = vec![duration_micros(exclusive_for); starts.len()];
     vec![
         Column::new("last_start", Items::Ids(starts)),
-        Column::with("exclusive_until", store.later(), Items::Numbers(durations)),
+        Column::around("exclusive_until", Items::Numbers(durations), |micros| {
+            store.dialect().add_micros(&store.now(), micros)
+        }),
         Column::constant("changed_at", store.now()),
         Column::constant("open_starts", "1"),
         Column::constant("isolated_starts", "0"),
@@ -237,29 +239,26 @@ fn insert(
 
 /// Returns the query that counts those of `ids` that have no inbox row.
 fn count_new(store: &SeaOrm, consumer: &str, ids: Vec<Uuid>) -> Statement {
-    let Fragment {
-        sql: id_rows,
-        mut values,
-    } = store.dialect().parameter_rows(&[Items::Ids(ids)]);
+    let id_rows = store
+        .dialect()
+        .parameter_rows("wanted", &[("id", Items::Ids(ids))]);
     // Unlike a join, a subquery per row uses the index even in a plan that was made while the inbox was empty.
-    let inbox_row = format!(
-        "SELECT 1 FROM {} WHERE message_id = r.a AND consumer = ?",
-        store.tables().inbox
+    let inbox_row = sql!(
+        "SELECT 1 FROM {store.tables().inbox} WHERE message_id = wanted.id AND consumer = ${consumer}"
     );
-    values.push(consumer.into());
-    let sql = format!("SELECT COUNT(*) AS count FROM {id_rows} WHERE ({inbox_row}) IS NULL");
-    store.sql(&sql, values)
+    let sql = sql!("SELECT COUNT(*) AS count FROM {id_rows} WHERE ({inbox_row}) IS NULL");
+    store.statement(sql)
 }
 
 /// Returns the DELETE of those rows of the attempt log whose last start is one of `starts`. A row stays if it says that a
 /// handler has ended its transaction, because that message must become a dead letter.
 fn clear_attempts(store: &SeaOrm, consumer: &str, ids: &[Uuid], starts: &[Uuid]) -> Statement {
-    let list = binds(padded(ids).count());
-    let sql = format!(
-        "DELETE FROM {} WHERE message_id IN ({list}) AND last_start IN ({list}) AND consumer = ? \
-         AND transaction_ended IS NULL",
-        store.tables().attempt
+    let ids = Fragment::list(padded(ids));
+    let starts = Fragment::list(padded(starts));
+    let sql = sql!(
+        "DELETE FROM {store.tables().attempt} WHERE message_id IN ({ids}) AND last_start IN ({starts}) \
+         AND consumer = ${consumer} \
+         AND transaction_ended IS NULL"
     );
-    let lists = padded(ids).chain(padded(starts)).map(|id| Value::from(*id));
-    store.sql(&sql, lists.chain([consumer.into()]).collect())
+    store.statement(sql)
 }

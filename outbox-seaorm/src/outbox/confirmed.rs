@@ -65,16 +65,28 @@ pub(super) async fn keep(
 /// Returns the statement that copies `rows` from the outbox `table`, with their positions in the broker's stream.
 fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> Statement {
     let dialect = store.dialect();
-    let Fragment { sql: rows, values } = dialect.parameter_rows(&[
-        Items::Numbers(rows.iter().map(|row| row.seq).collect()),
-        Items::Ids(rows.iter().map(|row| row.id).collect()),
-        Items::Texts(rows.iter().map(|row| row.stream.to_string()).collect()),
-        Items::Numbers(rows.iter().map(|row| number(row.stream_seq)).collect()),
-    ]);
+    let Fragment { sql: rows, values } = dialect.parameter_rows(
+        "sent",
+        &[
+            (
+                "seq",
+                Items::Numbers(rows.iter().map(|row| row.seq).collect()),
+            ),
+            ("id", Items::Ids(rows.iter().map(|row| row.id).collect())),
+            (
+                "stream",
+                Items::Texts(rows.iter().map(|row| row.stream.to_string()).collect()),
+            ),
+            (
+                "stream_seq",
+                Items::Numbers(rows.iter().map(|row| number(row.stream_seq)).collect()),
+            ),
+        ],
+    );
     let sql = format!(
         "INSERT INTO {confirmed} (target, stream, stream_seq, confirmed_at, seq, {MESSAGE}, occurred_at, service) \
-         SELECT ?, r.c, r.d, {now}, t.seq, t.{message}, t.occurred_at, t.service \
-         FROM {rows} {join} {table} AS t ON t.seq = r.a AND t.message_id = r.b",
+         SELECT ?, sent.stream, sent.stream_seq, {now}, t.seq, t.{message}, t.occurred_at, t.service \
+         FROM {rows} {join} {table} AS t ON t.seq = sent.seq AND t.message_id = sent.id",
         confirmed = store.tables().confirmed,
         now = store.now(),
         message = MESSAGE.replace(", ", ", t."),

@@ -78,21 +78,29 @@ fn copy(
     let now = store.now();
     let number = |number: fn(&HoldMove) -> i64| Items::Numbers(moves.iter().map(number).collect());
     let text = |text: fn(&HoldMove) -> String| Items::Texts(moves.iter().map(text).collect());
-    // The statement names these columns `r.a` to `r.f`.
-    let Fragment { sql: rows, values } = dialect.parameter_rows(&[
-        number(|row| row.seq),
-        Items::Ids(moves.iter().map(|row| row.id).collect()),
-        text(|row| row.reason.as_str().to_owned()),
-        number(|row| duration_micros(row.due_in)),
-        number(|row| i64::from(row.attempts).min(i32::MAX.into())),
-        // The error is stored as ASCII. A character that the database's encoding lacks would fail each attempt to move
-        // the rows.
-        text(|row| ascii(&clip(row.error.as_deref()).unwrap_or_default())),
-    ]);
+    let Fragment { sql: rows, values } = dialect.parameter_rows(
+        "moved",
+        &[
+            ("seq", number(|row| row.seq)),
+            ("id", Items::Ids(moves.iter().map(|row| row.id).collect())),
+            ("reason", text(|row| row.reason.as_str().to_owned())),
+            ("due_in", number(|row| duration_micros(row.due_in))),
+            (
+                "attempts",
+                number(|row| i64::from(row.attempts).min(i32::MAX.into())),
+            ),
+            // The error is stored as ASCII. A character that the database's encoding lacks would fail each attempt to move
+            // the rows.
+            (
+                "error_text",
+                text(|row| ascii(&clip(row.error.as_deref()).unwrap_or_default())),
+            ),
+        ],
+    );
     let blocks_key = if on_dead_event == DeadKeyPolicy::Block {
         "1"
     } else {
-        "CASE WHEN r.c = 'dead' THEN 0 ELSE 1 END"
+        "CASE WHEN moved.reason = 'dead' THEN 0 ELSE 1 END"
     };
     // A row that was written with SQL can have a key that is too long for PostgreSQL's index on the held table. The move
     // would then fail forever. The shortened key is still longer than a valid one, so the row stays invalid.
@@ -110,10 +118,11 @@ fn copy(
     let sql = format!(
         "INSERT INTO {held} (target, seq, blocks_key, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
          first_error, last_error, held_at, changed_at) \
-         SELECT ?, t.seq, {blocks_key}, t.{message}, t.occurred_at, t.service, r.c, {due_at}, r.e, \
-         COALESCE(t.first_error, NULLIF(r.f, '')), COALESCE(NULLIF(r.f, ''), t.first_error), {now}, {now} \
-         FROM {rows} {join} {table} AS t ON t.seq = r.a AND t.message_id = r.b ORDER BY r.a",
-        due_at = dialect.add_micros(&now, "r.d"),
+         SELECT ?, t.seq, {blocks_key}, t.{message}, t.occurred_at, t.service, moved.reason, {due_at}, moved.attempts, \
+         COALESCE(t.first_error, NULLIF(moved.error_text, '')), COALESCE(NULLIF(moved.error_text, ''), \
+         t.first_error), {now}, {now} \
+         FROM {rows} {join} {table} AS t ON t.seq = moved.seq AND t.message_id = moved.id ORDER BY moved.seq",
+        due_at = dialect.add_micros(&now, "moved.due_in"),
         join = dialect.rows_first_join(),
     );
     let target = std::iter::once(Value::from(target));

@@ -153,12 +153,15 @@ pub(super) async fn lowest_blocking(
     keys: &[&str],
 ) -> Result<Vec<(String, i64)>, StoreError> {
     let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
-    let Fragment { sql: keys, values } = store.dialect().parameter_rows(&[keys]);
+    let Fragment { sql: keys, values } = store
+        .dialect()
+        .parameter_rows("wanted", &[("key_text", keys)]);
     let sql = format!(
-        "SELECT r.a AS ordering_key, (SELECT h.seq FROM {} WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
+        "SELECT wanted.key_text AS ordering_key, (SELECT h.seq FROM {} \
+         WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
          ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",
         held_by_key(store),
-        store.dialect().ordering_key("r.a"),
+        store.dialect().ordering_key("wanted.key_text"),
         store.plan_hint()
     );
     let target = std::iter::once(Value::from(target));

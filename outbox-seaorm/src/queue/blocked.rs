@@ -3,10 +3,9 @@
 use std::time::SystemTime;
 
 use outbox_core::{broker::WireMessage, error::StoreError};
-use sea_orm::Value;
 
 use super::message::headers;
-use crate::SeaOrm;
+use crate::{SeaOrm, db::dialect::sql};
 
 const LIST: &str = "list blocked messages";
 
@@ -19,28 +18,29 @@ pub(crate) async fn list(
     let tables = store.tables();
     let claims = &tables.queue_claim;
     let messages = &tables.queue_message;
-    let mut values: Vec<Value> = consumer.map(Value::from).into_iter().collect();
-    values.push(i64::from(limit).into());
-    let sql = format!(
-        "SELECT b.consumer, m.message_id, m.subject, m.headers, {} AS stored_micros, \
-         f.message_id AS first_id, f.subject AS first_subject, f.headers AS first_headers, \
-         d.number FROM (\
-           SELECT q.consumer, c.queue, c.seq, c.chain, \
-             (SELECT MIN(o.seq) FROM {claims} AS o WHERE o.chain = c.chain AND o.queue = c.queue) AS first_seq \
-           FROM {} AS q JOIN {claims} AS c ON c.queue = q.name AND c.seq >= q.low_seq \
-           WHERE {}{} AND c.state = 'blocked' ORDER BY c.queue, c.seq LIMIT ?\
-         ) AS b JOIN {messages} AS m ON m.queue = b.queue AND m.seq = b.seq \
-         JOIN {messages} AS f ON f.queue = b.queue AND f.seq = b.first_seq \
-         LEFT JOIN {} AS d ON d.chain = b.chain AND d.state = 'dead' AND d.blocking_seq = b.first_seq \
-         ORDER BY b.queue, b.seq",
-        store.micros("m.stored_at"),
-        tables.queue,
-        store.service.owns("q.service"),
-        consumer.map_or("", |_| " AND q.consumer = ?"),
-        tables.dead_letter,
+    let stored_micros = store.micros("message.stored_at");
+    let is_own = store.service.owns("queues.service");
+    let of_consumer = consumer.map(|consumer| sql!(" AND queues.consumer = ${consumer}"));
+    let sql = sql!(
+        "SELECT blocked.consumer, message.message_id, message.subject, message.headers, {stored_micros} AS stored_micros, \
+           head.message_id AS first_id, head.subject AS first_subject, head.headers AS first_headers, letter.number \
+         FROM (\
+           SELECT queues.consumer, claim.queue, claim.seq, claim.chain, (\
+             SELECT MIN(peer.seq) FROM {claims} AS peer WHERE peer.chain = claim.chain AND peer.queue = claim.queue\
+           ) AS first_seq \
+           FROM {tables.queue} AS queues \
+           JOIN {claims} AS claim ON claim.queue = queues.name AND claim.seq >= queues.low_seq \
+           WHERE {is_own}{of_consumer.unwrap_or_default()} AND claim.state = 'blocked' \
+           ORDER BY claim.queue, claim.seq LIMIT ${i64::from(limit)}\
+         ) AS blocked \
+         JOIN {messages} AS message ON message.queue = blocked.queue AND message.seq = blocked.seq \
+         JOIN {messages} AS head ON head.queue = blocked.queue AND head.seq = blocked.first_seq \
+         LEFT JOIN {tables.dead_letter} AS letter \
+           ON letter.chain = blocked.chain AND letter.state = 'dead' AND letter.blocking_seq = blocked.first_seq \
+         ORDER BY blocked.queue, blocked.seq"
     );
     store
-        .fetch(LIST, store.sql(&sql, values), |row| {
+        .fetch(LIST, store.statement(sql), |row| {
             let message = |id, subject, lines| {
                 Ok::<_, sea_orm::DbErr>(WireMessage {
                     id: row.get(id)?,
@@ -84,12 +84,11 @@ pub(crate) async fn first_of_saga(
 ) -> Result<Option<WireMessage>, StoreError> {
     let queue = store.service.qualify(consumer);
     let chain = super::delivery::chain::of_saga(&queue, key);
-    let sql = format!(
-        "SELECT message_id, subject, headers FROM {} WHERE queue = ? AND seq = (SELECT MIN(seq) FROM {} WHERE chain = ?)",
-        store.tables().queue_message,
-        store.tables().queue_claim
+    let sql = sql!(
+        "SELECT message_id, subject, headers FROM {store.tables().queue_message} \
+         WHERE queue = ${queue} AND seq = (SELECT MIN(seq) FROM {store.tables().queue_claim} WHERE chain = ${chain})"
     );
-    let statement = store.sql(&sql, vec![queue.into(), chain.into()]);
+    let statement = store.statement(sql);
     let first = store.fetch_one(LIST, statement, |row| {
         Ok(WireMessage {
             id: row.get("message_id")?,

@@ -21,7 +21,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{message, stream::summary::MessageSummary};
 use crate::{
     SeaOrm,
-    db::clock::duration_micros,
+    db::{
+        clock::duration_micros,
+        dialect::{Fragment, sql},
+    },
     state::{broadcast::BroadcastBuffer, poll_rate::Poller, stored::StoredMessage},
 };
 
@@ -230,11 +233,11 @@ async fn read_page(
     last_seq: i64,
 ) -> Result<BroadcastPage, StoreError> {
     let table = &store.tables().stream_message;
-    let scan = format!(
-        "SELECT {} FROM {table} WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT {PAGE}",
-        MessageSummary::columns(store),
+    let scan = sql!(
+        "SELECT {MessageSummary::columns(store)} FROM {table} WHERE seq > ${after_seq} AND seq <= ${last_seq} \
+         ORDER BY seq LIMIT {PAGE}"
     );
-    let scan = store.sql(&scan, vec![after_seq.into(), last_seq.into()]);
+    let scan = store.statement(scan);
     let mut wanted = Vec::new();
     let mut scanned_seq = last_seq;
     let mut bytes = 0;
@@ -259,14 +262,11 @@ async fn read_page(
     };
     // The list is padded to a power of two, so that the driver prepares only a few different statements.
     wanted.resize(wanted.len().next_power_of_two(), first);
-    let select = format!(
-        "SELECT {} FROM {table} WHERE seq IN ({}) ORDER BY seq",
-        message::stream_columns(store),
-        vec!["?"; wanted.len()].join(", ")
+    let select = sql!(
+        "SELECT {message::stream_columns(store)} FROM {table} WHERE seq IN ({Fragment::list(wanted)}) ORDER BY seq"
     );
-    let values = wanted.into_iter().map(Into::into).collect();
     let messages = store
-        .fetch(READ, store.sql(&select, values), message::read)
+        .fetch(READ, store.statement(select), message::read)
         .await?;
     Ok(BroadcastPage {
         messages,
@@ -308,14 +308,13 @@ async fn read_bounds(store: &SeaOrm, read_at: &mut Instant) -> Result<StreamBoun
 /// Returns the number of the last message that is older than `age`.
 async fn last_seq_older_than(store: &SeaOrm, age: Duration) -> Result<i64, StoreError> {
     let bounds = read_bounds(store, &mut Instant::now()).await?;
-    let sql = format!(
-        "SELECT seq FROM {} WHERE {} > ? ORDER BY seq DESC LIMIT 1",
-        store.tables().stream_message,
-        store.age("stored_at")
-    );
     // The margin covers the time for which the statement waits for a connection. Starting too early is harmless: the
     // instance then only gets some messages from before its start, about changes that it has already loaded.
-    let values = vec![duration_micros(age + Duration::from_secs(10)).into()];
-    let last_seq = store.fetch_one(READ, store.sql(&sql, values), |row| row.get("seq"));
+    let min_age = duration_micros(age + Duration::from_secs(10));
+    let stored_for = store.age("stored_at");
+    let sql = sql!(
+        "SELECT seq FROM {store.tables().stream_message} WHERE {stored_for} > ${min_age} ORDER BY seq DESC LIMIT 1"
+    );
+    let last_seq = store.fetch_one(READ, store.statement(sql), |row| row.get("seq"));
     Ok(last_seq.await?.unwrap_or(bounds.pruned_seq))
 }

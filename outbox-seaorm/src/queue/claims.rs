@@ -10,14 +10,11 @@ use std::time::Duration;
 
 use sea_orm::Statement;
 
-use super::{
-    consumer_queue::{Queue, SeqFilter},
-    watermark::low_due_at,
-};
+use super::{consumer_queue::Queue, watermark::low_due_at};
 use crate::db::{
     Db,
     clock::duration_micros,
-    dialect::{Column, Items},
+    dialect::{Column, Fragment, Items, sql},
 };
 
 /// The highest mark of a saga. A saga's messages never replace each other, so their column `job_hash` carries marks
@@ -107,7 +104,8 @@ impl<'a> Claim<'a> {
 pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
     // `Items::Numbers` cannot carry NULL, so 0 stands for "no time" and for "no hash".
-    let later = dialect.add_micros(&store.now(), "NULLIF(?, 0)");
+    let or_null = |number: &str| format!("NULLIF({number}, 0)");
+    let later = |micros: &str| dialect.add_micros(&store.now(), &or_null(micros));
     let has_chains = claims.iter().any(|claim| claim.link.is_some());
     let has_places = claims.iter().any(|claim| claim.runs_for.is_some());
     let mut rest = claims;
@@ -121,19 +119,19 @@ pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
         let mut columns = vec![
             Column::new("queue", texts(|claim| claim.queue.to_owned())),
             Column::new("seq", numbers(|claim| claim.seq)),
-            Column::with("due_at", later.as_str(), due_times),
+            Column::around("due_at", due_times, later),
             Column::new("deliveries", numbers(|claim| claim.deliveries)),
             Column::new("state", texts(|claim| claim.state().to_owned())),
         ];
         if has_chains {
             let chains = numbers(|claim| claim.link.map_or(0, |link| link.chain));
             let jobs = numbers(|claim| claim.link.and_then(|link| link.job_hash).unwrap_or(0));
-            columns.push(Column::with("chain", "NULLIF(?, 0)", chains));
-            columns.push(Column::with("job_hash", "NULLIF(?, 0)", jobs));
+            columns.push(Column::around("chain", chains, or_null));
+            columns.push(Column::around("job_hash", jobs, or_null));
         }
         if has_places {
             let times = numbers(|claim| claim.runs_for.map_or(0, duration_micros));
-            columns.push(Column::with("running_until", later.as_str(), times));
+            columns.push(Column::around("running_until", times, later));
         }
         let table = &store.tables().queue_claim;
         statements.push(dialect.insert(table, &columns, chunk.len()));
@@ -144,13 +142,10 @@ pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
 
 /// Returns the statement that applies the SQL assignments `changes` to the claims `seqs` that meet `condition`.
 fn update(queue: &Queue, seqs: &[i64], changes: &str, condition: &str) -> Statement {
-    let SeqFilter {
-        condition: has_seq,
-        values,
-    } = queue.seq_filter(seqs);
+    let has_seq = queue.has_seq(seqs);
     let claims = &queue.store.tables().queue_claim;
-    let sql = format!("UPDATE {claims} SET {changes} WHERE {has_seq} AND {condition}");
-    queue.store.sql(&sql, values)
+    let sql = sql!("UPDATE {claims} SET {changes} WHERE {has_seq} AND {condition}");
+    queue.store.statement(sql)
 }
 
 /// Returns the SQL assignments that keep a claim, and its place, for this process during the next ack wait.
@@ -229,34 +224,28 @@ pub(crate) fn is_running(store: &Db) -> String {
     )
 }
 
-/// Returns the SQL after `FROM` that selects a queue's claims in `state`, as `c`. Its parameter is the queue's name.
-pub(crate) fn in_state(store: &Db, state: &str) -> String {
+/// Returns the SQL after `FROM` that selects a queue's claims in `state`.
+pub(crate) fn in_state(queue: &Queue, state: &str) -> Fragment {
+    let store = &queue.store;
     let dialect = store.dialect();
     let claims = &store.tables().queue_claim;
     let by_due = dialect.by_index(claims, "due");
-    format!("{claims} AS c{by_due} WHERE {}", dialect.claims_in(state))
+    sql!("{claims}{by_due} WHERE {dialect.claims_in(&queue.name, state)}")
 }
 
-/// Returns the SQL after `FROM` that selects a queue's due claims, as `c`. Both parameters are the queue's name.
-pub(crate) fn due(store: &Db) -> String {
-    format!(
-        "{} AND due_at >= {} AND due_at <= {}",
-        in_state(store, "active"),
-        low_due_at(store),
-        store.statement_time()
-    )
+/// Returns the SQL after `FROM` that selects a queue's due claims.
+pub(crate) fn due(queue: &Queue) -> Fragment {
+    let store = &queue.store;
+    let active = in_state(queue, "active");
+    sql!("{active} AND due_at >= {low_due_at(queue)} AND due_at <= {store.statement_time()}")
 }
 
 /// Returns a subquery for the earliest due time of a queue's active claims, in microseconds since 1970.
-///
-/// Both parameters of the subquery are the queue's name.
-pub(crate) fn first_due(store: &Db) -> String {
+pub(crate) fn first_due(queue: &Queue) -> Fragment {
+    let store = &queue.store;
+    let earliest = store.micros("MIN(due_at)");
+    let active = in_state(queue, "active");
     // `low_due_at` lets the search skip the index entries of deleted claims. The subquery uses `MIN` instead of
     // `ORDER BY due_at LIMIT 1`, with which MySQL ignores that bound when its statistics say that the table is empty.
-    format!(
-        "(SELECT {} FROM {} AND due_at >= {})",
-        store.micros("MIN(due_at)"),
-        in_state(store, "active"),
-        low_due_at(store)
-    )
+    sql!("(SELECT {earliest} FROM {active} AND due_at >= {low_due_at(queue)})")
 }

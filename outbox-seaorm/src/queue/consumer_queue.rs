@@ -9,12 +9,11 @@ use outbox_core::{
     error::StoreError,
     foreign::KeyFunctions,
 };
-use sea_orm::Value;
 
 use crate::{
     SeaOrm,
     db::{
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
         system_transaction::SystemTransaction,
     },
 };
@@ -39,12 +38,6 @@ pub(crate) struct Queue {
     /// The function that deletes a dead letter when its replay is acknowledged. It is `None` in a handle from
     /// [`Queue::named`].
     pub(crate) resolve_replay: Option<ResolveReplay>,
-}
-
-/// The `WHERE` condition that selects some messages or claims of one queue, with its parameters.
-pub(crate) struct SeqFilter {
-    pub(crate) condition: String,
-    pub(crate) values: Vec<Value>,
 }
 
 /// A function that deletes the dead letter of a replay that was handled.
@@ -96,12 +89,10 @@ impl Queue {
         seqs: &[i64],
     ) -> Result<(), StoreError> {
         let tables = self.store.tables();
-        let SeqFilter { condition, values } = self.seq_filter(seqs);
+        let has_seq = self.has_seq(seqs);
         let delete = |table| {
-            self.store.sql(
-                &format!("DELETE FROM {table} WHERE {condition}"),
-                values.clone(),
-            )
+            self.store
+                .statement(sql!("DELETE FROM {table} WHERE {has_seq}"))
         };
         tx.execute_all(vec![
             delete(&tables.queue_message),
@@ -111,7 +102,7 @@ impl Queue {
     }
 
     /// Returns the condition for the messages with the numbers `seqs`.
-    pub(crate) fn seq_filter(&self, seqs: &[i64]) -> SeqFilter {
+    pub(crate) fn has_seq(&self, seqs: &[i64]) -> Fragment {
         // A number occurs twice if two deliveries of one message are settled together. Duplicates are removed, because
         // `without_gaps` below relies on the length of the list.
         let mut seqs = seqs.to_vec();
@@ -120,14 +111,11 @@ impl Queue {
         let first = seqs.first().copied().unwrap_or_default();
         let last = seqs.last().copied().unwrap_or_default();
         // Without `BETWEEN`, PostgreSQL may read the whole queue if its statistics are those of an empty one.
-        let mut condition = "queue = ? AND seq BETWEEN ? AND ?".to_owned();
-        let mut values = vec![self.name.as_ref().into(), first.into(), last.into()];
+        let in_range = sql!("queue = ${self.name} AND seq BETWEEN ${first} AND ${last}");
         let without_gaps = usize::try_from(last - first).is_ok_and(|span| span < seqs.len());
-        if !without_gaps {
-            let seqs = padded(&seqs).map(|seq| Value::from(*seq));
-            condition.push_str(&format!(" AND seq IN ({})", binds(seqs.clone().count())));
-            values.extend(seqs);
+        if without_gaps {
+            return in_range;
         }
-        SeqFilter { condition, values }
+        sql!("{in_range} AND seq IN ({Fragment::list(padded(&seqs))})")
     }
 }

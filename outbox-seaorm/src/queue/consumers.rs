@@ -15,7 +15,9 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, system_transaction::SystemTransaction, tables::Table},
+    db::{
+        clock::duration_micros, dialect::sql, system_transaction::SystemTransaction, tables::Table,
+    },
 };
 
 const REGISTER: &str = "register a consumer";
@@ -99,15 +101,15 @@ async fn lost_position(store: &SeaOrm, consumer: &str) -> Result<Option<i64>, St
     let Some(oldest) = store.handled(consumer).await?.map(|ages| ages.oldest) else {
         return Ok(None);
     };
+    let since = store.shifted(&store.now(), -duration_micros(oldest));
+    let messages = &store.tables().stream_message;
     // If the stream has no message of that age or younger, the position is the stream's present end. The consumer then
     // still gets the messages that arrive before its queue exists.
-    let sql = format!(
-        "SELECT COALESCE((SELECT MIN(seq) - 1 FROM {messages} WHERE stored_at >= {}), \
-         (SELECT MAX(seq) FROM {messages}), 0) AS seq",
-        store.later(),
-        messages = store.tables().stream_message,
+    let sql = sql!(
+        "SELECT COALESCE((SELECT MIN(seq) - 1 FROM {messages} WHERE stored_at >= {since}), \
+         (SELECT MAX(seq) FROM {messages}), 0) AS seq"
     );
-    let statement = store.sql(&sql, vec![(-duration_micros(oldest)).into()]);
+    let statement = store.statement(sql);
     store
         .fetch_one(REGISTER, statement, |row| row.get("seq"))
         .await
@@ -123,11 +125,10 @@ async fn create(
 ) -> Result<QueueRow, StoreError> {
     let store = tx.db;
     let tables = store.tables();
-    let sql = format!(
-        "SELECT MIN(seq) - 1 AS before_first, MAX(seq) AS last_seq FROM {} WHERE queue = ?",
-        tables.queue_message
+    let sql = sql!(
+        "SELECT MIN(seq) - 1 AS before_first, MAX(seq) AS last_seq FROM {tables.queue_message} WHERE queue = ${name}"
     );
-    let leftovers = tx.fetch(store.sql(&sql, vec![name.into()]), |row| {
+    let leftovers = tx.fetch(store.statement(sql), |row| {
         let before_first: Option<i64> = row.get("before_first")?;
         Ok(before_first.zip(row.get("last_seq")?))
     });
@@ -135,27 +136,15 @@ async fn create(
     // queue of the same name cannot delete a new message.
     let empty = (counter.read_at, counter.read_at);
     let (delivered_seq, last_seq) = leftovers.await?.pop().flatten().unwrap_or(empty);
-    let insert = format!(
-        "INSERT INTO {} (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, low_due_at) \
-         VALUES (?, {}, ?, '', 'live', ?, ?, ?, {})",
-        tables.queue,
-        store.service.literal(),
-        store.time_parameter()
+    let insert = sql!(
+        "INSERT INTO {tables.queue} (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, \
+         low_due_at) \
+         VALUES (${name}, {store.service.literal()}, ${consumer}, '', 'live', ${last_seq}, ${delivered_seq}, \
+         ${delivered_seq + 1}, {store.time_at(0)})"
     );
-    let values = vec![
-        name.into(),
-        consumer.into(),
-        last_seq.into(),
-        delivered_seq.into(),
-        (delivered_seq + 1).into(),
-        0_i64.into(),
-    ];
-    let delete = format!("DELETE FROM {} WHERE queue = ?", tables.queue_claim);
-    tx.execute_all(vec![
-        store.sql(&insert, values),
-        store.sql(&delete, vec![name.into()]),
-    ])
-    .await?;
+    let delete = sql!("DELETE FROM {tables.queue_claim} WHERE queue = ${name}");
+    tx.execute_all(vec![store.statement(insert), store.statement(delete)])
+        .await?;
     Ok(QueueRow {
         name: name.to_owned(),
         subjects: Vec::new(),
@@ -187,14 +176,13 @@ pub(crate) async fn keep_subjects(
 pub(crate) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
     let tables = store.tables();
     let name = store.service.qualify(consumer);
-    let delete_queue = format!("DELETE FROM {} WHERE name = ?", tables.queue);
-    let unlink_letters = format!(
-        "UPDATE {} SET blocking_seq = NULL WHERE consumer = ? AND blocking_seq IS NOT NULL",
-        tables.dead_letter
+    let delete_queue = sql!("DELETE FROM {tables.queue} WHERE name = ${name}");
+    let unlink_letters = sql!(
+        "UPDATE {tables.dead_letter} SET blocking_seq = NULL WHERE consumer = ${name} AND blocking_seq IS NOT NULL"
     );
     let mut changed = 0;
     for sql in [delete_queue, unlink_letters] {
-        let statement = store.sql(&sql, vec![name.as_str().into()]);
+        let statement = store.statement(sql);
         changed += store.execute(REMOVE, statement).await?.rows_affected();
     }
     for table in [&tables.queue_message, &tables.queue_claim] {
@@ -205,21 +193,16 @@ pub(crate) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, Store
 
 /// Deletes the rows of `queue` from `table`, and returns their number. Pages keep each statement short.
 async fn delete_in_pages(store: &SeaOrm, table: &Table, queue: &str) -> Result<u64, StoreError> {
-    let remaining = format!("FROM {table} WHERE queue = ? AND seq > ?");
-    let select = format!("SELECT seq {remaining} ORDER BY seq LIMIT {PAGE}");
-    let delete = format!("DELETE {remaining} AND seq <= ?");
     let mut deleted = 0;
     let mut after_seq = 0_i64;
     loop {
-        let statement = store.sql(&select, vec![queue.into(), after_seq.into()]);
+        let remaining = sql!("FROM {table} WHERE queue = ${queue} AND seq > ${after_seq}");
+        let statement = store.statement(sql!("SELECT seq {remaining} ORDER BY seq LIMIT {PAGE}"));
         let page: Vec<i64> = store.fetch(REMOVE, statement, |row| row.get("seq")).await?;
         let Some(&page_end) = page.last() else {
             return Ok(deleted);
         };
-        let statement = store.sql(
-            &delete,
-            vec![queue.into(), after_seq.into(), page_end.into()],
-        );
+        let statement = store.statement(sql!("DELETE {remaining} AND seq <= ${page_end}"));
         deleted += store.execute(REMOVE, statement).await?.rows_affected();
         after_seq = page_end;
     }

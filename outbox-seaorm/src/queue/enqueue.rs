@@ -24,7 +24,10 @@ use super::{
 use crate::{
     SeaOrm,
     db::{
-        clock::moment, dialect::OutboxKey, error::refused, system_transaction::SystemTransaction,
+        clock::moment,
+        dialect::{OutboxKey, sql},
+        error::refused,
+        system_transaction::SystemTransaction,
         tables::Table,
     },
     state::{
@@ -158,13 +161,12 @@ async fn enqueue(
     let stream_rows = stream_rows(counter, messages);
     let routing = route(store, &queues, &stream_rows);
 
-    let advance_stream = format!(
-        "UPDATE {} SET last_seq = last_seq + ? WHERE singleton = 1",
-        store.tables().stream
-    );
     let count = i64::try_from(messages.len()).unwrap_or_default();
+    let advance_stream = sql!(
+        "UPDATE {store.tables().stream} SET last_seq = last_seq + ${count} WHERE singleton = 1"
+    );
     let mut statements = insert_rows(tx, &stream_rows).await?;
-    statements.push(store.sql(&advance_stream, vec![count.into()]));
+    statements.push(store.statement(advance_stream));
     statements.extend(insert_rows(tx, &routing.rows).await?);
     statements.extend(claims::inserts(store, &routing.claims));
     if !routing.positions.is_empty() {

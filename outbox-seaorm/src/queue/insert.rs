@@ -10,7 +10,7 @@ use super::message::lines;
 use crate::db::{
     Db,
     clock::time_micros,
-    dialect::{Column, Items, literal},
+    dialect::{Column, Items, literal, sql},
     packet::PacketLimit,
     system_transaction::SystemTransaction,
 };
@@ -77,24 +77,22 @@ fn insert_statement(store: &Db, rows: &[NewMessageRow<'_>]) -> Statement {
     let numbers =
         |number: fn(&NewMessageRow<'_>) -> i64| Items::Numbers(rows.iter().map(number).collect());
     // A message without an id is sent with the nil id, and stored with NULL.
-    let id_or_null = format!(
-        "NULLIF(?, {})",
-        literal::id(store.dialect().backend(), Uuid::nil())
-    );
+    let nil = literal::id(store.dialect().backend(), Uuid::nil());
+    let id_or_null = |id: &str| format!("NULLIF({id}, {nil})");
     let ids = rows.iter().map(|row| row.message.id.unwrap_or_default());
     let payloads = rows.iter().map(|row| row.message.payload.to_vec());
     let mut columns = vec![
-        Column::with("message_id", id_or_null, Items::Ids(ids.collect())),
+        Column::around("message_id", Items::Ids(ids.collect()), id_or_null),
         Column::new(
             "subject",
             texts(|row| row.message.subject.replace('\0', "")),
         ),
         Column::new("headers", texts(|row| lines(&row.message.headers))),
         Column::new("payload", Items::Bytes(payloads.collect())),
-        Column::with(
+        Column::around(
             "stored_at",
-            store.time_parameter(),
             numbers(|row| time_micros(row.stored_at)),
+            |micros| store.time_of(micros),
         ),
         Column::new("seq", numbers(|row| row.seq)),
     ];
@@ -120,12 +118,9 @@ fn insert_statement(store: &Db, rows: &[NewMessageRow<'_>]) -> Statement {
 /// message, and each start would use up one delivery of messages that then cannot be stored.
 pub(crate) async fn check_insert(store: &Db) -> Result<(), StoreError> {
     let columns = "queue, seq, subject, headers, payload, stored_at, origin_stream, origin_seq";
-    let sql = format!(
-        "INSERT INTO {0} ({columns}) SELECT {columns} FROM {0} WHERE 1 = 0",
-        store.tables().queue_message
+    let sql = sql!(
+        "INSERT INTO {store.tables().queue_message} ({columns}) SELECT {columns} FROM {store.tables().queue_message} \
+         WHERE 1 = 0"
     );
-    store
-        .execute(STORE, store.sql(&sql, vec![]))
-        .await
-        .map(drop)
+    store.execute(STORE, store.statement(sql)).await.map(drop)
 }

@@ -16,7 +16,13 @@ use super::{
     queue_row::{self, QueueRow},
     watermark::{Watermark, low_seq},
 };
-use crate::{SeaOrm, db::rows::SqlRow};
+use crate::{
+    SeaOrm,
+    db::{
+        dialect::{Fragment, sql},
+        rows::SqlRow,
+    },
+};
 
 const COUNT: &str = "count the messages of a queue";
 
@@ -68,9 +74,8 @@ pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<QueueProgress, S
 /// Counts the messages now, with a statement for this queue alone.
 pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
     let store = &queue.store;
-    let sql = count_sql(store);
-    let values = vec![queue.name.as_ref().into(); sql.matches('?').count()];
-    let counted = store.fetch_one(COUNT, store.sql(&sql, values), read_counts);
+    let sql = count_sql(queue);
+    let counted = store.fetch_one(COUNT, store.statement(sql), read_counts);
     let progress = counted.await?.unwrap_or_default();
     match progress.copied_seq {
         Some(copied_seq) => with_backfill(queue, copied_seq, progress).await,
@@ -78,37 +83,38 @@ pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
     }
 }
 
-/// Returns the query for [`read_counts`]. Each of its parameters is the queue's name.
-fn count_sql(store: &SeaOrm) -> String {
+/// Returns the query for [`read_counts`].
+fn count_sql(queue: &Queue) -> Fragment {
+    let store = &queue.store;
     let limit = Backlog::COUNT_LIMIT;
     let messages = &store.tables().queue_message;
     let claims = &store.tables().queue_claim;
     let by_key = store.dialect().by_primary_key();
-    let dead = in_state(store, "dead");
-    let own = format!("queue = ? AND seq >= {}", low_seq(store));
-    format!(
-        "SELECT {}, c.*, {} AS low_due, {} AS read_at, \
-         {} AS next_due, \
+    let dead = in_state(queue, "dead");
+    let own = sql!("queue = ${queue.name} AND seq >= {low_seq(queue)}");
+    let low_due = store.micros("low_due_at");
+    let read_at = store.dialect().micros(&store.now());
+    let earliest = store.micros("MIN(due_at)");
+    let age = store.age("stored_at");
+    sql!(
+        "SELECT {queue_row::COLUMNS}, counts.*, {low_due} AS low_due, {read_at} AS read_at, \
+         {first_due(queue)} AS next_due, \
          (SELECT MIN(seq) FROM {messages} WHERE {own}) AS first_seq, \
          (SELECT {age} FROM {messages} WHERE {own} ORDER BY seq LIMIT 1) AS oldest, \
-         (SELECT {age} FROM {messages} AS m WHERE {own} AND (\
-            SELECT d.seq FROM {claims} AS d WHERE d.queue = m.queue AND d.seq = m.seq AND d.state = 'dead') IS NULL \
+         (SELECT {age} FROM {messages} AS message WHERE {own} AND (\
+            SELECT claim.seq FROM {claims} AS claim \
+            WHERE claim.queue = message.queue AND claim.seq = message.seq AND claim.state = 'dead') IS NULL \
           ORDER BY seq LIMIT 1) AS oldest_not_dead, \
-         (SELECT COUNT(*) FROM (SELECT seq FROM {dead} LIMIT {limit}) AS d) AS dead \
+         (SELECT COUNT(*) FROM (SELECT seq FROM {dead} LIMIT {limit}) AS dead_claims) AS dead \
          FROM (\
-           SELECT MIN(seq) AS first_claim, {} AS first_due, COUNT(CASE WHEN state = 'blocked' THEN 1 END) AS blocked, \
+           SELECT MIN(seq) AS first_claim, {earliest} AS first_due, \
+           COUNT(CASE WHEN state = 'blocked' THEN 1 END) AS blocked, \
            COUNT(CASE WHEN deliveries = 0 OR state = 'blocked' THEN 1 END) AS undelivered, \
            COUNT(CASE WHEN state = 'active' AND deliveries > 0 THEN 1 END) AS unsettled, \
            COUNT(CASE WHEN state = 'active' AND deliveries > 1 THEN 1 END) AS redelivered \
-           FROM (SELECT seq, state, deliveries, due_at FROM {claims}{by_key} WHERE {own} ORDER BY seq LIMIT {limit}) AS w\
-         ) AS c CROSS JOIN {} AS q WHERE q.name = ?",
-        queue_row::COLUMNS,
-        store.micros("low_due_at"),
-        store.dialect().micros(&store.now()),
-        first_due(store),
-        store.micros("MIN(due_at)"),
-        store.tables().queue,
-        age = store.age("stored_at"),
+           FROM (SELECT seq, state, deliveries, due_at FROM {claims}{by_key} WHERE {own} \
+           ORDER BY seq LIMIT {limit}) AS first_claims\
+         ) AS counts CROSS JOIN {store.tables().queue} WHERE name = ${queue.name}"
     )
 }
 
@@ -173,14 +179,13 @@ async fn with_backfill(
 ) -> Result<QueueProgress, StoreError> {
     let store = &queue.store;
     let tables = store.tables();
-    let sql = format!(
-        "SELECT (SELECT MAX(last_seq) FROM {}) - seq + 1 AS uncopied, {} AS age FROM {} \
-         WHERE seq > ? ORDER BY seq LIMIT 1",
-        tables.stream,
-        store.age("stored_at"),
-        tables.stream_message,
+    let age = store.age("stored_at");
+    let sql = sql!(
+        "SELECT (SELECT MAX(last_seq) FROM {tables.stream}) - seq + 1 AS uncopied, {age} AS age \
+         FROM {tables.stream_message} \
+         WHERE seq > ${copied_seq} ORDER BY seq LIMIT 1"
     );
-    let rest = store.fetch_one(COUNT, store.sql(&sql, vec![copied_seq.into()]), |row| {
+    let rest = store.fetch_one(COUNT, store.statement(sql), |row| {
         Ok((row.get::<Option<u64>>("uncopied")?, row.get("age")?))
     });
     let (uncopied, age) = rest.await?.unwrap_or_default();
@@ -193,13 +198,11 @@ async fn with_backfill(
 
 /// Returns the progress of each consumer of the service whose queue has subjects.
 pub(crate) async fn of_consumers(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
-    let sql = format!(
-        "SELECT consumer, {} FROM {} WHERE subjects <> '' AND {} ORDER BY name",
-        queue_row::COLUMNS,
-        store.tables().queue,
-        store.service.owns("service")
+    let is_own = store.service.owns("service");
+    let sql = sql!(
+        "SELECT consumer, {queue_row::COLUMNS} FROM {store.tables().queue} WHERE subjects <> '' AND {is_own} ORDER BY name"
     );
-    let queues = store.fetch(COUNT, store.sql(&sql, vec![]), |row| {
+    let queues = store.fetch(COUNT, store.statement(sql), |row| {
         Ok((row.get("consumer")?, QueueRow::read(row)?))
     });
     let mut consumers = Vec::new();

@@ -10,12 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_core::{error::StoreError, subject};
-use sea_orm::{DbErr, Statement, Value};
+use sea_orm::{DbErr, Statement};
 use tokio::time::Instant;
 
 use crate::db::{
     Db, SharedRow,
-    dialect::{binds, padded},
+    dialect::{Fragment, padded, sql},
     rows::SqlRow,
     system_transaction::SystemTransaction,
 };
@@ -118,25 +118,19 @@ impl QueueRow {
 
     /// Returns the statement that writes this row back, except its watermarks. The caller must have locked the row.
     pub(crate) fn update(&self, store: &Db) -> Statement {
-        let sql = format!(
-            "UPDATE {} SET subjects = ?, copied_seqs = ?, state = ?, last_seq = ?, delivered_seq = ? WHERE name = ?",
-            store.tables().queue
-        );
         let copied = self
             .subjects
             .iter()
             .map(|subject| self.copied_seqs.get(subject).unwrap_or(&0).to_string());
-        let values = vec![
-            self.subjects.join("\n").into(),
-            (self.state != QueueState::Live)
-                .then(|| Vec::from_iter(copied).join("\n"))
-                .into(),
-            self.state.as_str().into(),
-            self.last_seq.into(),
-            self.delivered_seq.into(),
-            self.name.as_str().into(),
-        ];
-        store.sql(&sql, values)
+        let copied_seqs =
+            (self.state != QueueState::Live).then(|| Vec::from_iter(copied).join("\n"));
+        let subjects = self.subjects.join("\n");
+        let sql = sql!(
+            "UPDATE {store.tables().queue} SET subjects = ${subjects}, copied_seqs = ${copied_seqs}, \
+             state = ${self.state.as_str()}, last_seq = ${self.last_seq}, delivered_seq = ${self.delivered_seq} \
+             WHERE name = ${self.name}"
+        );
+        store.statement(sql)
     }
 }
 
@@ -151,11 +145,8 @@ fn parse_copied_seqs(subjects: &[String], lines: &str) -> BTreeMap<String, i64> 
 }
 
 fn select(store: &Db, name: &str, lock: &str) -> Statement {
-    let sql = format!(
-        "SELECT {COLUMNS} FROM {} WHERE name = ?{lock}",
-        store.tables().queue
-    );
-    store.sql(&sql, vec![name.into()])
+    let sql = sql!("SELECT {COLUMNS} FROM {store.tables().queue} WHERE name = ${name}{lock}");
+    store.statement(sql)
 }
 
 /// Reads a queue's row without a lock. Returns `None` if the queue does not exist.
@@ -187,9 +178,9 @@ pub(crate) async fn read_shared<T>(
 
 /// Reads the queues of all services without a lock.
 pub(crate) async fn all(store: &Db) -> Result<Vec<QueueRow>, StoreError> {
-    let sql = format!("SELECT {COLUMNS} FROM {}", store.tables().queue);
+    let sql = sql!("SELECT {COLUMNS} FROM {store.tables().queue}");
     store
-        .fetch("list the queues", store.sql(&sql, vec![]), QueueRow::read)
+        .fetch("list the queues", store.statement(sql), QueueRow::read)
         .await
 }
 
@@ -223,38 +214,30 @@ pub(crate) async fn lock_live(
     const FEW: usize = 8;
     let store = tx.db;
     let dialect = store.dialect();
-    let live = format!(
-        "SELECT {COLUMNS} FROM {}{} WHERE state = 'live' AND subjects <> ''",
-        store.tables().queue,
-        dialect.by_primary_key()
+    let live = sql!(
+        "SELECT {COLUMNS} FROM {store.tables().queue}{dialect.by_primary_key()} WHERE state = 'live' AND subjects <> ''"
     );
-    let lock_where = |condition: &str, values| {
-        let sql = format!(
-            "{live} AND {condition} ORDER BY name{}",
-            dialect.for_update()
-        );
-        store.sql(&sql, values)
+    let lock_where = |condition: Fragment| {
+        let sql = sql!("{live} AND {condition} ORDER BY name{dialect.for_update()}");
+        store.statement(sql)
     };
-    if let Some(may_want) = dialect.may_want_subjects()
-        && subjects.len() <= FEW
+    if subjects.len() <= FEW
+        && let Some(may_want) = dialect.may_want_subjects(subjects)
     {
-        let lines = Vec::from_iter(subjects.iter().copied()).join("\n");
-        return tx
-            .fetch(lock_where(may_want, vec![lines.into()]), QueueRow::read)
-            .await;
+        return tx.fetch(lock_where(may_want), QueueRow::read).await;
     }
 
-    let mut queues = tx.fetch(store.sql(&live, vec![]), QueueRow::read).await?;
+    let mut queues = tx
+        .fetch(store.statement(live.clone()), QueueRow::read)
+        .await?;
     queues.retain(|queue| subjects.iter().any(|subject| queue.wants(subject)));
     // A database without row locks has locked all tables for this transaction, so the rows above are current.
     if queues.is_empty() || dialect.for_update().is_empty() {
         return Ok(queues);
     }
-    let names: Vec<Value> = padded(&queues)
-        .map(|queue| queue.name.as_str().into())
-        .collect();
-    let has_name = format!("name IN ({})", binds(names.len()));
-    tx.fetch(lock_where(&has_name, names), QueueRow::read).await
+    let names = Fragment::list(padded(&queues).map(|queue| &queue.name));
+    tx.fetch(lock_where(sql!("name IN ({names})")), QueueRow::read)
+        .await
 }
 
 /// The new numbers of a queue after messages were added or claimed.
@@ -266,21 +249,17 @@ pub(crate) struct QueuePosition<'a> {
 
 /// Returns the statement that writes the positions of queues. The caller must have locked their rows.
 pub(crate) fn set_positions(store: &Db, queues: &[QueuePosition<'_>]) -> Statement {
-    let cases = vec!["WHEN ? THEN ?"; queues.len()].join(" ");
-    let sql = format!(
-        "UPDATE {} SET last_seq = CASE name {cases} ELSE last_seq END, \
-         delivered_seq = CASE name {cases} ELSE delivered_seq END \
-         WHERE name IN ({})",
-        store.tables().queue,
-        binds(queues.len())
+    let cases = |number: fn(&QueuePosition<'_>) -> i64| {
+        let cases = queues
+            .iter()
+            .map(|queue| sql!("WHEN ${queue.name} THEN ${number(queue)}"));
+        Fragment::join(cases, " ")
+    };
+    let names = Fragment::list(queues.iter().map(|queue| queue.name));
+    let sql = sql!(
+        "UPDATE {store.tables().queue} SET last_seq = CASE name {cases(|queue| queue.last_seq)} ELSE last_seq END, \
+         delivered_seq = CASE name {cases(|queue| queue.delivered_seq)} ELSE delivered_seq END \
+         WHERE name IN ({names})"
     );
-    let mut values: Vec<Value> = Vec::new();
-    for queue in queues {
-        values.extend([queue.name.into(), queue.last_seq.into()]);
-    }
-    for queue in queues {
-        values.extend([queue.name.into(), queue.delivered_seq.into()]);
-    }
-    values.extend(queues.iter().map(|queue| Value::from(queue.name)));
-    store.sql(&sql, values)
+    store.statement(sql)
 }

@@ -8,20 +8,19 @@ use outbox_core::{
     broker::{DeadReason, Replayed, WireMessage},
     error::StoreError,
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 
 use super::{
-    consumer_queue::{Queue, SeqFilter},
+    consumer_queue::Queue,
     insert::{NewMessageRow, insert_rows},
-    message,
-    message::LETTERS,
+    message::{self, LETTERS},
     queue_row::{self, QueuePosition, QueueRow},
 };
 use crate::{
     SeaOrm,
     db::{
-        dialect::{binds, padded},
-        rows::{SqlRow, signed},
+        dialect::{Fragment, padded, sql},
+        rows::SqlRow,
         system_transaction::SystemTransaction,
     },
     state::stored::{ClaimedMessage, StoredMessage},
@@ -107,26 +106,19 @@ async fn revive(
     }
     let store = &queue.store;
     let claims = &store.tables().queue_claim;
-    let SeqFilter { condition, values } = queue.seq_filter(seqs);
-    let select = format!("SELECT seq FROM {claims} WHERE {condition} AND state = 'dead'");
+    let has_seq = queue.has_seq(seqs);
+    let select = sql!("SELECT seq FROM {claims} WHERE {has_seq} AND state = 'dead'");
     let dead: Vec<i64> = tx
-        .fetch(store.sql(&select, values), |row| row.get("seq"))
+        .fetch(store.statement(select), |row| row.get("seq"))
         .await?;
     if !dead.is_empty() {
-        let SeqFilter { condition, values } = queue.seq_filter(&dead);
-        let update = format!(
-            "UPDATE {claims} SET state = 'active', deliveries = 0, due_at = {} WHERE {condition}",
-            store.now()
+        let has_seq = queue.has_seq(&dead);
+        let update = sql!(
+            "UPDATE {claims} SET state = 'active', deliveries = 0, due_at = {store.now()} WHERE {has_seq}"
         );
-        let delete = format!(
-            "DELETE FROM {} WHERE {condition}",
-            store.tables().queue_message
-        );
-        tx.execute_all(vec![
-            store.sql(&delete, values.clone()),
-            store.sql(&update, values),
-        ])
-        .await?;
+        let delete = sql!("DELETE FROM {store.tables().queue_message} WHERE {has_seq}");
+        tx.execute_all(vec![store.statement(delete), store.statement(update)])
+            .await?;
     }
     Ok(dead)
 }
@@ -147,16 +139,14 @@ pub(super) async fn identify(
     if replays.is_empty() {
         return Ok(());
     }
-    let numbers: Vec<Value> = padded(&replays)
-        .map(|stored| signed(stored.origin.sequence))
-        .collect();
-    let sql = format!(
-        "SELECT {COLUMNS}, origin_stream, origin_seq, {} AS stored_micros FROM {} WHERE number IN ({})",
-        store.micros("stored_at"),
-        store.tables().dead_letter,
-        binds(numbers.len())
+    let numbers =
+        Fragment::list(padded(&replays).map(|stored| stored.origin.sequence.cast_signed()));
+    let stored_micros = store.micros("stored_at");
+    let sql = sql!(
+        "SELECT {COLUMNS}, origin_stream, origin_seq, {stored_micros} AS stored_micros \
+         FROM {store.tables().dead_letter} WHERE number IN ({numbers})"
     );
-    let letters = store.fetch(READ, store.sql(&sql, numbers), |row| {
+    let letters = store.fetch(READ, store.statement(sql), |row| {
         let replay = replayed(row)?;
         Ok((replay.number, (replay, message::origin(row)?)))
     });

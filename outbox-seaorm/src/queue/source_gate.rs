@@ -18,7 +18,7 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use crate::SeaOrm;
+use crate::{SeaOrm, db::dialect::sql};
 
 const READ: &str = "check whether ordered consumers have left their other broker";
 
@@ -38,11 +38,8 @@ pub(crate) async fn times_caught_up(
     store: &SeaOrm,
     lease: &str,
 ) -> Result<Option<i64>, StoreError> {
-    let sql = format!(
-        "SELECT times_caught_up FROM {} WHERE name = ?",
-        store.tables().lease
-    );
-    let statement = store.sql(&sql, vec![lease.into()]);
+    let sql = sql!("SELECT times_caught_up FROM {store.tables().lease} WHERE name = ${lease}");
+    let statement = store.statement(sql);
     store
         .fetch_one(READ, statement, |row| row.get("times_caught_up"))
         .await

@@ -11,7 +11,10 @@ use std::time::Duration;
 use outbox_core::error::StoreError;
 
 use super::consumer_queue::Queue;
-use crate::db::{Db, clock::duration_micros};
+use crate::db::{
+    clock::duration_micros,
+    dialect::{Fragment, sql},
+};
 
 const MOVE: &str = "move the low watermark of a queue";
 /// The watermarks are normally written when [`Watermark::seq`] can rise, which an unsettled old message prevents. Once
@@ -29,20 +32,16 @@ pub(crate) struct Watermark {
     pub(crate) due_at: i64,
 }
 
-/// Returns a subquery for a queue's [`Watermark::seq`]. Its parameter is the queue's name.
-pub(crate) fn low_seq(store: &Db) -> String {
-    format!(
-        "(SELECT low_seq FROM {} WHERE name = ?)",
-        store.tables().queue
-    )
+/// Returns a subquery for a queue's [`Watermark::seq`].
+pub(crate) fn low_seq(queue: &Queue) -> Fragment {
+    let store = &queue.store;
+    sql!("(SELECT low_seq FROM {store.tables().queue} WHERE name = ${queue.name})")
 }
 
-/// Returns a subquery for a queue's [`Watermark::due_at`]. Its parameter is the queue's name.
-pub(crate) fn low_due_at(store: &Db) -> String {
-    format!(
-        "(SELECT low_due_at FROM {} WHERE name = ?)",
-        store.tables().queue
-    )
+/// Returns a subquery for a queue's [`Watermark::due_at`].
+pub(crate) fn low_due_at(queue: &Queue) -> Fragment {
+    let store = &queue.store;
+    sql!("(SELECT low_due_at FROM {store.tables().queue} WHERE name = ${queue.name})")
 }
 
 impl Watermark {
@@ -72,18 +71,11 @@ impl Watermark {
     /// Writes this watermark, unless the queue was created again or another process has already replaced `old`.
     pub(crate) async fn store(self, queue: &Queue, old: Self) -> Result<(), StoreError> {
         let store = &queue.store;
-        let time = store.time_parameter();
-        let sql = format!(
-            "UPDATE {} SET low_seq = ?, low_due_at = {time} WHERE name = ? AND low_seq = ? AND delivered_seq >= ?",
-            store.tables().queue
+        let time = store.time_at(self.due_at);
+        let sql = sql!(
+            "UPDATE {store.tables().queue} SET low_seq = ${self.seq}, low_due_at = {time} \
+             WHERE name = ${queue.name} AND low_seq = ${old.seq} AND delivered_seq >= ${self.seq - 1}"
         );
-        let values = vec![
-            self.seq.into(),
-            self.due_at.into(),
-            queue.name.as_ref().into(),
-            old.seq.into(),
-            (self.seq - 1).into(),
-        ];
-        store.execute(MOVE, store.sql(&sql, values)).await.map(drop)
+        store.execute(MOVE, store.statement(sql)).await.map(drop)
     }
 }

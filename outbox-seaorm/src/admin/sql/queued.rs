@@ -9,9 +9,9 @@ use sea_orm::Value;
 use super::extent::has_more_rows;
 use crate::{
     SeaOrm,
+    db::dialect::Fragment,
     queue::{
-        message,
-        prefilter::Prefilter,
+        message, prefilter,
         queue_row::{self, QueueRow, QueueState},
     },
 };
@@ -27,8 +27,8 @@ pub(crate) async fn find(
 ) -> Result<SearchResult<FoundMessage>, StoreError> {
     let prefilter = match wanted {
         // The key of another program's message need not be in a header, so each row is parsed.
-        MessageQuery::Key(_) => Prefilter::all(),
-        _ => Prefilter::of(wanted),
+        MessageQuery::Key(_) => prefilter::all(),
+        _ => prefilter::of(wanted),
     };
     let mut result = SearchResult::default();
     for queue in filled_queues(store).await? {
@@ -47,7 +47,7 @@ pub(crate) async fn oldest(
     let mut result = SearchResult::default();
     for queue in filled_queues(store).await? {
         if only.is_none_or(|only| only == queue.consumer) {
-            result.append(read(store, &queue, &Prefilter::all(), limit).await?);
+            result.append(read(store, &queue, &prefilter::all(), limit).await?);
         }
     }
     Ok(result)
@@ -81,7 +81,7 @@ async fn filled_queues(store: &SeaOrm) -> Result<Vec<ConsumerQueue>, StoreError>
 async fn read(
     store: &SeaOrm,
     ConsumerQueue { consumer, row }: &ConsumerQueue,
-    prefilter: &Prefilter,
+    prefilter: &Fragment,
     limit: usize,
 ) -> Result<SearchResult<FoundMessage>, StoreError> {
     let rows = format!(
@@ -92,7 +92,7 @@ async fn read(
     let sql = format!(
         "SELECT * FROM (SELECT seq, {} FROM {rows} ORDER BY seq LIMIT {limit}) AS w WHERE {} ORDER BY seq",
         message::without_payload(&message::columns(store)),
-        prefilter.condition
+        prefilter.sql
     );
     let values = [bounds.clone(), prefilter.values.clone()].concat();
     let found = store.fetch(READ, store.sql(&sql, values), message::describe);

@@ -15,11 +15,15 @@ use crate::{
     SeaOrm,
     admin::AuditEntry,
     audit::log,
-    db::{dialect::binds, rows::SqlRow, tables::Tables},
+    db::{
+        dialect::{Fragment, binds},
+        rows::SqlRow,
+        tables::Tables,
+    },
     dead_letter::read,
     inbox::replaced::REPLACED,
     outbox::held,
-    queue::{message, prefilter::Prefilter},
+    queue::{message, prefilter},
 };
 
 const TRACE: &str = "look for a message";
@@ -173,11 +177,11 @@ pub(crate) async fn unpublished(
     wanted: &MessageQuery,
 ) -> Result<SearchResult<WaitingMessage>, StoreError> {
     let prefilter = match wanted {
-        MessageQuery::Key(key) => Prefilter {
-            condition: format!("ordering_key = {}", store.dialect().ordering_key("?")),
+        MessageQuery::Key(key) => Fragment {
+            sql: format!("ordering_key = {}", store.dialect().ordering_key("?")),
             values: vec![key.into()],
         },
-        _ => Prefilter::of(wanted),
+        _ => prefilter::of(wanted),
     };
     let targets = store.tables().outboxes();
     let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
@@ -189,13 +193,13 @@ pub(crate) async fn unpublished(
     result.gaps = outbox_gaps(store).await?;
     // `outbox_held` has an index on keys, so its rows are filtered by the key before the limit applies.
     if let MessageQuery::Key(_) = wanted {
-        held = format!("{held} AND {}", prefilter.condition);
+        held = format!("{held} AND {}", prefilter.sql);
         values.extend_from_slice(&prefilter.values);
     } else {
         held += " ORDER BY id DESC";
         result.gaps.extend(held_gap(store).await?);
     }
-    let UnionQuery { sql, tables } = waiting_events(store, &prefilter.condition, &held);
+    let UnionQuery { sql, tables } = waiting_events(store, &prefilter.sql, &held);
     values.extend(vec![prefilter.values; tables].concat());
     let statement = store.sql(&format!("{sql} LIMIT {MAX_FOUND}"), values);
     result.messages = store.fetch(TRACE, statement, read_waiting).await?;

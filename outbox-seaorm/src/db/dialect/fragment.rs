@@ -60,6 +60,12 @@ impl Fragment {
         joined
     }
 
+    /// Wraps each parameter in a subquery, which hides its value from PostgreSQL's planner.
+    pub(crate) fn with_hidden_values(mut self) -> Self {
+        self.sql = self.sql.replace('?', "(SELECT ?)");
+        self
+    }
+
     pub(crate) fn push(&mut self, piece: &(impl SqlPiece + ?Sized)) {
         piece.append_to(self);
     }
@@ -120,6 +126,7 @@ macro_rules! parameters {
 }
 
 parameters!(
+    bool => bool,
     i32 => i32,
     i64 => i64,
     Uuid => Uuid,

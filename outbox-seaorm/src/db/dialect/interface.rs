@@ -110,11 +110,11 @@ pub(crate) trait Dialect:
         number.to_owned()
     }
 
-    /// Returns a derived table `r` for a `FROM` clause, whose rows are sent as bound parameters. Each item of `columns`
-    /// becomes one column. The columns are named `a`, `b`, `c` and so on.
+    /// Returns a derived table `alias` for a `FROM` clause, whose rows are sent as bound parameters. Each item of `columns`
+    /// has the name and the values of one column. No name may be a reserved word.
     ///
     /// The SQL is the same for any number of rows, because drivers keep one prepared statement per text.
-    fn parameter_rows(&self, columns: &[Items]) -> Fragment;
+    fn parameter_rows(&self, alias: &str, columns: &[(&str, Items)]) -> Fragment;
 
     /// Returns the hint that follows a table's name, and makes the database read the table by its primary key.
     fn by_primary_key(&self) -> &'static str {

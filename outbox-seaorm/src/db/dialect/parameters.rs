@@ -118,16 +118,11 @@ impl Items {
     }
 }
 
-/// Returns the names of the columns of [`Dialect::parameter_rows`](super::Dialect::parameter_rows).
-pub(crate) fn names() -> impl Iterator<Item = char> {
-    'a'..='z'
-}
-
 /// Returns the rows of `columns` as a JSON array of arrays.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(crate) fn json(columns: &[Items]) -> String {
+pub(crate) fn json(columns: &[(&str, Items)]) -> String {
     let row = |row| {
-        let items: Option<Vec<_>> = columns.iter().map(|items| items.json(row)).collect();
+        let items: Option<Vec<_>> = columns.iter().map(|(_, items)| items.json(row)).collect();
         Some(format!("[{}]", items?.join(",")))
     };
     let rows: Vec<_> = (0..).map_while(row).collect();
@@ -156,6 +151,15 @@ impl Column {
             sql: sql.into(),
             items: Some(items),
         }
+    }
+
+    /// Creates a column that is set to the SQL that `expression` builds around each row's value.
+    pub(crate) fn around(
+        name: &'static str,
+        items: Items,
+        expression: impl FnOnce(&str) -> String,
+    ) -> Self {
+        Self::with(name, expression("?"), items)
     }
 
     /// Creates a column that is set to the expression `sql` in all rows.
@@ -227,15 +231,18 @@ mod tests {
     #[test]
     fn rows_as_json() {
         let columns = [
-            Items::Numbers(vec![1, -3]),
-            Items::Ids(vec![Uuid::from_u128(7); 2]),
-            Items::Texts(vec!["a\"\\\n🦀".to_owned(), String::new()]),
+            ("seq", Items::Numbers(vec![1, -3])),
+            ("id", Items::Ids(vec![Uuid::from_u128(7); 2])),
+            (
+                "text",
+                Items::Texts(vec!["a\"\\\n🦀".to_owned(), String::new()]),
+            ),
         ];
         assert_eq!(
             json(&columns),
             r#"[[1,"00000000000000000000000000000007","a\"\\\u000a🦀"],[-3,"00000000000000000000000000000007",""]]"#
         );
-        assert_eq!(json(&[Items::Numbers(vec![])]), "[]");
+        assert_eq!(json(&[("seq", Items::Numbers(vec![]))]), "[]");
     }
 
     #[cfg(any(feature = "mysql", feature = "sqlite"))]

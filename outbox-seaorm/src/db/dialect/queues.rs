@@ -1,6 +1,10 @@
 //! The part of a dialect that serves the broker in the database.
 
-use crate::db::tables::Table;
+use std::collections::BTreeSet;
+
+use outbox_macros::sql;
+
+use crate::db::{dialect::fragment::Fragment, tables::Table};
 
 /// The SQL of the stream and the queues.
 pub(crate) trait QueueSql {
@@ -13,11 +17,11 @@ pub(crate) trait QueueSql {
     /// Returns the statement that locks the only row of the table `stream`, and returns its `columns`.
     fn lock_stream(&self, stream: &Table, columns: &str) -> String;
 
-    /// Returns the condition for the queues whose filters may match at least one of the subjects in the parameter. With
+    /// Returns the condition for the queues whose filters may match at least one of `subjects`. With
     /// `None`, the database cannot narrow the queues down, and the caller compares the subjects for each queue.
     ///
-    /// The parameter has one subject per line. The condition can match too many queues, but never too few.
-    fn may_want_subjects(&self) -> Option<&'static str> {
+    /// The condition can match too many queues, but never too few.
+    fn may_want_subjects(&self, _subjects: &BTreeSet<&str>) -> Option<Fragment> {
         None
     }
 
@@ -28,8 +32,8 @@ pub(crate) trait QueueSql {
     }
 
     /// Returns the condition for a queue's claims in `state`, in the form that can use the
-    /// [index of due claims](Self::due_claims_index). Its parameter is the queue's name.
-    fn claims_in(&self, state: &str) -> String {
-        format!("queue = ? AND state = '{state}'")
+    /// [index of due claims](Self::due_claims_index).
+    fn claims_in(&self, queue: &str, state: &str) -> Fragment {
+        sql!("queue = ${queue} AND state = '{state}'")
     }
 }

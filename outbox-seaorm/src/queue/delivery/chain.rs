@@ -14,12 +14,12 @@ use uuid::Uuid;
 
 use crate::{
     db::{
-        dialect::{Fragment, Items},
+        dialect::{Fragment, Items, sql},
         system_transaction::SystemTransaction,
     },
     queue::{
         claims::{ChainLink, MAX_MARK},
-        consumer_queue::{Queue, SeqFilter},
+        consumer_queue::Queue,
         message::{self, LETTERS},
         watermark::low_seq,
     },
@@ -156,14 +156,12 @@ pub(super) async fn scan(
         Some(_) => message::columns(store),
         None => "subject, headers, origin_stream".to_owned(),
     };
-    let SeqFilter { condition, values } = queue.seq_filter(seqs);
-    let sql = format!(
-        "SELECT seq, CAST({} AS {}) AS size, {columns} FROM {} WHERE {condition} ORDER BY seq",
-        store.dialect().payload_size(),
-        store.dialect().bigint_type(),
-        store.tables().queue_message
+    let has_seq = queue.has_seq(seqs);
+    let sql = sql!(
+        "SELECT seq, CAST({store.dialect().payload_size()} AS {store.dialect().bigint_type()}) AS size, {columns} \
+         FROM {store.tables().queue_message} WHERE {has_seq} ORDER BY seq"
     );
-    let page = tx.fetch(store.sql(&sql, values), |row| {
+    let page = tx.fetch(store.statement(sql), |row| {
         let message = match queue.keys {
             Some(_) => queue.with_key(message::read(row)?).message,
             None => WireMessage {
@@ -197,14 +195,13 @@ pub(super) async fn scan(
     page.await
 }
 
-/// Returns the SQL after `FROM` that selects the claims of one chain, as `f`. `chain` is the SQL expression for the
-/// chain's id. The parameter is the queue's name.
-pub(super) fn members(queue: &Queue, chain: &str) -> String {
+/// Returns the SQL after `FROM` that selects the claims of one chain, as `claim`. `chain` is the SQL expression for the
+/// chain's id.
+fn members(queue: &Queue, chain: &Fragment) -> Fragment {
     let claims = &queue.store.tables().queue_claim;
-    format!(
-        "{claims} AS f{} WHERE f.chain = {chain} AND f.seq >= {}",
-        queue.store.dialect().by_index(claims, "chain"),
-        low_seq(&queue.store)
+    let by_chain = queue.store.dialect().by_index(claims, "chain");
+    sql!(
+        "{claims} AS claim{by_chain} WHERE claim.chain = {chain} AND claim.seq >= {low_seq(queue)}"
     )
 }
 
@@ -212,43 +209,37 @@ pub(super) fn members(queue: &Queue, chain: &str) -> String {
 ///
 /// The `CASE` makes PostgreSQL expect that nearly all claims meet the condition. If it expected few, it would read and
 /// sort the whole chain to find the first one.
-pub(super) fn members_where(queue: &Queue, chain: &str, condition: &str) -> String {
-    format!(
-        "{} AND CASE WHEN {condition} THEN 1 END IS NOT NULL",
-        members(queue, chain)
-    )
+pub(super) fn members_where(queue: &Queue, chain: &Fragment, condition: &Fragment) -> Fragment {
+    sql!("{members(queue, chain)} AND CASE WHEN {condition} THEN 1 END IS NOT NULL")
 }
 
 /// Returns a subquery for [`evaluate`] that evaluates the SQL expression `value` for the first claim of a chain.
-/// In `value`, that claim is called `f`.
-pub(super) fn of_first_claim(queue: &Queue, value: &str) -> String {
-    let members = members(queue, "r.a");
-    format!("(SELECT {value} FROM {members} ORDER BY f.chain, f.seq LIMIT 1)")
+/// In `value`, that claim is called `claim`.
+pub(super) fn of_first_claim(queue: &Queue, value: &str) -> Fragment {
+    let members = members(queue, &sql!("wanted.chain"));
+    sql!("(SELECT {value} FROM {members} ORDER BY claim.chain, claim.seq LIMIT 1)")
 }
 
 /// Evaluates the SQL expression `value` for each of `chains`, with one statement. Returns the chains whose value is not
 /// NULL, each with its value.
 ///
-/// In `value`, the chain's id is `r.a`, and each parameter is the queue's name. A subquery should use `LIMIT` instead of
+/// In `value`, the chain's id is `wanted.chain`. A subquery should use `LIMIT` instead of
 /// `EXISTS`, which PostgreSQL would turn into a join that can read the whole index.
 pub(super) async fn evaluate(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
-    value: &str,
+    value: &Fragment,
 ) -> Result<Vec<(i64, i64)>, StoreError> {
     if chains.is_empty() {
         return Ok(Vec::new());
     }
     let store = &queue.store;
-    let Fragment {
-        sql: chain_rows,
-        values: chain_values,
-    } = store.dialect().parameter_rows(&[Items::Numbers(chains)]);
-    let mut values = vec![queue.name.as_ref().into(); value.matches('?').count()];
-    values.extend(chain_values);
-    let sql = format!("SELECT r.a AS chain, {value} AS result FROM {chain_rows}");
-    let rows = tx.fetch(store.sql(&sql, values), |row| {
+    let wanted = store
+        .dialect()
+        .parameter_rows("wanted", &[("chain", Items::Numbers(chains))]);
+    let sql = sql!("SELECT wanted.chain, {value} AS result FROM {wanted}");
+    let rows = tx.fetch(store.statement(sql), |row| {
         let chain: i64 = row.get("chain")?;
         let result: Option<i64> = row.get("result")?;
         Ok(result.map(|result| (chain, result)))

@@ -12,10 +12,10 @@ use super::{
     places, saga_start,
 };
 use crate::{
-    db::{clock::to_duration, error::refused, system_transaction::SystemTransaction},
+    db::{clock::to_duration, dialect::sql, error::refused, system_transaction::SystemTransaction},
     queue::{
         claims::{self, Claim, first_due},
-        consumer_queue::{Queue, SeqFilter},
+        consumer_queue::Queue,
         message,
         queue_row::{self, QueuePosition, QueueRow, QueueState},
         replays,
@@ -147,15 +147,13 @@ pub(super) async fn fetch(
 /// Reads the queue's row and the due time of its first claim. Fails if an operator has removed the queue or a subject.
 pub(super) async fn read_status(queue: &Queue) -> Result<QueueStatus, StoreError> {
     let store = &queue.store;
-    let sql = format!(
-        "SELECT {}, {} AS read_at, {} AS first_due FROM {} WHERE name = ?",
-        queue_row::COLUMNS,
-        store.dialect().micros(&store.now()),
-        first_due(store),
-        store.tables().queue
+    let read_at = store.dialect().micros(&store.now());
+    let sql = sql!(
+        "SELECT {queue_row::COLUMNS}, {read_at} AS read_at, {first_due(queue)} AS first_due \
+         FROM {store.tables().queue} WHERE name = ${queue.name}"
     );
     let name = queue.name.as_ref();
-    let status = store.fetch_one(READ_STATUS, store.sql(&sql, vec![name.into(); 3]), |row| {
+    let status = store.fetch_one(READ_STATUS, store.statement(sql), |row| {
         let now: i64 = row.get("read_at")?;
         let due_at: Option<i64> = row.get("first_due")?;
         Ok(QueueStatus {
@@ -222,19 +220,12 @@ async fn are_small(queue: &Queue, delivered_seq: i64, count: i64) -> Result<bool
     let store = &queue.store;
     // The bounds of `seq` are parameters. If the query took them from a join with the queue's row instead, PostgreSQL
     // could read the whole queue.
-    let sql = format!(
-        "SELECT COUNT(*) AS large FROM {} WHERE queue = ? AND seq BETWEEN ? AND ? \
-         AND LENGTH(payload) > {MAX_PREFETCH_PAYLOAD}",
-        store.tables().queue_message
+    let sql = sql!(
+        "SELECT COUNT(*) AS large FROM {store.tables().queue_message} \
+         WHERE queue = ${queue.name} AND seq BETWEEN ${delivered_seq + 1} AND ${delivered_seq + count} \
+         AND LENGTH(payload) > {MAX_PREFETCH_PAYLOAD}"
     );
-    let values = vec![
-        queue.name.as_ref().into(),
-        (delivered_seq + 1).into(),
-        (delivered_seq + count).into(),
-    ];
-    let large = store.fetch_one(FETCH, store.sql(&sql, values), |row| {
-        row.get::<u64>("large")
-    });
+    let large = store.fetch_one(FETCH, store.statement(sql), |row| row.get::<u64>("large"));
     Ok(large.await? == Some(0))
 }
 
@@ -288,18 +279,15 @@ async fn claim_due(
     limit: i64,
 ) -> Result<HashMap<i64, i64>, StoreError> {
     let store = &queue.store;
-    let name = queue.name.as_ref();
     // Locked claims are skipped. Another transaction is deleting or postponing such a claim, so it would no longer be
     // due after a wait for the lock.
     let skip_locked = store.dialect().skip_locked();
-    let select = format!(
-        "SELECT seq, deliveries FROM {} ORDER BY due_at LIMIT ?{skip_locked}",
-        claims::due(store)
+    let select = sql!(
+        "SELECT seq, deliveries FROM {claims::due(queue)} ORDER BY due_at LIMIT ${limit}{skip_locked}"
     );
-    let due = tx.fetch(
-        store.sql(&select, vec![name.into(), name.into(), limit.into()]),
-        |row| Ok((row.get("seq")?, row.get::<i64>("deliveries")? + 1)),
-    );
+    let due = tx.fetch(store.statement(select), |row| {
+        Ok((row.get("seq")?, row.get::<i64>("deliveries")? + 1))
+    });
     let deliveries: HashMap<i64, i64> = due.await?.into_iter().collect();
     if !deliveries.is_empty() {
         let seqs: Vec<_> = deliveries.keys().copied().collect();
@@ -364,14 +352,12 @@ pub(super) async fn read_claimed(
     }
     let store = &queue.store;
     let seqs: Vec<_> = deliveries.keys().copied().collect();
-    let SeqFilter { condition, values } = queue.seq_filter(&seqs);
-    let sql = format!(
-        "SELECT {}, seq FROM {} WHERE {condition} ORDER BY seq",
-        message::columns(store),
-        store.tables().queue_message,
+    let has_seq = queue.has_seq(&seqs);
+    let sql = sql!(
+        "SELECT {message::columns(store)}, seq FROM {store.tables().queue_message} WHERE {has_seq} ORDER BY seq"
     );
     let mut messages = store
-        .fetch(FETCH, store.sql(&sql, values), |row| {
+        .fetch(FETCH, store.statement(sql), |row| {
             let seq = row.get("seq")?;
             let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
             Ok(ClaimedMessage {
@@ -399,13 +385,13 @@ pub(super) async fn read_claimed(
 async fn delete_orphaned_claims(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
     let store = &queue.store;
     let claims = &store.tables().queue_claim;
-    let SeqFilter { condition, values } = queue.seq_filter(seqs);
+    let has_seq = queue.has_seq(seqs);
     // The statement checks again that each message is missing, because the read can have run on a lagging replica.
-    let sql = format!(
-        "DELETE FROM {claims} WHERE {condition} AND NOT EXISTS (\
-           SELECT 1 FROM {} AS m WHERE m.queue = {claims}.queue AND m.seq = {claims}.seq)",
-        store.tables().queue_message
+    let sql = sql!(
+        "DELETE FROM {claims} WHERE {has_seq} AND NOT EXISTS (\
+           SELECT 1 FROM {store.tables().queue_message} AS message \
+           WHERE message.queue = {claims}.queue AND message.seq = {claims}.seq)"
     );
-    store.execute(FETCH, store.sql(&sql, values)).await?;
+    store.execute(FETCH, store.statement(sql)).await?;
     Ok(())
 }

@@ -60,7 +60,7 @@ pub(super) async fn advance(
         let page_end = scan_end.min(scanned_seq + page_size);
         let page = chain::scan(queue, tx, &Vec::from_iter(scanned_seq + 1..=page_end)).await?;
         let chains = page.iter().filter_map(|message| Some(message.link?.chain));
-        let first_seq = chain::of_first_claim(queue, "f.seq");
+        let first_seq = chain::of_first_claim(queue, "claim.seq");
         let with_claims = chain::evaluate(queue, tx, chains.collect(), &first_seq).await?;
         busy_chains.extend(with_claims.into_iter().map(|(chain, _)| chain));
 
@@ -96,7 +96,10 @@ pub(super) async fn releasable(
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
 ) -> Result<Vec<i64>, StoreError> {
-    let blocked_seq = chain::of_first_claim(queue, "CASE WHEN f.state = 'blocked' THEN f.seq END");
+    let blocked_seq = chain::of_first_claim(
+        queue,
+        "CASE WHEN claim.state = 'blocked' THEN claim.seq END",
+    );
     let firsts = chain::evaluate(queue, tx, chains, &blocked_seq).await?;
     Ok(firsts.into_iter().map(|(_, seq)| seq).collect())
 }

@@ -9,11 +9,10 @@
 use std::{collections::HashMap, time::Duration};
 
 use outbox_core::error::StoreError;
-use sea_orm::Value;
 
 use crate::{
     db::{
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
         system_transaction::SystemTransaction,
     },
     queue::{claims::is_running, consumer_queue::Queue},
@@ -41,15 +40,14 @@ impl FreePlaces {
     }
 }
 
-/// Returns the SQL after `FROM` that selects the running claims of a queue. Its parameter is the queue's name.
-fn running(queue: &Queue) -> String {
+/// Returns the SQL after `FROM` that selects the running claims of a queue.
+fn running(queue: &Queue) -> Fragment {
     let claims = &queue.store.tables().queue_claim;
+    let by_running = queue.store.dialect().by_index(claims, "running");
     // `NULLIF` compares the name in a way that no index can serve. Otherwise a planner could read all claims of the
     // queue by the primary key.
-    format!(
-        "{claims}{} WHERE {} AND NULLIF(queue, ?) IS NULL",
-        queue.store.dialect().by_index(claims, "running"),
-        is_running(&queue.store)
+    sql!(
+        "{claims}{by_running} WHERE {is_running(&queue.store)} AND NULLIF(queue, ${queue.name}) IS NULL"
     )
 }
 
@@ -66,12 +64,10 @@ pub(super) async fn free(
         return Ok(free);
     };
     let store = &queue.store;
-    let sql = format!(
-        "SELECT COUNT(*) AS taken, -{} AS first_expiry FROM {}",
-        store.age("MIN(running_until)"),
-        running(queue)
-    );
-    let counted = tx.fetch(store.sql(&sql, vec![queue.name.as_ref().into()]), |row| {
+    let since_expiry = store.age("MIN(running_until)");
+    let sql =
+        sql!("SELECT COUNT(*) AS taken, -{since_expiry} AS first_expiry FROM {running(queue)}");
+    let counted = tx.fetch(store.statement(sql), |row| {
         free.count = i64::from(limit) - row.get::<i64>("taken")?;
         free.first_expiry = row
             .get::<Option<_>>("first_expiry")?
@@ -91,15 +87,12 @@ pub(super) async fn taken_in(
     if chains.is_empty() {
         return Ok(HashMap::new());
     }
-    let mut values: Vec<Value> = vec![queue.name.as_ref().into()];
-    values.extend(padded(chains).map(|chain| Value::from(*chain)));
     // `+ 0` keeps planners from using the index of chains, which also has all blocked claims.
-    let sql = format!(
-        "SELECT chain, COUNT(*) AS taken FROM {} AND chain + 0 IN ({}) GROUP BY chain",
-        running(queue),
-        binds(values.len() - 1)
+    let sql = sql!(
+        "SELECT chain, COUNT(*) AS taken FROM {running(queue)} \
+         AND chain + 0 IN ({Fragment::list(padded(chains))}) GROUP BY chain"
     );
-    let counts = tx.fetch(queue.store.sql(&sql, values), |row| {
+    let counts = tx.fetch(queue.store.statement(sql), |row| {
         Ok((row.get("chain")?, row.get("taken")?))
     });
     Ok(counts.await?.into_iter().collect())

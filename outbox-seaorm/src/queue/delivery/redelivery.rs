@@ -5,11 +5,8 @@ use std::time::Duration;
 use outbox_core::error::StoreError;
 
 use crate::{
-    db::clock::duration_micros,
-    queue::{
-        claims,
-        consumer_queue::{Queue, SeqFilter},
-    },
+    db::dialect::sql,
+    queue::{claims, consumer_queue::Queue},
 };
 
 const SET_DUE: &str = "change when a message is delivered again";
@@ -22,18 +19,13 @@ impl Queue {
         seqs: &[i64],
         delay: Duration,
     ) -> Result<(), StoreError> {
-        let SeqFilter {
-            condition,
-            mut values,
-        } = self.seq_filter(seqs);
-        let sql = format!(
-            "UPDATE {} SET due_at = {}, running_until = NULL WHERE {condition} AND state = 'active'",
-            self.store.tables().queue_claim,
-            self.store.later(),
+        let has_seq = self.has_seq(seqs);
+        let sql = sql!(
+            "UPDATE {self.store.tables().queue_claim} SET due_at = {self.store.after(delay)}, running_until = NULL \
+             WHERE {has_seq} AND state = 'active'"
         );
-        values.insert(0, duration_micros(delay).into());
         self.store
-            .execute(SET_DUE, self.store.sql(&sql, values))
+            .execute(SET_DUE, self.store.statement(sql))
             .await?;
         self.notify();
         Ok(())
@@ -67,13 +59,13 @@ impl Queue {
     ///
     /// The statement can run twice after a lost connection. Its condition on `due_at` prevents a second subtraction.
     async fn unclaim(&self, seqs: &[i64]) -> Result<(), StoreError> {
-        let SeqFilter { condition, values } = self.seq_filter(seqs);
-        let sql = format!(
-            "UPDATE {} SET due_at = {now}, deliveries = deliveries - 1 WHERE {condition} AND due_at > {now}",
-            self.store.tables().queue_claim,
-            now = self.store.now(),
+        let has_seq = self.has_seq(seqs);
+        let now = self.store.now();
+        let sql = sql!(
+            "UPDATE {self.store.tables().queue_claim} SET due_at = {now}, deliveries = deliveries - 1 \
+             WHERE {has_seq} AND due_at > {now}"
         );
-        let statement = self.store.sql(&sql, values);
+        let statement = self.store.statement(sql);
         self.store.execute(SET_DUE, statement).await.map(drop)
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::stranded;
 use crate::{
-    db::system_transaction::SystemTransaction,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::{consumer_queue::Queue, progress, queue_row},
 };
 
@@ -65,8 +65,8 @@ async fn deliver_from(queue: &Queue, first_seq: i64) -> Result<(), StoreError> {
     let tx = SystemTransaction::begin(store, REPAIR).await?;
     if let Some(mut row) = queue_row::lock(&tx, &queue.name).await? {
         row.delivered_seq = row.delivered_seq.min(first_seq - 1);
-        let sql = format!("DELETE FROM {claims} WHERE queue = ?");
-        let delete = store.sql(&sql, vec![queue.name.as_ref().into()]);
+        let sql = sql!("DELETE FROM {claims} WHERE queue = ${queue.name}");
+        let delete = store.statement(sql);
         tx.execute_all(vec![delete, row.update(store)]).await?;
     }
     tx.commit().await?;

@@ -15,7 +15,7 @@ use outbox_core::error::StoreError;
 
 use super::chain;
 use crate::{
-    db::system_transaction::SystemTransaction,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::{claims, consumer_queue::Queue, queue_row},
 };
 
@@ -52,14 +52,19 @@ pub(super) async fn release_starts(
     chains: Vec<i64>,
 ) -> Result<bool, StoreError> {
     let mut chains_by_mark = BTreeMap::<_, Vec<_>>::new();
-    for (chain, mark) in of_waiting_first(queue, tx, chains, "-f.job_hash").await? {
+    for (chain, mark) in of_waiting_first(queue, tx, chains, "-claim.job_hash").await? {
         chains_by_mark.entry(mark).or_default().push(chain);
     }
     let mut seqs = Vec::new();
     for (mark, chains) in chains_by_mark {
-        let starts = chain::members_where(queue, "r.a", &format!("f.job_hash = {mark}"));
-        let if_blocked = format!(
-            "(SELECT CASE WHEN f.state = 'blocked' THEN f.seq END FROM {starts} ORDER BY f.chain, f.seq LIMIT 1)"
+        let starts = chain::members_where(
+            queue,
+            &sql!("wanted.chain"),
+            &sql!("claim.job_hash = {mark}"),
+        );
+        let if_blocked = sql!(
+            "(SELECT CASE WHEN claim.state = 'blocked' THEN claim.seq END FROM {starts} \
+             ORDER BY claim.chain, claim.seq LIMIT 1)"
         );
         let blocked = chain::evaluate(queue, tx, chains, &if_blocked).await?;
         seqs.extend(blocked.into_iter().map(|(_, seq)| seq));
@@ -73,12 +78,12 @@ pub(super) async fn end_waits(
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
 ) -> Result<bool, StoreError> {
-    let waiting = of_waiting_first(queue, tx, chains, "f.seq").await?;
+    let waiting = of_waiting_first(queue, tx, chains, "claim.seq").await?;
     let seqs = Vec::from_iter(waiting.into_iter().map(|(_, seq)| seq));
     Ok(!seqs.is_empty() && tx.execute(claims::end_wait_for_start(queue, &seqs)).await? > 0)
 }
 
-/// Returns the chains whose first message waits for a start, each with the SQL expression `value` for that claim `f`.
+/// Returns the chains whose first message waits for a start, each with the SQL expression `value` for that claim `claim`.
 async fn of_waiting_first(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -87,7 +92,7 @@ async fn of_waiting_first(
 ) -> Result<Vec<(i64, i64)>, StoreError> {
     let if_waiting = format!(
         "CASE WHEN {} THEN {value} END",
-        claims::awaits_start("f.job_hash")
+        claims::awaits_start("claim.job_hash")
     );
     chain::evaluate(
         queue,

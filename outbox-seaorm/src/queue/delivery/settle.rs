@@ -18,7 +18,6 @@ use outbox_core::{
     error::StoreError,
 };
 use parking_lot::Mutex;
-use sea_orm::Value;
 
 use super::{
     deletion::{Deletions, QueueEntry},
@@ -26,7 +25,7 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::system_transaction::SystemTransaction,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::{consumer_queue::Queue, error::broker_error, message::LETTERS, queue_row},
     state::{in_flight::InFlightToken, stored::ClaimedMessage},
 };
@@ -196,11 +195,10 @@ impl QueueDelivery {
     /// Returns whether an operator has removed this message's subject from the queue.
     async fn is_subject_removed(&self) -> Result<bool, StoreError> {
         let Queue { store, name, .. } = &self.queue;
-        let sql = format!(
-            "SELECT subject FROM {} WHERE queue = ? AND seq = ?",
-            store.tables().queue_message
+        let sql = sql!(
+            "SELECT subject FROM {store.tables().queue_message} WHERE queue = ${name} AND seq = ${self.entry.seq}"
         );
-        let statement = store.sql(&sql, vec![name.as_ref().into(), self.entry.seq.into()]);
+        let statement = store.statement(sql);
         let subject = store.fetch_one(BLOCK, statement, |row| row.get::<String>("subject"));
         let Some(subject) = subject.await? else {
             return Ok(false);
@@ -217,32 +215,28 @@ impl QueueDelivery {
         let store = &self.queue.store;
         let tables = store.tables();
         let seq = self.entry.seq;
-        let name: Value = self.queue.name.as_ref().into();
+        let name = &self.queue.name;
         let tx = SystemTransaction::begin(store, BLOCK).await?;
         queue_row::lock(&tx, &self.queue.name).await?;
 
-        let from_message = format!("FROM {} WHERE queue = ? AND seq = ?", tables.queue_message);
+        let from_message =
+            sql!("FROM {tables.queue_message} WHERE queue = ${name} AND seq = ${seq}");
         // If the letter was replayed meanwhile, its replay can be at the end of the queue, blocked by this message. The
         // letter then has no `replay_at`. Setting `replay_at` makes the consumer move the letter into the queue again,
         // now at the place of this message.
-        let link_letter = format!(
-            "UPDATE {} SET blocking_seq = ?, replay_at = COALESCE(replay_at, {}) \
-             WHERE chain = ? AND state IN ('dead', 'replaying') \
+        let link_letter = sql!(
+            "UPDATE {tables.dead_letter} SET blocking_seq = ${seq}, replay_at = COALESCE(replay_at, {store.now()}) \
+             WHERE chain = ${chain} AND state IN ('dead', 'replaying') \
              AND ((origin_seq, stored_at) = (SELECT origin_seq, stored_at {from_message}) \
-             OR number = (SELECT origin_seq {from_message} AND origin_stream = '{LETTERS}'))",
-            tables.dead_letter,
-            store.now()
+             OR number = (SELECT origin_seq {from_message} AND origin_stream = '{LETTERS}'))"
         );
-        let mut values = vec![seq.into(), chain.into()];
-        values.extend([name.clone(), seq.into(), name.clone(), seq.into()]);
-        let has_letter = tx.execute(store.sql(&link_letter, values)).await? > 0;
+        let has_letter = tx.execute(store.statement(link_letter)).await? > 0;
         if has_letter {
-            let mark_dead = format!(
-                "UPDATE {} SET state = 'dead', due_at = NULL, chain = ? WHERE queue = ? AND seq = ?",
-                tables.queue_claim
+            let mark_dead = sql!(
+                "UPDATE {tables.queue_claim} SET state = 'dead', due_at = NULL, chain = ${chain} \
+                 WHERE queue = ${name} AND seq = ${seq}"
             );
-            tx.execute(store.sql(&mark_dead, vec![chain.into(), name, seq.into()]))
-                .await?;
+            tx.execute(store.statement(mark_dead)).await?;
         }
         tx.commit().await?;
         Ok(has_letter)

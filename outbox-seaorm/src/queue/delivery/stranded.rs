@@ -12,7 +12,7 @@ use super::{
     key_limit,
 };
 use crate::{
-    db::system_transaction::SystemTransaction,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::{
         claims::{self, in_state, is_running},
         consumer_queue::Queue,
@@ -34,8 +34,9 @@ struct StrandedChain {
 pub(super) async fn release(queue: &Queue) -> Result<(), StoreError> {
     let store = &queue.store;
     if !queue.has_chains() {
-        let sql = format!("SELECT seq FROM {}", in_state(store, "blocked"));
-        let statement = store.sql(&sql, vec![queue.name.as_ref().into()]);
+        let blocked_claims = in_state(queue, "blocked");
+        let sql = sql!("SELECT seq FROM {blocked_claims}");
+        let statement = store.statement(sql);
         let blocked = store
             .fetch(RELEASE, statement, |row| row.get("seq"))
             .await?;
@@ -75,18 +76,15 @@ async fn find_chains(queue: &Queue) -> Result<Vec<StrandedChain>, StoreError> {
                 .to_owned()
         }
     };
-    let sql = format!(
+    let sql = sql!(
         "SELECT * FROM (\
            SELECT chain, MIN(CASE WHEN state = 'blocked' THEN seq END) AS first_seq, \
-             CAST({free_places} AS {}) AS free_places \
-           FROM {}{} WHERE queue = ? AND seq >= {} GROUP BY chain\
-         ) AS c WHERE first_seq IS NOT NULL AND free_places > 0",
-        store.dialect().bigint_type(),
-        store.tables().queue_claim,
-        store.dialect().by_primary_key(),
-        low_seq(store)
+             CAST({free_places} AS {store.dialect().bigint_type()}) AS free_places \
+           FROM {store.tables().queue_claim}{store.dialect().by_primary_key()} \
+           WHERE queue = ${queue.name} AND seq >= {low_seq(queue)} GROUP BY chain\
+         ) AS chains WHERE first_seq IS NOT NULL AND free_places > 0"
     );
-    let statement = store.sql(&sql, vec![queue.name.as_ref().into(); 2]);
+    let statement = store.statement(sql);
     let chains = store.fetch(RELEASE, statement, |row| {
         Ok(StrandedChain {
             chain: row.get("chain")?,

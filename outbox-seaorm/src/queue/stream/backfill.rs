@@ -19,7 +19,7 @@ use crate::{
     SeaOrm,
     db::{
         Db,
-        dialect::{Fragment, Items},
+        dialect::{Items, sql},
         system_transaction::SystemTransaction,
     },
     queue::{
@@ -80,16 +80,12 @@ async fn copy_page(
     let Some(after_seq) = queue.copied_seq() else {
         return Ok(PageEnd::EndOfStream);
     };
-    let scan = format!(
-        "SELECT {} FROM {} WHERE seq > ? ORDER BY seq LIMIT {PAGE}",
-        MessageSummary::columns(store),
-        store.tables().stream_message
+    let scan = sql!(
+        "SELECT {MessageSummary::columns(store)} FROM {store.tables().stream_message} WHERE seq > ${after_seq} \
+         ORDER BY seq LIMIT {PAGE}"
     );
     let page = tx
-        .fetch(
-            store.sql(&scan, vec![after_seq.into()]),
-            MessageSummary::read,
-        )
+        .fetch(store.statement(scan), MessageSummary::read)
         .await?;
 
     let mut stream_seqs = Vec::new();
@@ -143,24 +139,22 @@ fn copy_statement(
     scanned: RangeInclusive<i64>,
 ) -> Statement {
     let dialect = store.dialect();
-    let Fragment {
-        sql: pairs,
-        mut values,
-    } = dialect.parameter_rows(&[Items::Numbers(stream_seqs), Items::Numbers(queue_seqs)]);
-    // Without the two bounds on `m.seq`, PostgreSQL may read the whole stream if its statistics are those of an empty
-    // one.
-    let sql = format!(
-        "INSERT INTO {} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
-         SELECT ?, r.b, '{STREAM}', m.seq, {CONTENT} FROM {pairs} {} {} AS m \
-         ON m.seq = r.a AND m.seq > ? AND m.seq <= ?",
-        store.tables().queue_message,
-        dialect.rows_first_join(),
-        store.tables().stream_message
+    let pairs = dialect.parameter_rows(
+        "pair",
+        &[
+            ("stream_seq", Items::Numbers(stream_seqs)),
+            ("queue_seq", Items::Numbers(queue_seqs)),
+        ],
     );
-    let (after_seq, last_seq) = scanned.into_inner();
-    values.insert(0, queue.into());
-    values.extend([after_seq.into(), last_seq.into()]);
-    store.sql(&sql, values)
+    // Without the two bounds on `message.seq`, PostgreSQL may read the whole stream if its statistics are those of an empty
+    // one.
+    let sql = sql!(
+        "INSERT INTO {store.tables().queue_message} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
+         SELECT ${queue}, pair.queue_seq, '{STREAM}', message.seq, {CONTENT} \
+         FROM {pairs} {dialect.rows_first_join()} {store.tables().stream_message} AS message \
+         ON message.seq = pair.stream_seq AND message.seq > ${scanned.start()} AND message.seq <= ${scanned.end()}"
+    );
+    store.statement(sql)
 }
 
 /// Returns whether a subject of `queue` matches the message, and has not been copied up to that message.
@@ -191,22 +185,19 @@ async fn rewind_page(tx: &SystemTransaction<'_>, queue: &mut QueueRow) -> Result
     let mut statements = Vec::new();
     if let Some(earliest) = removable.last() {
         queue.last_seq = earliest.queue_seq - 1;
-        let removed = vec![queue.name.as_str().into(), queue.last_seq.into()];
         if removable.iter().any(|message| message.stream_seq.is_none()) {
-            let make_due = format!(
-                "UPDATE {} SET replay_at = {} WHERE paced_by = 0 AND replay_at IS NULL AND number IN (\
-                 SELECT origin_seq FROM {} WHERE queue = ? AND seq > ? AND origin_stream = '{LETTERS}')",
-                tables.dead_letter,
-                store.now(),
-                tables.queue_message
+            let make_due = sql!(
+                "UPDATE {tables.dead_letter} SET replay_at = {store.now()} \
+                 WHERE paced_by = 0 AND replay_at IS NULL AND number IN (\
+                 SELECT origin_seq FROM {tables.queue_message} \
+                 WHERE queue = ${queue.name} AND seq > ${queue.last_seq} AND origin_stream = '{LETTERS}')"
             );
-            statements.push(store.sql(&make_due, removed.clone()));
+            statements.push(store.statement(make_due));
         }
-        let delete = format!(
-            "DELETE FROM {} WHERE queue = ? AND seq > ?",
-            tables.queue_message
+        let delete = sql!(
+            "DELETE FROM {tables.queue_message} WHERE queue = ${queue.name} AND seq > ${queue.last_seq}"
         );
-        statements.push(store.sql(&delete, removed));
+        statements.push(store.statement(delete));
     }
     if let Some(first_removed) = removable
         .iter()
@@ -234,24 +225,22 @@ async fn find_removable(
     after_seq: i64,
 ) -> Result<Vec<RemovableMessage>, StoreError> {
     let tables = tx.db.tables();
-    let sql = format!(
-        "SELECT m.seq, m.origin_stream, \
-         (SELECT s.seq FROM {} AS s WHERE s.seq = m.origin_seq AND s.stored_at = m.stored_at) AS stream_seq \
-         FROM {} AS m WHERE m.queue = ? AND m.seq > ? ORDER BY m.seq DESC",
-        tables.stream_message, tables.queue_message
+    let sql = sql!(
+        "SELECT message.seq, message.origin_stream, \
+         (SELECT retained.seq FROM {tables.stream_message} AS retained \
+         WHERE retained.seq = message.origin_seq AND retained.stored_at = message.stored_at) AS stream_seq \
+         FROM {tables.queue_message} AS message WHERE message.queue = ${queue} AND message.seq > ${after_seq} \
+         ORDER BY message.seq DESC"
     );
-    let page = tx.fetch(
-        tx.db.sql(&sql, vec![queue.into(), after_seq.into()]),
-        |row| {
-            let is_replay = row.get::<String>("origin_stream")? == LETTERS;
-            let stream_seq: Option<i64> = row.get("stream_seq")?;
-            let message = RemovableMessage {
-                queue_seq: row.get("seq")?,
-                stream_seq: if is_replay { None } else { stream_seq },
-            };
-            Ok((is_replay || stream_seq.is_some()).then_some(message))
-        },
-    );
+    let page = tx.fetch(tx.db.statement(sql), |row| {
+        let is_replay = row.get::<String>("origin_stream")? == LETTERS;
+        let stream_seq: Option<i64> = row.get("stream_seq")?;
+        let message = RemovableMessage {
+            queue_seq: row.get("seq")?,
+            stream_seq: if is_replay { None } else { stream_seq },
+        };
+        Ok((is_replay || stream_seq.is_some()).then_some(message))
+    });
     Ok(page
         .await?
         .into_iter()

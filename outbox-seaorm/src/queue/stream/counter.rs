@@ -4,7 +4,7 @@ use outbox_core::error::{StoreError, StoreErrorKind};
 
 use crate::{
     SeaOrm,
-    db::{error::refused, system_transaction::SystemTransaction},
+    db::{dialect::sql, error::refused, system_transaction::SystemTransaction},
     queue::queue_row,
 };
 
@@ -38,10 +38,10 @@ pub(crate) async fn lock<'a>(
         "last_seq, pruned_seq, {} AS read_at",
         dialect.micros(&store.now())
     );
-    let sql = dialect.lock_stream(table, &columns);
+    let lock_stream = dialect.lock_stream(table, &columns);
     for _ in 0..2 {
         let tx = SystemTransaction::begin(store, operation).await?;
-        let found = tx.fetch(store.sql(&sql, vec![]), |row| {
+        let found = tx.fetch(store.statement(sql!("{lock_stream}")), |row| {
             Ok(StreamCounter {
                 last_seq: row.get("last_seq")?,
                 pruned_seq: row.get("pruned_seq")?,
@@ -63,11 +63,8 @@ async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreErro
     let tables = store.tables();
     // The query is separate from the insert. On MySQL, `INSERT .. SELECT` would lock messages before the stream's row.
     // Other transactions lock the stream's row first, so that could deadlock.
-    let sql = format!(
-        "SELECT COALESCE(MAX(seq), 0) AS last_seq FROM {}",
-        tables.stream_message
-    );
-    let last_message = store.fetch_one(operation, store.sql(&sql, vec![]), |row| {
+    let sql = sql!("SELECT COALESCE(MAX(seq), 0) AS last_seq FROM {tables.stream_message}");
+    let last_message = store.fetch_one(operation, store.statement(sql), |row| {
         row.get::<i64>("last_seq")
     });
     let last_message_seq = last_message.await?.unwrap_or(0);
@@ -76,16 +73,11 @@ async fn create(store: &SeaOrm, operation: &'static str) -> Result<(), StoreErro
         .into_iter()
         .flat_map(|queue| queue.copied_seqs.into_values())
         .fold(last_message_seq, i64::max);
-    let sql = format!(
-        "INSERT INTO {} (singleton, last_seq, pruned_seq) VALUES (1, ?, 0)",
-        tables.stream
+    let sql = sql!(
+        "INSERT INTO {tables.stream} (singleton, last_seq, pruned_seq) VALUES (1, ${last_seq}, 0)"
     );
     store
-        .insert_new(
-            operation,
-            store.sql(&sql, vec![last_seq.into()]),
-            "singleton",
-        )
+        .insert_new(operation, store.statement(sql), "singleton")
         .await
         .map(drop)
 }

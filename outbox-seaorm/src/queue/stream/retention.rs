@@ -7,6 +7,7 @@ use outbox_core::error::StoreError;
 use super::counter::{self, LockedStream};
 use crate::{
     Clock, SeaOrm,
+    db::dialect::sql,
     queue::queue_row::{COLUMNS, QueueRow},
 };
 
@@ -21,20 +22,21 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
         return Ok(());
     }
     let tables = store.tables();
+    let age = store.age("stored_at");
     // Deleted rows stay in the index while a long transaction can still see them. The query skips them by starting at
     // `pruned_seq`.
-    let select = format!(
-        "SELECT seq, {} AS age FROM {} WHERE seq > COALESCE((SELECT pruned_seq FROM {} WHERE singleton = 1), 0) \
-         ORDER BY seq LIMIT ?",
-        store.age("stored_at"),
-        tables.stream_message,
-        tables.stream
-    );
+    let select = |limit: i64| {
+        sql!(
+            "SELECT seq, {age} AS age FROM {tables.stream_message} WHERE seq > COALESCE((SELECT pruned_seq \
+         FROM {tables.stream} WHERE singleton = 1), 0) \
+         ORDER BY seq LIMIT ${limit}"
+        )
+    };
     // The first page has only one row, which shows cheaply whether any message is old enough.
     let mut limit = 1;
     loop {
         let page = store
-            .fetch(PRUNE, store.sql(&select, vec![limit.into()]), |row| {
+            .fetch(PRUNE, store.statement(select(limit)), |row| {
                 Ok((row.get::<i64>("seq")?, row.get::<Duration>("age")?))
             })
             .await?;
@@ -63,28 +65,18 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
 async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
     let tables = store.tables();
     let LockedStream { tx, counter } = counter::lock(store, PRUNE).await?;
-    let sql = format!(
-        "SELECT {COLUMNS} FROM {} WHERE state <> 'live'",
-        tables.queue
-    );
-    let needed = tx.fetch(store.sql(&sql, vec![]), |row| {
+    let sql = sql!("SELECT {COLUMNS} FROM {tables.queue} WHERE state <> 'live'");
+    let needed = tx.fetch(store.statement(sql), |row| {
         Ok(QueueRow::read(row)?.copied_seq())
     });
     let last = needed.await?.into_iter().flatten().fold(last, i64::min);
     if last > counter.pruned_seq {
-        let delete = format!(
-            "DELETE FROM {} WHERE seq > ? AND seq <= ?",
-            tables.stream_message
+        let delete = sql!(
+            "DELETE FROM {tables.stream_message} WHERE seq > ${counter.pruned_seq} AND seq <= ${last}"
         );
-        let record = format!(
-            "UPDATE {} SET pruned_seq = ? WHERE singleton = 1",
-            tables.stream
-        );
-        tx.execute_all(vec![
-            store.sql(&delete, vec![counter.pruned_seq.into(), last.into()]),
-            store.sql(&record, vec![last.into()]),
-        ])
-        .await?;
+        let record = sql!("UPDATE {tables.stream} SET pruned_seq = ${last} WHERE singleton = 1");
+        tx.execute_all(vec![store.statement(delete), store.statement(record)])
+            .await?;
     }
     tx.commit().await?;
     Ok(last)

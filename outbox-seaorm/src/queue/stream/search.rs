@@ -14,10 +14,10 @@ use outbox_core::{
 
 use crate::{
     SeaOrm,
-    db::rows::signed,
+    db::dialect::sql,
     queue::{
         message::{self, STREAM},
-        prefilter::Prefilter,
+        prefilter,
     },
 };
 
@@ -51,19 +51,14 @@ pub(crate) async fn find(
     };
     let searched = first..=last.min(first + SEARCHED - 1);
 
-    let Prefilter {
-        condition,
-        mut values,
-    } = Prefilter::of(wanted);
-    values.extend([signed(*searched.start()), signed(*searched.end())]);
-    let sql = format!(
-        "SELECT {} FROM {} WHERE {condition} AND seq BETWEEN ? AND ? ORDER BY seq {order} LIMIT {}",
-        message::without_payload(&message::stream_columns(store)),
-        store.tables().stream_message,
-        MAX_FOUND + 1
+    let may_match = prefilter::of(wanted);
+    let sql = sql!(
+        "SELECT {message::without_payload(&message::stream_columns(store))} FROM {store.tables().stream_message} \
+         WHERE {may_match} AND seq BETWEEN ${searched.start().cast_signed()} AND ${searched.end().cast_signed()} \
+         ORDER BY seq {order} LIMIT {MAX_FOUND + 1}"
     );
     let rows = store
-        .fetch(FIND, store.sql(&sql, values), message::describe)
+        .fetch(FIND, store.statement(sql), message::describe)
         .await?;
     if rows.len() as u64 > MAX_FOUND {
         let gap = format!("the search of stream `{STREAM}` has stopped after {MAX_FOUND} matches");
@@ -85,10 +80,10 @@ pub(crate) async fn find(
 async fn kept_range(store: &SeaOrm) -> Result<Option<RangeInclusive<u64>>, StoreError> {
     let table = &store.tables().stream_message;
     // SQLite uses the index only for a query with a single aggregate.
-    let sql = format!(
+    let sql = sql!(
         "SELECT (SELECT MIN(seq) FROM {table}) AS first_seq, (SELECT MAX(seq) FROM {table}) AS last_seq"
     );
-    let bounds = store.fetch_one(FIND, store.sql(&sql, vec![]), |row| {
+    let bounds = store.fetch_one(FIND, store.statement(sql), |row| {
         let first: Option<u64> = row.get("first_seq")?;
         let last: Option<u64> = row.get("last_seq")?;
         Ok(first.zip(last))
@@ -102,16 +97,18 @@ async fn first_since(
     since: SystemTime,
     kept: &RangeInclusive<u64>,
 ) -> Result<u64, StoreError> {
-    let sql = format!(
-        "SELECT {} AS stored_micros FROM {} WHERE seq >= ? ORDER BY seq LIMIT 1",
-        store.micros("stored_at"),
-        store.tables().stream_message
-    );
+    let stored_micros = store.micros("stored_at");
+    let first_from = |seq: u64| {
+        sql!(
+            "SELECT {stored_micros} AS stored_micros FROM {store.tables().stream_message} \
+         WHERE seq >= ${seq.cast_signed()} ORDER BY seq LIMIT 1"
+        )
+    };
     let mut low = *kept.start();
     let mut high = kept.end() + 1;
     while low < high {
         let middle = low.midpoint(high);
-        let stored_at = store.fetch_one(FIND, store.sql(&sql, vec![signed(middle)]), |row| {
+        let stored_at = store.fetch_one(FIND, store.statement(first_from(middle)), |row| {
             row.get::<SystemTime>("stored_micros")
         });
         match stored_at.await? {
@@ -129,10 +126,7 @@ pub(crate) async fn all(
 ) -> Result<Vec<outbox_core::broker::WireMessage>, StoreError> {
     let columns = message::stream_columns(store);
     let table = &store.tables().stream_message;
-    let statement = store.sql(
-        &format!("SELECT {columns} FROM {table} ORDER BY seq"),
-        vec![],
-    );
+    let statement = store.statement(sql!("SELECT {columns} FROM {table} ORDER BY seq"));
     store
         .fetch("read what was published", statement, |row| {
             Ok(message::read(row)?.message)

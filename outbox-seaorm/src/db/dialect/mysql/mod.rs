@@ -18,7 +18,7 @@ use sea_orm::{DbBackend, Statement, Value};
 use super::{
     fragment::Fragment,
     interface::Dialect,
-    parameters::{self, Column, InboxKey, Items, insert_values, json, names, padded},
+    parameters::{self, Column, InboxKey, Items, insert_values, json, padded},
     query::{Query, Task},
     statement::mysql as statement,
 };
@@ -110,20 +110,20 @@ impl Dialect for MySql {
         format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
     }
 
-    fn parameter_rows(&self, columns: &[Items]) -> Fragment {
+    fn parameter_rows(&self, alias: &str, columns: &[(&str, Items)]) -> Fragment {
         let mut selected = Vec::new();
         let mut defined = Vec::new();
-        for ((place, items), name) in columns.iter().enumerate().zip(names()) {
+        for (index, (name, items)) in columns.iter().enumerate() {
             let (expression, kind) = match items {
                 Items::Numbers(_) => (format!("j.{name}"), "BIGINT"),
                 Items::Ids(_) => (format!("UNHEX(j.{name}) AS {name}"), "CHAR(32)"),
                 Items::Texts(_) | Items::Bytes(_) => (format!("j.{name}"), "LONGTEXT"),
             };
             selected.push(expression);
-            defined.push(format!("{name} {kind} PATH '$[{place}]'"));
+            defined.push(format!("{name} {kind} PATH '$[{index}]'"));
         }
         let table = format!(
-            "(SELECT {} FROM JSON_TABLE(?, '$[*]' COLUMNS ({})) AS j) AS r",
+            "(SELECT {} FROM JSON_TABLE(?, '$[*]' COLUMNS ({})) AS j) AS {alias}",
             selected.join(", "),
             defined.join(", ")
         );

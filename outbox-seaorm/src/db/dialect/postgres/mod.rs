@@ -22,7 +22,7 @@ use self::array::{array_of, array_placeholder};
 use super::{
     fragment::Fragment,
     interface::Dialect,
-    parameters::{Column, InboxKey, Items, listed, names},
+    parameters::{Column, InboxKey, Items, listed},
     statement::portable,
 };
 use crate::db::{
@@ -75,11 +75,18 @@ impl Dialect for Postgres {
         }
     }
 
-    fn parameter_rows(&self, columns: &[Items]) -> Fragment {
-        let arrays: Vec<_> = columns.iter().map(array_placeholder).collect();
-        let values = columns.iter().map(array_of).collect();
-        let names: Vec<_> = names().take(columns.len()).map(String::from).collect();
-        let table = format!("unnest({}) AS r({})", arrays.join(", "), names.join(", "));
+    fn parameter_rows(&self, alias: &str, columns: &[(&str, Items)]) -> Fragment {
+        let arrays: Vec<_> = columns
+            .iter()
+            .map(|(_, items)| array_placeholder(items))
+            .collect();
+        let values = columns.iter().map(|(_, items)| array_of(items)).collect();
+        let names: Vec<_> = columns.iter().map(|(name, _)| *name).collect();
+        let table = format!(
+            "unnest({}) AS {alias}({})",
+            arrays.join(", "),
+            names.join(", ")
+        );
         Fragment { sql: table, values }
     }
 
@@ -91,7 +98,7 @@ impl Dialect for Postgres {
     /// `seq`. So a transaction that has taken a `seq` always has an id. `outbox::low_watermark` relies on this: it uses
     /// the ids to tell when all transactions that could still commit a low `seq` have ended.
     fn insert(&self, table: &Table, columns: &[Column], rows: usize) -> Statement {
-        let mut unused_letters = names();
+        let mut unused_letters = 'a'..='z';
         let mut expressions = Vec::new();
         let mut arrays = Vec::new();
         let mut letters = Vec::new();
@@ -142,10 +149,16 @@ impl Dialect for Postgres {
         let Fragment {
             sql: rows,
             mut values,
-        } = self.parameter_rows(&[Items::Ids(ids), Items::Texts(consumers)]);
+        } = self.parameter_rows(
+            "expired",
+            &[
+                ("message_id", Items::Ids(ids)),
+                ("consumer", Items::Texts(consumers)),
+            ],
+        );
         let sql = format!(
             "DELETE FROM {table} WHERE ctid = ANY(ARRAY(\
-               SELECT t.ctid FROM {table} AS t JOIN {rows} ON t.message_id = r.a AND t.consumer = r.b \
+               SELECT t.ctid FROM {table} AS t JOIN {rows} ON t.message_id = expired.message_id AND t.consumer = expired.consumer \
                WHERE t.{column} < {now} - ? * INTERVAL '1 microsecond' FOR UPDATE OF t SKIP LOCKED))"
         );
         values.push(duration_micros(age).into());

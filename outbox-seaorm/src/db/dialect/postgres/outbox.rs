@@ -54,10 +54,13 @@ impl OutboxSql for Postgres {
         let Fragment {
             sql: rows,
             mut values,
-        } = self.parameter_rows(&[Items::Numbers(numbers), Items::Ids(ids)]);
+        } = self.parameter_rows(
+            "sent",
+            &[("seq", Items::Numbers(numbers)), ("id", Items::Ids(ids))],
+        );
         values.extend(range);
         let sql = format!(
-            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = r.a AND t.message_id = r.b AND t.seq BETWEEN ? AND ?"
+            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = sent.seq AND t.message_id = sent.id AND t.seq BETWEEN ? AND ?"
         );
         portable(DbBackend::Postgres, &sql, values)
     }

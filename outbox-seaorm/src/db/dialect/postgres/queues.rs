@@ -1,7 +1,14 @@
 //! Locks the stream, and finds queues and claims, on PostgreSQL.
 
+use std::collections::BTreeSet;
+
+use outbox_macros::sql;
+
 use super::Postgres;
-use crate::db::{dialect::queues::QueueSql, tables::Table};
+use crate::db::{
+    dialect::{fragment::Fragment, queues::QueueSql},
+    tables::Table,
+};
 
 impl QueueSql for Postgres {
     fn has_short_path(&self) -> bool {
@@ -20,11 +27,12 @@ impl QueueSql for Postgres {
     ///
     /// The parameter is in a subquery, which hides the number of subjects from the planner. PostgreSQL would otherwise
     /// plan each execution anew.
-    fn may_want_subjects(&self) -> Option<&'static str> {
-        Some(
-            "EXISTS (SELECT 1 FROM unnest(string_to_array((SELECT ?), chr(10))) AS s, \
-             unnest(string_to_array(subjects, chr(10))) AS f WHERE s LIKE translate(f, '*>', '%%') ESCAPE '')",
-        )
+    fn may_want_subjects(&self, subjects: &BTreeSet<&str>) -> Option<Fragment> {
+        let lines = Vec::from_iter(subjects.iter().copied()).join("\n");
+        Some(sql!(
+            "EXISTS (SELECT 1 FROM unnest(string_to_array((SELECT ${lines}), chr(10))) AS subject, \
+             unnest(string_to_array(subjects, chr(10))) AS filter WHERE subject LIKE translate(filter, '*>', '%%') ESCAPE '')"
+        ))
     }
 
     /// The index begins with an expression instead of the column `queue`, so that the planner cannot confuse it with
@@ -38,7 +46,7 @@ impl QueueSql for Postgres {
         "(queue || ' ' || state), due_at"
     }
 
-    fn claims_in(&self, state: &str) -> String {
-        format!("queue || ' ' || state = ? || ' {state}'")
+    fn claims_in(&self, queue: &str, state: &str) -> Fragment {
+        sql!("queue || ' ' || state = ${queue} || ' {state}'")
     }
 }

@@ -123,11 +123,11 @@ impl SchemaSql for Postgres {
     fn list_columns(&self, tables: &Tables) -> Statement {
         let quoted = tables.all().map(|(table, _)| table.to_string());
         let Fragment { sql: names, values } =
-            self.parameter_rows(&[Items::Texts(quoted.collect())]);
+            self.parameter_rows("wanted", &[("name", Items::Texts(quoted.collect()))]);
         let sql = format!(
             "SELECT c.relname::text AS table_name, a.attname::text AS column_name, \
              NULLIF(n.nspname, current_schema())::text AS other_schema FROM {names} \
-             JOIN pg_class AS c ON c.oid = to_regclass(r.a) JOIN pg_namespace AS n ON n.oid = c.relnamespace \
+             JOIN pg_class AS c ON c.oid = to_regclass(wanted.name) JOIN pg_namespace AS n ON n.oid = c.relnamespace \
              JOIN pg_attribute AS a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped"
         );
         portable(DbBackend::Postgres, &sql, values)

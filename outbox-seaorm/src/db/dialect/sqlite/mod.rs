@@ -16,7 +16,7 @@ use sea_orm::{DbBackend, Statement, Value};
 use super::{
     fragment::Fragment,
     interface::Dialect,
-    parameters::{self, Column, InboxKey, Items, insert_values, json, names, padded, tuples},
+    parameters::{self, Column, InboxKey, Items, insert_values, json, padded, tuples},
     statement::sqlite as statement,
 };
 use crate::db::{
@@ -74,16 +74,19 @@ impl Dialect for Sqlite {
         "length(payload)"
     }
 
-    fn parameter_rows(&self, columns: &[Items]) -> Fragment {
+    fn parameter_rows(&self, alias: &str, columns: &[(&str, Items)]) -> Fragment {
         let mut selected = Vec::new();
-        for ((place, items), name) in columns.iter().enumerate().zip(names()) {
-            let value = format!("json_extract(value, '$[{place}]')");
+        for (index, (name, items)) in columns.iter().enumerate() {
+            let value = format!("json_extract(value, '$[{index}]')");
             selected.push(match items {
                 Items::Ids(_) => format!("unhex({value}) AS {name}"),
                 _ => format!("{value} AS {name}"),
             });
         }
-        let table = format!("(SELECT {} FROM json_each(?)) AS r", selected.join(", "));
+        let table = format!(
+            "(SELECT {} FROM json_each(?)) AS {alias}",
+            selected.join(", ")
+        );
         Fragment {
             sql: table,
             values: vec![json(columns).into()],

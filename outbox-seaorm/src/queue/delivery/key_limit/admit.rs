@@ -7,10 +7,10 @@ use sea_orm::Statement;
 
 use super::gate::{Gate, Passage, Room};
 use crate::{
-    db::system_transaction::SystemTransaction,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::{
         claims::{self, ChainLink, Claim},
-        consumer_queue::{Queue, SeqFilter},
+        consumer_queue::Queue,
         delivery::{
             chain::{self, MAX_SCAN, ScannedMessage},
             fetch::MAX_PREFETCH_PAYLOAD,
@@ -82,12 +82,10 @@ impl Admitter<'_> {
 
     async fn read_due(&self, limit: i64) -> Result<Vec<DueClaim>, StoreError> {
         let store = &self.queue.store;
-        let sql = format!(
-            "SELECT seq, deliveries, chain FROM {} ORDER BY due_at LIMIT ?",
-            claims::due(store)
+        let sql = sql!(
+            "SELECT seq, deliveries, chain FROM {claims::due(self.queue)} ORDER BY due_at LIMIT ${limit}"
         );
-        let name = self.queue.name.as_ref();
-        let statement = store.sql(&sql, vec![name.into(), name.into(), limit.into()]);
+        let statement = store.statement(sql);
         let page = self.tx.fetch(statement, |row| {
             Ok(DueClaim {
                 seq: row.get("seq")?,
@@ -219,12 +217,16 @@ impl Admitter<'_> {
     async fn gate(&self, joined: BTreeSet<i64>, with_ready: &[i64]) -> Result<Gate, StoreError> {
         let places = self.places;
         // A dead claim stems from an ordered consumer, and takes no place.
-        let members = chain::members_where(self.queue, "r.a", "f.state <> 'dead'");
+        let members = chain::members_where(
+            self.queue,
+            &sql!("wanted.chain"),
+            &sql!("claim.state <> 'dead'"),
+        );
         // The first subquery keeps the second one from counting a long chain.
-        let count = format!(
-            "CASE WHEN (SELECT f.seq FROM {members} ORDER BY f.chain, f.seq LIMIT 1 OFFSET {}) IS NULL \
-             THEN (SELECT COUNT(*) FROM {members}) ELSE {places} END",
-            places - 1
+        let count = sql!(
+            "CASE WHEN (SELECT claim.seq FROM {members} \
+             ORDER BY claim.chain, claim.seq LIMIT 1 OFFSET {places - 1}) IS NULL \
+             THEN (SELECT COUNT(*) FROM {members}) ELSE {places} END"
         );
         let counts = chain::evaluate(self.queue, self.tx, Vec::from_iter(joined), &count).await?;
         let members = counts
@@ -240,11 +242,9 @@ impl Admitter<'_> {
 
 /// Returns the statement that moves claims into a chain.
 fn set_link(queue: &Queue, seqs: &[i64], link: ChainLink) -> Statement {
-    let SeqFilter { condition, values } = queue.seq_filter(seqs);
-    let sql = format!(
-        "UPDATE {} SET chain = ?, job_hash = ? WHERE {condition}",
-        queue.store.tables().queue_claim
+    let has_seq = queue.has_seq(seqs);
+    let sql = sql!(
+        "UPDATE {queue.store.tables().queue_claim} SET chain = ${link.chain}, job_hash = ${link.job_hash} WHERE {has_seq}"
     );
-    let link_values = vec![link.chain.into(), link.job_hash.into()];
-    queue.store.sql(&sql, [link_values, values].concat())
+    queue.store.statement(sql)
 }

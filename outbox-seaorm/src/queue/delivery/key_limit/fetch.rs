@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{admit::Admitter, gate::Room, latest};
 use crate::{
-    db::system_transaction::SystemTransaction,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::{
         claims,
         consumer_queue::Queue,
@@ -153,12 +153,10 @@ async fn with_prefetch(
     }
     let store = &queue.store;
     let enough = i64::try_from(request.prefetch).unwrap_or_default() * PREFETCH_DIVISOR;
-    let sql = format!(
-        "SELECT COUNT(*) AS ready FROM (SELECT due_at FROM {} ORDER BY due_at LIMIT ?) AS d",
-        claims::due(store)
+    let sql = sql!(
+        "SELECT COUNT(*) AS ready FROM (SELECT due_at FROM {claims::due(queue)} ORDER BY due_at LIMIT ${enough}) AS due"
     );
-    let name = queue.name.as_ref();
-    let statement = store.sql(&sql, vec![name.into(), name.into(), enough.into()]);
+    let statement = store.statement(sql);
     let ready: Option<i64> = store
         .fetch_one(FETCH, statement, |row| row.get("ready"))
         .await?;

@@ -7,17 +7,16 @@
 use std::collections::HashMap;
 
 use outbox_core::error::StoreError;
-use sea_orm::Value;
 
 use super::{admit::AdmittedMessage, release::side_chain};
 use crate::{
     db::{
-        dialect::{Fragment, Items},
+        dialect::{Fragment, Items, sql},
         system_transaction::SystemTransaction,
     },
     queue::{
         claims,
-        consumer_queue::{Queue, SeqFilter},
+        consumer_queue::Queue,
         delivery::{chain, fetch::read_claimed},
     },
     state::stored::ClaimedMessage,
@@ -27,6 +26,13 @@ const READ_OLDER: &str = "read the messages that a newer one replaces";
 /// The number of older messages that one call reads, with their payloads.
 pub(crate) const OLDER_PAGE: usize = 128;
 
+/// An admitted message that belongs to a job.
+struct JobMessage {
+    seq: i64,
+    chain: i64,
+    job_hash: i64,
+}
+
 /// The extent of the job of an admitted message.
 struct JobExtent {
     /// The highest number in the job's chain.
@@ -35,10 +41,10 @@ struct JobExtent {
     oldest: i64,
 }
 
-/// Returns the SQL after `FROM` that selects the claims of a job in `chain`, as `f`. Both arguments are SQL expressions.
+/// Returns the SQL after `FROM` that selects the claims of a job in `chain`, as `claim`. Both arguments are SQL expressions.
 /// A dead claim stems from an ordered consumer, and belongs to its dead letter.
-fn claims_of_job(queue: &Queue, chain: &str, job_hash: &str) -> String {
-    let condition = format!("f.job_hash = {job_hash} AND f.state <> 'dead'");
+fn claims_of_job(queue: &Queue, chain: &Fragment, job_hash: &Fragment) -> Fragment {
+    let condition = sql!("claim.job_hash = {job_hash} AND claim.state <> 'dead'");
     chain::members_where(queue, chain, &condition)
 }
 
@@ -75,12 +81,10 @@ pub(super) async fn choose_newest(
         claims::deliver(queue, &newest),
     ];
     tx.execute_all(statements).await?;
-    let SeqFilter { condition, values } = queue.seq_filter(&newest);
-    let sql = format!(
-        "SELECT seq, deliveries FROM {} WHERE {condition}",
-        queue.store.tables().queue_claim
-    );
-    let counts = tx.fetch(queue.store.sql(&sql, values), |row| {
+    let has_seq = queue.has_seq(&newest);
+    let sql =
+        sql!("SELECT seq, deliveries FROM {queue.store.tables().queue_claim} WHERE {has_seq}");
+    let counts = tx.fetch(queue.store.statement(sql), |row| {
         Ok((row.get("seq")?, row.get("deliveries")?))
     });
     let counts: HashMap<i64, i64> = counts.await?.into_iter().collect();
@@ -99,42 +103,41 @@ async fn read_extents(
     tx: &SystemTransaction<'_>,
     admitted: &[AdmittedMessage],
 ) -> Result<HashMap<i64, JobExtent>, StoreError> {
-    let rows: Vec<[i64; 4]> = admitted
+    let rows: Vec<_> = admitted
         .iter()
         .filter_map(|message| {
             let link = message.link?;
-            Some([
-                message.seq,
-                link.chain,
-                side_chain(link.chain),
-                link.job_hash?,
-            ])
+            Some(JobMessage {
+                seq: message.seq,
+                chain: link.chain,
+                job_hash: link.job_hash?,
+            })
         })
         .collect();
     if rows.is_empty() {
         return Ok(HashMap::new());
     }
-    let columns =
-        [0, 1, 2, 3].map(|index| Items::Numbers(rows.iter().map(|row| row[index]).collect()));
-    let Fragment {
-        sql: job_rows,
-        values: job_values,
-    } = queue.store.dialect().parameter_rows(&columns);
-    let end = |chain, direction| {
-        let claims = claims_of_job(queue, chain, "r.d");
-        format!(
-            "(SELECT f.seq FROM {claims} ORDER BY f.chain {direction}, f.seq {direction} LIMIT 1)"
-        )
-    };
-    let sql = format!(
-        "SELECT r.a AS seq, {} AS newest, {} AS oldest, {} AS oldest_aside FROM {job_rows}",
-        end("r.b", "DESC"),
-        end("r.b", "ASC"),
-        end("r.c", "ASC"),
+    let column = |value: fn(&JobMessage) -> i64| Items::Numbers(rows.iter().map(value).collect());
+    let admitted = queue.store.dialect().parameter_rows(
+        "admitted",
+        &[
+            ("seq", column(|message| message.seq)),
+            ("chain", column(|message| message.chain)),
+            ("side_chain", column(|message| side_chain(message.chain))),
+            ("job_hash", column(|message| message.job_hash)),
+        ],
     );
-    let mut values: Vec<Value> = vec![queue.name.as_ref().into(); 3];
-    values.extend(job_values);
-    let extents = tx.fetch(queue.store.sql(&sql, values), |row| {
+    let job_hash = sql!("admitted.job_hash");
+    let in_chain = claims_of_job(queue, &sql!("admitted.chain"), &job_hash);
+    let in_side_chain = claims_of_job(queue, &sql!("admitted.side_chain"), &job_hash);
+    let sql = sql!(
+        "SELECT admitted.seq, \
+           (SELECT claim.seq FROM {in_chain} ORDER BY claim.chain DESC, claim.seq DESC LIMIT 1) AS newest, \
+           (SELECT claim.seq FROM {in_chain} ORDER BY claim.chain, claim.seq LIMIT 1) AS oldest, \
+           (SELECT claim.seq FROM {in_side_chain} ORDER BY claim.chain, claim.seq LIMIT 1) AS oldest_aside \
+         FROM {admitted}"
+    );
+    let extents = tx.fetch(queue.store.statement(sql), |row| {
         let seq = row.get("seq")?;
         let or_own =
             |column| Ok::<_, sea_orm::DbErr>(row.get::<Option<i64>>(column)?.unwrap_or(seq));
@@ -155,28 +158,22 @@ pub(crate) async fn older_than(
     after_seq: i64,
 ) -> Result<Vec<ClaimedMessage>, StoreError> {
     let store = &queue.store;
-    let name = queue.name.as_ref();
-    let job_hash = format!(
-        "(SELECT job_hash FROM {} WHERE queue = ? AND seq = ?)",
-        store.tables().queue_claim
+    let job_hash = sql!(
+        "(SELECT job_hash FROM {store.tables().queue_claim} WHERE queue = ${queue.name} AND seq = ${newest})"
     );
-    let page = format!(
-        "SELECT * FROM (SELECT f.seq, f.deliveries FROM {} AND f.seq > ? AND f.seq < ? \
-         ORDER BY f.chain, f.seq LIMIT {OLDER_PAGE}) AS p",
-        claims_of_job(queue, "?", &job_hash)
+    let page_of = |chain: i64| {
+        let of_job = claims_of_job(queue, &sql!("${chain}"), &job_hash);
+        sql!(
+            "SELECT * FROM (\
+               SELECT claim.seq, claim.deliveries FROM {of_job} AND claim.seq > ${after_seq} AND claim.seq < ${newest} \
+               ORDER BY claim.chain, claim.seq LIMIT {OLDER_PAGE}\
+             ) AS older"
+        )
+    };
+    let sql = sql!(
+        "{page_of(chain)} UNION ALL {page_of(side_chain(chain))} ORDER BY seq LIMIT {OLDER_PAGE}"
     );
-    let sql = format!("{page} UNION ALL {page} ORDER BY seq LIMIT {OLDER_PAGE}");
-    let values = [chain, side_chain(chain)].into_iter().flat_map(|chain| {
-        [
-            chain.into(),
-            name.into(),
-            name.into(),
-            newest.into(),
-            after_seq.into(),
-            newest.into(),
-        ]
-    });
-    let claims = store.fetch(READ_OLDER, store.sql(&sql, values.collect()), |row| {
+    let claims = store.fetch(READ_OLDER, store.statement(sql), |row| {
         Ok((row.get("seq")?, row.get("deliveries")?))
     });
     read_claimed(queue, &claims.await?.into_iter().collect()).await

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use outbox_core::error::StoreError;
 
 use crate::{
-    db::{clock::duration_micros, system_transaction::SystemTransaction},
+    db::{
+        dialect::{Fragment, sql},
+        system_transaction::SystemTransaction,
+    },
     queue::{claims, consumer_queue::Queue, delivery::chain, queue_row},
 };
 
@@ -18,9 +21,9 @@ pub(super) const fn side_chain(chain: i64) -> i64 {
 
 /// Returns the query for the numbers of a chain's blocked messages that meet `condition`, in their order. `chain` is an
 /// SQL expression, and the query lacks its `LIMIT`.
-fn blocked(queue: &Queue, chain: &str, condition: &str) -> String {
-    let members = chain::members_where(queue, chain, &format!("f.state = 'blocked'{condition}"));
-    format!("SELECT f.seq FROM {members} ORDER BY f.chain, f.seq")
+fn blocked(queue: &Queue, chain: &Fragment, condition: &str) -> Fragment {
+    let members = chain::members_where(queue, chain, &sql!("claim.state = 'blocked'{condition}"));
+    sql!("SELECT claim.seq FROM {members} ORDER BY claim.chain, claim.seq")
 }
 
 /// Returns the numbers of up to `count` blocked messages of `chain`.
@@ -30,9 +33,9 @@ pub(crate) async fn first_blocked(
     chain: i64,
     count: i64,
 ) -> Result<Vec<i64>, StoreError> {
-    let sql = format!("{} LIMIT ?", blocked(queue, "?", ""));
-    let values = vec![chain.into(), queue.name.as_ref().into(), count.into()];
-    tx.fetch(queue.store.sql(&sql, values), |row| row.get("seq"))
+    let waiting = blocked(queue, &sql!("${chain}"), "");
+    let sql = sql!("{waiting} LIMIT ${count}");
+    tx.fetch(queue.store.statement(sql), |row| row.get("seq"))
         .await
 }
 
@@ -47,8 +50,9 @@ pub(crate) async fn next_blocked(
     for chain in freed {
         *counts.entry(chain).or_default() += 1;
     }
+    let waiting = blocked(queue, &sql!("wanted.chain"), "");
     // Most chains have freed one place, or have no blocked message. One statement serves all of those.
-    let first = format!("({} LIMIT 1)", blocked(queue, "r.a", ""));
+    let first = sql!("({waiting} LIMIT 1)");
     let chains = counts.keys().copied().collect();
     let mut seqs = Vec::new();
     for (chain, seq) in chain::evaluate(queue, tx, chains, &first).await? {
@@ -73,23 +77,14 @@ pub(crate) async fn step_aside(
     let store = &queue.store;
     let tx = SystemTransaction::begin_volatile(store, STEP_ASIDE).await?;
     queue_row::lock(&tx, &queue.name).await?;
-    let sql = format!(
-        "UPDATE {} SET chain = ?, due_at = {}, running_until = NULL WHERE queue = ? AND seq = ? AND state = 'active'",
-        store.tables().queue_claim,
-        store.later()
+    let sql = sql!(
+        "UPDATE {store.tables().queue_claim} SET chain = ${side_chain(chain)}, due_at = {store.after(delay)}, \
+         running_until = NULL WHERE queue = ${queue.name} AND seq = ${seq} AND state = 'active'"
     );
-    let values = vec![
-        side_chain(chain).into(),
-        duration_micros(delay).into(),
-        queue.name.as_ref().into(),
-        seq.into(),
-    ];
-    if tx.execute(store.sql(&sql, values)).await? > 0 {
-        let next = format!(
-            "COALESCE(({} LIMIT 1), ({} LIMIT 1))",
-            blocked(queue, "r.a", " AND f.deliveries = 0"),
-            blocked(queue, "r.a", "")
-        );
+    if tx.execute(store.statement(sql)).await? > 0 {
+        let undelivered = blocked(queue, &sql!("wanted.chain"), " AND claim.deliveries = 0");
+        let waiting = blocked(queue, &sql!("wanted.chain"), "");
+        let next = sql!("COALESCE(({undelivered} LIMIT 1), ({waiting} LIMIT 1))");
         for (_, next_seq) in chain::evaluate(queue, &tx, vec![chain], &next).await? {
             tx.execute(claims::release(queue, &[next_seq])).await?;
         }

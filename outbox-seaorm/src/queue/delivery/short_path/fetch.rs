@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
     db::{
-        clock::{Clock, duration_micros},
-        dialect::SESSION_FITS,
+        clock::Clock,
+        dialect::{SESSION_FITS, sql},
         rows::SqlRow,
     },
     queue::{
@@ -144,58 +144,48 @@ fn real_wait(clock: &Clock, due_in: Duration) -> Duration {
 fn fetch_statement(queue: &Queue, request: FetchRequest) -> Statement {
     let store = &queue.store;
     let tables = store.tables();
-    let sql = format!(
+    let subjects = queue.subjects.join("\n");
+    let number = |count: usize| i64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    let first_due = first_due(queue);
+    let now = store.dialect().micros(&store.now());
+    let due_at = store.after(queue.ack_wait);
+    let columns = message::columns(store);
+    let sql = sql!(
         "WITH queue AS MATERIALIZED (
-            SELECT name, delivered_seq, last_seq, {first_due} - {now} AS due_in FROM {queues}
-            WHERE name = ? AND state = 'live' AND string_to_array(subjects, chr(10)) @> string_to_array(?, chr(10)) \
+            SELECT name, delivered_seq, last_seq, {first_due} - {now} AS due_in FROM {tables.queue}
+            WHERE name = ${queue.name} AND state = 'live' AND string_to_array(subjects, \
+            chr(10)) @> string_to_array(${subjects}, chr(10)) \
                 AND {SESSION_FITS}
         ), seen AS MATERIALIZED (
-            SELECT *, ? AS asked, LEAST(?, (last_seq - delivered_seq) / {PREFETCH_DIVISOR}) AS ahead \
-                FROM queue WHERE due_in IS NULL OR due_in > 0 OR ?
+            SELECT *, ${number(request.demand)} AS asked, LEAST(${number(request.prefetch)}, \
+            (last_seq - delivered_seq) / {PREFETCH_DIVISOR}) AS ahead \
+                FROM queue WHERE due_in IS NULL OR due_in > 0 OR ${request.new_only}
         ), demand AS MATERIALIZED (
             SELECT CASE WHEN ahead > asked AND (
-                SELECT count(*) FROM {messages} AS m
-                WHERE m.queue = name AND seq BETWEEN delivered_seq + 1 AND delivered_seq + ahead \
+                SELECT count(*) FROM {tables.queue_message} AS unread
+                WHERE unread.queue = name AND seq BETWEEN delivered_seq + 1 AND delivered_seq + ahead \
                     AND octet_length(payload) > {MAX_PREFETCH_PAYLOAD}
             ) = 0 THEN ahead ELSE asked END AS size FROM seen
         ), head AS MATERIALIZED (
             SELECT name, last_seq, delivered_seq AS after_seq, \
                 LEAST(last_seq, delivered_seq + (SELECT size FROM demand)) AS to_seq, {NO_FLUSH}
-            FROM {queues} WHERE name = (SELECT name FROM seen) AND state = 'live' AND delivered_seq < last_seq FOR UPDATE
+            FROM {tables.queue} WHERE name = (SELECT name \
+            FROM seen) AND state = 'live' AND delivered_seq < last_seq FOR UPDATE
         ), advanced AS (
-            UPDATE {queues} SET delivered_seq = (SELECT to_seq FROM head) WHERE name = (SELECT name FROM head)
+            UPDATE {tables.queue} SET delivered_seq = (SELECT to_seq FROM head) WHERE name = (SELECT name FROM head)
         ), claims AS (
-            INSERT INTO {claims} (queue, seq, state, deliveries, due_at)
+            INSERT INTO {tables.queue_claim} (queue, seq, state, deliveries, due_at)
             SELECT name, seq, 'active', 1, {due_at} FROM head, generate_series(after_seq + 1, to_seq) AS seq
         ), message AS (
             SELECT seq, {columns}, \
                 sum(octet_length(subject) + octet_length(headers) + octet_length(payload) + {ROW_BYTES}) \
                 OVER (ORDER BY seq) AS total
-            FROM {messages}
+            FROM {tables.queue_message}
             WHERE queue = (SELECT name FROM head) AND seq > (SELECT after_seq FROM head) AND seq <= (SELECT to_seq FROM head)
         )
         SELECT message.*, due_in, COALESCE(after_seq, seen.last_seq) AS after_seq, COALESCE(to_seq, seen.last_seq) AS to_seq,
             COALESCE(head.last_seq, seen.last_seq) AS last_seq, seen.last_seq - seen.delivered_seq AS unread
-        FROM seen LEFT JOIN head ON true LEFT JOIN message ON total <= {RESULT_BYTES} ORDER BY seq",
-        queues = tables.queue,
-        messages = tables.queue_message,
-        claims = tables.queue_claim,
-        first_due = first_due(store),
-        now = store.dialect().micros(&store.now()),
-        due_at = store.later(),
-        columns = message::columns(store),
+        FROM seen LEFT JOIN head ON true LEFT JOIN message ON total <= {RESULT_BYTES} ORDER BY seq"
     );
-    let name = queue.name.as_ref();
-    let number = |count: usize| i64::from(u32::try_from(count).unwrap_or(u32::MAX));
-    let values = vec![
-        name.into(),
-        name.into(),
-        name.into(),
-        queue.subjects.join("\n").into(),
-        number(request.demand).into(),
-        number(request.prefetch).into(),
-        request.new_only.into(),
-        duration_micros(queue.ack_wait).into(),
-    ];
-    statement(store, &sql, values)
+    statement(store, sql)
 }

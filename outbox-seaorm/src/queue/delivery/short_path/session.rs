@@ -1,8 +1,8 @@
 //! The helpers that all statements of the short path use.
 
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 
-use crate::db::Db;
+use crate::db::{Db, dialect::Fragment};
 
 /// An expression that lets the statement's commit return before the commit is on the disk.
 pub(super) const NO_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
@@ -14,9 +14,9 @@ pub(super) fn is_available(db: &Db) -> bool {
     db.dialect().has_short_path() && !db.connections.shares_sessions()
 }
 
-/// Builds a statement, and wraps each parameter `?` in a subquery.
+/// Builds a statement, and wraps each parameter in a subquery.
 ///
 /// The subqueries hide the values from the planner, which would otherwise plan each run of the statement anew.
-pub(super) fn statement(db: &Db, sql: &str, values: Vec<Value>) -> Statement {
-    db.sql(&sql.replace('?', "(SELECT ?)"), values)
+pub(super) fn statement(db: &Db, sql: Fragment) -> Statement {
+    db.statement(sql.with_hidden_values())
 }

@@ -4,7 +4,7 @@ use outbox_core::error::StoreError;
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
-    db::dialect::{Fragment, Items, SESSION_FITS},
+    db::dialect::{Items, SESSION_FITS, sql},
     queue::consumer_queue::{Queue, SETTLE},
 };
 
@@ -25,31 +25,27 @@ pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, St
     if !is_available(store) {
         return Ok(None);
     }
-    let Fragment {
-        sql: numbers,
-        mut values,
-    } = store
+    let numbers = store
         .dialect()
-        .parameter_rows(&[Items::Numbers(seqs.to_vec())]);
-    values.insert(0, queue.name.as_ref().into());
+        .parameter_rows("numbers", &[("seq", Items::Numbers(seqs.to_vec()))]);
     // Without `BETWEEN`, PostgreSQL may read the whole queue if its statistics are those of an empty one.
     let is_settled = "queue = (SELECT queue FROM settled) \
         AND seq = ANY(CAST((SELECT seqs FROM settled) AS bigint[])) \
         AND seq BETWEEN (SELECT first_seq FROM settled) AND (SELECT last_seq FROM settled)";
-    let sql = format!(
+    let messages = &store.tables().queue_message;
+    let claims = &store.tables().queue_claim;
+    let sql = sql!(
         "WITH settled AS MATERIALIZED (
-            SELECT ? AS queue, array_agg(a) AS seqs, min(a) AS first_seq, max(a) AS last_seq \
+            SELECT ${queue.name} AS queue, array_agg(seq) AS seqs, min(seq) AS first_seq, max(seq) AS last_seq \
                 FROM {numbers} HAVING {SESSION_FITS}
         ), messages AS (
             DELETE FROM {messages} WHERE {is_settled} RETURNING seq
         ), claims AS (
             DELETE FROM {claims} WHERE {is_settled}
         )
-        SELECT {NO_FLUSH}, (SELECT count(*) FROM messages) FROM settled",
-        messages = store.tables().queue_message,
-        claims = store.tables().queue_claim,
+        SELECT {NO_FLUSH}, (SELECT count(*) FROM messages) FROM settled"
     );
     store
-        .fetch_one(SETTLE, statement(store, &sql, values), |_| Ok(()))
+        .fetch_one(SETTLE, statement(store, sql), |_| Ok(()))
         .await
 }

@@ -29,7 +29,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Fragment, Items, SESSION_FITS},
+        dialect::{Items, SESSION_FITS, sql},
         rows::SqlRow,
         tables::Table,
     },
@@ -45,7 +45,7 @@ use crate::{
 ///
 /// The cheap `LIKE` rules out most filters before the exact comparison of tokens runs.
 const MATCHES: &str = "subject LIKE translate(filter, '*>', '%%') ESCAPE '' AND (subject = filter OR NOT EXISTS (
-    SELECT FROM unnest(string_to_array(filter, '.'), string_to_array(subject, '.')) AS t(part, token)
+    SELECT FROM unnest(string_to_array(filter, '.'), string_to_array(subject, '.')) AS pair(part, token)
     WHERE CASE WHEN part IS NULL THEN right(filter, 1) <> '>' ELSE token IS NULL OR part NOT IN ('*', '>', token) END))";
 
 /// An expression that raises an error, and so rolls the statement back. It reads a setting that does not exist, and
@@ -146,22 +146,22 @@ pub(crate) async fn move_rows(
 }
 
 /// Returns the columns of the CTE `input`: each outbox row's `seq`, message id, headers, and index in `rows`.
-fn input_columns(rows: &[&EncodedRow]) -> [Items; 4] {
+fn input_columns(rows: &[&EncodedRow]) -> [(&'static str, Items); 4] {
     let seqs = rows.iter().map(|row| row.seq);
     let ids = rows.iter().map(|row| row.message.id.unwrap_or_default());
     let headers = rows.iter().map(|row| lines(&row.message.headers));
     let indexes = (0..).take(rows.len());
     [
-        Items::Numbers(seqs.collect()),
-        Items::Ids(ids.collect()),
-        Items::Texts(headers.collect()),
-        Items::Numbers(indexes.collect()),
+        ("seq", Items::Numbers(seqs.collect())),
+        ("message_id", Items::Ids(ids.collect())),
+        ("headers", Items::Texts(headers.collect())),
+        ("row_index", Items::Numbers(indexes.collect())),
     ]
 }
 
 /// Returns the columns of the CTE `asking`: each waiting pull's queue, the number of messages that the pull still
 /// accepts, and the ack wait in microseconds.
-fn pull_columns(pulls: &[WaitingPull]) -> [Items; 3] {
+fn pull_columns(pulls: &[WaitingPull]) -> [(&'static str, Items); 3] {
     let queues = pulls.iter().map(|pull| pull.buffer.queue.to_string());
     let rooms = pulls
         .iter()
@@ -170,9 +170,9 @@ fn pull_columns(pulls: &[WaitingPull]) -> [Items; 3] {
         .iter()
         .map(|pull| duration_micros(pull.buffer.ack_wait));
     [
-        Items::Texts(queues.collect()),
-        Items::Numbers(rooms.collect()),
-        Items::Numbers(ack_waits.collect()),
+        ("name", Items::Texts(queues.collect())),
+        ("room", Items::Numbers(rooms.collect())),
+        ("ack_wait", Items::Numbers(ack_waits.collect())),
     ]
 }
 
@@ -181,27 +181,6 @@ fn pull_columns(pulls: &[WaitingPull]) -> [Items; 3] {
 ///
 /// The statement returns one row per queue that gets messages, or one row without a queue. If it returns no row, it has
 /// changed nothing. It fails if another relay has deleted one of the outbox rows after the snapshot.
-fn move_statement(
-    store: &SeaOrm,
-    outbox: &Table,
-    rows: &[&EncodedRow],
-    pulls: &[WaitingPull],
-) -> Statement {
-    let dialect = store.dialect();
-    let Fragment {
-        sql: input_rows,
-        mut values,
-    } = dialect.parameter_rows(&input_columns(rows));
-    let Fragment {
-        sql: pull_rows,
-        values: pull_values,
-    } = dialect.parameter_rows(&pull_columns(pulls));
-    values.extend(pull_values);
-    let stream_ctes = stream_ctes(store, outbox, &input_rows, &pull_rows);
-    statement(store, &with_queue_ctes(store, &stream_ctes), values)
-}
-
-/// Returns the first half of the statement, which moves the events from the outbox into the stream.
 ///
 /// | CTE | purpose |
 /// |---|---|
@@ -213,43 +192,6 @@ fn move_statement(
 /// | `deleted` | deletes the rows from the outbox |
 /// | `retained` | inserts the messages into the stream |
 /// | `counted` | advances the stream's `last_seq` |
-fn stream_ctes(store: &SeaOrm, outbox: &Table, input_rows: &str, pull_rows: &str) -> String {
-    let tables = store.tables();
-    format!(
-        "WITH input AS MATERIALIZED (
-            SELECT a AS seq, b AS message_id, c AS headers, d AS row_index FROM {input_rows}
-        ), asking AS MATERIALIZED (
-            SELECT a AS name, b AS room, c AS ack_wait FROM {pull_rows}
-        ), event AS MATERIALIZED (
-            SELECT input.*, subject, payload FROM input, LATERAL (
-                SELECT subject, payload FROM {outbox} WHERE seq = input.seq AND message_id = input.message_id LIMIT 1
-            ) AS stored
-        ), stream AS MATERIALIZED (
-            SELECT last_seq AS stream_seq, {now} AS stored_at FROM {stream}
-            WHERE singleton = 1 AND {SESSION_FITS} AND (SELECT count(*) FROM event) = (SELECT count(*) FROM input)
-                AND (xmax = xmin OR xmax = '0') AND xmin = (SELECT xmin FROM {stream} WHERE singleton = 1)
-            FOR UPDATE SKIP LOCKED
-        ), message AS MATERIALIZED (
-            SELECT event.*, stored_at, stream_seq + 1 + row_index AS number FROM stream, event
-        ), deleted AS (
-            DELETE FROM {outbox} WHERE seq = ANY(ARRAY(SELECT seq FROM message))
-                AND seq BETWEEN (SELECT min(seq) FROM message) AND (SELECT max(seq) FROM message) RETURNING seq
-        ), retained AS (
-            INSERT INTO {stream_messages} (seq, {CONTENT}) SELECT number, {CONTENT} FROM message
-        ), counted AS (
-            UPDATE {stream} SET last_seq = (SELECT max(number) FROM message) \
-                WHERE singleton = 1 AND EXISTS (SELECT FROM message)
-        )",
-        stream = tables.stream,
-        stream_messages = tables.stream_message,
-        now = store.now(),
-    )
-}
-
-/// Appends the second half of the statement to `stream_ctes`. It copies the messages into the queues.
-///
-/// | CTE | purpose |
-/// |---|---|
 /// | `route` | finds the live queues that want a message, each with the subjects that it wants |
 /// | `head` | locks the rows of those queues in the order of their names, and reads their latest numbers |
 /// | `queued` | numbers the messages of each queue. It claims as many as a pull accepts, unless older ones are unread |
@@ -257,29 +199,62 @@ fn stream_ctes(store: &SeaOrm, outbox: &Table, input_rows: &str, pull_rows: &str
 /// | `claims` | inserts the claims |
 /// | `tally` | sums up the new and the claimed messages per queue, for `advanced` and for the result |
 /// | `advanced` | advances `last_seq` and `delivered_seq` of each queue |
-fn with_queue_ctes(store: &SeaOrm, stream_ctes: &str) -> String {
+fn move_statement(
+    store: &SeaOrm,
+    outbox: &Table,
+    rows: &[&EncodedRow],
+    pulls: &[WaitingPull],
+) -> Statement {
     let dialect = store.dialect();
     let tables = store.tables();
-    format!(
-        "{stream_ctes}, route AS MATERIALIZED (
+    let input_rows = dialect.parameter_rows("batch", &input_columns(rows));
+    let pull_rows = dialect.parameter_rows("pulls", &pull_columns(pulls));
+    let due_at = dialect.add_micros(&store.now(), "ack_wait");
+    let stored_micros = dialect.micros("stored_at");
+    let now = store.now();
+    let sql = sql!(
+        "WITH input AS MATERIALIZED (
+            SELECT * FROM {input_rows}
+        ), asking AS MATERIALIZED (
+            SELECT * FROM {pull_rows}
+        ), event AS MATERIALIZED (
+            SELECT input.*, subject, payload FROM input, LATERAL (
+                SELECT subject, payload FROM {outbox} WHERE seq = input.seq AND message_id = input.message_id LIMIT 1
+            ) AS stored
+        ), stream AS MATERIALIZED (
+            SELECT last_seq AS stream_seq, {now} AS stored_at FROM {tables.stream}
+            WHERE singleton = 1 AND {SESSION_FITS} AND (SELECT count(*) FROM event) = (SELECT count(*) FROM input)
+                AND (xmax = xmin OR xmax = '0') AND xmin = (SELECT xmin FROM {tables.stream} WHERE singleton = 1)
+            FOR UPDATE SKIP LOCKED
+        ), message AS MATERIALIZED (
+            SELECT event.*, stored_at, stream_seq + 1 + row_index AS number FROM stream, event
+        ), deleted AS (
+            DELETE FROM {outbox} WHERE seq = ANY(ARRAY(SELECT seq FROM message))
+                AND seq BETWEEN (SELECT min(seq) FROM message) AND (SELECT max(seq) FROM message) RETURNING seq
+        ), retained AS (
+            INSERT INTO {tables.stream_message} (seq, {CONTENT}) SELECT number, {CONTENT} FROM message
+        ), counted AS (
+            UPDATE {tables.stream} SET last_seq = (SELECT max(number) FROM message) \
+                WHERE singleton = 1 AND EXISTS (SELECT FROM message)
+        ), route AS MATERIALIZED (
             SELECT name, array_agg(subject) AS wanted
-            FROM {queues}, unnest(string_to_array(subjects, chr(10))) AS filter, \
+            FROM {tables.queue}, unnest(string_to_array(subjects, chr(10))) AS filter, \
                 (SELECT DISTINCT subject FROM message) AS used
             WHERE state = 'live' AND {MATCHES} GROUP BY name
         ), head AS MATERIALIZED (
-            SELECT name, last_seq, delivered_seq FROM {queues} WHERE name = ANY(ARRAY(SELECT name FROM route)) \
+            SELECT name, last_seq, delivered_seq FROM {tables.queue} WHERE name = ANY(ARRAY(SELECT name FROM route)) \
                 ORDER BY name FOR UPDATE
         ), queued AS MATERIALIZED (
-            SELECT name, own.*, last_seq + place AS queue_seq, ack_wait, \
-                delivered_seq = last_seq AND place <= COALESCE(room, 0) AS is_claimed
+            SELECT name, own.*, last_seq + ordinal AS queue_seq, ack_wait, \
+                delivered_seq = last_seq AND ordinal <= COALESCE(room, 0) AS is_claimed
             FROM head JOIN route USING (name) LEFT JOIN asking USING (name), LATERAL (
-                SELECT *, row_number() OVER (ORDER BY row_index) AS place FROM message WHERE subject = ANY(wanted)
+                SELECT *, row_number() OVER (ORDER BY row_index) AS ordinal FROM message WHERE subject = ANY(wanted)
             ) AS own
         ), copies AS (
-            INSERT INTO {queue_messages} (queue, seq, origin_stream, origin_seq, {CONTENT})
+            INSERT INTO {tables.queue_message} (queue, seq, origin_stream, origin_seq, {CONTENT})
             SELECT name, queue_seq, '{STREAM}', number, {CONTENT} FROM queued
         ), claims AS (
-            INSERT INTO {claims} (queue, seq, state, deliveries, due_at)
+            INSERT INTO {tables.queue_claim} (queue, seq, state, deliveries, due_at)
             SELECT name, queue_seq, 'active', 1, {due_at} FROM queued WHERE is_claimed
         ), tally AS MATERIALIZED (
             SELECT name, min(queue_seq) AS first_seq, max(queue_seq) AS last_seq,
@@ -287,16 +262,12 @@ fn with_queue_ctes(store: &SeaOrm, stream_ctes: &str) -> String {
                 string_agg(row_index::text, ' ' ORDER BY row_index) FILTER (WHERE is_claimed) AS claimed_indexes
             FROM queued GROUP BY name
         ), advanced AS (
-            UPDATE {queues} AS q SET last_seq = tally.last_seq, delivered_seq = delivered_seq + claimed \
-                FROM tally WHERE q.name = tally.name
+            UPDATE {tables.queue} AS queue SET last_seq = tally.last_seq, delivered_seq = delivered_seq + claimed \
+                FROM tally WHERE queue.name = tally.name
         )
         SELECT tally.*, stream_seq, {stored_micros} AS stored_micros,
             CASE WHEN (SELECT count(*) FROM deleted) < (SELECT count(*) FROM message) THEN {ROW_WAS_DELETED} END
-        FROM stream LEFT JOIN tally ON true",
-        queues = tables.queue,
-        queue_messages = tables.queue_message,
-        claims = tables.queue_claim,
-        due_at = dialect.add_micros(&store.now(), "ack_wait"),
-        stored_micros = dialect.micros("stored_at"),
-    )
+        FROM stream LEFT JOIN tally ON true"
+    );
+    statement(store, sql)
 }
