@@ -14,18 +14,28 @@ pub struct ConsumerLimits {
     pub has_rate_limit: bool,
 }
 
-impl ConsumerLimits {
-    /// Returns whether a message needs a free *place* to run. Each running message takes one place of each limit.
-    #[must_use]
-    pub const fn has_places(&self) -> bool {
-        self.key_limit.is_some() || self.global_concurrency.is_some()
-    }
+/// How the messages of a consumer are delivered. In each mode except `Plain`, a message can wait for other messages,
+/// so all messages pass the consumer's queue in the database, with any broker.
+///
+/// A running message takes one *slot* of each limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeliveryMode {
+    /// No message waits for another one.
+    Plain,
+    /// A message waits for a slot of `global_concurrency`.
+    GlobalLimit,
+    /// A message waits for the earlier messages of its key.
+    Ordered,
+    /// A message waits for the earlier messages of its key, and then for a slot of `global_concurrency`.
+    OrderedWithGlobalLimit,
+    /// A message waits for a slot of its [`KeyLimit`], and for one of `global_concurrency` if that is set.
+    KeyLimit,
 }
 
 /// A limit for the messages that share an ordering key or a tenant. It promises no order.
 #[derive(Debug, Clone)]
 pub enum KeyLimit {
-    /// One message of a key runs at a time, and replaces the older messages of its key and type.
+    /// One message of a key runs at a time, and reslots the older messages of its key and type.
     Latest,
     /// This many messages of a key run at a time.
     PerKey(u32),
@@ -36,10 +46,10 @@ pub enum KeyLimit {
 impl KeyLimit {
     /// Returns how many messages of one key or tenant can run at the same time.
     #[must_use]
-    pub const fn places(&self) -> u32 {
+    pub const fn slots(&self) -> u32 {
         match self {
             Self::Latest => 1,
-            Self::PerKey(places) | Self::PerTenant(places, _) => *places,
+            Self::PerKey(slots) | Self::PerTenant(slots, _) => *slots,
         }
     }
 }

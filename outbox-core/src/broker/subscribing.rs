@@ -12,8 +12,12 @@ use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use super::{
-    DeadLetter, PublishingBroker, dead_letters::Replayed, error::BrokerError, identity::Owner,
-    inspect::Inspect, limits::ConsumerLimits,
+    DeadLetter, PublishingBroker,
+    dead_letters::Replayed,
+    error::BrokerError,
+    identity::Owner,
+    inspect::Inspect,
+    limits::{ConsumerLimits, DeliveryMode},
 };
 use crate::{
     message::saga::SagaRouting,
@@ -148,10 +152,18 @@ pub struct ConsumerSpec {
 }
 
 impl ConsumerSpec {
-    /// Returns whether all messages of the consumer must pass its queue in the database, with any broker.
+    /// Returns how the consumer's messages are delivered.
     #[must_use]
-    pub const fn needs_queue(&self) -> bool {
-        self.order.is_some() || self.limits.has_places()
+    pub const fn delivery_mode(&self) -> DeliveryMode {
+        if self.limits.key_limit.is_some() {
+            return DeliveryMode::KeyLimit;
+        }
+        match (self.order, self.limits.global_concurrency) {
+            (None, None) => DeliveryMode::Plain,
+            (None, Some(_)) => DeliveryMode::GlobalLimit,
+            (Some(_), None) => DeliveryMode::Ordered,
+            (Some(_), Some(_)) => DeliveryMode::OrderedWithGlobalLimit,
+        }
     }
 }
 

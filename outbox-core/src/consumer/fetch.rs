@@ -31,7 +31,9 @@ use super::{
     status::{ConsumerState, SharedConsumerStatus},
 };
 use crate::{
-    broker::{BrokerError, BrokerErrorKind, Delivered, History, Instance, Subscription},
+    broker::{
+        BrokerError, BrokerErrorKind, Delivered, DeliveryMode, History, Instance, Subscription,
+    },
     loss,
     periods::Periods,
     policy::Backoff,
@@ -102,7 +104,7 @@ impl<S: RuntimeStore> Fetcher<S> {
                     opened => opened?,
                 };
                 Ok(match &self.consumer.rate_limiter {
-                    Some(limiter) if spec.needs_queue() => {
+                    Some(limiter) if spec.delivery_mode() != DeliveryMode::Plain => {
                         let processes = self.consumer.processes.clone();
                         Box::new(JustInTime::new(
                             subscription,

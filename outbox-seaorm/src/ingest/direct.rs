@@ -1,6 +1,8 @@
 //! Opens the consumers of a broker that can deliver directly to the handlers, such as JetStream.
 
-use outbox_core::broker::{BrokerError, BrokerInfo, ConsumerSpec, SubscribingBroker, Subscription};
+use outbox_core::broker::{
+    BrokerError, BrokerInfo, ConsumerSpec, DeliveryMode, SubscribingBroker, Subscription,
+};
 
 use super::{
     in_order::InOrder,
@@ -13,26 +15,12 @@ use super::{
 };
 use crate::{SeaOrm, dead_letter::resolve, queue};
 
-/// The reason why a consumer of such a broker also needs a queue in the database, if it needs one.
-enum QueueUse {
-    /// The handlers get all messages from the broker.
-    None,
-    /// All messages go through the queue, which keeps the order of their keys.
-    Ordering,
-    /// All messages go through the queue, which enforces the consumer's limits.
-    Places,
-    /// A subject was added to the consumer. The stream's older messages of that subject go through the queue.
-    Backfill,
-    /// The consumer has needed a queue before. It keeps reading that queue, because other processes can still fill it.
-    Leftover,
-}
-
 /// Opens a consumer. If the consumer needs them, also opens a queue in the database, and a [`Transfer`] that fills the
 /// queue from the broker.
 ///
 /// A consumer with a transfer subscribes to the broker twice, because the transfer runs in a separate task and owns its
 /// subscription. The first subscription, `direct`, stays with the consumer. It reports the backlog and problems, and
-/// the handlers of a consumer without order and places pull from it.
+/// the handlers of a consumer without order and slots pull from it.
 pub(super) async fn subscribe(
     store: &SeaOrm,
     broker: &dyn SubscribingBroker,
@@ -41,36 +29,28 @@ pub(super) async fn subscribe(
     let direct = broker.subscribe(spec).await?;
     let info = broker.describe();
     let problems = IngestProblems::default();
-    let queue_use = if spec.order.is_some() {
-        QueueUse::Ordering
-    } else if spec.limits.has_places() {
-        QueueUse::Places
-    } else if direct.pending().await?.needs_backfill {
-        QueueUse::Backfill
-    } else if queue::exists(store, &spec.name).await? {
-        QueueUse::Leftover
-    } else {
-        QueueUse::None
-    };
-    let transfer = match queue_use {
-        QueueUse::None => {
-            return Ok(Box::new(QueuelessSubscription::new(
-                store, &spec.name, direct,
-            )));
-        }
-        QueueUse::Leftover => None,
-        QueueUse::Ordering => {
+    let mode = spec.delivery_mode();
+    let transfer = match mode {
+        DeliveryMode::Ordered | DeliveryMode::OrderedWithGlobalLimit => {
             let streams = broker.subscribe(spec).await?.take_streams()?;
             Some(ordered_transfer(store, spec, &info, &problems, streams))
         }
         // The streams are not merged by time, so that one stream that does not answer holds up no other.
-        QueueUse::Places => {
+        DeliveryMode::GlobalLimit | DeliveryMode::KeyLimit => {
             let input = InOrder::new(broker.subscribe(spec).await?, spec, problems.clone());
             Some(Transfer::new(store, spec, &info, &problems, input))
         }
-        QueueUse::Backfill => {
+        // A subject was added to the consumer. The stream's older messages of that subject go through the queue.
+        DeliveryMode::Plain if direct.pending().await?.needs_backfill => {
             let input = BackfillInput(broker.subscribe(spec).await?);
             Some(Transfer::new(store, spec, &info, &problems, input))
+        }
+        // The consumer has needed a queue before. It keeps reading that queue, because other processes can still fill it.
+        DeliveryMode::Plain if queue::exists(store, &spec.name).await? => None,
+        DeliveryMode::Plain => {
+            return Ok(Box::new(QueuelessSubscription::new(
+                store, &spec.name, direct,
+            )));
         }
     };
     Ok(Box::new(QueuedSubscription {
@@ -78,10 +58,9 @@ pub(super) async fn subscribe(
         // switches to the broker in the database, the relay then writes into this queue from the first event on.
         queue: queue::subscribe(store, spec, resolve::handled).await?,
         transfer,
-        upstream: if spec.needs_queue() {
-            Upstream::Transferred(direct)
-        } else {
-            Upstream::Direct(direct)
+        upstream: match mode {
+            DeliveryMode::Plain => Upstream::Direct(direct),
+            _ => Upstream::Transferred(direct),
         },
         problems,
     }))

@@ -1,4 +1,4 @@
-//! The input of a consumer with order or places on JetStream. It returns the messages of a subscription in the order of
+//! The input of a consumer with order or slots on JetStream. It returns the messages of a subscription in the order of
 //! their stream.
 //!
 //! JetStream delivers new messages in order. But a message that another process has received and not acknowledged comes

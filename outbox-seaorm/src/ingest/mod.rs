@@ -6,7 +6,7 @@
 //!
 //! | broker | these messages go through the queue |
 //! |---|---|
-//! | `direct`: JetStream | those of a consumer with order or places, and the older ones of an added subject |
+//! | `direct`: JetStream | those of a consumer with order or slots, and the older ones of an added subject |
 //! | `source`: RabbitMQ, Kafka | all |
 //! | the database | all. The relay writes into the queue, so there is no transfer |
 

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use outbox_core::broker::DeliveryMode;
 use sea_orm::Statement;
 
 use super::{consumer_queue::Queue, watermark::low_due_at};
@@ -40,7 +41,7 @@ pub(crate) struct Claim<'a> {
     seq: i64,
     /// The microseconds until the message is delivered (again). The field is `None` for a blocked message.
     due_in: Option<i64>,
-    /// The time for which the message takes a [place](super::delivery::places), if it takes one.
+    /// The time for which the message takes a [slot](super::delivery::slots), if it takes one.
     runs_for: Option<Duration>,
     deliveries: i64,
     link: Option<ChainLink>,
@@ -79,10 +80,13 @@ impl<'a> Claim<'a> {
         }
     }
 
-    /// Returns an [active](Self::active) claim, which also takes a place if the consumer has places.
+    /// Returns an [active](Self::active) claim, which also takes a slot if the consumer has slots.
     pub(crate) fn delivered(queue: &'a Queue, seq: i64) -> Self {
         Self {
-            runs_for: queue.limits.has_places().then_some(queue.ack_wait),
+            runs_for: match queue.mode {
+                DeliveryMode::Plain | DeliveryMode::Ordered => None,
+                _ => Some(queue.ack_wait),
+            },
             ..Self::active(&queue.name, seq, queue.ack_wait)
         }
     }
@@ -106,8 +110,8 @@ pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
     // `Items::Numbers` cannot carry NULL, so 0 stands for "no time" and for "no hash".
     let or_null = |number: &str| format!("NULLIF({number}, 0)");
     let later = |micros: &str| dialect.add_micros(&store.now(), &or_null(micros));
-    let has_chains = claims.iter().any(|claim| claim.link.is_some());
-    let has_places = claims.iter().any(|claim| claim.runs_for.is_some());
+    let any_is_linked = claims.iter().any(|claim| claim.link.is_some());
+    let any_takes_slot = claims.iter().any(|claim| claim.runs_for.is_some());
     let mut rest = claims;
     let mut statements = Vec::new();
     while !rest.is_empty() {
@@ -123,13 +127,13 @@ pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
             Column::new("deliveries", numbers(|claim| claim.deliveries)),
             Column::new("state", texts(|claim| claim.state().to_owned())),
         ];
-        if has_chains {
+        if any_is_linked {
             let chains = numbers(|claim| claim.link.map_or(0, |link| link.chain));
             let jobs = numbers(|claim| claim.link.and_then(|link| link.job_hash).unwrap_or(0));
             columns.push(Column::around("chain", chains, or_null));
             columns.push(Column::around("job_hash", jobs, or_null));
         }
-        if has_places {
+        if any_takes_slot {
             let times = numbers(|claim| claim.runs_for.map_or(0, duration_micros));
             columns.push(Column::around("running_until", times, later));
         }
@@ -148,15 +152,15 @@ fn update(queue: &Queue, seqs: &[i64], changes: &str, condition: &str) -> Statem
     queue.store.statement(sql)
 }
 
-/// Returns the SQL assignments that keep a claim, and its place, for this process during the next ack wait.
+/// Returns the SQL assignments that keep a claim, and its slot, for this process during the next ack wait.
 fn for_ack_wait(queue: &Queue) -> String {
     let store = &queue.store;
     let ack_wait = duration_micros(queue.ack_wait).to_string();
     let until = store.dialect().add_micros(&store.now(), &ack_wait);
-    if queue.limits.has_places() {
-        return format!("due_at = {until}, running_until = {until}");
+    match queue.mode {
+        DeliveryMode::Plain | DeliveryMode::Ordered => format!("due_at = {until}"),
+        _ => format!("due_at = {until}, running_until = {until}"),
     }
-    format!("due_at = {until}")
 }
 
 /// Returns the statement that delivers due or blocked claims to this process.
@@ -215,7 +219,7 @@ pub(crate) fn end_wait_for_start(queue: &Queue, seqs: &[i64]) -> Statement {
     update(queue, seqs, &changes, &condition)
 }
 
-/// Returns the SQL condition for a claim whose message takes a place. A claim that was returned to its queue is due,
+/// Returns the SQL condition for a claim whose message takes a slot. A claim that was returned to its queue is due,
 /// and takes none.
 pub(crate) fn is_running(store: &Db) -> String {
     format!(

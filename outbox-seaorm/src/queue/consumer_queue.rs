@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{ConsumerLimits, Replayed, SagaRouting},
+    broker::{ConsumerLimits, DeliveryMode, Replayed, SagaRouting},
     error::StoreError,
     foreign::KeyFunctions,
 };
@@ -29,6 +29,7 @@ pub(crate) struct Queue {
     /// added.
     pub(crate) subjects: Arc<[String]>,
     pub(crate) ack_wait: Duration,
+    pub(crate) mode: DeliveryMode,
     /// The policy of an ordered consumer for dead messages. It is `None` if the consumer is not ordered.
     pub(crate) order: Option<DeadKeyPolicy>,
     pub(crate) limits: Arc<ConsumerLimits>,
@@ -54,6 +55,7 @@ impl Queue {
             name: name.into(),
             subjects: Arc::default(),
             ack_wait: Duration::ZERO,
+            mode: DeliveryMode::Plain,
             order: None,
             limits: Arc::default(),
             sagas: Arc::default(),
@@ -62,19 +64,9 @@ impl Queue {
         }
     }
 
-    /// Returns whether the consumer puts its claims into [chains](super::delivery::chain).
-    pub(crate) fn has_chains(&self) -> bool {
-        self.order.is_some() || self.limits.key_limit.is_some()
-    }
-
     /// Returns whether the consumer keeps the order of each saga's messages.
     pub(crate) fn orders_sagas(&self) -> bool {
         self.order.is_some() && !self.sagas.is_empty()
-    }
-
-    /// Returns whether a message can have to wait for other messages, because of an order or a limit.
-    pub(crate) fn is_controlled(&self) -> bool {
-        self.order.is_some() || self.limits.has_places()
     }
 
     /// Notifies the subscriptions to this queue, in all processes, that they may have messages.

@@ -205,7 +205,7 @@ fn route<'a>(
     queues: &'a [QueueRow],
     stream_rows: &[NewMessageRow<'a>],
 ) -> Routing<'a> {
-    let pulls = store.inner.subscriptions.unordered_waiting_pulls();
+    let pulls = store.inner.subscriptions.plain_waiting_pulls();
     let mut routing = Routing {
         rows: Vec::new(),
         claims: Vec::new(),

@@ -42,7 +42,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use outbox_core::{
-    broker::{Broker, BrokerError, BrokerInfo, ConsumerSpec, Publisher, PublishingBroker},
+    broker::{
+        Broker, BrokerError, BrokerInfo, ConsumerSpec, DeliveryMode, Publisher, PublishingBroker,
+    },
     error::StoreError,
 };
 
@@ -92,14 +94,22 @@ pub(crate) async fn subscribe(
     consumers::register(store, spec)
         .await
         .map_err(broker_error)?;
-    let order = spec.order;
     #[cfg(feature = "testing")]
-    let order = order.filter(|_| spec.sagas.is_empty() || store.inner.faults.orders_sagas());
-    let has_chains = order.is_some() || spec.limits.key_limit.is_some();
-    let needs_keys = has_chains && !spec.keys.is_empty();
+    let spec = &ConsumerSpec {
+        order: spec
+            .order
+            .filter(|_| spec.sagas.is_empty() || store.inner.faults.orders_sagas()),
+        ..spec.clone()
+    };
+    let mode = spec.delivery_mode();
+    let needs_keys = match mode {
+        DeliveryMode::Plain | DeliveryMode::GlobalLimit => false,
+        _ => !spec.keys.is_empty(),
+    };
     Ok(QueueSubscription::new(Queue {
         ack_wait: spec.ack_wait,
-        order,
+        mode,
+        order: spec.order,
         sagas: Arc::new(spec.sagas.clone()),
         limits: Arc::new(spec.limits.clone()),
         resolve_replay: Some(resolve),

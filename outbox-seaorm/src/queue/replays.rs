@@ -1,4 +1,4 @@
-//! Puts replayed dead letters into the queue of a consumer with order or places, where they wait like new messages.
+//! Puts replayed dead letters into the queue of a consumer with order or slots, where they wait like new messages.
 //!
 //! In the queue's row for such a message, `origin_stream` is [`LETTERS`], and `origin_seq` is the dead letter's number.
 
@@ -49,7 +49,7 @@ pub(crate) fn replayed(row: SqlRow<'_>) -> Result<Replayed, DbErr> {
     })
 }
 
-/// Adds replays to a locked queue. A letter that blocks its key keeps its place. The others come last, in their order.
+/// Adds replays to a locked queue. A letter that blocks its key keeps its position. The others come last, in their order.
 pub(crate) async fn add(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
@@ -66,10 +66,10 @@ pub(crate) async fn add(
     let mut last_seq = row.last_seq;
     let mut rows = Vec::new();
     for letter in letters {
-        let own_place = vacated_seqs
+        let own_index = vacated_seqs
             .iter()
             .position(|seq| Some(*seq) == letter.blocking_seq);
-        let seq = if let Some(index) = own_place {
+        let seq = if let Some(index) = own_index {
             vacated_seqs.swap_remove(index)
         } else {
             last_seq += 1;

@@ -47,7 +47,7 @@ pub(crate) struct Notifier {
 }
 
 /// The notifications of one topic that are being sent. At most one is being sent and holds `in_flight`. At most one
-/// more waits for its turn, and holds the permit of `waiting`.
+/// more waits behind it, and holds the permit of `waiting`.
 #[derive(Debug)]
 pub(crate) struct OutgoingNotifications {
     pub(crate) waiting: Arc<Semaphore>,

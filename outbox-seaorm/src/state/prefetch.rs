@@ -11,6 +11,7 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use outbox_core::broker::DeliveryMode;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -24,17 +25,9 @@ use super::stored::ClaimedMessage;
 const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
 /// The largest number of messages that one fetch prefetches.
 const MAX_PREFETCH: usize = 100;
-/// A consumer with order or places prefetches only about as many messages as it handles in this time. While a message
-/// waits in the buffer, it blocks its ordering key and takes its place.
+/// A consumer with order or slots prefetches only about as many messages as it handles in this time. While a message
+/// waits in the buffer, it blocks its ordering key and takes its slot.
 const CONTROLLED_PREFETCH_TIME: Duration = Duration::from_millis(200);
-
-/// The order in which a consumer gets its messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DeliveryOrder {
-    Unordered,
-    /// A message can have to wait for its key or for a place, which only a fetch checks.
-    Controlled,
-}
 
 /// The reason for which messages were claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +43,7 @@ pub(crate) enum ClaimedFor {
 pub(crate) struct PrefetchBuffer {
     pub(crate) queue: Arc<str>,
     pub(crate) ack_wait: Duration,
-    pub(super) order: DeliveryOrder,
+    pub(super) mode: DeliveryMode,
     state: Mutex<PrefetchState>,
     added: Notify,
     /// The signal that a notification has named this queue.
@@ -78,11 +71,11 @@ struct BufferedMessage {
 }
 
 impl PrefetchBuffer {
-    pub(super) fn new(queue: Arc<str>, ack_wait: Duration, order: DeliveryOrder) -> Self {
+    pub(super) fn new(queue: Arc<str>, ack_wait: Duration, mode: DeliveryMode) -> Self {
         Self {
             queue,
             ack_wait,
-            order,
+            mode,
             state: Mutex::new(PrefetchState {
                 messages: VecDeque::new(),
                 demand: 0,
@@ -116,12 +109,10 @@ impl PrefetchBuffer {
     pub(crate) fn prefetch_size(&self) -> usize {
         let state = self.state.lock();
         let elapsed = state.last_batch_at.elapsed();
-        let growth = match self.order {
+        let growth = match self.mode {
             _ if elapsed >= ACTIVE_WITHIN => 0.0,
-            DeliveryOrder::Controlled => {
-                CONTROLLED_PREFETCH_TIME.div_duration_f64(elapsed).min(2.0)
-            }
-            DeliveryOrder::Unordered => 2.0,
+            DeliveryMode::Plain => 2.0,
+            _ => CONTROLLED_PREFETCH_TIME.div_duration_f64(elapsed).min(2.0),
         };
         ((state.last_batch_size as f64 * growth) as usize).min(MAX_PREFETCH)
     }

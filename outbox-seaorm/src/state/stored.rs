@@ -10,7 +10,7 @@ pub(crate) struct StoredMessage {
     pub(crate) message: WireMessage,
     /// The position at which a broker first stored the message.
     pub(crate) origin: StreamPosition,
-    /// The dead letter that this message replays. Only the queue of a consumer with order or places has such messages.
+    /// The dead letter that this message replays. Only the queue of a consumer with order or slots has such messages.
     pub(crate) replay: Option<Replayed>,
 }
 

@@ -8,16 +8,14 @@ use std::{
     time::Duration,
 };
 
+use outbox_core::broker::DeliveryMode;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
 
-use super::{
-    broadcast::BroadcastBuffer,
-    prefetch::{DeliveryOrder, PrefetchBuffer},
-};
+use super::{broadcast::BroadcastBuffer, prefetch::PrefetchBuffer};
 
 /// The name under which a notification says that a process has stored a reply. No queue can have this name.
 pub(crate) const STORED_REPLIES: &str = "(replies)";
@@ -46,9 +44,9 @@ impl Subscriptions {
         &self,
         queue: &Arc<str>,
         ack_wait: Duration,
-        order: DeliveryOrder,
+        mode: DeliveryMode,
     ) -> Arc<PrefetchBuffer> {
-        let buffer = Arc::new(PrefetchBuffer::new(Arc::clone(queue), ack_wait, order));
+        let buffer = Arc::new(PrefetchBuffer::new(Arc::clone(queue), ack_wait, mode));
         let mut buffers = self.buffers.lock();
         buffers.retain(|buffer| buffer.strong_count() > 0);
         buffers.push(Arc::downgrade(&buffer));
@@ -100,12 +98,12 @@ impl Subscriptions {
 
     /// Returns the pulls that can get new messages without a fetch, at most one per queue.
     ///
-    /// Consumers with order or places are left out, because only a fetch checks whether a new message has to wait.
-    pub(crate) fn unordered_waiting_pulls(&self) -> Vec<WaitingPull> {
+    /// Consumers with order or slots are left out, because only a fetch checks whether a new message has to wait.
+    pub(crate) fn plain_waiting_pulls(&self) -> Vec<WaitingPull> {
         let mut pulls = self.waiting_pulls();
         pulls.sort_by(|one, other| one.buffer.queue.cmp(&other.buffer.queue));
         pulls.dedup_by(|one, other| one.buffer.queue == other.buffer.queue);
-        pulls.retain(|pull| pull.buffer.order == DeliveryOrder::Unordered);
+        pulls.retain(|pull| pull.buffer.mode == DeliveryMode::Plain);
         pulls
     }
 

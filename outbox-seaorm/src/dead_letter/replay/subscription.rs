@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    broker::{BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, Subscription},
+    broker::{BrokerError, ConsumerBacklog, ConsumerSpec, Delivered, DeliveryMode, Subscription},
     error::StoreError,
     periods::Periods,
 };
@@ -19,12 +19,7 @@ use tokio::{
 };
 
 use super::{claim, pace, requeue, schedule};
-use crate::{
-    SeaOrm,
-    db::clock::Clock,
-    queue::broker_error,
-    state::prefetch::{DeliveryOrder, PrefetchBuffer},
-};
+use crate::{SeaOrm, db::clock::Clock, queue::broker_error, state::prefetch::PrefetchBuffer};
 
 /// The result of one poll for due letters.
 #[derive(Debug)]
@@ -69,7 +64,7 @@ impl ReplaySubscription {
         let registration = subscriptions.add(
             &schedule::channel(store, &spec.name).into(),
             spec.ack_wait,
-            DeliveryOrder::Unordered,
+            DeliveryMode::Plain,
         );
         Self {
             store: store.clone(),
@@ -184,7 +179,7 @@ impl ReplayPoll {
             requeue::repair(store, &consumer).await?;
         }
         let due = claim::read_due_times(store, &consumer).await?;
-        if due.any_is_due && self.spec.needs_queue() {
+        if due.any_is_due && self.spec.delivery_mode() != DeliveryMode::Plain {
             if requeue::requeue(store, &self.spec).await? {
                 return Ok(PolledReplays::none_until(Instant::now()));
             }

@@ -36,7 +36,7 @@ struct BlockedCount {
     counted_at: Instant,
 }
 
-/// The queue's first message, and the time at which a count first found it in that place.
+/// The queue's first message, and the time at which a count first found it in that position.
 #[derive(Debug, Clone, Copy)]
 struct FirstMessage {
     seq: i64,

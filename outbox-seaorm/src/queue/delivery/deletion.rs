@@ -1,6 +1,6 @@
 //! Deletes the messages that a consumer has finished with, in batches.
 //!
-//! A deletion also unblocks the next message of the same [chain](super::chain), and frees the message's place.
+//! A deletion also unblocks the next message of the same [chain](super::chain), and frees the message's slot.
 
 use std::{
     sync::{
@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use outbox_core::error::StoreError;
+use outbox_core::{broker::DeliveryMode, error::StoreError};
 use tokio::time::Instant;
 
 use super::{fetch::read_claimed, key_limit, ordering, path, saga_start};
@@ -30,12 +30,12 @@ const MAX_BATCH: usize = 500;
 /// the executor has released its permits by then, so the next handler can run.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns the shortest time from the start of one deletion to the start of the next, for a consumer with places.
+/// Returns the shortest time from the start of one deletion to the start of the next, for a consumer with slots.
 /// `messages` is the size of the first of those batches.
 ///
-/// A waiting message gets its place only with the deletion, so a small batch has no pause. The interval of a larger
+/// A waiting message gets its slot only with the deletion, so a small batch has no pause. The interval of a larger
 /// batch allows 1,000 messages per second. Above that rate, the batches grow until the interval is [`PAUSE`].
-fn interval_with_places(messages: usize) -> Duration {
+fn interval_with_slots(messages: usize) -> Duration {
     match messages {
         0..4 | MAX_BATCH.. => Duration::ZERO,
         _ => Duration::from_millis(messages as u64).min(PAUSE),
@@ -46,7 +46,7 @@ fn interval_with_places(messages: usize) -> Duration {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct QueueEntry {
     pub(super) seq: i64,
-    /// The message's chain. It is `None` if the message has no chain, or was replaced and so has no place to pass on.
+    /// The message's chain. It is `None` if the message has no chain, or was replaced and so has no slot to pass on.
     pub(super) chain: Option<i64>,
     /// The message can start a saga, so an earlier message of its chain may wait for it.
     pub(super) can_start: bool,
@@ -85,13 +85,15 @@ impl Queue {
                 vec![deleted.is_ok(); settled.len()]
             }
         };
-        match self.order {
+        match self.mode {
             // An ordered consumer does not pause, because the next message of a key waits for the deletion.
-            Some(_) => Batches::new(MAX_BATCH, Duration::ZERO, delete),
-            None if self.limits.has_places() => {
-                Batches::paced(MAX_BATCH, interval_with_places, delete)
+            DeliveryMode::Ordered | DeliveryMode::OrderedWithGlobalLimit => {
+                Batches::new(MAX_BATCH, Duration::ZERO, delete)
             }
-            None => Batches::new(MAX_BATCH, PAUSE, delete),
+            DeliveryMode::GlobalLimit | DeliveryMode::KeyLimit => {
+                Batches::paced(MAX_BATCH, interval_with_slots, delete)
+            }
+            DeliveryMode::Plain => Batches::new(MAX_BATCH, PAUSE, delete),
         }
     }
 
@@ -115,7 +117,7 @@ impl Queue {
                 .await?
         };
         match successors {
-            // Any process can wait for the place that is now free.
+            // Any process can wait for the slot that is now free.
             Successors::None if self.limits.global_concurrency.is_some() => self.notify(),
             Successors::None => {}
             Successors::Released { .. } => self.notify(),
@@ -185,13 +187,13 @@ impl Queue {
 
     /// Decides how the unblocked messages `releasable` reach a handler. If a pull waits in this process and has room
     /// for all of them, that pull gets them without a fetch. Otherwise any process can fetch them. Only a fetch can take
-    /// a place.
+    /// a slot.
     fn choose_successors(&self, releasable: Vec<i64>) -> Successors {
         if releasable.is_empty() {
             return Successors::None;
         }
         match self.store.inner.subscriptions.waiting_pull(&self.name) {
-            Some(pull) if pull.room >= releasable.len() && !self.limits.has_places() => {
+            Some(pull) if pull.room >= releasable.len() && self.mode == DeliveryMode::Ordered => {
                 Successors::Claimed {
                     seqs: releasable,
                     buffer: pull.buffer,
@@ -214,9 +216,9 @@ impl Queue {
         chains: Vec<i64>,
     ) -> Result<Vec<i64>, StoreError> {
         self.delete(tx, seqs).await?;
-        match self.limits.key_limit {
-            Some(_) => key_limit::next_blocked(self, tx, chains).await,
-            None => ordering::releasable(self, tx, chains).await,
+        match self.mode {
+            DeliveryMode::KeyLimit => key_limit::next_blocked(self, tx, chains).await,
+            _ => ordering::releasable(self, tx, chains).await,
         }
     }
 }

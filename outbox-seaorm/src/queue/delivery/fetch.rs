@@ -4,12 +4,15 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use outbox_core::error::{StoreError, StoreErrorKind};
+use outbox_core::{
+    broker::DeliveryMode,
+    error::{StoreError, StoreErrorKind},
+};
 use tokio::time::Instant;
 
 use super::{
     ordering::{self, Advance},
-    places, saga_start,
+    saga_start, slots,
 };
 use crate::{
     db::{clock::to_duration, dialect::sql, error::refused, system_transaction::SystemTransaction},
@@ -53,7 +56,7 @@ pub(super) struct FetchOutcome {
     pub(super) has_more: bool,
     /// The queue had unread messages, but the fetch has claimed only redeliveries.
     pub(super) starved_new: bool,
-    /// If all places of `global_concurrency` are taken, this is the time until the first of them expires.
+    /// If all slots of `global_concurrency` are taken, this is the time until the first of them expires.
     pub(super) full_for: Option<Duration>,
     /// The time until the first claim is due, as read before this fetch added its claims.
     pub(super) due_in: Option<Duration>,
@@ -176,7 +179,8 @@ pub(super) async fn read_status(queue: &Queue) -> Result<QueueStatus, StoreError
 /// Returns the outcome for a queue that has neither an unread message nor a due claim.
 pub(super) fn nothing_to_claim(queue: &Queue, status: &QueueStatus) -> FetchOutcome {
     // A queue with chains can have blocked messages without an active claim. An operator or a repair releases them.
-    let has_no_claims = status.due_in.is_none() && !queue.has_chains();
+    let has_no_claims = status.due_in.is_none()
+        && matches!(queue.mode, DeliveryMode::Plain | DeliveryMode::GlobalLimit);
     let is_settled = status.row.is_drained() || has_no_claims;
     FetchOutcome {
         messages: Vec::new(),
@@ -235,16 +239,17 @@ async fn claim(queue: &Queue, scope: FetchScope, limit: i64) -> Result<NewClaims
     // The commit need not be durable. If a crash of the database loses a claim, the message is delivered twice, and
     // the inbox drops the copy.
     let tx = SystemTransaction::begin_volatile(store, FETCH).await?;
-    // Only new messages and places need the queue's lock. Any other fetch with due claims does not wait for that lock,
+    // Only new messages and slots need the queue's lock. Any other fetch with due claims does not wait for that lock,
     // because the processes of an ordered consumer would otherwise wait for each other with each released message.
-    let locked_row = match scope {
-        _ if queue.limits.has_places() => queue_row::lock(&tx, &queue.name).await?,
-        FetchScope::New => queue_row::lock(&tx, &queue.name).await?,
-        FetchScope::DueThenNew => queue_row::try_lock(&tx, &queue.name).await?,
-        FetchScope::Due => None,
+    let locked_row = match (queue.mode, scope) {
+        (DeliveryMode::Plain | DeliveryMode::Ordered, FetchScope::Due) => None,
+        (DeliveryMode::Plain | DeliveryMode::Ordered, FetchScope::DueThenNew) => {
+            queue_row::try_lock(&tx, &queue.name).await?
+        }
+        _ => queue_row::lock(&tx, &queue.name).await?,
     };
     let claimed_at = Instant::now();
-    let free = places::free(queue, &tx).await?;
+    let free = slots::free(queue, &tx).await?;
     let limit = free.room(limit);
     let mut deliveries = match scope {
         FetchScope::Due | FetchScope::DueThenNew if limit > 0 => {
@@ -303,9 +308,11 @@ async fn claim_new(
     row: &QueueRow,
     room: i64,
 ) -> Result<ClaimedUnread, StoreError> {
-    let advance = match queue.order {
-        Some(_) => ordering::advance(queue, tx, row, room).await?,
-        None => advance_unordered(queue, row, room),
+    let advance = match queue.mode {
+        DeliveryMode::Ordered | DeliveryMode::OrderedWithGlobalLimit => {
+            ordering::advance(queue, tx, row, room).await?
+        }
+        _ => advance_unordered(queue, row, room),
     };
     if advance.delivered_seq > row.delivered_seq {
         let position = QueuePosition {

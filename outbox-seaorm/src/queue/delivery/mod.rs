@@ -6,7 +6,7 @@
 //! | A fetch claims messages, and reads them | `fetch`, with `ordering` for an ordered consumer |
 //! | The messages of a key or tenant form a chain | `chain`, and `key_limit` for the limits of a chain |
 //! | The start of a saga passes the messages that wait for it | `saga_start` |
-//! | The running messages are counted | `places` |
+//! | The running messages are counted | `slots` |
 //! | An empty queue is polled | `idle` |
 //! | The consumer acknowledges, retries or dead-letters a delivery | `settle`, which calls `deletion` or `redelivery` |
 //! | A periodic check finds messages that are stuck | `repair`, `stranded` |
@@ -21,11 +21,11 @@ mod idle;
 mod key_limit;
 mod ordering;
 pub(super) mod path;
-mod places;
 mod redelivery;
 mod repair;
 mod saga_start;
 pub(crate) mod settle;
 mod short_path;
+mod slots;
 mod stranded;
 pub(crate) mod subscription;

@@ -12,7 +12,7 @@ use crate::{
 const SET_DUE: &str = "change when a message is delivered again";
 
 impl Queue {
-    /// Makes claimed messages due after `delay`, which frees their places. Notifies the subscriptions, so that they plan a
+    /// Makes claimed messages due after `delay`, which frees their slots. Notifies the subscriptions, so that they plan a
     /// fetch for that time.
     pub(super) async fn redeliver_after(
         &self,

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use outbox_core::{error::StoreError, periods::Periods};
+use outbox_core::{broker::DeliveryMode, error::StoreError, periods::Periods};
 use tokio::time::{Instant, sleep};
 
 use super::stranded;
@@ -46,7 +46,10 @@ async fn check(
     }
     // Only a running or dead message of a consumer with chains is a reason for other messages to be blocked.
     let blockers = progress.backlog.ack_pending + progress.backlog.blocked_keys;
-    let is_unexplained = !queue.has_chains() || blockers == 0;
+    let is_unexplained = match queue.mode {
+        DeliveryMode::Plain | DeliveryMode::GlobalLimit => true,
+        _ => blockers == 0,
+    };
     let is_search_due = progress.blocked < MANY_BLOCKED
         || searched_at.is_none_or(|at| at.elapsed() > SEARCH_INTERVAL);
     if progress.blocked > 0 && (is_unexplained || is_search_due) {

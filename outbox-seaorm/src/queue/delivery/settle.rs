@@ -14,7 +14,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{BrokerError, BrokerErrorKind, DeadReason, Delivered, DeliveryHandle, Replayed},
+    broker::{
+        BrokerError, BrokerErrorKind, DeadReason, Delivered, DeliveryHandle, DeliveryMode, Replayed,
+    },
     error::StoreError,
 };
 use parking_lot::Mutex;
@@ -120,7 +122,7 @@ impl DeliveryHandle for QueueDelivery {
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
         let QueueEntry { seq, chain, .. } = self.entry;
         let redelivered = match chain {
-            Some(chain) if self.queue.limits.key_limit.is_some() && !delay.is_zero() => {
+            Some(chain) if self.queue.mode == DeliveryMode::KeyLimit && !delay.is_zero() => {
                 key_limit::step_aside(&self.queue, seq, chain, delay).await
             }
             _ => self.queue.redeliver_after(&[seq], delay).await,
@@ -147,8 +149,8 @@ impl DeliveryHandle for QueueDelivery {
         if let Some(chain) = self.chain_to_block(reason).await.map_err(broker_error)?
             && self.try_block(chain).await.map_err(broker_error)?
         {
-            // The dead message keeps its key, and has freed its place.
-            if self.queue.limits.has_places() {
+            // The dead message keeps its key, and has freed its slot.
+            if self.queue.mode == DeliveryMode::OrderedWithGlobalLimit {
                 self.queue.notify();
             }
             return Ok(());
@@ -223,7 +225,7 @@ impl QueueDelivery {
             sql!("FROM {tables.queue_message} WHERE queue = ${name} AND seq = ${seq}");
         // If the letter was replayed meanwhile, its replay can be at the end of the queue, blocked by this message. The
         // letter then has no `replay_at`. Setting `replay_at` makes the consumer move the letter into the queue again,
-        // now at the place of this message.
+        // now at the position of this message.
         let link_letter = sql!(
             "UPDATE {tables.dead_letter} SET blocking_seq = ${seq}, replay_at = COALESCE(replay_at, {store.now()}) \
              WHERE chain = ${chain} AND state IN ('dead', 'replaying') \

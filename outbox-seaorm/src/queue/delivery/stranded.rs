@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use outbox_core::error::StoreError;
+use outbox_core::{broker::DeliveryMode, error::StoreError};
 
 use super::{
     chain::{self, MAX_SCAN},
@@ -22,18 +22,18 @@ use crate::{
 
 const RELEASE: &str = "release messages that wait for their key";
 
-/// A chain that has blocked messages, although it has a free place.
+/// A chain that has blocked messages, although it has a free slot.
 struct StrandedChain {
     chain: i64,
     /// The number of the first blocked message.
     first_seq: i64,
-    free_places: i64,
+    free_slots: i64,
 }
 
 /// Releases the stranded messages of a queue. If the consumer has no chains, those are all blocked messages.
 pub(super) async fn release(queue: &Queue) -> Result<(), StoreError> {
     let store = &queue.store;
-    if !queue.has_chains() {
+    if matches!(queue.mode, DeliveryMode::Plain | DeliveryMode::GlobalLimit) {
         let blocked_claims = in_state(queue, "blocked");
         let sql = sql!("SELECT seq FROM {blocked_claims}");
         let statement = store.statement(sql);
@@ -63,14 +63,14 @@ async fn release_all(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
 /// Finds the stranded chains. The query reads all claims of the queue.
 async fn find_chains(queue: &Queue) -> Result<Vec<StrandedChain>, StoreError> {
     let store = &queue.store;
-    let free_places = match &queue.limits.key_limit {
+    let free_slots = match &queue.limits.key_limit {
         Some(limit) => format!(
             "{} - COUNT(CASE WHEN due_at <= {} OR {} THEN 1 END)",
-            limit.places(),
+            limit.slots(),
             store.now(),
             is_running(store)
         ),
-        // The one place of an ordered chain is free if its first message is blocked.
+        // The one slot of an ordered chain is free if its first message is blocked.
         None => {
             "CASE WHEN MIN(seq) = MIN(CASE WHEN state = 'blocked' THEN seq END) THEN 1 ELSE 0 END"
                 .to_owned()
@@ -79,17 +79,17 @@ async fn find_chains(queue: &Queue) -> Result<Vec<StrandedChain>, StoreError> {
     let sql = sql!(
         "SELECT * FROM (\
            SELECT chain, MIN(CASE WHEN state = 'blocked' THEN seq END) AS first_seq, \
-             CAST({free_places} AS {store.dialect().bigint_type()}) AS free_places \
+             CAST({free_slots} AS {store.dialect().bigint_type()}) AS free_slots \
            FROM {store.tables().queue_claim}{store.dialect().by_primary_key()} \
            WHERE queue = ${queue.name} AND seq >= {low_seq(queue)} GROUP BY chain\
-         ) AS chains WHERE first_seq IS NOT NULL AND free_places > 0"
+         ) AS chains WHERE first_seq IS NOT NULL AND free_slots > 0"
     );
     let statement = store.statement(sql);
     let chains = store.fetch(RELEASE, statement, |row| {
         Ok(StrandedChain {
             chain: row.get("chain")?,
             first_seq: row.get("first_seq")?,
-            free_places: row.get("free_places")?,
+            free_slots: row.get("free_slots")?,
         })
     });
     chains.await
@@ -110,7 +110,7 @@ async fn releasable(queue: &Queue, chains: &[StrandedChain]) -> Result<Vec<i64>,
     for stranded in chains {
         let count = match own_chains.get(&stranded.first_seq) {
             Some(own) if *own != Some(stranded.chain) => i64::MAX,
-            _ => stranded.free_places,
+            _ => stranded.free_slots,
         };
         if count == 1 {
             seqs.push(stranded.first_seq);

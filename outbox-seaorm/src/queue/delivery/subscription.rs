@@ -7,7 +7,7 @@
 //! |---|---|
 //! | messages, and more can wait | as soon as the buffer needs messages |
 //! | no message, although some were unread | after a short pause |
-//! | no free place of `global_concurrency` | after a notification, when a place expires, or with the next poll |
+//! | no free slot of `global_concurrency` | after a notification, when a slot expires, or with the next poll |
 //! | the end of the queue | after a notification, when a claim is due, or when a [poll](super::idle) finds a change |
 
 use std::{future::pending, sync::Arc, time::Duration};
@@ -15,7 +15,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    broker::{BrokerError, ConsumerBacklog, Delivered, Subscription},
+    broker::{BrokerError, ConsumerBacklog, Delivered, DeliveryMode, Subscription},
     error::StoreError,
 };
 use tokio::{
@@ -36,7 +36,7 @@ use crate::{
     state::{
         notifier::ListenerTask,
         poll_rate::Poller,
-        prefetch::{ClaimedFor, DeliveryOrder, PrefetchBuffer},
+        prefetch::{ClaimedFor, PrefetchBuffer},
         stored::ClaimedMessage,
     },
 };
@@ -137,7 +137,12 @@ fn pause_while_busy(queue: &Queue, fetched: &FetchOutcome) -> Option<Duration> {
         return fetched.has_more.then_some(MIN_PAUSE);
     }
     let had_redeliveries = fetched.due_in == Some(Duration::ZERO);
-    (fetched.has_more || had_redeliveries || queue.has_chains()).then_some(Duration::ZERO)
+    match queue.mode {
+        DeliveryMode::Plain | DeliveryMode::GlobalLimit => {
+            (fetched.has_more || had_redeliveries).then_some(Duration::ZERO)
+        }
+        _ => Some(Duration::ZERO),
+    }
 }
 
 /// The inputs of the task that runs one fetch.
@@ -195,12 +200,7 @@ impl QueueSubscription {
     pub(crate) fn new(queue: Queue) -> Self {
         let store = queue.store.clone();
         let subscriptions = &store.inner.subscriptions;
-        let order = if queue.is_controlled() {
-            DeliveryOrder::Controlled
-        } else {
-            DeliveryOrder::Unordered
-        };
-        let buffer = subscriptions.add(&queue.name, queue.ack_wait, order);
+        let buffer = subscriptions.add(&queue.name, queue.ack_wait, queue.mode);
         let deletions = queue.start_deletions();
         let unclaiming = tokio::spawn(unclaim_stale_messages(queue.clone(), Arc::clone(&buffer)));
         let repairing = tokio::spawn(repair::run(queue.clone()));

@@ -34,7 +34,7 @@ pub(crate) const PAGE: i64 = 500;
 /// A page ends with the message at which the copied payloads reach this size.
 const PAGE_BYTES: i64 = 4 << 20;
 
-/// The place in the stream at which a copied page has ended.
+/// The position in the stream at which a copied page has ended.
 #[derive(PartialEq, Eq)]
 enum PageEnd {
     MoreMayFollow,

@@ -14,7 +14,7 @@ use crate::{
         delivery::{
             chain::{self, MAX_SCAN, ScannedMessage},
             fetch::MAX_PREFETCH_PAYLOAD,
-            places,
+            slots,
         },
         queue_row::{self, QueuePosition, QueueRow},
     },
@@ -35,7 +35,7 @@ pub(super) struct Admitter<'a> {
     pub(super) queue: &'a Queue,
     pub(super) tx: &'a SystemTransaction<'a>,
     /// The number of messages that one chain can run at a time.
-    pub(super) places: u32,
+    pub(super) slots: u32,
     pub(super) room: Room,
     pub(super) admitted: Vec<AdmittedMessage>,
 }
@@ -215,8 +215,8 @@ impl Admitter<'_> {
 
     /// Counts the members of the chains that messages join, and the running messages of the chains with ready messages.
     async fn gate(&self, joined: BTreeSet<i64>, with_ready: &[i64]) -> Result<Gate, StoreError> {
-        let places = self.places;
-        // A dead claim stems from an ordered consumer, and takes no place.
+        let slots = self.slots;
+        // A dead claim stems from an ordered consumer, and takes no slot.
         let members = chain::members_where(
             self.queue,
             &sql!("wanted.chain"),
@@ -225,17 +225,17 @@ impl Admitter<'_> {
         // The first subquery keeps the second one from counting a long chain.
         let count = sql!(
             "CASE WHEN (SELECT claim.seq FROM {members} \
-             ORDER BY claim.chain, claim.seq LIMIT 1 OFFSET {places - 1}) IS NULL \
-             THEN (SELECT COUNT(*) FROM {members}) ELSE {places} END"
+             ORDER BY claim.chain, claim.seq LIMIT 1 OFFSET {slots - 1}) IS NULL \
+             THEN (SELECT COUNT(*) FROM {members}) ELSE {slots} END"
         );
         let counts = chain::evaluate(self.queue, self.tx, Vec::from_iter(joined), &count).await?;
         let members = counts
             .into_iter()
             .map(|(chain, count)| (chain, count.cast_unsigned()));
         Ok(Gate {
-            places: places.into(),
+            slots: slots.into(),
             members: members.collect(),
-            running: places::taken_in(self.queue, self.tx, with_ready).await?,
+            running: slots::taken_in(self.queue, self.tx, with_ready).await?,
         })
     }
 }

@@ -16,7 +16,7 @@ use crate::{
                 FETCH, FetchOutcome, FetchRequest, PREFETCH_DIVISOR, QueueStatus, nothing_to_claim,
                 read_claimed, read_status,
             },
-            places,
+            slots,
         },
         queue_row::{self, QueueState},
         stream::backfill,
@@ -45,7 +45,7 @@ pub(crate) async fn fetch(
     let tx = SystemTransaction::begin_volatile(&queue.store, FETCH).await?;
     let row = queue_row::lock(&tx, &queue.name).await?;
     let claimed_at = Instant::now();
-    let free = places::free(queue, &tx).await?;
+    let free = slots::free(queue, &tx).await?;
     let room = Room {
         demand: free.room(demand),
         total: free.room(total),
@@ -102,7 +102,7 @@ fn admitter<'a>(
     Admitter {
         queue,
         tx,
-        places: limit.places(),
+        slots: limit.slots(),
         room,
         admitted: Vec::new(),
     }

@@ -36,17 +36,17 @@ impl Room {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Passage {
     Run,
-    /// The chain has a place for the message, and the fetch has no room.
+    /// The chain has a slot for the message, and the fetch has no room.
     Ready,
     Blocked,
 }
 
 /// The counts of the chains of one page.
 pub(super) struct Gate {
-    pub(super) places: u64,
-    /// The number of claims per chain, counted up to `places`.
+    pub(super) slots: u64,
+    /// The number of claims per chain, counted up to `slots`.
     pub(super) members: HashMap<i64, u64>,
-    /// The number of running messages per chain. It may be missing for a chain that has fewer members than places.
+    /// The number of running messages per chain. It may be missing for a chain that has fewer members than slots.
     pub(super) running: HashMap<i64, u64>,
 }
 
@@ -54,7 +54,7 @@ impl Gate {
     /// Decides about a message that joins `chain`. The message does not overtake those that the chain already has.
     pub(super) fn join(&mut self, chain: i64, room: &mut Room) -> Passage {
         let members = self.members.entry(chain).or_default();
-        if *members >= self.places {
+        if *members >= self.slots {
             return Passage::Blocked;
         }
         *members += 1;
@@ -64,7 +64,7 @@ impl Gate {
     /// Decides about a ready message of `chain`.
     pub(super) fn start(&mut self, chain: i64, room: &mut Room) -> Passage {
         let running = self.running.entry(chain).or_default();
-        if *running >= self.places {
+        if *running >= self.slots {
             return Passage::Blocked;
         }
         if !room.is_left() {
@@ -82,14 +82,14 @@ mod tests {
 
     fn gate(members: u64, running: u64) -> Gate {
         Gate {
-            places: 2,
+            slots: 2,
             members: [(7, members)].into(),
             running: [(7, running)].into(),
         }
     }
 
     #[test]
-    fn a_burst_gets_only_the_places_of_its_chain() {
+    fn a_burst_gets_only_the_slots_of_its_chain() {
         let mut gate = gate(0, 0);
         let mut room = Room {
             demand: 1,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ready_message_is_blocked_again_if_the_places_are_taken() {
+    fn a_ready_message_is_blocked_again_if_the_slots_are_taken() {
         let mut gate = gate(2, 1);
         let mut room = Room {
             demand: 5,

@@ -1,4 +1,4 @@
-//! With `latest_per_key`, the newest message of a job runs in the place of its older messages. A *job* is the messages
+//! With `latest_per_key`, the newest message of a job runs instead of its older messages. A *job* is the messages
 //! with one key, type, version and subject. Their claims have the same `job_hash`.
 //!
 //! The newest message is chosen in the transaction that delivers it, so steady publishing cannot postpone its run. The

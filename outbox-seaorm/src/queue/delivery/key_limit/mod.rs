@@ -2,13 +2,13 @@
 //! key or of a tenant. `latest_per_key` is the limit 1, with one further step.
 //!
 //! A fetch gives all unread messages a claim before it delivers any. Up to *n* claims of a chain are active, and the
-//! others are blocked. Active claims are delivered in the order of their due times, so the chains take turns.
+//! others are blocked. Active claims are delivered in the order of their due times, so the chains alternate.
 //!
 //! | the message | its claim |
 //! |---|---|
-//! | waits for a place of its chain | is blocked |
+//! | waits for a slot of its chain | is blocked |
 //! | is *ready*: it waits for a process | is active and due |
-//! | runs | is active, and takes a [place](super::places) |
+//! | runs | is active, and takes a [slot](super::slots) |
 //! | waits for a retry | is active, and has moved to the *side chain*. When it is due, it joins its chain again |
 //!
 //! A message that leaves its chain makes the next blocked message ready. But only the fetch decides what runs, under the
@@ -18,8 +18,8 @@
 //! |---|---|
 //! | A fetch reads the backlog, and claims messages | `fetch`, `admit` |
 //! | Each message runs, is ready, or is blocked | `gate` |
-//! | The newest message of a job takes the place of an older one | `latest` |
-//! | A settled or failed message passes its place on | `release` |
+//! | The newest message of a job runs instead of an older one | `latest` |
+//! | A settled or failed message passes its slot on | `release` |
 
 mod admit;
 mod fetch;

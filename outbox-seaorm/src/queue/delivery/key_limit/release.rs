@@ -1,4 +1,4 @@
-//! Passes the place of a settled or failed message on to a blocked message of its chain.
+//! Passes the slot of a settled or failed message on to a blocked message of its chain.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -39,7 +39,7 @@ pub(crate) async fn first_blocked(
         .await
 }
 
-/// Returns the numbers of the blocked messages that get the freed places. `freed` has a chain once per place. The caller
+/// Returns the numbers of the blocked messages that get the freed slots. `freed` has a chain once per slot. The caller
 /// must release the messages.
 pub(crate) async fn next_blocked(
     queue: &Queue,
@@ -51,7 +51,7 @@ pub(crate) async fn next_blocked(
         *counts.entry(chain).or_default() += 1;
     }
     let waiting = blocked(queue, &sql!("wanted.chain"), "");
-    // Most chains have freed one place, or have no blocked message. One statement serves all of those.
+    // Most chains have freed one slot, or have no blocked message. One statement serves all of those.
     let first = sql!("({waiting} LIMIT 1)");
     let chains = counts.keys().copied().collect();
     let mut seqs = Vec::new();
@@ -64,10 +64,10 @@ pub(crate) async fn next_blocked(
     Ok(seqs)
 }
 
-/// Moves the message `seq` from `chain` to the side chain, makes it due after `delay`, and passes its place on.
+/// Moves the message `seq` from `chain` to the side chain, makes it due after `delay`, and passes its slot on.
 ///
-/// A message that was never delivered gets the place first. Otherwise failing messages, which have the lowest numbers,
-/// could pass the place among themselves.
+/// A message that was never delivered gets the slot first. Otherwise failing messages, which have the lowest numbers,
+/// could pass the slot among themselves.
 pub(crate) async fn step_aside(
     queue: &Queue,
     seq: i64,

@@ -7,7 +7,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use outbox_core::error::StoreError;
+use outbox_core::{broker::DeliveryMode, error::StoreError};
 use sea_orm::{DbErr, Statement};
 use tokio::time::Instant;
 
@@ -63,14 +63,14 @@ impl ClaimedRange {
 
 /// Claims and reads the messages for `request`.
 ///
-/// Returns `None` and changes nothing if the fetch needs the general path: the consumer has order or places, the queue has a
+/// Returns `None` and changes nothing if the fetch needs the general path: the consumer has order or slots, the queue has a
 /// backfill or lacks a subject, a redelivery is due, or the session lacks the settings that [`SESSION_FITS`] checks.
 pub(crate) async fn fetch(
     queue: &Queue,
     request: FetchRequest,
 ) -> Result<Option<FetchOutcome>, StoreError> {
     let store = &queue.store;
-    if !is_available(store) || queue.is_controlled() {
+    if !is_available(store) || queue.mode != DeliveryMode::Plain {
         return Ok(None);
     }
     let in_flight = store.inner.in_flight.clone();

@@ -109,7 +109,7 @@ pub(crate) async fn move_rows(
     }
     // This token tells the test kit that work is in flight, until each claimed message has a token too.
     let _in_flight = store.inner.in_flight.clone();
-    let pulls = store.inner.subscriptions.unordered_waiting_pulls();
+    let pulls = store.inner.subscriptions.plain_waiting_pulls();
     let mut enqueued = Enqueued::new(Instant::now());
     let statement = move_statement(store, outbox, rows, &pulls);
     let results = store.fetch(STORE, statement, StoreResult::read).await?;

@@ -1,10 +1,10 @@
-//! Counts the running messages of a queue. Each of them takes one *place* of the consumer's limits.
+//! Counts the running messages of a queue. Each of them takes one *slot* of the consumer's limits.
 //!
-//! In a consumer with places, a delivery sets the claim's `running_until` together with `due_at`, and so does each
-//! heartbeat. The place is free when the claim is deleted, when its message waits for a retry, or when that time has
-//! passed. So the places of a killed process need no clean-up.
+//! In a consumer with slots, a delivery sets the claim's `running_until` together with `due_at`, and so does each
+//! heartbeat. The slot is free when the claim is deleted, when its message waits for a retry, or when that time has
+//! passed. So the slots of a killed process need no clean-up.
 //!
-//! Only a transaction that has locked the queue's row takes places.
+//! Only a transaction that has locked the queue's row takes slots.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -18,21 +18,21 @@ use crate::{
     queue::{claims::is_running, consumer_queue::Queue},
 };
 
-/// The places that `global_concurrency` leaves for one fetch.
+/// The slots that `global_concurrency` leaves for one fetch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FreePlaces {
+pub(super) struct FreeSlots {
     count: i64,
-    /// The time until the first taken place is free, if its process sends no heartbeat.
+    /// The time until the first taken slot is free, if its process sends no heartbeat.
     first_expiry: Duration,
 }
 
-impl FreePlaces {
+impl FreeSlots {
     /// Returns how many of `wanted` messages can run.
     pub(super) fn room(self, wanted: i64) -> i64 {
         self.count.clamp(0, wanted)
     }
 
-    /// If no place is left after `claimed` further messages, returns the time until a place is free without a
+    /// If no slot is left after `claimed` further messages, returns the time until a slot is free without a
     /// settlement.
     pub(super) fn full_for(self, claimed: usize) -> Option<Duration> {
         let claimed = i64::try_from(claimed).unwrap_or(i64::MAX);
@@ -51,12 +51,12 @@ fn running(queue: &Queue) -> Fragment {
     )
 }
 
-/// Counts the free places of a locked queue. Without `global_concurrency`, no statement runs.
+/// Counts the free slots of a locked queue. Without `global_concurrency`, no statement runs.
 pub(super) async fn free(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
-) -> Result<FreePlaces, StoreError> {
-    let mut free = FreePlaces {
+) -> Result<FreeSlots, StoreError> {
+    let mut free = FreeSlots {
         count: i64::MAX,
         first_expiry: queue.ack_wait,
     };
