@@ -437,3 +437,29 @@ async fn hooks_run_around_each_handler_and_may_reset_the_session() {
     shop.await_effects(1..=10).await;
     shop.await_empty("outbox_queue_message").await;
 }
+
+/// Both statements then lock a version of the queue's row that their snapshot does not show.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_whose_row_changes_during_a_store_or_a_fetch_still_advances() {
+    const CHANGE: &str = "UPDATE outbox_queue SET low_seq = low_seq";
+    const UNREAD: &str = "SELECT last_seq - delivered_seq FROM outbox_queue";
+    let db = Database::Postgres.fresh().await;
+    let store = store(&db).await;
+    let (broker, spec) = (store.broker(), spec("c".to_owned()));
+    let mut subscription = store.subscribe(&broker, &spec).await.unwrap();
+    let change = async {
+        run(&db.connection, CHANGE).await;
+    };
+    store_during(&db, &store, change).await.unwrap();
+    assert_eq!(number(&db.connection, UNREAD).await, 3);
+
+    let other = db.connection.begin().await.unwrap();
+    run(&other, CHANGE).await;
+    let commit = async {
+        until_waiting(&db, "WITH own_row").await;
+        other.commit().await.unwrap();
+    };
+    let (pulled, ()) = tokio::join!(subscription.pull(3), commit);
+    assert_eq!(pulled.unwrap().len(), 3);
+    assert_eq!(number(&db.connection, UNREAD).await, 0);
+}

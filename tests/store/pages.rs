@@ -16,6 +16,8 @@ use sea_orm::{DatabaseConnection, DatabaseTransaction, IsolationLevel, Transacti
 use super::support::*;
 use crate::nats::spec;
 
+mod traffic;
+
 /// Inserts `rows` of each kind: settled, waiting, delayed and dead messages, and entries of the inbox and the audit log.
 async fn fill(db: &TestDatabase, rows: u32) {
     let postgres = db.kind == Database::Postgres;

@@ -288,8 +288,8 @@ async fn read_bounds(store: &SeaOrm, read_at: &mut Instant) -> Result<StreamBoun
     let tables = store.tables();
     // If the counter's row was deleted, the stream continues after its last message.
     let sql = format!(
-        "SELECT 'stream' AS name, COALESCE((SELECT pruned_seq FROM {stream} WHERE singleton = 1), 0) AS pruned_seq, \
-         COALESCE((SELECT last_seq FROM {stream} WHERE singleton = 1), (SELECT MAX(seq) FROM {}), 0) AS last_seq",
+        "SELECT 'stream' AS name, COALESCE(MAX(pruned_seq), 0) AS pruned_seq, \
+         COALESCE(MAX(last_seq), (SELECT MAX(seq) FROM {}), 0) AS last_seq FROM {stream} WHERE singleton = 1",
         tables.stream_message,
         stream = tables.stream
     );

@@ -11,7 +11,10 @@ use std::time::Duration;
 use outbox_core::broker::DeliveryMode;
 use sea_orm::Statement;
 
-use super::{consumer_queue::Queue, watermark::low_due_at};
+use super::{
+    consumer_queue::Queue,
+    watermark::{look_up, own_row},
+};
 use crate::db::{
     Db,
     clock::duration_micros,
@@ -241,15 +244,20 @@ pub(crate) fn in_state(queue: &Queue, state: &str) -> Fragment {
 pub(crate) fn due(queue: &Queue) -> Fragment {
     let store = &queue.store;
     let active = in_state(queue, "active");
-    sql!("{active} AND due_at >= {low_due_at(queue)} AND due_at <= {store.statement_time()}")
+    sql!(
+        "{active} AND due_at >= (SELECT low_due_at FROM {look_up(queue)}) AND due_at <= {store.statement_time()}"
+    )
 }
 
 /// Returns a subquery for the earliest due time of a queue's active claims, in microseconds since 1970.
+/// It reads [`own_row`].
 pub(crate) fn first_due(queue: &Queue) -> Fragment {
     let store = &queue.store;
     let earliest = store.micros("MIN(due_at)");
     let active = in_state(queue, "active");
     // `low_due_at` lets the search skip the index entries of deleted claims. The subquery uses `MIN` instead of
     // `ORDER BY due_at LIMIT 1`, with which MySQL ignores that bound when its statistics say that the table is empty.
-    sql!("(SELECT {earliest} FROM {active} AND due_at >= {low_due_at(queue)})")
+    sql!(
+        "(SELECT {earliest} FROM {active} AND due_at >= (SELECT low_due_at FROM {own_row(queue)}))"
+    )
 }

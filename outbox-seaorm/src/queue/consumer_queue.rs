@@ -9,7 +9,9 @@ use outbox_core::{
     error::StoreError,
     foreign::KeyFunctions,
 };
+use parking_lot::Mutex;
 
+use super::chain_watermarks::ChainWatermarks;
 use crate::{
     SeaOrm,
     db::{
@@ -34,6 +36,7 @@ pub(crate) struct Queue {
     pub(crate) order: Option<DeadKeyPolicy>,
     pub(crate) limits: Arc<ConsumerLimits>,
     pub(crate) sagas: Arc<SagaRouting>,
+    pub(super) chain_watermarks: Arc<Mutex<ChainWatermarks>>,
     /// The `key` functions of a consumer with chains, if it has any.
     pub(crate) keys: Option<Arc<KeyFunctions>>,
     /// The function that deletes a dead letter when its replay is acknowledged. It is `None` in a handle from
@@ -59,6 +62,7 @@ impl Queue {
             order: None,
             limits: Arc::default(),
             sagas: Arc::default(),
+            chain_watermarks: Arc::default(),
             keys: None,
             resolve_replay: None,
         }

@@ -137,10 +137,10 @@ async fn create(
     let empty = (counter.read_at, counter.read_at);
     let (delivered_seq, last_seq) = leftovers.await?.pop().flatten().unwrap_or(empty);
     let insert = sql!(
-        "INSERT INTO {tables.queue} (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, \
-         low_due_at) \
-         VALUES (${name}, {store.service.literal()}, ${consumer}, '', 'live', ${last_seq}, ${delivered_seq}, \
-         ${delivered_seq + 1}, {store.time_at(0)})"
+        "INSERT INTO {tables.queue} \
+           (name, service, consumer, subjects, state, last_seq, delivered_seq, low_seq, low_due_at) \
+         VALUES (${name}, {store.service.literal()}, ${consumer}, '', 'live', \
+           ${last_seq}, ${delivered_seq}, ${delivered_seq + 1}, {store.time_at(0)})"
     );
     let delete = sql!("DELETE FROM {tables.queue_claim} WHERE queue = ${name}");
     tx.execute_all(vec![store.statement(insert), store.statement(delete)])

@@ -20,6 +20,7 @@
 
 pub(crate) mod blocked;
 pub(crate) mod broadcast;
+mod chain_watermarks;
 pub(crate) mod claims;
 pub(crate) mod consumer_queue;
 pub(crate) mod consumers;

@@ -11,10 +11,11 @@ use sea_orm::DbErr;
 use tokio::time::Instant;
 
 use super::{
+    chain_watermarks::{ChainWatermarks, SeenClaim},
     claims::{first_due, in_state},
     consumer_queue::Queue,
     queue_row::{self, QueueRow},
-    watermark::{Watermark, low_seq},
+    watermark::{self, Watermark, low_seq},
 };
 use crate::{
     SeaOrm,
@@ -25,6 +26,9 @@ use crate::{
 };
 
 const COUNT: &str = "count the messages of a queue";
+
+/// An ordered consumer reads its [`ChainWatermarks`] once this many messages have passed an unsettled one.
+const CHAIN_WATERMARKS_AFTER: i64 = 100;
 
 /// The counts of a queue. Claims are counted up to [`Backlog::COUNT_LIMIT`].
 #[derive(Debug, Default)]
@@ -45,6 +49,8 @@ pub(crate) struct QueueProgress {
     /// The stream's number after which the queue's backfill continues, if the queue has a backfill.
     copied_seq: Option<i64>,
     watermark_move: Option<WatermarkMove>,
+    /// The number of messages that were claimed after the first one, if that message keeps the low watermark from rising.
+    pinned: i64,
 }
 
 /// A change of the queue's low watermarks, the bounds below which queries skip deleted rows. A count computes the
@@ -75,7 +81,7 @@ pub(crate) async fn of(queue: &Queue, after: Instant) -> Result<QueueProgress, S
 pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
     let store = &queue.store;
     let sql = count_sql(queue);
-    let counted = store.fetch_one(COUNT, store.statement(sql), read_counts);
+    let counted = store.fetch_one(COUNT, watermark::query(queue, sql), read_counts);
     let progress = counted.await?.unwrap_or_default();
     match progress.copied_seq {
         Some(copied_seq) => with_backfill(queue, copied_seq, progress).await,
@@ -86,7 +92,7 @@ pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
 /// Returns the query for [`read_counts`].
 fn count_sql(queue: &Queue) -> Fragment {
     let store = &queue.store;
-    let limit = Backlog::COUNT_LIMIT;
+    let limit = store.dialect().limit_along_index(Backlog::COUNT_LIMIT);
     let messages = &store.tables().queue_message;
     let claims = &store.tables().queue_claim;
     let by_key = store.dialect().by_primary_key();
@@ -96,16 +102,17 @@ fn count_sql(queue: &Queue) -> Fragment {
     let read_at = store.dialect().micros(&store.now());
     let earliest = store.micros("MIN(due_at)");
     let age = store.age("stored_at");
+    // The `CASE` makes PostgreSQL expect that nearly no message is dead. It would otherwise check and sort all messages.
     sql!(
         "SELECT {queue_row::COLUMNS}, counts.*, {low_due} AS low_due, {read_at} AS read_at, \
          {first_due(queue)} AS next_due, \
          (SELECT MIN(seq) FROM {messages} WHERE {own}) AS first_seq, \
          (SELECT {age} FROM {messages} WHERE {own} ORDER BY seq LIMIT 1) AS oldest, \
-         (SELECT {age} FROM {messages} AS message WHERE {own} AND (\
+         (SELECT {age} FROM {messages} AS message WHERE {own} AND CASE WHEN (\
             SELECT claim.seq FROM {claims} AS claim \
             WHERE claim.queue = message.queue AND claim.seq = message.seq AND claim.state = 'dead') IS NULL \
-          ORDER BY seq LIMIT 1) AS oldest_not_dead, \
-         (SELECT COUNT(*) FROM (SELECT seq FROM {dead} LIMIT {limit}) AS dead_claims) AS dead \
+            THEN 1 END IS NOT NULL ORDER BY seq LIMIT 1) AS oldest_not_dead, \
+         (SELECT COUNT(*) FROM (SELECT seq FROM {dead} {limit}) AS dead_claims) AS dead \
          FROM (\
            SELECT MIN(seq) AS first_claim, {earliest} AS first_due, \
            COUNT(CASE WHEN state = 'blocked' THEN 1 END) AS blocked, \
@@ -113,8 +120,8 @@ fn count_sql(queue: &Queue) -> Fragment {
            COUNT(CASE WHEN state = 'active' AND deliveries > 0 THEN 1 END) AS unsettled, \
            COUNT(CASE WHEN state = 'active' AND deliveries > 1 THEN 1 END) AS redelivered \
            FROM (SELECT seq, state, deliveries, due_at FROM {claims}{by_key} WHERE {own} \
-           ORDER BY seq LIMIT {limit}) AS first_claims\
-         ) AS counts CROSS JOIN {store.tables().queue} WHERE name = ${queue.name}"
+           ORDER BY seq {limit}) AS first_claims\
+         ) AS counts CROSS JOIN {watermark::own_row(queue)}"
     )
 }
 
@@ -153,6 +160,11 @@ fn read_counts(row: SqlRow<'_>) -> Result<QueueProgress, DbErr> {
         oldest_not_dead: row.get("oldest_not_dead")?,
         unclaimed_seq: first_delivered.filter(|seq| first_claim.is_none_or(|claim| *seq < claim)),
         copied_seq: queue.copied_seq(),
+        pinned: if first_seq == queue.low_seq {
+            queue.delivered_seq - first_seq
+        } else {
+            0
+        },
         watermark_move: next_watermark.map(|to| WatermarkMove {
             from: watermark,
             to,
@@ -163,12 +175,44 @@ fn read_counts(row: SqlRow<'_>) -> Result<QueueProgress, DbErr> {
 /// Returns the counts as [`of`] does, and also moves the queue's watermarks. Only a subscription calls this function.
 pub(crate) async fn track(queue: &Queue, after: Instant) -> Result<QueueProgress, StoreError> {
     let progress = of(queue, after).await?;
+    let is_pinned = progress.pinned >= CHAIN_WATERMARKS_AFTER;
+    // A message that has lost its claim is not settled, and a repair will claim it again.
+    let has_all_claims = progress.unclaimed_seq.is_none();
+    let chain_watermarks = if queue.order.is_some() && is_pinned && has_all_claims {
+        read_chain_watermarks(queue).await?
+    } else {
+        ChainWatermarks::default()
+    };
+    *queue.chain_watermarks.lock() = chain_watermarks;
     if let Some(WatermarkMove { from, to }) = progress.watermark_move
         && let Err(error) = to.store(queue, from).await
     {
         tracing::debug!(queue = %queue.name, %error, "the low watermark stays until the next count");
     }
     Ok(progress)
+}
+
+/// Reads the first claims of a queue, in one snapshot with its `delivered_seq`.
+async fn read_chain_watermarks(queue: &Queue) -> Result<ChainWatermarks, StoreError> {
+    let store = &queue.store;
+    let limit = store
+        .dialect()
+        .limit_along_index(ChainWatermarks::MAX_CLAIMS as u64);
+    let sql = sql!(
+        "SELECT seq, chain, (SELECT delivered_seq FROM {watermark::own_row(queue)}) AS delivered_seq \
+         FROM {store.tables().queue_claim}{store.dialect().by_primary_key()} \
+         WHERE queue = ${queue.name} AND seq >= {low_seq(queue)} ORDER BY seq {limit}"
+    );
+    let mut delivered_seq = 0;
+    let claims = store.fetch(COUNT, watermark::query(queue, sql), |row| {
+        delivered_seq = row.get("delivered_seq")?;
+        Ok(SeenClaim {
+            seq: row.get("seq")?,
+            chain: row.get("chain")?,
+        })
+    });
+    let claims = claims.await?;
+    Ok(ChainWatermarks::new(&claims, delivered_seq))
 }
 
 /// Adds the stream's messages that the backfill has not reached. That count includes the messages of other subjects.

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use outbox_core::error::StoreError;
+use sea_orm::Statement;
 
 use super::consumer_queue::Queue;
 use crate::db::{
@@ -32,16 +33,35 @@ pub(crate) struct Watermark {
     pub(crate) due_at: i64,
 }
 
-/// Returns a subquery for a queue's [`Watermark::seq`].
-pub(crate) fn low_seq(queue: &Queue) -> Fragment {
-    let store = &queue.store;
-    sql!("(SELECT low_seq FROM {store.tables().queue} WHERE name = ${queue.name})")
+/// Returns the SQL after `FROM` that finds the queue's row in its table.
+pub(crate) fn look_up(queue: &Queue) -> Fragment {
+    sql!("{queue.store.tables().queue} WHERE name = ${queue.name}")
 }
 
-/// Returns a subquery for a queue's [`Watermark::due_at`].
-pub(crate) fn low_due_at(queue: &Queue) -> Fragment {
-    let store = &queue.store;
-    sql!("(SELECT low_due_at FROM {store.tables().queue} WHERE name = ${queue.name})")
+/// Builds a query that uses [`own_row`] or [`low_seq`].
+///
+/// Each batch of messages writes a version of the queue's row. If a look-up passes old versions, all uses share one look-up.
+pub(crate) fn query(queue: &Queue, mut query: Fragment) -> Statement {
+    if queue.store.dialect().passes_old_versions() {
+        // The test kit recognises a read by its first word.
+        query = sql!(
+            "SELECT * FROM (WITH own_row AS (SELECT * FROM {look_up(queue)}) {query}) AS result"
+        );
+    }
+    queue.store.statement(query)
+}
+
+/// Returns the SQL after `FROM` that selects the queue's row in a [`query`].
+pub(crate) fn own_row(queue: &Queue) -> Fragment {
+    if queue.store.dialect().passes_old_versions() {
+        return sql!("own_row");
+    }
+    look_up(queue)
+}
+
+/// Returns the expression for the queue's [`Watermark::seq`] in a [`query`].
+pub(crate) fn low_seq(queue: &Queue) -> Fragment {
+    sql!("(SELECT low_seq FROM {own_row(queue)})")
 }
 
 impl Watermark {

@@ -35,9 +35,20 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
             None => None,
         };
         let read_only = row.get("is_read_only")?;
-        Ok(DatabaseObstacles { read_only, wait })
+        Ok(DatabaseObstacles {
+            read_only,
+            wait,
+            old_snapshot: None,
+        })
     });
-    Ok(found.await?.unwrap_or_default())
+    let mut obstacles = found.await?.unwrap_or_default();
+    let late = Periods::current().late;
+    if let Some(query) = store.dialect().old_snapshot_query(store.tables(), late) {
+        let session = store.fetch_one(FIND_LOCKS, query, |row| row.get("session"));
+        // A failure must not hide the other obstacles.
+        obstacles.old_snapshot = session.await.unwrap_or_default();
+    }
+    Ok(obstacles)
 }
 
 /// Asks the database why `process` cannot write its heartbeat. If the server's views show no reason, tries an `UPDATE`
@@ -72,6 +83,8 @@ pub(crate) struct DatabaseObstacles {
     pub(crate) read_only: bool,
     /// The session that has waited longest for a lock or a standby, if it has waited for some seconds.
     pub(crate) wait: Option<SessionWait>,
+    /// The description of a session whose snapshot slows the queues.
+    old_snapshot: Option<String>,
 }
 
 /// A session that waits for a lock or a standby.
@@ -93,6 +106,14 @@ impl DatabaseObstacles {
     /// Returns the obstacles as problems. `others` are the problems that the overview has found so far.
     pub(crate) fn problems(self, others: &[Problem]) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.wait.and_then(|wait| wait.problem(others)));
+        if let Some(session) = self.old_snapshot {
+            let summary = format!("the queues become slower until {session} ends its old snapshot");
+            problems.push(
+                Problem::new(ProblemKind::DatabaseWait, summary)
+                    .about("snapshot")
+                    .notice_if(true),
+            );
+        }
         if self.read_only {
             problems.push(
                 Problem::failure("the database takes no writes", "it is read-only").about("writes"),

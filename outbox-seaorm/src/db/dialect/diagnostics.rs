@@ -1,5 +1,7 @@
 //! The part of a dialect that asks the server about its settings, privileges and locks, to explain problems to operators.
 
+use std::time::Duration;
+
 use sea_orm::Statement;
 
 use crate::db::tables::{Table, Tables};
@@ -30,6 +32,12 @@ pub(crate) trait DiagnosticSql {
     ///
     /// The query reads only the server's own views, so that no lock on a table delays it.
     fn obstacles_query(&self, _tables: &Tables) -> Option<String> {
+        None
+    }
+
+    /// Returns the query for a `session` whose transaction is older than `min_age`, and keeps so many versions of the
+    /// queues' rows that their look-ups are slow. `None` if a look-up passes no old versions.
+    fn old_snapshot_query(&self, _tables: &Tables, _min_age: Duration) -> Option<Statement> {
         None
     }
 

@@ -21,7 +21,7 @@ use crate::{
         claims::{ChainLink, MAX_MARK},
         consumer_queue::Queue,
         message::{self, LETTERS},
-        watermark::low_seq,
+        watermark::{self, low_seq},
     },
     state::stored::StoredMessage,
 };
@@ -186,8 +186,12 @@ pub(super) async fn scan(
             chain,
             job_hash: job_hash(),
         });
+        let seq = row.get("seq")?;
+        if let Some(link) = link {
+            queue.chain_watermarks.lock().check(link.chain, seq);
+        }
         Ok(ScannedMessage {
-            seq: row.get("seq")?,
+            seq,
             link,
             payload_size: row.get("size")?,
         })
@@ -217,7 +221,9 @@ pub(super) fn members_where(queue: &Queue, chain: &Fragment, condition: &Fragmen
 /// In `value`, that claim is called `claim`.
 pub(super) fn of_first_claim(queue: &Queue, value: &str) -> Fragment {
     let members = members(queue, &sql!("wanted.chain"));
-    sql!("(SELECT {value} FROM {members} ORDER BY claim.chain, claim.seq LIMIT 1)")
+    sql!(
+        "(SELECT {value} FROM {members} AND claim.seq >= wanted.from_seq ORDER BY claim.chain, claim.seq LIMIT 1)"
+    )
 }
 
 /// Evaluates the SQL expression `value` for each of `chains`, with one statement. Returns the chains whose value is not
@@ -235,11 +241,16 @@ pub(super) async fn evaluate(
         return Ok(Vec::new());
     }
     let store = &queue.store;
-    let wanted = store
-        .dialect()
-        .parameter_rows("wanted", &[("chain", Items::Numbers(chains))]);
+    let chain_watermarks = queue.chain_watermarks.lock().of(&chains);
+    let wanted = store.dialect().parameter_rows(
+        "wanted",
+        &[
+            ("chain", Items::Numbers(chains)),
+            ("from_seq", Items::Numbers(chain_watermarks)),
+        ],
+    );
     let sql = sql!("SELECT wanted.chain, {value} AS result FROM {wanted}");
-    let rows = tx.fetch(store.statement(sql), |row| {
+    let rows = tx.fetch(watermark::query(queue, sql), |row| {
         let chain: i64 = row.get("chain")?;
         let result: Option<i64> = row.get("result")?;
         Ok(result.map(|result| (chain, result)))

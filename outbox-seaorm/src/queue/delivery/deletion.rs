@@ -106,6 +106,11 @@ impl Queue {
     ) -> Result<(), StoreError> {
         let seqs: Vec<_> = settled.iter().map(|entry| entry.seq).collect();
         let chains: Vec<_> = settled.iter().filter_map(|entry| entry.chain).collect();
+        for entry in settled {
+            if let Some(chain) = entry.chain {
+                self.chain_watermarks.lock().check(chain, entry.seq);
+            }
+        }
         let _in_flight = self.store.inner.in_flight.clone();
         let successors = if chains.is_empty() {
             path::settle(self, &seqs).await?;

@@ -23,6 +23,7 @@ use crate::{
         queue_row::{self, QueuePosition, QueueRow, QueueState},
         replays,
         stream::backfill,
+        watermark,
     },
     state::stored::ClaimedMessage,
 };
@@ -153,10 +154,10 @@ pub(super) async fn read_status(queue: &Queue) -> Result<QueueStatus, StoreError
     let read_at = store.dialect().micros(&store.now());
     let sql = sql!(
         "SELECT {queue_row::COLUMNS}, {read_at} AS read_at, {first_due(queue)} AS first_due \
-         FROM {store.tables().queue} WHERE name = ${queue.name}"
+         FROM {watermark::own_row(queue)}"
     );
     let name = queue.name.as_ref();
-    let status = store.fetch_one(READ_STATUS, store.statement(sql), |row| {
+    let status = store.fetch_one(READ_STATUS, watermark::query(queue, sql), |row| {
         let now: i64 = row.get("read_at")?;
         let due_at: Option<i64> = row.get("first_due")?;
         Ok(QueueStatus {

@@ -16,7 +16,7 @@ use crate::{
     queue::{
         claims::{self, in_state, is_running},
         consumer_queue::Queue,
-        watermark::low_seq,
+        watermark::{self, low_seq},
     },
 };
 
@@ -84,7 +84,7 @@ async fn find_chains(queue: &Queue) -> Result<Vec<StrandedChain>, StoreError> {
            WHERE queue = ${queue.name} AND seq >= {low_seq(queue)} GROUP BY chain\
          ) AS chains WHERE first_seq IS NOT NULL AND free_slots > 0"
     );
-    let statement = store.statement(sql);
+    let statement = watermark::query(queue, sql);
     let chains = store.fetch(RELEASE, statement, |row| {
         Ok(StrandedChain {
             chain: row.get("chain")?,

@@ -27,9 +27,8 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
     // `pruned_seq`.
     let select = |limit: i64| {
         sql!(
-            "SELECT seq, {age} AS age FROM {tables.stream_message} WHERE seq > COALESCE((SELECT pruned_seq \
-         FROM {tables.stream} WHERE singleton = 1), 0) \
-         ORDER BY seq LIMIT ${limit}"
+            "SELECT seq, {age} AS age FROM {tables.stream_message} \
+             WHERE seq > COALESCE((SELECT pruned_seq FROM {tables.stream} WHERE singleton = 1), 0) ORDER BY seq LIMIT ${limit}"
         )
     };
     // The first page has only one row, which shows cheaply whether any message is old enough.

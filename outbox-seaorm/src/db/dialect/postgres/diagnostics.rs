@@ -1,9 +1,13 @@
 //! Asks PostgreSQL about its settings, privileges and locks.
 
+use std::time::Duration;
+
+use outbox_macros::sql;
 use sea_orm::{DbBackend, Statement, Value};
 
 use super::Postgres;
 use crate::db::{
+    clock::duration_micros,
     dialect::{
         diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
         statement::portable,
@@ -38,6 +42,24 @@ impl DiagnosticSql for Postgres {
 
     fn obstacles_query(&self, tables: &Tables) -> Option<String> {
         Some(obstacles(tables))
+    }
+
+    /// Only a privileged user sees when another user's transaction began. Without that time, the query asks for more
+    /// transactions since the snapshot. A write in another database also holds the snapshots of this one back.
+    fn old_snapshot_query(&self, tables: &Tables, min_age: Duration) -> Option<Statement> {
+        const MANY: u32 = 1000;
+        let query = sql!(
+            "SELECT concat('session ', pid, ' (', \
+               concat_ws(', ', NULLIF(application_name, ''), 'user ' || usename, state), ')') AS session \
+             FROM pg_stat_activity, GREATEST(age(backend_xmin), age(backend_xid)) AS later_transactions \
+             WHERE usename IS NOT NULL AND pid <> pg_backend_pid() \
+               AND (datname = current_database() OR backend_xid IS NOT NULL) AND later_transactions >= {MANY} \
+               AND COALESCE(xact_start < now() - ${duration_micros(min_age)} * INTERVAL '1 microsecond', \
+                 later_transactions >= {10 * MANY}) \
+               AND pg_stat_get_dead_tuples(to_regclass(${tables.queue.to_string()})) >= {MANY} \
+             ORDER BY later_transactions DESC, age(backend_xid) DESC NULLS LAST, xact_start LIMIT 1"
+        );
+        Some(portable(DbBackend::Postgres, &query.sql, query.values))
     }
 
     fn silence_queries(&self, tables: &Tables) -> Vec<String> {

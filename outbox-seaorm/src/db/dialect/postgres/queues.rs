@@ -15,6 +15,16 @@ impl QueueSql for Postgres {
         true
     }
 
+    fn passes_old_versions(&self) -> bool {
+        true
+    }
+
+    /// If PostgreSQL expects fewer rows than the limit, it can read and sort all rows. The subquery hides the limit, so
+    /// PostgreSQL plans for the first tenth of the rows.
+    fn limit_along_index(&self, rows: u64) -> String {
+        format!("LIMIT (SELECT {rows})")
+    }
+
     /// The UPDATE changes no value, but unlike `SELECT .. FOR UPDATE`, it writes a new version of the row. The single
     /// statement that stores messages (`short_path/store.rs`) checks that version. A version newer than its snapshot
     /// tells the statement that the queues may have changed.

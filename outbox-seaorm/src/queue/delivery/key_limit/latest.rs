@@ -18,6 +18,7 @@ use crate::{
         claims,
         consumer_queue::Queue,
         delivery::{chain, fetch::read_claimed},
+        watermark,
     },
     state::stored::ClaimedMessage,
 };
@@ -137,7 +138,7 @@ async fn read_extents(
            (SELECT claim.seq FROM {in_side_chain} ORDER BY claim.chain, claim.seq LIMIT 1) AS oldest_aside \
          FROM {admitted}"
     );
-    let extents = tx.fetch(queue.store.statement(sql), |row| {
+    let extents = tx.fetch(watermark::query(queue, sql), |row| {
         let seq = row.get("seq")?;
         let or_own =
             |column| Ok::<_, sea_orm::DbErr>(row.get::<Option<i64>>(column)?.unwrap_or(seq));
@@ -173,7 +174,7 @@ pub(crate) async fn older_than(
     let sql = sql!(
         "{page_of(chain)} UNION ALL {page_of(side_chain(chain))} ORDER BY seq LIMIT {OLDER_PAGE}"
     );
-    let claims = store.fetch(READ_OLDER, store.statement(sql), |row| {
+    let claims = store.fetch(READ_OLDER, watermark::query(queue, sql), |row| {
         Ok((row.get("seq")?, row.get("deliveries")?))
     });
     read_claimed(queue, &claims.await?.into_iter().collect()).await

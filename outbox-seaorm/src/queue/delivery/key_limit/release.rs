@@ -9,7 +9,7 @@ use crate::{
         dialect::{Fragment, sql},
         system_transaction::SystemTransaction,
     },
-    queue::{claims, consumer_queue::Queue, delivery::chain, queue_row},
+    queue::{claims, consumer_queue::Queue, delivery::chain, queue_row, watermark},
 };
 
 const STEP_ASIDE: &str = "let a message wait for its retry";
@@ -35,7 +35,7 @@ pub(crate) async fn first_blocked(
 ) -> Result<Vec<i64>, StoreError> {
     let waiting = blocked(queue, &sql!("${chain}"), "");
     let sql = sql!("{waiting} LIMIT ${count}");
-    tx.fetch(queue.store.statement(sql), |row| row.get("seq"))
+    tx.fetch(watermark::query(queue, sql), |row| row.get("seq"))
         .await
 }
 

@@ -11,7 +11,7 @@ use outbox_core::{broker::DeliveryMode, error::StoreError};
 use sea_orm::{DbErr, Statement};
 use tokio::time::Instant;
 
-use super::session::{NO_FLUSH, is_available, statement};
+use super::session::{NO_FLUSH, advance_queues, is_available, statement};
 use crate::{
     db::{
         clock::Clock,
@@ -134,11 +134,12 @@ fn real_wait(clock: &Clock, due_in: Duration) -> Duration {
 ///
 /// | CTE | purpose |
 /// |---|---|
-/// | `queue` | reads the queue's row without a lock, if it is live, has all subjects, and [`SESSION_FITS`] holds |
+/// | `own_row` | reads the queue's row without a lock |
+/// | `queue` | keeps that row if it is live, has all subjects, and [`SESSION_FITS`] holds |
 /// | `seen` | drops that row if a redelivery should come first, and adds the demand and the limit for prefetching |
 /// | `demand` | chooses the number of messages: the prefetch limit if all those messages are small, or else the demand |
 /// | `head` | locks the queue's row if it has unread messages, and computes the range to claim from its latest version |
-/// | `advanced` | moves `delivered_seq` to the end of the range |
+/// | `moved` | makes [`advance_queues`] move `delivered_seq` to the end of the range |
 /// | `claims` | inserts one claim per number of the range |
 /// | `message` | reads the messages of the range with a running total of their bytes, by which the result is cut |
 fn fetch_statement(queue: &Queue, request: FetchRequest) -> Statement {
@@ -151,15 +152,16 @@ fn fetch_statement(queue: &Queue, request: FetchRequest) -> Statement {
     let due_at = store.after(queue.ack_wait);
     let columns = message::columns(store);
     let sql = sql!(
-        "WITH queue AS MATERIALIZED (
-            SELECT name, delivered_seq, last_seq, {first_due} - {now} AS due_in FROM {tables.queue}
-            WHERE name = ${queue.name} AND state = 'live' AND string_to_array(subjects, \
-            chr(10)) @> string_to_array(${subjects}, chr(10)) \
+        "WITH own_row AS MATERIALIZED (
+            SELECT * FROM {tables.queue} WHERE name = ${queue.name}
+        ), queue AS MATERIALIZED (
+            SELECT name, delivered_seq, last_seq, {first_due} - {now} AS due_in FROM own_row
+            WHERE state = 'live' AND string_to_array(subjects, chr(10)) @> string_to_array(${subjects}, chr(10))
                 AND {SESSION_FITS}
         ), seen AS MATERIALIZED (
-            SELECT *, ${number(request.demand)} AS asked, LEAST(${number(request.prefetch)}, \
-            (last_seq - delivered_seq) / {PREFETCH_DIVISOR}) AS ahead \
-                FROM queue WHERE due_in IS NULL OR due_in > 0 OR ${request.new_only}
+            SELECT *, ${number(request.demand)} AS asked,
+                LEAST(${number(request.prefetch)}, (last_seq - delivered_seq) / {PREFETCH_DIVISOR}) AS ahead
+            FROM queue WHERE due_in IS NULL OR due_in > 0 OR ${request.new_only}
         ), demand AS MATERIALIZED (
             SELECT CASE WHEN ahead > asked AND (
                 SELECT count(*) FROM {tables.queue_message} AS unread
@@ -167,13 +169,13 @@ fn fetch_statement(queue: &Queue, request: FetchRequest) -> Statement {
                     AND octet_length(payload) > {MAX_PREFETCH_PAYLOAD}
             ) = 0 THEN ahead ELSE asked END AS size FROM seen
         ), head AS MATERIALIZED (
-            SELECT name, last_seq, delivered_seq AS after_seq, \
+            SELECT name, ctid AS version, last_seq, delivered_seq AS after_seq, \
                 LEAST(last_seq, delivered_seq + (SELECT size FROM demand)) AS to_seq, {NO_FLUSH}
-            FROM {tables.queue} WHERE name = (SELECT name \
-            FROM seen) AND state = 'live' AND delivered_seq < last_seq FOR UPDATE
-        ), advanced AS (
-            UPDATE {tables.queue} SET delivered_seq = (SELECT to_seq FROM head) WHERE name = (SELECT name FROM head)
-        ), claims AS (
+            FROM {tables.queue}
+            WHERE name = (SELECT name FROM seen) AND state = 'live' AND delivered_seq < last_seq FOR UPDATE
+        ), moved AS (
+            SELECT name, version, last_seq, to_seq AS delivered_seq FROM head
+        ), {advance_queues(store)}, claims AS (
             INSERT INTO {tables.queue_claim} (queue, seq, state, deliveries, due_at)
             SELECT name, seq, 'active', 1, {due_at} FROM head, generate_series(after_seq + 1, to_seq) AS seq
         ), message AS (

@@ -2,7 +2,10 @@
 
 use sea_orm::Statement;
 
-use crate::db::{Db, dialect::Fragment};
+use crate::db::{
+    Db,
+    dialect::{Fragment, sql},
+};
 
 /// An expression that lets the statement's commit return before the commit is on the disk.
 pub(super) const NO_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
@@ -19,4 +22,23 @@ pub(super) fn is_available(db: &Db) -> bool {
 /// The subqueries hide the values from the planner, which would otherwise plan each run of the statement anew.
 pub(super) fn statement(db: &Db, sql: Fragment) -> Statement {
     db.statement(sql.with_hidden_values())
+}
+
+/// Returns the CTEs that write `last_seq` and `delivered_seq` of the locked queues in the CTE `moved`.
+///
+/// `version` is the `ctid` of the locked row, so `advanced` passes no old versions. If that version is newer than the
+/// statement's snapshot, only a look-up by name reaches it.
+pub(super) fn advance_queues(db: &Db) -> Fragment {
+    let update = sql!(
+        "UPDATE {db.tables().queue} AS locked SET last_seq = moved.last_seq, delivered_seq = moved.delivered_seq FROM moved"
+    );
+    sql!(
+        "advanced AS (
+            {update} WHERE locked.ctid = ANY(ARRAY(SELECT version FROM moved)) AND locked.ctid = moved.version
+            RETURNING locked.name
+        ), advanced_by_name AS (
+            {update} WHERE (SELECT count(*) FROM advanced) < (SELECT count(*) FROM moved)
+                AND locked.name = moved.name AND moved.name NOT IN (SELECT name FROM advanced)
+        )"
+    )
 }

@@ -24,7 +24,7 @@ use outbox_core::{error::StoreError, store::EncodedRow};
 use sea_orm::{DbErr, Statement};
 use tokio::time::Instant;
 
-use super::session::{is_available, statement};
+use super::session::{advance_queues, is_available, statement};
 use crate::{
     SeaOrm,
     db::{
@@ -187,18 +187,19 @@ fn pull_columns(pulls: &[WaitingPull]) -> [(&'static str, Items); 3] {
 /// | `input` | lists the outbox rows to move, each with its headers and its index in the batch |
 /// | `asking` | lists the waiting pulls of this process, each with its queue, its room and its ack wait |
 /// | `event` | adds the subject and the payload from the outbox, and drops a row that no longer exists there |
+/// | `seen` | finds the snapshot's version of the stream's row. Its `ctid` saves later CTEs from passing old versions |
 /// | `stream` | locks the stream's row. It is empty if any check fails, and then all later CTEs do nothing |
 /// | `message` | gives each event its number in the stream |
 /// | `deleted` | deletes the rows from the outbox |
 /// | `retained` | inserts the messages into the stream |
 /// | `counted` | advances the stream's `last_seq` |
-/// | `route` | finds the live queues that want a message, each with the subjects that it wants |
-/// | `head` | locks the rows of those queues in the order of their names, and reads their latest numbers |
+/// | `used` | lists the subjects of the messages |
+/// | `head` | locks the live queues that want a message, in the order of their names, and reads their latest numbers |
 /// | `queued` | numbers the messages of each queue. It claims as many as a pull accepts, unless older ones are unread |
 /// | `copies` | inserts the messages into the queues |
 /// | `claims` | inserts the claims |
-/// | `tally` | sums up the new and the claimed messages per queue, for `advanced` and for the result |
-/// | `advanced` | advances `last_seq` and `delivered_seq` of each queue |
+/// | `tally` | sums up the new and the claimed messages per queue, for `moved` and for the result |
+/// | `moved` | gives [`advance_queues`] the new `last_seq` and `delivered_seq` of each queue |
 fn move_statement(
     store: &SeaOrm,
     outbox: &Table,
@@ -221,10 +222,13 @@ fn move_statement(
             SELECT input.*, subject, payload FROM input, LATERAL (
                 SELECT subject, payload FROM {outbox} WHERE seq = input.seq AND message_id = input.message_id LIMIT 1
             ) AS stored
+        ), seen AS MATERIALIZED (
+            SELECT ctid AS version, xmin AS writer FROM {tables.stream} WHERE singleton = 1
         ), stream AS MATERIALIZED (
             SELECT last_seq AS stream_seq, {now} AS stored_at FROM {tables.stream}
-            WHERE singleton = 1 AND {SESSION_FITS} AND (SELECT count(*) FROM event) = (SELECT count(*) FROM input)
-                AND (xmax = xmin OR xmax = '0') AND xmin = (SELECT xmin FROM {tables.stream} WHERE singleton = 1)
+            WHERE ctid = (SELECT version FROM seen) AND {SESSION_FITS}
+                AND (SELECT count(*) FROM event) = (SELECT count(*) FROM input)
+                AND (xmax = xmin OR xmax = '0') AND xmin = (SELECT writer FROM seen)
             FOR UPDATE SKIP LOCKED
         ), message AS MATERIALIZED (
             SELECT event.*, stored_at, stream_seq + 1 + row_index AS number FROM stream, event
@@ -235,19 +239,19 @@ fn move_statement(
             INSERT INTO {tables.stream_message} (seq, {CONTENT}) SELECT number, {CONTENT} FROM message
         ), counted AS (
             UPDATE {tables.stream} SET last_seq = (SELECT max(number) FROM message) \
-                WHERE singleton = 1 AND EXISTS (SELECT FROM message)
-        ), route AS MATERIALIZED (
-            SELECT name, array_agg(subject) AS wanted
-            FROM {tables.queue}, unnest(string_to_array(subjects, chr(10))) AS filter, \
-                (SELECT DISTINCT subject FROM message) AS used
-            WHERE state = 'live' AND {MATCHES} GROUP BY name
+                WHERE ctid = (SELECT version FROM seen) AND EXISTS (SELECT FROM message)
+        ), used AS MATERIALIZED (
+            SELECT DISTINCT subject FROM message
         ), head AS MATERIALIZED (
-            SELECT name, last_seq, delivered_seq FROM {tables.queue} WHERE name = ANY(ARRAY(SELECT name FROM route)) \
-                ORDER BY name FOR UPDATE
+            SELECT name, queue.ctid AS version, last_seq, delivered_seq, wanted FROM {tables.queue} AS queue, LATERAL (
+                SELECT array_agg(subject) AS wanted FROM unnest(string_to_array(subjects, chr(10))) AS filter, used
+                WHERE {MATCHES}
+            ) AS route
+            WHERE state = 'live' AND wanted IS NOT NULL ORDER BY name FOR UPDATE OF queue
         ), queued AS MATERIALIZED (
             SELECT name, own.*, last_seq + ordinal AS queue_seq, ack_wait, \
                 delivered_seq = last_seq AND ordinal <= COALESCE(room, 0) AS is_claimed
-            FROM head JOIN route USING (name) LEFT JOIN asking USING (name), LATERAL (
+            FROM head LEFT JOIN asking USING (name), LATERAL (
                 SELECT *, row_number() OVER (ORDER BY row_index) AS ordinal FROM message WHERE subject = ANY(wanted)
             ) AS own
         ), copies AS (
@@ -261,10 +265,9 @@ fn move_statement(
                 count(*) FILTER (WHERE is_claimed) AS claimed, count(*) FILTER (WHERE NOT is_claimed) AS unclaimed,
                 string_agg(row_index::text, ' ' ORDER BY row_index) FILTER (WHERE is_claimed) AS claimed_indexes
             FROM queued GROUP BY name
-        ), advanced AS (
-            UPDATE {tables.queue} AS queue SET last_seq = tally.last_seq, delivered_seq = delivered_seq + claimed \
-                FROM tally WHERE queue.name = tally.name
-        )
+        ), moved AS (
+            SELECT name, version, tally.last_seq, delivered_seq + claimed AS delivered_seq FROM head JOIN tally USING (name)
+        ), {advance_queues(store)}
         SELECT tally.*, stream_seq, {stored_micros} AS stored_micros,
             CASE WHEN (SELECT count(*) FROM deleted) < (SELECT count(*) FROM message) THEN {ROW_WAS_DELETED} END
         FROM stream LEFT JOIN tally ON true"
