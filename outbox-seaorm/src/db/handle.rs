@@ -15,7 +15,7 @@ use sea_orm::{ConnectionTrait, DbErr, ExecResult, QueryResult, Statement, Value}
 use tokio::time::Instant;
 
 use super::{
-    clock::{Clock, ManualClock, duration_micros},
+    clock::{Clock, ManualClock, duration_micros, time_micros},
     dialect::{self, Dialect, Fragment},
     error::{DatabaseError, cause, failed, is_untranslatable, overdue, refused},
     guard,
@@ -101,6 +101,16 @@ impl Db {
         let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
         self.dialect()
             .add_micros(&self.dialect().now(&epoch), micros)
+    }
+
+    /// Returns the expression for `time`. Its value is NULL for `None`.
+    pub(crate) fn timestamp(&self, time: impl Into<Option<SystemTime>>) -> Fragment {
+        Fragment::around(&time.into().map(time_micros), |micros| self.time_of(micros))
+    }
+
+    /// Returns the expression for the time `age` before the start of the statement. It can limit an index scan.
+    pub(crate) fn ago(&self, age: Duration) -> Fragment {
+        self.shifted(&self.statement_time(), -duration_micros(age))
     }
 
     /// Returns the expression for `time` in microseconds since 1970. Its value is NULL if `time` is NULL.

@@ -10,11 +10,11 @@ use outbox_core::{
 };
 
 use super::read;
-use crate::{SeaOrm, db::rows::signed, queue::broker_error};
+use crate::{SeaOrm, db::dialect::sql, queue::broker_error};
 
 const UPDATE: &str = "update the copies of dead letters";
 const PAGE: usize = 100;
-/// An SQL expression that is 1 if a dead letter should have a copy in the DLQ. A letter that waits for its turn in a
+/// An SQL expression that is 1 if a dead letter should have a copy in the DLQ. A letter that waits for its release in a
 /// rate-limited replay (`paced_by > 0`) keeps its copy, because an operator can still stop that replay.
 const IS_WANTED: &str = "CASE WHEN state = 'dead' OR paced_by > 0 THEN 1 ELSE 0 END";
 
@@ -37,14 +37,15 @@ pub(crate) async fn update_all(
     let table = &store.tables().dead_letter;
     // After a failed update, the letter's `copy_outdated_at` is set to now. `outdated` then lists that letter last, so
     // a copy that the broker always refuses does not hold up the other copies.
-    let postpone = format!("UPDATE {table} SET {} WHERE number = ?", outdate(store));
+    let postpone =
+        |number: u64| sql!("UPDATE {table} SET {outdate(store)} WHERE number = ${number}");
     loop {
         let page = outdated(store).await.map_err(broker_error)?;
         let mut result = Ok(());
         for number in &page {
             if let Err(error) = update(store, broker, *number).await {
                 store
-                    .execute(UPDATE, store.sql(&postpone, vec![signed(*number)]))
+                    .execute(UPDATE, store.statement(postpone(*number)))
                     .await
                     .map_err(broker_error)?;
                 if error.kind() == BrokerErrorKind::Unavailable {
@@ -61,13 +62,13 @@ pub(crate) async fn update_all(
 
 /// Returns the numbers of one page of letters whose copies are outdated, the oldest mark first.
 pub(crate) async fn outdated(store: &SeaOrm) -> Result<Vec<u64>, StoreError> {
-    let sql = format!(
-        "SELECT number FROM {} WHERE {} AND copy_outdated_at IS NOT NULL ORDER BY copy_outdated_at LIMIT {PAGE}",
-        store.tables().dead_letter,
-        store.service.owns("service")
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT number FROM {store.tables().dead_letter} WHERE {is_own} AND copy_outdated_at IS NOT NULL \
+         ORDER BY copy_outdated_at LIMIT {PAGE}"
     );
     store
-        .fetch(UPDATE, store.sql(&sql, vec![]), |row| row.get("number"))
+        .fetch(UPDATE, store.statement(select), |row| row.get("number"))
         .await
 }
 
@@ -116,12 +117,11 @@ async fn load(
     number: u64,
     condition: &str,
 ) -> Result<Option<CopyTarget>, BrokerError> {
-    let sql = format!(
-        "SELECT {}, {IS_WANTED} AS is_wanted FROM {} WHERE number = ?{condition}",
-        read::columns(store),
-        store.tables().dead_letter
+    let select = sql!(
+        "SELECT {read::columns(store)}, {IS_WANTED} AS is_wanted FROM {store.tables().dead_letter} \
+         WHERE number = ${number}{condition}"
     );
-    let found = store.fetch_one(UPDATE, store.sql(&sql, vec![signed(number)]), |row| {
+    let found = store.fetch_one(UPDATE, store.statement(select), |row| {
         let (_, letter) = read::letter(store, row)?;
         Ok(CopyTarget {
             letter,
@@ -134,15 +134,11 @@ async fn load(
 /// Records that the DLQ has reached `target`. Returns `false` if the row has changed since `target` was read.
 async fn confirm(store: &SeaOrm, number: u64, target: &CopyTarget) -> Result<bool, StoreError> {
     let table = &store.tables().dead_letter;
-    let clear_mark = format!(
-        "UPDATE {table} SET copy_outdated_at = NULL \
-         WHERE number = ? AND state <> 'deleted' AND replays = ? AND {IS_WANTED} = {}",
-        u8::from(target.is_wanted)
+    let clear_mark = sql!(
+        "UPDATE {table} SET copy_outdated_at = NULL WHERE number = ${number} AND state <> 'deleted' \
+         AND replays = ${target.letter.replays} AND {IS_WANTED} = {u8::from(target.is_wanted)}"
     );
-    let values = vec![signed(number), signed(target.letter.replays.into())];
-    let cleared = store
-        .execute(UPDATE, store.sql(&clear_mark, values))
-        .await?;
+    let cleared = store.execute(UPDATE, store.statement(clear_mark)).await?;
     if cleared.rows_affected() > 0 {
         return Ok(true);
     }
@@ -150,9 +146,7 @@ async fn confirm(store: &SeaOrm, number: u64, target: &CopyTarget) -> Result<boo
         return Ok(false);
     }
     // A row in the state `deleted` was kept only so that its copy gets deleted. That is done now.
-    let delete_row = format!("DELETE FROM {table} WHERE number = ? AND state = 'deleted'");
-    let deleted = store
-        .execute(UPDATE, store.sql(&delete_row, vec![signed(number)]))
-        .await?;
+    let delete_row = sql!("DELETE FROM {table} WHERE number = ${number} AND state = 'deleted'");
+    let deleted = store.execute(UPDATE, store.statement(delete_row)).await?;
     Ok(deleted.rows_affected() > 0)
 }

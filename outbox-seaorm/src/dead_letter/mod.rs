@@ -16,7 +16,7 @@
 //! - `headers` has `outbox-saga` if the consumer has taken the message for a saga.
 //! - `chain` is the hash of the ordering key, or of the key of the saga that the message is addressed to.
 //! - `blocking_seq` is the message's number in its queue, while the message blocks its key there.
-//! - `paced_by` is positive while the row waits for its turn in a rate-limited replay. It is then the id of that
+//! - `paced_by` is positive while the row waits for its release in a rate-limited replay. It is then the id of that
 //!   replay's entry in the audit log. It is 0 for any other replaying row, and NULL unless the row is replaying.
 //! - `copy_outdated_at` is set from a change of the row until the DLQ has followed that change.
 

@@ -7,13 +7,13 @@ use outbox_core::{
     store::Backlog,
     wire,
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 
 use crate::{
     SeaOrm,
     db::{
-        dialect::Fragment,
-        rows::{SqlRow, signed},
+        dialect::{Fragment, sql},
+        rows::SqlRow,
     },
     queue::{message, prefilter},
 };
@@ -64,17 +64,14 @@ pub(crate) fn letter(store: &SeaOrm, row: SqlRow<'_>) -> Result<(u64, DeadLetter
 pub(crate) async fn select(
     store: &SeaOrm,
     state: &str,
-    condition: &str,
-    values: Vec<Value>,
+    condition: Fragment,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let sql = format!(
-        "SELECT {} FROM {} WHERE {} AND state = '{state}' AND {condition}",
-        columns(store),
-        store.tables().dead_letter,
-        store.service.owns("service")
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT {columns(store)} FROM {store.tables().dead_letter} WHERE {is_own} AND state = '{state}' AND {condition}"
     );
     store
-        .fetch(LIST, store.sql(&sql, values), |row| letter(store, row))
+        .fetch(LIST, store.statement(select), |row| letter(store, row))
         .await
 }
 
@@ -85,14 +82,11 @@ pub(crate) async fn list(
     after: u64,
     limit: usize,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let mut values = vec![signed(after)];
-    values.extend(consumer.map(|consumer| store.service.qualify(consumer).into()));
-    let of_consumer = consumer.map_or("", |_| " AND consumer = ?");
-    let condition = format!(
-        "number > ?{of_consumer} ORDER BY number LIMIT {}",
-        limit.min(PAGE)
-    );
-    select(store, "dead", &condition, values).await
+    let of_consumer = consumer
+        .map(|consumer| sql!(" AND consumer = ${store.service.qualify(consumer)}"))
+        .unwrap_or_default();
+    let page = sql!("number > ${after}{of_consumer} ORDER BY number LIMIT {limit.min(PAGE)}");
+    select(store, "dead", page).await
 }
 
 /// Finds the latest dead letters that may match `wanted`. A search by a header can return letters that do not match.
@@ -100,16 +94,13 @@ pub(crate) async fn with(
     store: &SeaOrm,
     wanted: &MessageQuery,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let Fragment {
-        sql: condition,
-        values,
-    } = prefilter::of(wanted);
-    let latest = format!("{condition} ORDER BY number DESC LIMIT {MAX_FOUND}");
-    select(store, "dead", &latest, values).await
+    let may_match = prefilter::of(wanted);
+    let latest = sql!("{may_match} ORDER BY number DESC LIMIT {MAX_FOUND}");
+    select(store, "dead", latest).await
 }
 
 pub(crate) async fn get(store: &SeaOrm, number: u64) -> Result<Option<DeadLetter>, StoreError> {
-    let mut found = select(store, "dead", "number = ?", vec![signed(number)]).await?;
+    let mut found = select(store, "dead", sql!("number = ${number}")).await?;
     Ok(found.pop().map(|(_, letter)| letter))
 }
 
@@ -118,32 +109,31 @@ pub(crate) async fn latest(
     store: &SeaOrm,
     limit: usize,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let condition = format!("number > 0 ORDER BY number DESC LIMIT {}", limit.min(PAGE));
-    select(store, "dead", &condition, vec![]).await
+    let page = sql!("number > 0 ORDER BY number DESC LIMIT {limit.min(PAGE)}");
+    select(store, "dead", page).await
 }
 
 /// Counts the dead letters. The count stops at a limit, because each runtime repeats it every few seconds.
 pub(crate) async fn count(store: &SeaOrm) -> Result<u64, StoreError> {
     let table = &store.tables().dead_letter;
-    let sql = format!(
+    let by_service = store.dialect().by_index(table, "service");
+    let is_own = store.service.owns("service");
+    let select = sql!(
         "SELECT COUNT(*) AS count FROM (\
-           SELECT number FROM {table}{} WHERE {} AND state = 'dead' ORDER BY number DESC LIMIT {}\
-         ) AS d",
-        store.dialect().by_index(table, "service"),
-        store.service.owns("service"),
-        Backlog::COUNT_LIMIT
+           SELECT number FROM {table}{by_service} WHERE {is_own} AND state = 'dead' \
+           ORDER BY number DESC LIMIT {Backlog::COUNT_LIMIT}\
+         ) AS latest"
     );
-    let count = store.fetch_one(LIST, store.sql(&sql, vec![]), |row| row.get("count"));
+    let count = store.fetch_one(LIST, store.statement(select), |row| row.get("count"));
     Ok(count.await?.unwrap_or(0))
 }
 
 /// Returns whether a dead letter blocks its key in the queue of its consumer.
 pub(crate) async fn blocks(store: &SeaOrm, number: u64) -> Result<bool, StoreError> {
-    let sql = format!(
-        "SELECT 1 FROM {} WHERE number = ? AND state = 'dead' AND blocking_seq IS NOT NULL",
-        store.tables().dead_letter
+    let select = sql!(
+        "SELECT 1 FROM {store.tables().dead_letter} WHERE number = ${number} AND state = 'dead' AND blocking_seq IS NOT NULL"
     );
-    let found = store.query(LIST, store.sql(&sql, vec![signed(number)]));
+    let found = store.query(LIST, store.statement(select));
     Ok(!found.await?.is_empty())
 }
 

@@ -8,13 +8,16 @@ use outbox_core::{
     error::StoreError,
     store::MessageKey,
 };
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 use uuid::Uuid;
 
 use super::{copies, read};
 use crate::{
     SeaOrm,
-    db::{clock::time_micros, rows::signed, system_transaction::SystemTransaction},
+    db::{
+        dialect::{Fragment, sql},
+        system_transaction::SystemTransaction,
+    },
     inbox::discard,
     queue::{claims, consumer_queue::Queue, message::CONTENT, queue_row},
 };
@@ -57,14 +60,12 @@ impl<'a> LockedLetter<'a> {
             tx.execute(statement).await?;
         }
         queue_row::lock(&tx, &queue.name).await?;
-        let sql = format!(
+        let select = sql!(
             "SELECT blocking_seq, chain, \
              CASE WHEN state = 'dead' OR copy_outdated_at IS NOT NULL THEN has_copy ELSE 0 END AS copied \
-             FROM {} WHERE number = ? AND {condition}{}",
-            store.tables().dead_letter,
-            store.dialect().for_update()
+             FROM {store.tables().dead_letter} WHERE number = ${number} AND {condition}{store.dialect().for_update()}"
         );
-        let found = tx.fetch(store.sql(&sql, vec![signed(number)]), |row| {
+        let found = tx.fetch(store.statement(select), |row| {
             let seq: Option<i64> = row.get("blocking_seq")?;
             let blocker = seq
                 .zip(row.get("chain")?)
@@ -84,8 +85,8 @@ impl<'a> LockedLetter<'a> {
         }))
     }
 
-    /// Unblocks the letter's key, runs `change` on the letter's row, and commits. `change` has no `WHERE` clause.
-    async fn commit(self, change: &str, mut values: Vec<Value>) -> Result<bool, StoreError> {
+    /// Unblocks the letter's key, runs `change` on the letter's row, and commits.
+    async fn commit(self, change: Fragment) -> Result<bool, StoreError> {
         let Self { tx, queue, .. } = self;
         if let Some(BlockingMessage { seq, chain }) = self.blocker {
             let next = queue.delete_and_find_next(&tx, &[seq], vec![chain]).await?;
@@ -93,9 +94,7 @@ impl<'a> LockedLetter<'a> {
                 tx.execute(claims::release(&queue, &next)).await?;
             }
         }
-        values.push(signed(self.number));
-        tx.execute(tx.db.sql(&format!("{change} WHERE number = ?"), values))
-            .await?;
+        tx.execute(tx.db.statement(change)).await?;
         tx.commit().await?;
         if self.blocker.is_some() {
             queue.notify();
@@ -104,29 +103,29 @@ impl<'a> LockedLetter<'a> {
     }
 
     /// Applies the SQL assignments `changes`, marks the letter's copy as outdated, and commits.
-    async fn set(self, changes: &str, values: Vec<Value>) -> Result<bool, StoreError> {
+    async fn set(self, changes: Fragment) -> Result<bool, StoreError> {
         let store = &self.queue.store;
-        let change = format!(
-            "UPDATE {} SET {changes}, blocking_seq = NULL, paced_by = NULL, {}",
-            store.tables().dead_letter,
-            copies::outdate(store)
+        let update = sql!(
+            "UPDATE {store.tables().dead_letter} \
+             SET {changes}, blocking_seq = NULL, paced_by = NULL, {copies::outdate(store)} WHERE number = ${self.number}"
         );
-        self.commit(&change, values).await
+        self.commit(update).await
     }
 
     /// Deletes the row and commits. If the DLQ can have a copy, the row only loses its content until the copy is deleted.
     async fn delete(self) -> Result<bool, StoreError> {
         let db = self.tx.db;
         if !self.has_copy {
-            return self
-                .commit(&format!("DELETE FROM {}", db.tables().dead_letter), vec![])
-                .await;
+            let delete =
+                sql!("DELETE FROM {db.tables().dead_letter} WHERE number = ${self.number}");
+            return self.commit(delete).await;
         }
-        let changes = format!(
-            "state = 'deleted', discarded_at = {}, subject = '', headers = '', error = '', first_error = NULL, payload = ?",
-            db.now()
+        let no_payload: &[u8] = &[];
+        let changes = sql!(
+            "state = 'deleted', discarded_at = {db.now()}, subject = '', headers = '', error = '', first_error = NULL, \
+             payload = ${no_payload}"
         );
-        self.set(&changes, vec![Vec::<u8>::new().into()]).await
+        self.set(changes).await
     }
 }
 
@@ -150,13 +149,10 @@ pub(crate) async fn discard(
     letter: &DeadLetter,
     entry: i64,
 ) -> Result<bool, StoreError> {
-    let changes = format!(
-        "state = 'discarded', entry = ?, discarded_at = {}",
-        store.now()
-    );
+    let changes = sql!("state = 'discarded', entry = ${entry}, discarded_at = {store.now()}");
     let inbox = suppress(store, letter);
     match LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await? {
-        Some(locked) => locked.set(&changes, vec![entry.into()]).await,
+        Some(locked) => locked.set(changes).await,
         None => Ok(false),
     }
 }
@@ -172,7 +168,7 @@ pub(crate) async fn restore(
         .flat_map(|key| discard::undo(store, &letter.consumer, key))
         .collect();
     match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
-        Some(locked) => locked.set("state = 'dead'", vec![]).await,
+        Some(locked) => locked.set(sql!("state = 'dead'")).await,
         None => Ok(false),
     }
 }
@@ -191,17 +187,14 @@ pub(crate) async fn erase(
     else {
         return Ok(false);
     };
-    let sql = format!(
-        "DELETE FROM {} WHERE consumer = ? AND state = 'superseded' AND origin_seq = ? AND stored_at = {}",
-        store.tables().dead_letter,
-        store.time_parameter()
+    let delete_superseded = sql!(
+        "DELETE FROM {store.tables().dead_letter} WHERE consumer = ${locked.queue.name} AND state = 'superseded' \
+         AND origin_seq = ${letter.origin.sequence} AND stored_at = {store.timestamp(letter.origin.stored_at)}"
     );
-    let values = vec![
-        locked.queue.name.as_ref().into(),
-        signed(letter.origin.sequence),
-        time_micros(letter.origin.stored_at).into(),
-    ];
-    locked.tx.execute(store.sql(&sql, values)).await?;
+    locked
+        .tx
+        .execute(store.statement(delete_superseded))
+        .await?;
     locked.delete().await
 }
 
@@ -212,13 +205,12 @@ pub(crate) async fn release(
     number: u64,
     consumer: &str,
 ) -> Result<bool, StoreError> {
-    let change = format!(
-        "UPDATE {} SET blocking_seq = NULL",
-        store.tables().dead_letter
+    let update = sql!(
+        "UPDATE {store.tables().dead_letter} SET blocking_seq = NULL WHERE number = ${number}"
     );
     let condition = "state = 'dead' AND blocking_seq IS NOT NULL";
     match LockedLetter::begin(store, consumer, number, condition, vec![]).await? {
-        Some(locked) => locked.commit(&change, vec![]).await,
+        Some(locked) => locked.commit(update).await,
         None => Ok(false),
     }
 }
@@ -244,17 +236,10 @@ pub(crate) fn edit(store: &SeaOrm, number: u64, payload: &[u8], entry: i64) -> [
     let kept = format!(
         "service, consumer, {CONTENT}, origin_stream, origin_seq, reason, error, attempts, deliveries, dead_at, replays"
     );
-    let keep = format!(
+    let keep = sql!(
         "INSERT INTO {table} (fingerprint, entry, state, discarded_at, {kept}) \
-         SELECT ?, ?, 'superseded', {}, {kept} FROM {table} WHERE number = ?",
-        store.now()
+         SELECT ${Uuid::new_v4()}, ${entry}, 'superseded', {store.now()}, {kept} FROM {table} WHERE number = ${number}"
     );
-    let replace = format!("UPDATE {table} SET payload = ? WHERE number = ?");
-    [
-        store.sql(
-            &keep,
-            vec![Uuid::new_v4().into(), entry.into(), signed(number)],
-        ),
-        store.sql(&replace, vec![payload.to_vec().into(), signed(number)]),
-    ]
+    let replace = sql!("UPDATE {table} SET payload = ${payload} WHERE number = ${number}");
+    [store.statement(keep), store.statement(replace)]
 }

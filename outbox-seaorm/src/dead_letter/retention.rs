@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use outbox_core::error::StoreError;
-use sea_orm::Value;
 
 use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
     },
     outbox::held,
 };
@@ -25,18 +24,15 @@ const PAGE: usize = 512;
 /// Deletes the service's discarded rows that are older than [`RESTORABLE_FOR`].
 pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
     let tables = store.tables();
-    let expired_letters = format!(
-        "FROM {} WHERE {} AND state IN ('discarded', 'superseded', 'deleted') AND discarded_at < {}",
-        tables.dead_letter,
-        store.service.owns("service"),
-        expired_before(store)
+    let is_own = store.service.owns("service");
+    let expired_letters = sql!(
+        "FROM {tables.dead_letter} WHERE {is_own} AND state IN ('discarded', 'superseded', 'deleted') \
+         AND discarded_at < {expired_before(store)}"
     );
     delete_in_pages(store, "number", &expired_letters).await?;
-    let expired_events = format!(
-        "FROM {} WHERE {} AND reason IN ('discarded', 'superseded') AND due_at < {}",
-        tables.held,
-        held::own(store),
-        expired_before(store)
+    let expired_events = sql!(
+        "FROM {tables.held} WHERE {held::own(store)} AND reason IN ('discarded', 'superseded') \
+         AND due_at < {expired_before(store)}"
     );
     delete_in_pages(store, "id", &expired_events).await
 }
@@ -45,9 +41,9 @@ pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
 async fn delete_in_pages(
     store: &SeaOrm,
     id: &'static str,
-    expired: &str,
+    expired: &Fragment,
 ) -> Result<(), StoreError> {
-    let select = store.sql(&format!("SELECT {id} {expired} LIMIT {PAGE}"), vec![]);
+    let select = store.statement(sql!("SELECT {id} {expired} LIMIT {PAGE}"));
     loop {
         let page: Vec<i64> = store
             .fetch(PRUNE, select.clone(), |row| row.get(id))
@@ -55,10 +51,10 @@ async fn delete_in_pages(
         if page.is_empty() {
             return Ok(());
         }
-        let ids: Vec<_> = padded(&page).copied().map(Value::from).collect();
+        let ids = Fragment::list(padded(&page));
         // The deletion repeats the condition, because an operator can have restored a row meanwhile.
-        let delete = format!("DELETE {expired} AND {id} IN ({})", binds(ids.len()));
-        store.execute(PRUNE, store.sql(&delete, ids)).await?;
+        let delete = sql!("DELETE {expired} AND {id} IN ({ids})");
+        store.execute(PRUNE, store.statement(delete)).await?;
     }
 }
 

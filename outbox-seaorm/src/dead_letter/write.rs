@@ -1,13 +1,10 @@
 //! Stores a dead letter.
 
-use std::time::SystemTime;
-
 use outbox_core::{
     broker::{DeadLetter, DeadReason, StreamPosition, WireMessage},
     error::{StoreError, StoreErrorKind},
     store::{Announcement, MessageKey},
 };
-use sea_orm::Value;
 use uuid::Uuid;
 
 use super::{
@@ -18,9 +15,9 @@ use crate::{
     SeaOrm,
     db::{
         clock::time_micros,
+        dialect::{Fragment, sql},
         error::refused,
         packet::{self, PacketLimit},
-        rows::signed,
         system_transaction::SystemTransaction,
     },
     queue::{delivery::chain, message::lines},
@@ -103,48 +100,25 @@ struct LetterRow<'a> {
 /// A column that a later failure of the same message overwrites.
 struct FailureColumn {
     name: &'static str,
-    /// The SQL expression for the column. Its one parameter is `value`.
-    expression: String,
-    value: Value,
+    value: Fragment,
 }
 
 impl LetterRow<'_> {
-    fn values(&self) -> Vec<Value> {
-        self.columns
-            .iter()
-            .map(|column| column.value.clone())
-            .collect()
-    }
-
     /// Inserts the row. Returns `false` if the consumer already has a letter with this fingerprint.
     async fn insert(&self, fingerprint: Uuid, origin: &StreamPosition) -> Result<bool, StoreError> {
         let store = self.store;
         let table = &store.tables().dead_letter;
         let names: Vec<_> = self.columns.iter().map(|column| column.name).collect();
-        let expressions: Vec<_> = self
-            .columns
-            .iter()
-            .map(|column| column.expression.as_str())
-            .collect();
-        let sql = format!(
-            "INSERT INTO {table} ({}, consumer, fingerprint, origin_stream, origin_seq, stored_at, service, state, replays) \
-             VALUES ({}, ?, ?, ?, ?, {}, {}, 'dead', 0)",
-            names.join(", "),
-            expressions.join(", "),
-            store.time_parameter(),
-            store.service.literal()
+        let names = names.join(", ");
+        let values = Fragment::join(self.columns.iter().map(|column| column.value.clone()), ", ");
+        let insert = sql!(
+            "INSERT INTO {table} ({names}, consumer, fingerprint, origin_stream, origin_seq, stored_at, service, state, replays) \
+             VALUES ({values}, ${self.consumer}, ${fingerprint}, ${without_nul(&origin.stream)}, ${origin.sequence}, \
+             {store.timestamp(origin.stored_at)}, {store.service.literal()}, 'dead', 0)"
         );
-        let mut values = self.values();
-        values.extend([
-            self.consumer.into(),
-            fingerprint.into(),
-            without_nul(&origin.stream).into(),
-            signed(origin.sequence),
-            time_micros(origin.stored_at).into(),
-        ]);
         let write = |insert| announce::write(store, STORE, insert, self.announcement, self.request);
         store
-            .insert_new_with(store.sql(&sql, values), "consumer, fingerprint", write)
+            .insert_new_with(store.statement(insert), "consumer, fingerprint", write)
             .await
     }
 
@@ -155,22 +129,20 @@ impl LetterRow<'_> {
         let mut changes: Vec<_> = self
             .columns
             .iter()
-            .map(|column| format!("{} = {}", column.name, column.expression))
+            .map(|column| sql!("{column.name} = {column.value}"))
             .collect();
         if self.dlq == DlqCopy::None {
             // The DLQ can still have the copy of an earlier failure.
-            changes.push(copies::outdate(store));
+            changes.push(sql!("{copies::outdate(store)}"));
         }
-        let sql = format!(
-            "UPDATE {table} SET {}, state = 'dead', paced_by = NULL WHERE number = ? AND {condition}",
-            changes.join(", ")
+        let changes = Fragment::join(changes, ", ");
+        let update = sql!(
+            "UPDATE {table} SET {changes}, state = 'dead', paced_by = NULL WHERE number = ${number} AND {condition}"
         );
-        let mut values = self.values();
-        values.push(signed(number));
         announce::write(
             store,
             STORE,
-            store.sql(&sql, values),
+            store.statement(update),
             self.announcement,
             self.request,
         )
@@ -183,12 +155,12 @@ impl LetterRow<'_> {
         let table = &store.tables().dead_letter;
         // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the
         // consumer. The range and its order make it choose the unique index.
-        let sql = format!(
-            "SELECT number FROM {table} WHERE consumer = ? AND fingerprint BETWEEN ? AND ? ORDER BY fingerprint"
+        let select = sql!(
+            "SELECT number FROM {table} \
+             WHERE consumer = ${self.consumer} AND fingerprint BETWEEN ${fingerprint} AND ${fingerprint} ORDER BY fingerprint"
         );
-        let values = vec![self.consumer.into(), fingerprint.into(), fingerprint.into()];
         let number = store
-            .fetch_one(STORE, store.sql(&sql, values), |row| row.get("number"))
+            .fetch_one(STORE, store.statement(select), |row| row.get("number"))
             .await?;
         number.ok_or_else(|| {
             refused(
@@ -207,36 +179,25 @@ fn failure_columns(
     dlq: DlqCopy,
 ) -> Vec<FailureColumn> {
     let message = &letter.message;
-    let plain = |name, value: Value| FailureColumn {
-        name,
-        expression: "?".to_owned(),
-        value,
-    };
-    let time = |name, at: Option<SystemTime>| FailureColumn {
-        name,
-        expression: store.time_parameter(),
-        value: at.map(time_micros).into(),
-    };
+    let column = |name, value| FailureColumn { name, value };
+    let first_error = letter.first_error.as_deref().map(without_nul);
     let mut columns = vec![
-        plain("message_id", message.id.into()),
-        plain("subject", without_nul(&message.subject).into()),
-        plain("headers", lines(&message.headers).into()),
-        plain("payload", message.payload.to_vec().into()),
-        plain("chain", chain::of_letter(consumer, message).into()),
-        plain("reason", letter.reason.as_str().into()),
-        plain("error", without_nul(&letter.error).into()),
-        plain(
-            "first_error",
-            letter.first_error.as_deref().map(without_nul).into(),
-        ),
-        plain("attempts", signed(letter.attempts.into())),
-        plain("deliveries", signed(letter.deliveries)),
-        time("first_failed_at", letter.first_failed_at),
-        time("dead_at", Some(letter.dead_at)),
+        column("message_id", sql!("${message.id}")),
+        column("subject", sql!("${without_nul(&message.subject)}")),
+        column("headers", sql!("${lines(&message.headers)}")),
+        column("payload", sql!("${message.payload}")),
+        column("chain", sql!("${chain::of_letter(consumer, message)}")),
+        column("reason", sql!("${letter.reason.as_str()}")),
+        column("error", sql!("${without_nul(&letter.error)}")),
+        column("first_error", sql!("${first_error}")),
+        column("attempts", sql!("${letter.attempts}")),
+        column("deliveries", sql!("${letter.deliveries}")),
+        column("first_failed_at", store.timestamp(letter.first_failed_at)),
+        column("dead_at", store.timestamp(letter.dead_at)),
     ];
     if dlq == DlqCopy::Wanted {
-        columns.push(plain("has_copy", 1_i32.into()));
-        columns.push(time("copy_outdated_at", Some(letter.dead_at)));
+        columns.push(column("has_copy", sql!("${1_i32}")));
+        columns.push(column("copy_outdated_at", store.timestamp(letter.dead_at)));
     }
     columns
 }

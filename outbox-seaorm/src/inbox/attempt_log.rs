@@ -1,19 +1,24 @@
 //! Reads and writes the attempt log, which has one row per message with the starts and ends of its attempts.
 //!
-//! The answer to a write can get lost, and the write is then repeated. So each start has an id, and the row keeps the id
-//! of the last start and of the last end. A repeated write finds its own id there, and counts nothing twice.
+//! The answer to a write can get lost, and the write is then repeated. So each attempt has an id, and the row keeps the ids
+//! of the last attempts that have started and ended. A repeated write finds its own id there, and counts nothing twice.
 
 use outbox_core::{
     error::StoreError,
     store::{AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, OperatorRequest, RetryNote},
 };
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 use uuid::Uuid;
 
 use super::coalesce::CoalescedStep;
 use crate::{
     SeaOrm,
-    db::{Upsert, clock::duration_micros, text::clip},
+    db::{
+        Upsert,
+        clock::duration_micros,
+        dialect::{Fragment, sql},
+        text::clip,
+    },
     store::CoalescedRow,
 };
 
@@ -110,22 +115,12 @@ pub(super) async fn note_retry(
     id: Uuid,
     note: &RetryNote,
 ) -> Result<(), StoreError> {
-    let sql = format!(
-        "UPDATE {} SET event_id = ?, event_type = ?, ordering_key = ?, receipt = ?, next_attempt_at = {} \
-         WHERE message_id = ? AND consumer = ?",
-        store.tables().attempt,
-        store.later()
+    let update = sql!(
+        "UPDATE {store.tables().attempt} SET event_id = ${note.message_id}, event_type = ${note.event_type}, \
+         ordering_key = ${note.key}, receipt = ${note.receipt}, next_attempt_at = {store.after(note.delay)} \
+         WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
     );
-    let values = vec![
-        note.message_id.into(),
-        note.event_type.as_str().into(),
-        note.key.clone().into(),
-        note.receipt.clone().into(),
-        duration_micros(note.delay).into(),
-        id.into(),
-        store.service.qualify(consumer).into(),
-    ];
-    store.execute(NOTE, store.sql(&sql, values)).await.map(drop)
+    store.execute(NOTE, store.statement(update)).await.map(drop)
 }
 
 /// Deletes a message's row from the attempt log. The row stays if another attempt is still running and excludes others.
@@ -155,81 +150,60 @@ pub(super) async fn clear(
     } else {
         ""
     };
-    let sql = format!(
-        "DELETE FROM {} WHERE message_id = ? AND consumer = ? \
-         AND (exclusive_until IS NULL OR exclusive_until <= {} OR last_start = ?){keep_ended}",
-        store.tables().attempt,
-        store.now()
+    let delete = sql!(
+        "DELETE FROM {store.tables().attempt} WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)} \
+         AND (exclusive_until IS NULL OR exclusive_until <= {store.now()} OR last_start = ${own}){keep_ended}"
     );
-    let values = vec![
-        id.into(),
-        store.service.qualify(consumer).into(),
-        own.into(),
-    ];
     store
-        .execute(CLEAR, store.sql(&sql, values))
+        .execute(CLEAR, store.statement(delete))
         .await
         .map(drop)
 }
 
 fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
-    let sql = format!(
+    let first_failed_at = store.micros("first_failed_at");
+    let last_failed_at = store.micros("last_failed_at");
+    let waiting_since = store.micros("waiting_since");
+    store.statement(sql!(
         "SELECT attempts, open_starts, isolated_starts, uncounted, first_error, last_error, waits, transaction_ended, request, \
-         {} AS first_failed_at, {} AS last_failed_at, {} AS waiting_since, \
-         CASE WHEN exclusive_until > {} THEN 1 ELSE 0 END AS running FROM {} WHERE message_id = ? AND consumer = ?",
-        store.micros("first_failed_at"),
-        store.micros("last_failed_at"),
-        store.micros("waiting_since"),
-        store.now(),
-        store.tables().attempt
-    );
-    store.sql(
-        &sql,
-        vec![id.into(), store.service.qualify(consumer).into()],
-    )
+         {first_failed_at} AS first_failed_at, {last_failed_at} AS last_failed_at, {waiting_since} AS waiting_since, \
+         CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS running \
+         FROM {store.tables().attempt} WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
+    ))
 }
 
 /// Returns the statements that record the start of an attempt. They change nothing while the `exclusive_until` of
 /// another attempt is in the future.
 fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) -> Upsert {
     let now = store.now();
-    let later = store.later();
-    let isolated = Value::from(i32::from(start.isolated));
-    let own = Value::from(start.start);
+    let table = &store.tables().attempt;
+    let consumer = store.service.qualify(consumer);
+    let isolated = i32::from(start.isolated);
+    let own = start.start;
     // An attempt that excludes no others stores NULL in `exclusive_until`, and not the current time. A statement that
     // has waited for this row's lock has read the clock before the wait. For that statement the stored time would be in
     // the future, so it would refuse its own attempt.
     let exclusive_for = Some(start.exclusive_for).filter(|time| !time.is_zero());
-    let exclusive = Value::from(exclusive_for.map(duration_micros));
-    let update = format!(
-        "open_starts = CASE WHEN last_start = ? THEN open_starts ELSE open_starts + 1 END, \
-         isolated_starts = CASE WHEN last_start = ? THEN isolated_starts ELSE isolated_starts + ? END, \
-         last_start = ?, exclusive_until = {later}, changed_at = {now}, next_attempt_at = NULL, receipt = NULL, \
-         request = NULLIF(request, 'retry')"
+    let exclusive_until = Fragment::around(&exclusive_for.map(duration_micros), |micros| {
+        store.dialect().add_micros(&now, micros)
+    });
+    let update = sql!(
+        "UPDATE {table} SET open_starts = CASE WHEN last_start = ${own} THEN open_starts ELSE open_starts + 1 END, \
+         isolated_starts = CASE WHEN last_start = ${own} THEN isolated_starts ELSE isolated_starts + ${isolated} END, \
+         last_start = ${own}, exclusive_until = {exclusive_until}, changed_at = {now}, next_attempt_at = NULL, \
+         receipt = NULL, request = NULLIF(request, 'retry') \
+         WHERE message_id = ${id} AND consumer = ${consumer} \
+         AND (last_start = ${own} OR exclusive_until IS NULL OR exclusive_until <= {now})"
     );
-    let changed = vec![
-        own.clone(),
-        own.clone(),
-        isolated.clone(),
-        own.clone(),
-        exclusive.clone(),
-    ];
-    let condition =
-        format!("(last_start = ? OR exclusive_until IS NULL OR exclusive_until <= {now})");
-    let inserted = [
-        InsertedColumn::bound("open_starts", 1),
-        InsertedColumn::bound("isolated_starts", isolated),
-        InsertedColumn::bound("last_start", own.clone()),
-        InsertedColumn {
-            name: "exclusive_until",
-            sql: &later,
-            value: Some(exclusive),
-        },
-    ];
+    let insert = sql!(
+        "INSERT INTO {table} (message_id, consumer, changed_at, open_starts, isolated_starts, last_start, exclusive_until, \
+         attempts, uncounted) \
+         VALUES (${id}, ${consumer}, {now}, 1, ${isolated}, ${own}, {exclusive_until}, 0, 0)"
+    );
     Upsert {
-        update: change(store, consumer, id, &update, changed, &condition, own),
+        update: store.statement(update),
         key: KEY,
-        insert: insert(store, consumer, id, &inserted),
+        insert: store.statement(insert),
     }
 }
 
@@ -239,10 +213,10 @@ struct CounterChanges {
     attempts: i32,
     /// The amount to subtract from `open_starts`, the count of attempts that have started and not ended. The column
     /// does not go below zero.
-    closed_starts: i32,
+    closed: i32,
     /// The amount to subtract from `isolated_starts`, the count of unended attempts that ran with no other handler. The
     /// column does not go below zero.
-    closed_isolated_starts: i32,
+    closed_isolated: i32,
     /// The SQL expression for the new value of the column `uncounted`, which counts the failures that use no attempt.
     uncounted: &'static str,
     /// The new count of the message's waits for a service or for an earlier version. `None` if the count stays.
@@ -251,17 +225,17 @@ struct CounterChanges {
 
 impl CounterChanges {
     fn of(end: &AttemptEnd) -> Self {
-        let closes_isolated_start = end.opened && end.isolated;
+        let closes_isolated = end.opened && end.isolated;
         let unchanged = Self {
             attempts: 0,
             // The message has run with no other handler, and the process has survived. So the message has not caused
-            // the earlier crashes, and the starts that those crashes left open are closed, too.
-            closed_starts: if closes_isolated_start {
+            // the earlier crashes, and the attempts that those crashes left open are closed, too.
+            closed: if closes_isolated {
                 i32::MAX
             } else {
                 end.opened.into()
             },
-            closed_isolated_starts: closes_isolated_start.into(),
+            closed_isolated: closes_isolated.into(),
             uncounted: "uncounted",
             waits: None,
         };
@@ -290,129 +264,42 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     let now = store.now();
     let CounterChanges {
         attempts,
-        closed_starts,
-        closed_isolated_starts,
+        closed,
+        closed_isolated,
         uncounted,
         waits,
     } = CounterChanges::of(end);
-    let ended: Value = (end.charge == Charge::TransactionEnded).then_some(1).into();
-    let own = Value::from(end.start);
-    let error = Value::from(clip(end.error.as_deref()));
+    let table = &store.tables().attempt;
+    let consumer = store.service.qualify(consumer);
+    let ended = (end.charge == Charge::TransactionEnded).then_some(1_i32);
+    let own = end.start;
+    let error = clip(end.error.as_deref());
     let is_first_wait = end.charge == Charge::Wait(1);
     let waiting_since = if is_first_wait { &now } else { "NULL" };
     let failed_at = if end.error.is_some() { &now } else { "NULL" };
     // A NULL parameter or expression leaves its column as it is.
-    let update = format!(
-        "attempts = attempts + ?, waits = COALESCE(?, waits), transaction_ended = COALESCE(?, transaction_ended), \
-         open_starts = CASE WHEN open_starts > ? THEN open_starts - ? ELSE 0 END, \
-         isolated_starts = CASE WHEN isolated_starts > ? THEN isolated_starts - ? ELSE 0 END, \
-         uncounted = {uncounted}, first_error = COALESCE(first_error, ?), last_error = COALESCE(?, last_error), \
+    let update = sql!(
+        "UPDATE {table} SET attempts = attempts + ${attempts}, waits = COALESCE(${waits}, waits), \
+         transaction_ended = COALESCE(${ended}, transaction_ended), \
+         open_starts = CASE WHEN open_starts > ${closed} THEN open_starts - ${closed} ELSE 0 END, \
+         isolated_starts = CASE WHEN isolated_starts > ${closed_isolated} THEN isolated_starts - ${closed_isolated} ELSE 0 END, \
+         uncounted = {uncounted}, first_error = COALESCE(first_error, ${error}), last_error = COALESCE(${error}, last_error), \
          first_failed_at = COALESCE(first_failed_at, {failed_at}), \
          last_failed_at = COALESCE({failed_at}, last_failed_at), \
-         exclusive_until = CASE WHEN last_start = ? THEN NULL ELSE exclusive_until END, \
-         waiting_since = COALESCE({waiting_since}, waiting_since), last_end = ?, changed_at = {now}"
+         exclusive_until = CASE WHEN last_start = ${own} THEN NULL ELSE exclusive_until END, \
+         waiting_since = COALESCE({waiting_since}, waiting_since), last_end = ${own}, changed_at = {now} \
+         WHERE message_id = ${id} AND consumer = ${consumer} AND (last_end IS NULL OR last_end <> ${own})"
     );
-    let changed = vec![
-        attempts.into(),
-        waits.into(),
-        ended.clone(),
-        closed_starts.into(),
-        closed_starts.into(),
-        closed_isolated_starts.into(),
-        closed_isolated_starts.into(),
-        error.clone(),
-        error.clone(),
-        own.clone(),
-        own.clone(),
-    ];
-    let inserted = [
-        InsertedColumn::bound("attempts", attempts),
-        InsertedColumn::bound("uncounted", i32::from(end.charge == Charge::Uncounted)),
-        InsertedColumn::bound("waits", waits),
-        InsertedColumn::bound("transaction_ended", ended),
-        InsertedColumn::bound("first_error", error.clone()),
-        InsertedColumn::bound("last_error", error),
-        InsertedColumn::computed("first_failed_at", failed_at),
-        InsertedColumn::computed("last_failed_at", failed_at),
-        InsertedColumn::computed("waiting_since", waiting_since),
-        InsertedColumn::bound("last_end", own.clone()),
-    ];
-    let condition = "(last_end IS NULL OR last_end <> ?)";
+    let first_uncounted = i32::from(end.charge == Charge::Uncounted);
+    let insert = sql!(
+        "INSERT INTO {table} (message_id, consumer, changed_at, attempts, uncounted, waits, transaction_ended, \
+         first_error, last_error, first_failed_at, last_failed_at, waiting_since, last_end, open_starts, isolated_starts) \
+         VALUES (${id}, ${consumer}, {now}, ${attempts}, ${first_uncounted}, ${waits}, ${ended}, \
+         ${error}, ${error}, {failed_at}, {failed_at}, {waiting_since}, ${own}, 0, 0)"
+    );
     Upsert {
-        update: change(store, consumer, id, &update, changed, condition, own),
+        update: store.statement(update),
         key: KEY,
-        insert: insert(store, consumer, id, &inserted),
+        insert: store.statement(insert),
     }
-}
-
-/// Returns the UPDATE of a message's row. `values` are the parameters of `changes`, and `own` is the parameter of
-/// `condition`.
-fn change(
-    store: &SeaOrm,
-    consumer: &str,
-    id: Uuid,
-    changes: &str,
-    mut values: Vec<Value>,
-    condition: &str,
-    own: Value,
-) -> Statement {
-    let sql = format!(
-        "UPDATE {} SET {changes} WHERE message_id = ? AND consumer = ? AND {condition}",
-        store.tables().attempt
-    );
-    values.extend([id.into(), store.service.qualify(consumer).into(), own]);
-    store.sql(&sql, values)
-}
-
-/// A column of a new row.
-struct InsertedColumn<'a> {
-    name: &'a str,
-    /// The SQL expression for the column's value.
-    sql: &'a str,
-    /// The parameter of `sql`, if it has one.
-    value: Option<Value>,
-}
-
-impl<'a> InsertedColumn<'a> {
-    fn bound(name: &'a str, value: impl Into<Value>) -> Self {
-        Self {
-            name,
-            sql: "?",
-            value: Some(value.into()),
-        }
-    }
-
-    const fn computed(name: &'a str, sql: &'a str) -> Self {
-        Self {
-            name,
-            sql,
-            value: None,
-        }
-    }
-}
-
-/// Returns the INSERT of a message's row. The counters that `columns` does not name are zero.
-fn insert(store: &SeaOrm, consumer: &str, id: Uuid, columns: &[InsertedColumn<'_>]) -> Statement {
-    let now = store.now();
-    let mut names = vec!["message_id", "consumer", "changed_at"];
-    let mut places = vec!["?", "?", now.as_str()];
-    let mut values: Vec<Value> = vec![id.into(), store.service.qualify(consumer).into()];
-    for column in columns {
-        names.push(column.name);
-        places.push(column.sql);
-        values.extend(column.value.clone());
-    }
-    for counter in ["attempts", "open_starts", "isolated_starts", "uncounted"] {
-        if !names.contains(&counter) {
-            names.push(counter);
-            places.push("0");
-        }
-    }
-    let sql = format!(
-        "INSERT INTO {} ({}) VALUES ({})",
-        store.tables().attempt,
-        names.join(", "),
-        places.join(", ")
-    );
-    store.sql(&sql, values)
 }

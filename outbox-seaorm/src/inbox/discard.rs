@@ -3,7 +3,7 @@
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
-use crate::db::Db;
+use crate::db::{Db, dialect::sql};
 
 /// Returns the statements that record a message as discarded. They must run in their order:
 ///
@@ -14,50 +14,35 @@ pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [St
     let inbox = &store.tables().inbox;
     let now = store.now();
     let dual = store.dialect().dummy_table();
-    let sql = format!(
-        "INSERT INTO {inbox} (message_id, consumer, fingerprint, discarded, processed_at) SELECT ?, ?, ?, 1, {now}{dual} \
-         WHERE NOT EXISTS (SELECT 1 FROM {inbox} \
-         WHERE message_id IN (?, ?) AND consumer = ? AND (message_id = ? OR fingerprint = ?))"
-    );
     let consumer = store.service.qualify(consumer);
     let fingerprint = message.fingerprint();
-    let mark_unfinished = store.sql(
-        &format!(
-            "UPDATE {inbox} SET discarded = 1 \
-             WHERE message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND unfinished = 1"
-        ),
-        vec![
-            message.id().into(),
-            message.id_in_source().into(),
-            consumer.as_str().into(),
-            fingerprint.into(),
-        ],
+    let mark_unfinished = sql!(
+        "UPDATE {inbox} SET discarded = 1 WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
+         AND consumer = ${consumer} AND fingerprint = ${fingerprint} AND unfinished = 1"
     );
     let [by_id, by_source] = [message.id(), message.id_in_source()].map(|id| {
-        let row = [id.into(), consumer.as_str().into(), fingerprint.into()];
-        let ids = [message.id().into(), id.into()];
-        let known = [consumer.as_str().into(), id.into(), fingerprint.into()];
-        store.sql(&sql, row.into_iter().chain(ids).chain(known).collect())
+        sql!(
+            "INSERT INTO {inbox} (message_id, consumer, fingerprint, discarded, processed_at) \
+             SELECT ${id}, ${consumer}, ${fingerprint}, 1, {now}{dual} WHERE NOT EXISTS (\
+               SELECT 1 FROM {inbox} WHERE message_id IN (${message.id()}, ${id}) AND consumer = ${consumer} \
+               AND (message_id = ${id} OR fingerprint = ${fingerprint})\
+             )"
+        )
     });
-    [mark_unfinished, by_id, by_source]
+    [mark_unfinished, by_id, by_source].map(|change| store.statement(change))
 }
 
 /// Returns the statements that undo [`statements`]. An [unfinished](super::handler_commit) row only loses its mark as
 /// discarded, and is not deleted. Such a row shows that a handler has committed a part of its work.
 pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 2] {
     let inbox = &store.tables().inbox;
-    let own = "message_id IN (?, ?) AND consumer = ? AND fingerprint = ? AND discarded = 1";
+    let own = sql!(
+        "message_id IN (${message.id()}, ${message.id_in_source()}) AND consumer = ${store.service.qualify(consumer)} \
+         AND fingerprint = ${message.fingerprint()} AND discarded = 1"
+    );
     [
-        format!("UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"),
-        format!("DELETE FROM {inbox} WHERE {own}"),
+        sql!("UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"),
+        sql!("DELETE FROM {inbox} WHERE {own}"),
     ]
-    .map(|sql| {
-        let values = vec![
-            message.id().into(),
-            message.id_in_source().into(),
-            store.service.qualify(consumer).into(),
-            message.fingerprint().into(),
-        ];
-        store.sql(&sql, values)
-    })
+    .map(|change| store.statement(change))
 }

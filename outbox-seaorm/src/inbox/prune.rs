@@ -6,14 +6,12 @@ use outbox_core::{
     error::StoreError,
     store::{PruneCursor, PruneProgress},
 };
-use sea_orm::Value;
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     db::{
-        clock::{duration_micros, time_micros},
-        dialect::{InboxKey, binds, padded},
+        dialect::{Fragment, InboxKey, padded, sql},
         tables::{Table, Tables},
     },
 };
@@ -79,41 +77,32 @@ async fn old_rows(
     limit: u32,
     reached: Option<&PruneCursor>,
 ) -> Result<Vec<PruneCursor>, StoreError> {
-    let from = store.time_parameter();
-    let until = store.dialect().add_micros(&store.statement_time(), "?");
     let Tables {
         inbox, dead_letter, ..
     } = store.tables();
     // The inbox remembers a message for as long as the message's dead letter exists.
     let not_dead = if table == inbox {
         format!(
-            "AND NOT EXISTS (SELECT 1 FROM {dead_letter} AS d WHERE d.consumer = t.consumer AND d.fingerprint = t.fingerprint)"
+            "AND NOT EXISTS (SELECT 1 FROM {dead_letter} AS letter \
+             WHERE letter.consumer = expired.consumer AND letter.fingerprint = expired.fingerprint)"
         )
     } else {
         String::new()
     };
-    let sql = format!(
-        "SELECT message_id, consumer, {} AS written FROM {table} AS t WHERE {column} >= {from} AND {column} < {until} \
-         AND ({column} > {from} OR (message_id, consumer) > (?, ?)) {not_dead} \
-         ORDER BY {column}, message_id, consumer LIMIT ?",
-        store.micros(column),
-    );
     let start = PruneCursor {
         written_at: SystemTime::UNIX_EPOCH,
         message_id: Uuid::nil(),
         consumer: String::new(),
     };
     let after = reached.unwrap_or(&start);
-    let after_micros = time_micros(after.written_at);
-    let values = vec![
-        after_micros.into(),
-        (-duration_micros(age)).into(),
-        after_micros.into(),
-        after.message_id.into(),
-        after.consumer.as_str().into(),
-        i64::from(limit).into(),
-    ];
-    let page = store.fetch(PRUNE, store.sql(&sql, values), |row| {
+    let from = store.timestamp(after.written_at);
+    let select = sql!(
+        "SELECT message_id, consumer, {store.micros(column)} AS written FROM {table} AS expired \
+         WHERE {column} >= {from} AND {column} < {store.ago(age)} \
+         AND ({column} > {from} OR (message_id, consumer) > (${after.message_id}, ${after.consumer})) {not_dead} \
+         ORDER BY {column}, message_id, consumer LIMIT ${limit}"
+    );
+    let page = store.fetch(PRUNE, store.statement(select), |row| {
         Ok(PruneCursor {
             written_at: row.get("written")?,
             message_id: row.get("message_id")?,
@@ -132,8 +121,8 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
         deleted += delete_in_pages(store, table, &consumer).await?;
     }
     for table in [&tables.version, &tables.loss] {
-        let sql = format!("DELETE FROM {table} WHERE consumer = ?");
-        let done = store.execute(FORGET, store.sql(&sql, vec![consumer.as_str().into()]));
+        let delete = sql!("DELETE FROM {table} WHERE consumer = ${consumer}");
+        let done = store.execute(FORGET, store.statement(delete));
         deleted += done.await?.rows_affected();
     }
     Ok(deleted > 0)
@@ -141,26 +130,23 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
 
 /// Deletes the rows of `consumer` from a table with the column `message_id`, and returns their number.
 async fn delete_in_pages(store: &SeaOrm, table: &Table, consumer: &str) -> Result<u64, StoreError> {
-    let select = format!(
-        "SELECT message_id AS id FROM {table} WHERE consumer = ? AND message_id >= ? ORDER BY message_id LIMIT {PAGE}"
-    );
     let mut deleted = 0;
     let mut from = Uuid::nil();
     loop {
-        let page = store.sql(&select, vec![consumer.into(), from.into()]);
+        let page = store.statement(sql!(
+            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${from} \
+             ORDER BY message_id LIMIT {PAGE}"
+        ));
         let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
         let Some(last) = ids.last() else {
             return Ok(deleted);
         };
         from = *last;
-        let mut values: Vec<Value> = padded(&ids).map(|id| (*id).into()).collect();
-        let sql = format!(
-            "DELETE FROM {table} WHERE message_id IN ({}) AND consumer = ?",
-            binds(values.len())
+        let delete = sql!(
+            "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND consumer = ${consumer}"
         );
-        values.push(consumer.into());
         deleted += store
-            .execute(FORGET, store.sql(&sql, values))
+            .execute(FORGET, store.statement(delete))
             .await?
             .rows_affected();
     }

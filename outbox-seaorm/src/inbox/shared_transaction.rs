@@ -20,7 +20,7 @@ use super::{
 use crate::{
     AnyTransaction, SeaOrm,
     db::{
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
         error::{DatabaseError, failed, kind},
     },
 };
@@ -84,20 +84,14 @@ pub(super) async fn unrecord(
 ) -> Result<(), StoreError> {
     // The transaction is checked first. If a handler has ended it, the DELETE could remove rows of another process.
     store.checkpoint(tx, writer, None, None).await?;
-    let list = binds(padded(skipped).count());
-    let sql = format!(
-        "DELETE FROM {} WHERE consumer = ? AND message_id IN ({list}, {list}) AND fingerprint IN ({list})",
-        store.tables().inbox
+    let ids = Fragment::list(padded(skipped).map(MessageKey::id));
+    let ids_in_source = Fragment::list(padded(skipped).map(MessageKey::id_in_source));
+    let fingerprints = Fragment::list(padded(skipped).map(MessageKey::fingerprint));
+    let delete = sql!(
+        "DELETE FROM {store.tables().inbox} WHERE consumer = ${store.service.qualify(writer.consumer())} \
+         AND message_id IN ({ids}, {ids_in_source}) AND fingerprint IN ({fingerprints})"
     );
-    let mut values = vec![store.service.qualify(writer.consumer()).into()];
-    for column in [
-        MessageKey::id,
-        MessageKey::id_in_source,
-        MessageKey::fingerprint,
-    ] {
-        values.extend(padded(skipped).map(|message| column(message).into()));
-    }
-    let deleted = tx.execute_raw(store.sql(&sql, values)).await;
+    let deleted = tx.execute_raw(store.statement(delete)).await;
     deleted.map(drop).map_err(|error| failed(RECORD, &error))
 }
 

@@ -56,5 +56,5 @@ pub(super) async fn build(
     ];
     let columns = columns.map(|column| exported::column(store.dialect().backend(), column));
     let insert = insert_values(&store.tables().inbox, &columns, messages.len());
-    Ok(exported::statement(store.sql(&insert.sql, insert.values)))
+    Ok(exported::statement(store.statement(insert)))
 }

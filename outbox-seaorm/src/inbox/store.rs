@@ -24,7 +24,7 @@ use crate::{
     AnyTransaction, SeaOrm,
     db::{
         connection_limit,
-        dialect::Query,
+        dialect::{Query, sql},
         driver::SqlLibrary,
         error::{DatabaseError, cause, failed, find_code},
         guard,
@@ -236,12 +236,10 @@ impl InboxStore for SeaOrm {
             (&tables.attempt, "first_failed_at"),
         ] {
             for order in ["DESC", "ASC"] {
-                let sql = format!(
-                    "SELECT {} AS age FROM {table} WHERE consumer = ? AND {column} IS NOT NULL \
-                     ORDER BY {column} {order} LIMIT 1",
-                    self.age(column)
-                );
-                let statement = self.sql(&sql, vec![consumer.as_str().into()]);
+                let statement = self.statement(sql!(
+                    "SELECT {self.age(column)} AS age FROM {table} WHERE consumer = ${consumer} AND {column} IS NOT NULL \
+                     ORDER BY {column} {order} LIMIT 1"
+                ));
                 let Some(age) = self
                     .fetch_one(HANDLED, statement, |row| row.get("age"))
                     .await?

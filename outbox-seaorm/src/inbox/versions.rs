@@ -5,6 +5,7 @@ use outbox_core::error::{StoreError, StoreErrorKind};
 use crate::{
     SeaOrm,
     db::{
+        dialect::sql,
         error::{failed, is_duplicate, refused},
         rows::read_all,
     },
@@ -21,15 +22,10 @@ pub(super) async fn version(
     consumer: &str,
     entity: &str,
 ) -> Result<u64, StoreError> {
-    let sql = format!(
-        "SELECT version FROM {} WHERE consumer = ? AND entity = ?{}",
-        store.tables().version,
-        store.dialect().for_update()
-    );
-    let statement = store.sql(
-        &sql,
-        vec![store.service.qualify(consumer).into(), entity.into()],
-    );
+    let statement = store.statement(sql!(
+        "SELECT version FROM {store.tables().version} \
+         WHERE consumer = ${store.service.qualify(consumer)} AND entity = ${entity}{store.dialect().for_update()}"
+    ));
     let found = writer.transaction(store, READ).await?.rows(statement).await;
     let mut versions = found
         .and_then(|rows| read_all(&rows, |row| row.get("version")))
@@ -48,20 +44,19 @@ pub(super) async fn set_version(
     version: u64,
 ) -> Result<(), StoreError> {
     let table = &store.tables().version;
-    let version = i64::try_from(version).unwrap_or(i64::MAX);
+    let consumer = store.service.qualify(consumer);
     // The read could not lock a missing row. If another transaction has inserted the row since, this INSERT fails, and the
     // message is retried as after any conflict.
-    let sql = match applied {
-        0 => format!("INSERT INTO {table} (version, consumer, entity) VALUES (?, ?, ?)"),
-        _ => format!("UPDATE {table} SET version = ? WHERE consumer = ? AND entity = ?"),
+    let write = match applied {
+        0 => sql!(
+            "INSERT INTO {table} (version, consumer, entity) VALUES (${version}, ${consumer}, ${entity})"
+        ),
+        _ => sql!(
+            "UPDATE {table} SET version = ${version} WHERE consumer = ${consumer} AND entity = ${entity}"
+        ),
     };
-    let values = vec![
-        version.into(),
-        store.service.qualify(consumer).into(),
-        entity.into(),
-    ];
     let tx = writer.transaction(store, RECORD).await?;
-    match tx.run(store.sql(&sql, values)).await {
+    match tx.run(store.statement(write)).await {
         Ok(_) => Ok(()),
         Err(error) if is_duplicate(&error) => Err(refused(
             StoreErrorKind::Busy,

@@ -14,7 +14,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Column, Items},
+        dialect::{Column, Items, sql},
     },
 };
 
@@ -100,11 +100,10 @@ async fn reserve(
     let table = &store.tables().saga;
     let id = own_request_id(store, request.record.id);
     insert_or_lock(tx, id, &request.record.event_type).await?;
-    let select = format!(
-        "SELECT status, saga_key, fingerprint FROM {table} WHERE id = ?{}",
-        store.dialect().for_update()
+    let select = sql!(
+        "SELECT status, saga_key, fingerprint FROM {table} WHERE id = ${id}{store.dialect().for_update()}"
     );
-    let found = tx.fetch(store.sql(&select, vec![id.into()]), |row| {
+    let found = tx.fetch(store.statement(select), |row| {
         if row.get::<String>("status")? == LOCKED {
             return Ok(None);
         }
@@ -135,16 +134,11 @@ pub(crate) async fn insert_or_lock(
 ) -> Result<(), StoreError> {
     let store = tx.store;
     let columns = ["status", "service", "name", "started_at", "status_at"];
-    let values = format!(
-        "?, '{LOCKED}', {}, ?, {now}, {now}",
-        store.service.literal(),
-        now = store.now()
-    );
-    let sql = store
-        .dialect()
-        .insert_or_lock(&store.tables().saga, &columns, &values);
-    tx.execute(store.sql(&sql, vec![id.into(), name.into()]))
-        .await
+    let table = &store.tables().saga;
+    let now = store.now();
+    let insert = sql!("${id}, '{LOCKED}', {store.service.literal()}, ${name}, {now}, {now}")
+        .inside(|values| store.dialect().insert_or_lock(table, &columns, values));
+    tx.execute(store.statement(insert)).await
 }
 
 async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Result<(), StoreError> {
@@ -164,9 +158,10 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
     let delays = requests
         .iter()
         .map(|request| duration_micros(request.record.delay.unwrap_or_default()));
-    let due_at = dialect.add_micros(&store.now(), &dialect.fail_outside_transaction("?"));
+    let due_at =
+        |delay: &str| dialect.add_micros(&store.now(), &dialect.fail_outside_transaction(delay));
     // `Items` cannot hold NULL, so an empty text stands for a missing key.
-    let key = format!("NULLIF({}, '')", dialect.ordering_key("?"));
+    let key_or_null = |key: &str| format!("NULLIF({}, '')", dialect.ordering_key(key));
     let columns = [
         Column::new("id", Items::Ids(ids.collect())),
         Column::constant("service", store.service.literal()),
@@ -178,15 +173,15 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
                     .map_or(&request.record.event_type, |saga| &saga.name)
             }),
         ),
-        Column::with(
+        Column::around(
             "saga_key",
-            key,
             texts(|request| request.saga.map_or("", |saga| &saga.key)),
+            key_or_null,
         ),
         Column::new("status", texts(|request| request.status())),
         Column::constant("started_at", store.now()),
         Column::constant("status_at", store.now()),
-        Column::with("due_at", due_at, Items::Numbers(delays.collect())),
+        Column::around("due_at", Items::Numbers(delays.collect()), due_at),
         Column::new("event_type", texts(|request| &request.record.event_type)),
         Column::new("subject", texts(|request| &request.record.subject)),
         Column::new(
@@ -210,10 +205,8 @@ async fn close(tx: CallerTransaction<'_>, row: Uuid) -> Result<Tracked, StoreErr
 /// Deletes a row of `outbox_saga`. Returns whether the row has existed.
 pub(crate) async fn delete(tx: CallerTransaction<'_>, id: Uuid) -> Result<bool, StoreError> {
     let store = tx.store;
-    let sql = format!(
-        "DELETE FROM {} WHERE {} = 1 AND id = ?",
-        store.tables().saga,
-        store.dialect().fail_outside_transaction("1")
-    );
-    Ok(tx.change_rows(store.sql(&sql, vec![id.into()])).await? > 0)
+    let in_transaction = store.dialect().fail_outside_transaction("1");
+    let delete =
+        sql!("DELETE FROM {store.tables().saga} WHERE {in_transaction} = 1 AND id = ${id}");
+    Ok(tx.change_rows(store.statement(delete)).await? > 0)
 }

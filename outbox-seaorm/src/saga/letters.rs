@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::read;
 use crate::{
     SeaOrm,
+    db::dialect::sql,
     dead_letter::replay::{schedule, unhandled::make_due},
     inbox::letter,
     outbox::{caller_transaction::CallerTransaction, requests::own_request_id},
@@ -36,13 +37,12 @@ async fn next_page(
     condition: &str,
     after: i64,
 ) -> Result<Vec<LetterHeaders>, StoreError> {
-    let sql = format!(
-        "SELECT number, subject, headers FROM {} WHERE consumer = ? AND {condition} AND number > ? \
-         ORDER BY number LIMIT {PAGE}",
-        store.tables().dead_letter
+    let select = sql!(
+        "SELECT number, subject, headers FROM {store.tables().dead_letter} \
+         WHERE consumer = ${store.service.qualify(consumer)} AND {condition} AND number > ${after} \
+         ORDER BY number LIMIT {PAGE}"
     );
-    let values = vec![store.service.qualify(consumer).into(), after.into()];
-    let page = store.fetch(READ, store.sql(&sql, values), |row| {
+    let page = store.fetch(READ, store.statement(select), |row| {
         let message = WireMessage {
             subject: row.get("subject")?,
             headers: message::headers(&row.get::<String>("headers")?),
@@ -80,13 +80,12 @@ pub(super) async fn needed_keys(
 /// Returns the rows of the callers' requests that have a dead letter in this database. A repetition of such a request
 /// would neither run nor fail again, so it needs the first outcome.
 pub(super) async fn needed_requests(store: &SeaOrm) -> Result<HashSet<Uuid>, StoreError> {
-    let sql = format!(
-        "SELECT message_id FROM {} WHERE message_id IS NOT NULL AND headers LIKE ?",
-        store.tables().dead_letter
-    );
     let service = store.service.name().unwrap_or_default();
     let asker = format!("%ce-replyto: {service}\n%");
-    let rows = store.fetch(READ, store.sql(&sql, vec![asker.into()]), |row| {
+    let select = sql!(
+        "SELECT message_id FROM {store.tables().dead_letter} WHERE message_id IS NOT NULL AND headers LIKE ${asker}"
+    );
+    let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(own_request_id(store, row.get("message_id")?))
     });
     Ok(HashSet::from_iter(rows.await?))

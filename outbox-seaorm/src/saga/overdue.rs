@@ -7,14 +7,17 @@ use outbox_core::{
     error::StoreError,
     internal::{SagaAddress, answered_request},
 };
-use sea_orm::Value;
 
 use super::{
     read,
     row::{self, AWAITED, OPEN, REQUESTED},
     steps,
 };
-use crate::{SeaOrm, db::clock::duration_micros, queue::message};
+use crate::{
+    SeaOrm,
+    db::dialect::{Fragment, sql},
+    queue::message,
+};
 
 const FIND: &str = "look for overdue deadlines and requests";
 /// The number of the latest discarded letters, and of the latest cancelled events, whose sagas are looked up.
@@ -41,19 +44,12 @@ pub(crate) struct UnansweredRequests {
     pub(crate) age: Duration,
 }
 
-/// Returns the SQL after `FROM` for the service's rows whose `due_at` is older than the parameter of [`before`].
-fn due_rows(store: &SeaOrm) -> String {
+/// Returns the SQL after `FROM` for the service's rows whose `due_at` is older than `min_age`.
+fn due_rows(store: &SeaOrm, min_age: Duration) -> Fragment {
     let table = &store.tables().saga;
-    format!(
-        "{table}{} WHERE {} AND due_at < {}",
-        store.dialect().by_index(table, "due"),
-        store.service.owns("service"),
-        store.dialect().add_micros(&store.statement_time(), "?")
-    )
-}
-
-fn before(age: Duration) -> Value {
-    (-duration_micros(age)).into()
+    let by_due_time = store.dialect().by_index(table, "due");
+    let is_own = store.service.owns("service");
+    sql!("{table}{by_due_time} WHERE {is_own} AND due_at < {store.ago(min_age)}")
 }
 
 /// Finds the open sagas with a deadline that has been due for more than `min_age`.
@@ -61,18 +57,17 @@ pub(crate) async fn sagas(
     store: &SeaOrm,
     min_age: Duration,
 ) -> Result<Vec<OverdueSagas>, StoreError> {
-    let rows = format!("{} AND status = '{OPEN}'", due_rows(store));
-    let count = format!("SELECT name, COUNT(*) AS sagas FROM {rows} GROUP BY name ORDER BY name");
-    let counts = store.fetch(FIND, store.sql(&count, vec![before(min_age)]), |row| {
+    let rows = sql!("{due_rows(store, min_age)} AND status = '{OPEN}'");
+    let count = sql!("SELECT name, COUNT(*) AS sagas FROM {rows} GROUP BY name ORDER BY name");
+    let counts = store.fetch(FIND, store.statement(count), |row| {
         Ok((row.get::<String>("name")?, row.get("sagas")?))
     });
-    let oldest = format!(
-        "SELECT saga_key, {} AS age FROM {rows} AND name = ? ORDER BY due_at LIMIT 1",
-        store.age("due_at")
-    );
+    let age = store.age("due_at");
     let mut overdue = Vec::new();
     for (name, count) in counts.await? {
-        let statement = store.sql(&oldest, vec![before(min_age), name.as_str().into()]);
+        let statement = store.statement(sql!(
+            "SELECT saga_key, {age} AS age FROM {rows} AND name = ${name} ORDER BY due_at LIMIT 1"
+        ));
         let found = store.fetch_one(FIND, statement, |found| {
             Ok(OverdueSagas {
                 count,
@@ -90,13 +85,12 @@ pub(crate) async fn requests(
     store: &SeaOrm,
     min_age: Duration,
 ) -> Result<Vec<UnansweredRequests>, StoreError> {
-    let sql = format!(
-        "SELECT status, name, event_type, MIN(subject) AS one_subject, COUNT(*) AS requests, {} AS age FROM {} \
-         AND status IN ('{REQUESTED}', '{AWAITED}') GROUP BY status, name, event_type",
-        store.age("MIN(due_at)"),
-        due_rows(store)
+    let age = store.age("MIN(due_at)");
+    let select = sql!(
+        "SELECT status, name, event_type, MIN(subject) AS one_subject, COUNT(*) AS requests, {age} AS age \
+         FROM {due_rows(store, min_age)} AND status IN ('{REQUESTED}', '{AWAITED}') GROUP BY status, name, event_type"
     );
-    let found = store.fetch(FIND, store.sql(&sql, vec![before(min_age)]), |row| {
+    let found = store.fetch(FIND, store.statement(select), |row| {
         let is_step = row.get::<String>("status")? == AWAITED;
         Ok(UnansweredRequests {
             saga: is_step.then_some(row.get("name")?),
@@ -116,18 +110,17 @@ pub(crate) async fn abandoned_sagas(store: &SeaOrm) -> Result<BTreeSet<SagaAddre
     let service = store.service.name().unwrap_or_default();
     // This matches `ce-inreplyto` too.
     let names_service = format!("headers LIKE '%replyto: {service}%'");
-    let letters = format!(
-        "{} WHERE state = 'discarded' AND {names_service} ORDER BY number",
-        tables.dead_letter
+    let letters = sql!(
+        "SELECT message_id, headers FROM {tables.dead_letter} WHERE state = 'discarded' AND {names_service} \
+         ORDER BY number DESC LIMIT {LOOKED_UP}"
     );
-    let events = format!(
-        "{} WHERE reason = 'discarded' AND {names_service} ORDER BY id",
-        tables.held
+    let events = sql!(
+        "SELECT message_id, headers FROM {tables.held} WHERE reason = 'discarded' AND {names_service} \
+         ORDER BY id DESC LIMIT {LOOKED_UP}"
     );
     let mut abandoned = BTreeSet::new();
-    for rows in [letters, events] {
-        let sql = format!("SELECT message_id, headers FROM {rows} DESC LIMIT {LOOKED_UP}");
-        let requests = store.fetch(FIND, store.sql(&sql, vec![]), |row| {
+    for select in [letters, events] {
+        let requests = store.fetch(FIND, store.statement(select), |row| {
             let headers = message::headers(&row.get::<String>("headers")?);
             let discarded = WireMessage {
                 headers,
@@ -149,10 +142,9 @@ pub(crate) async fn abandoned_sagas(store: &SeaOrm) -> Result<BTreeSet<SagaAddre
 
 /// Returns whether a saga of the service waits for a step.
 pub(crate) async fn has_awaited_steps(store: &SeaOrm) -> Result<bool, StoreError> {
-    let sql = format!(
-        "SELECT name FROM {} WHERE {} AND status = '{AWAITED}' LIMIT 1",
-        store.tables().saga,
-        store.service.owns("service")
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT name FROM {store.tables().saga} WHERE {is_own} AND status = '{AWAITED}' LIMIT 1"
     );
-    Ok(!store.query(FIND, store.sql(&sql, vec![])).await?.is_empty())
+    Ok(!store.query(FIND, store.statement(select)).await?.is_empty())
 }

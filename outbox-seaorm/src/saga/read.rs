@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use outbox_core::{OrderingKey, error::StoreError, serde_time, store::OpenSagas};
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -15,7 +15,10 @@ use super::{
     steps::{self, OpenSteps},
     taken_requests,
 };
-use crate::{Bus, SeaOrm, db::rows::SqlRow};
+use crate::{
+    Bus, SeaOrm,
+    db::{dialect::sql, rows::SqlRow},
+};
 
 const READ: &str = "read the sagas";
 
@@ -141,13 +144,12 @@ impl StoredSaga {
     }
 }
 
-/// Returns the start of a query for sagas. `state` is the expression for the column of that name.
-fn select(store: &SeaOrm, state: &str) -> String {
+/// Returns the columns that [`read`] reads. `state` is the expression for the column of that name.
+fn columns(store: &SeaOrm, state: &str) -> String {
     format!(
-        "SELECT name, saga_key, status, run, {state} AS state, journal, {} AS started, {} AS changed FROM {}",
+        "name, saga_key, status, run, {state} AS state, journal, {} AS started, {} AS changed",
         store.micros("started_at"),
-        store.micros("status_at"),
-        store.tables().saga
+        store.micros("status_at")
     )
 }
 
@@ -191,9 +193,11 @@ pub(crate) async fn find(
     name: &str,
     key: &str,
 ) -> Result<Option<StoredSaga>, StoreError> {
-    let sql = format!("{} WHERE id = ?", select(store, "state"));
+    let columns = columns(store, "state");
     let id = row::saga_id(&row::address(store, name, key));
-    let statement = store.sql(&sql, vec![id.into()]);
+    let statement = store.statement(sql!(
+        "SELECT {columns} FROM {store.tables().saga} WHERE id = ${id}"
+    ));
     let found = store.fetch_one(READ, statement, read).await?.flatten();
     // An operator's `name` can contain a blank, and then gives the id of a saga with another key.
     Ok(found.filter(|saga| saga.details.summary.name == name))
@@ -205,16 +209,15 @@ pub(crate) async fn oldest_open(
     name: Option<&str>,
     limit: u32,
 ) -> Result<Vec<SagaSummary>, StoreError> {
-    let mut values = Vec::from_iter(name.map(Value::from));
-    values.push(i64::from(limit).into());
+    let has_name = name
+        .map(|name| sql!(" AND name = ${name}"))
+        .unwrap_or_default();
     // The list needs no states, which can be large. One byte of the journal stands in for the state.
-    let sql = format!(
-        "{} WHERE {}{} ORDER BY status_at LIMIT ?",
-        select(store, "SUBSTR(journal, 1, 1)"),
-        is_open(store),
-        if name.is_some() { " AND name = ?" } else { "" }
+    let columns = columns(store, "SUBSTR(journal, 1, 1)");
+    let select = sql!(
+        "SELECT {columns} FROM {store.tables().saga} WHERE {is_open(store)}{has_name} ORDER BY status_at LIMIT ${limit}"
     );
-    let found = store.fetch(READ, store.sql(&sql, values), read).await?;
+    let found = store.fetch(READ, store.statement(select), read).await?;
     Ok(found
         .into_iter()
         .flatten()
@@ -224,11 +227,9 @@ pub(crate) async fn oldest_open(
 
 /// Counts the open sagas by name. The index has all columns of this query.
 pub(crate) async fn count_open(store: &SeaOrm) -> Result<Vec<OpenSagas>, StoreError> {
-    let sql = format!(
-        "SELECT name, COUNT(*) AS sagas, {} AS oldest FROM {} WHERE {} GROUP BY name ORDER BY name",
-        store.age("MIN(status_at)"),
-        store.tables().saga,
-        is_open(store)
+    let age = store.age("MIN(status_at)");
+    let select = sql!(
+        "SELECT name, COUNT(*) AS sagas, {age} AS oldest FROM {store.tables().saga} WHERE {is_open(store)} GROUP BY name ORDER BY name"
     );
     let read = |row: SqlRow<'_>| {
         Ok(OpenSagas::new(
@@ -237,7 +238,7 @@ pub(crate) async fn count_open(store: &SeaOrm) -> Result<Vec<OpenSagas>, StoreEr
             row.get("oldest")?,
         ))
     };
-    store.fetch(READ, store.sql(&sql, vec![]), read).await
+    store.fetch(READ, store.statement(select), read).await
 }
 
 fn is_open(store: &SeaOrm) -> String {

@@ -8,7 +8,6 @@ use outbox_core::{
     internal::RequestFailure,
     store::SagaRows,
 };
-use sea_orm::Value;
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -22,8 +21,7 @@ use super::{
 use crate::{
     Bus, SeaOrm,
     db::{
-        clock::duration_micros,
-        dialect::{Fragment, binds, padded},
+        dialect::{Fragment, padded, sql},
         system_transaction::SystemTransaction,
     },
     outbox::caller_transaction::CallerTransaction,
@@ -45,39 +43,24 @@ pub(crate) async fn prune(
     rows: &SagaRows,
     age: Duration,
 ) -> Result<(), StoreError> {
-    let limit = store.dialect().add_micros(&store.statement_time(), "?");
-    let older = |condition: String, mut values: Vec<Value>| {
-        values.push((-duration_micros(age)).into());
-        let sql = format!("{condition} AND status_at < {limit}");
-        Fragment { sql, values }
-    };
+    let is_old = sql!("status_at < {store.ago(age)}");
     if !rows.sagas.is_empty() {
-        let names = Vec::from_iter(rows.sagas.keys().map(|name| Value::from(*name)));
-        let statuses = format!("'{ENDED}', '{UNAWAITED}', '{CLOSED}', '{SEEN}'");
-        let condition = format!(
-            "status IN ({statuses}) AND name IN ({})",
-            binds(names.len())
+        let names = Fragment::list(rows.sagas.keys());
+        let condition = sql!(
+            "status IN ('{ENDED}', '{UNAWAITED}', '{CLOSED}', '{SEEN}') AND name IN ({names}) AND {is_old}"
         );
-        delete_all(
-            store,
-            older(condition, names),
-            Spared::SagasWithLetters(&rows.consumers),
-        )
-        .await?;
+        delete_all(store, condition, Spared::SagasWithLetters(&rows.consumers)).await?;
     }
     if rows.has_requests {
-        let condition = format!("status IN ('{REPLIED}', '{FAILED}')");
-        delete_all(store, older(condition, Vec::new()), Spared::DeadRequests).await?;
+        let condition = sql!("status IN ('{REPLIED}', '{FAILED}') AND {is_old}");
+        delete_all(store, condition, Spared::DeadRequests).await?;
     }
     Ok(())
 }
 
 /// Deletes the requests of callers with this type that have no outcome. If an outcome still comes, it gets a new row.
 pub(crate) async fn forget_requests(store: &SeaOrm, event_type: &str) -> Result<(), StoreError> {
-    let condition = Fragment {
-        sql: format!("status = '{REQUESTED}' AND name = ?"),
-        values: vec![event_type.into()],
-    };
+    let condition = sql!("status = '{REQUESTED}' AND name = ${event_type}");
     delete_all(store, condition, Spared::Nothing).await
 }
 
@@ -120,15 +103,13 @@ async fn delete_all(
 ) -> Result<(), StoreError> {
     let table = &store.tables().saga;
     let own = store.service.owns("service");
-    let select = format!(
-        "SELECT id, saga_key FROM {table} WHERE {own} AND {} ORDER BY status, status_at LIMIT {PAGE} OFFSET ?",
-        condition.sql
-    );
     let mut needed: Option<NeededRows> = None;
     let mut kept = 0_i64;
     loop {
-        let values = [condition.values.clone(), vec![kept.into()]].concat();
-        let page = store.fetch(PRUNE, store.sql(&select, values), |row| {
+        let select = sql!(
+            "SELECT id, saga_key FROM {table} WHERE {own} AND {condition} ORDER BY status, status_at LIMIT {PAGE} OFFSET ${kept}"
+        );
+        let page = store.fetch(PRUNE, store.statement(select), |row| {
             Ok((
                 row.get::<Uuid>("id")?,
                 row.get::<Option<String>>("saga_key")?,
@@ -151,14 +132,11 @@ async fn delete_all(
             }
         }
         if !ids.is_empty() {
-            let mut values = Vec::from_iter(padded(&ids).map(|id| Value::from(*id)));
-            let delete = store
-                .dialect()
-                .delete_by_ids(table, &binds(values.len()), &own);
-            values.extend(condition.values.iter().cloned());
+            let delete_by_ids = Fragment::list(padded(&ids))
+                .inside(|ids| store.dialect().delete_by_ids(table, ids, &own));
             // The condition is repeated, because a key can have started again, and a step can have got its outcome.
-            let sql = format!("{delete} AND {}", condition.sql);
-            store.execute(PRUNE, store.sql(&sql, values)).await?;
+            let delete = sql!("{delete_by_ids} AND {condition}");
+            store.execute(PRUNE, store.statement(delete)).await?;
         }
         if page.len() < PAGE {
             return Ok(());

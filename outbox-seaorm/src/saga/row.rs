@@ -20,14 +20,17 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use outbox_core::{error::StoreError, internal::SagaAddress};
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 use uuid::Uuid;
 
 use super::journal::Journal;
 pub(super) use crate::outbox::requests::{LOCKED, REQUESTED, UNAWAITED};
 use crate::{
     SeaOrm,
-    db::{clock::time_micros, rows::SqlRow},
+    db::{
+        dialect::{Fragment, sql},
+        rows::SqlRow,
+    },
     outbox::caller_transaction::CallerTransaction,
 };
 
@@ -70,22 +73,13 @@ pub(super) async fn insert_new(
     row: RelatedRow<'_>,
 ) -> Result<bool, StoreError> {
     let store = tx.store;
-    let sql = format!(
-        "INSERT INTO {} (id, name, saga_key, run, journal, status, service, started_at, status_at) \
-         VALUES (?, ?, ?, ?, ?, '{}', {}, {now}, {now})",
-        store.tables().saga,
-        row.status,
-        store.service.literal(),
-        now = store.now()
+    let now = store.now();
+    let insert = sql!(
+        "INSERT INTO {store.tables().saga} (id, name, saga_key, run, journal, status, service, started_at, status_at) \
+         VALUES (${row.id}, ${row.saga.name}, ${row.saga.key}, ${row.run}, ${row.journal}, '{row.status}', \
+         {store.service.literal()}, {now}, {now})"
     );
-    let values = vec![
-        row.id.into(),
-        row.saga.name.as_str().into(),
-        row.saga.key.as_str().into(),
-        row.run.into(),
-        row.journal.into(),
-    ];
-    tx.insert_new(store.sql(&sql, values)).await
+    tx.insert_new(store.statement(insert)).await
 }
 
 /// The row of a saga that has started.
@@ -136,14 +130,11 @@ pub(super) async fn lock(
     saga: &SagaAddress,
 ) -> Result<LockedSaga, StoreError> {
     let store = tx.store;
-    let sql = format!(
-        "SELECT {}, {} AS locked_at FROM {} WHERE id = ?{}",
-        SagaRow::COLUMNS,
-        store.dialect().micros(&store.now()),
-        store.tables().saga,
-        store.dialect().for_update()
+    let select = sql!(
+        "SELECT {SagaRow::COLUMNS}, {store.dialect().micros(&store.now())} AS locked_at FROM {store.tables().saga} \
+         WHERE id = ${saga_id(saga)}{store.dialect().for_update()}"
     );
-    let found = tx.fetch(store.sql(&sql, vec![saga_id(saga).into()]), |row| {
+    let found = tx.fetch(store.statement(select), |row| {
         Ok(LockedSaga {
             row: SagaRow::read(row)?,
             now: row.get("locked_at")?,
@@ -188,33 +179,25 @@ pub(super) async fn update(
 ) -> Result<(), StoreError> {
     let store = tx.store;
     let journal = serde_json::to_vec(change.journal).unwrap_or_default();
-    let due_at = change.journal.first_due_at().map(time_micros);
-    let mut columns = vec![format!("journal = ?, due_at = {}", store.time_parameter())];
-    let mut values: Vec<Value> = vec![journal.into(), due_at.into()];
+    let due_at = store.timestamp(change.journal.first_due_at());
+    let mut changes = vec![sql!("journal = ${journal}, due_at = {due_at}")];
     match change.state {
         StateChange::Keep => {}
-        StateChange::Replace(state) => {
-            columns.push("state = ?".to_owned());
-            values.push(state.into());
-        }
-        StateChange::Erase => columns.push("state = NULL".to_owned()),
+        StateChange::Replace(state) => changes.push(sql!("state = ${state}")),
+        StateChange::Erase => changes.push(sql!("state = NULL")),
     }
     if let Some(run) = change.new_run {
-        columns.push(format!(
-            "run = ?, saga_key = ?, started_at = {}",
-            store.now()
+        changes.push(sql!(
+            "run = ${run}, saga_key = ${saga.key}, started_at = {store.now()}"
         ));
-        values.extend([run.into(), saga.key.as_str().into()]);
     }
     if let Some(status) = change.status {
-        columns.push(format!("status = '{status}', status_at = {}", store.now()));
+        changes.push(sql!("status = '{status}', status_at = {store.now()}"));
     }
-    values.push(saga_id(saga).into());
-    let sql = format!(
-        "UPDATE {} SET {} WHERE {} = 1 AND id = ?",
-        store.tables().saga,
-        columns.join(", "),
-        store.dialect().fail_outside_transaction("1")
+    let changes = Fragment::join(changes, ", ");
+    let in_transaction = store.dialect().fail_outside_transaction("1");
+    let update = sql!(
+        "UPDATE {store.tables().saga} SET {changes} WHERE {in_transaction} = 1 AND id = ${saga_id(saga)}"
     );
-    tx.execute(store.sql(&sql, values)).await
+    tx.execute(store.statement(update)).await
 }

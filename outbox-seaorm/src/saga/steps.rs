@@ -5,14 +5,13 @@
 use std::time::SystemTime;
 
 use outbox_core::{error::StoreError, internal::SagaAddress, serde_time};
-use sea_orm::Value;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::row::{AWAITED, CLOSED, UNAWAITED, WATCHED};
 use crate::{
     SeaOrm,
-    db::dialect::{binds, padded},
+    db::dialect::{Fragment, padded, sql},
     outbox::{
         caller_transaction::CallerTransaction,
         requests::{own_request_id, request_id},
@@ -50,11 +49,11 @@ pub(super) async fn close(
     let store = tx.store;
     let table = &store.tables().saga;
     let id = own_request_id(store, request);
-    let select = format!(
-        "SELECT name, saga_key, status, run, event_type, fingerprint FROM {table} WHERE id = ?{}",
-        store.dialect().for_update()
+    let select = sql!(
+        "SELECT name, saga_key, status, run, event_type, fingerprint FROM {table} \
+         WHERE id = ${id}{store.dialect().for_update()}"
     );
-    let found = tx.fetch(store.sql(&select, vec![id.into()]), |row| {
+    let found = tx.fetch(store.statement(select), |row| {
         let status: String = row.get("status")?;
         let is_own = row.get::<String>("name")? == saga.name
             && row.get::<Option<String>>("saga_key")?.as_ref() == Some(&saga.key);
@@ -70,12 +69,11 @@ pub(super) async fn close(
     });
     let closing = found.await?.pop().unwrap_or(StepClosing::Late);
     if let StepClosing::First(_) = closing {
-        let update = format!(
-            "UPDATE {table} SET status = '{CLOSED}', status_at = {}, due_at = NULL, run = NULL, fingerprint = ? WHERE id = ?",
-            store.now()
+        let update = sql!(
+            "UPDATE {table} SET status = '{CLOSED}', status_at = {store.now()}, due_at = NULL, run = NULL, \
+             fingerprint = ${outcome} WHERE id = ${id}"
         );
-        tx.execute(store.sql(&update, vec![outcome.into(), id.into()]))
-            .await?;
+        tx.execute(store.statement(update)).await?;
     }
     Ok(closing)
 }
@@ -91,16 +89,13 @@ pub(super) async fn attach(
     let store = tx.store;
     let mut attached = 0;
     for page in requests.chunks(PAGE) {
-        let ids = padded(page).map(|request| Value::from(own_request_id(store, *request)));
-        let values = Vec::from_iter([run.into()].into_iter().chain(ids));
+        let ids = Fragment::list(padded(page).map(|request| own_request_id(store, *request)));
         // The condition on `service` makes MySQL use the primary key also in a small table.
-        let sql = format!(
-            "UPDATE {}{} SET run = ?, status = '{status}' WHERE id IN ({}) AND service <> ''",
-            store.tables().saga,
-            store.dialect().by_primary_key(),
-            binds(values.len() - 1)
+        let update = sql!(
+            "UPDATE {store.tables().saga}{store.dialect().by_primary_key()} SET run = ${run}, status = '{status}' \
+             WHERE id IN ({ids}) AND service <> ''"
         );
-        attached += tx.change_rows(store.sql(&sql, values)).await?;
+        attached += tx.change_rows(store.statement(update)).await?;
     }
     Ok(attached)
 }
@@ -113,24 +108,24 @@ pub(super) async fn begin_awaiting(
 ) -> Result<u64, StoreError> {
     let store = tx.store;
     let table = &store.tables().saga;
-    let sql = format!(
-        "UPDATE {table}{} SET status = '{AWAITED}' WHERE run = ? AND status IN ('{WATCHED}', '{UNAWAITED}') AND event_type = ?",
-        store.dialect().by_index(table, "run")
+    let by_run = store.dialect().by_index(table, "run");
+    let update = sql!(
+        "UPDATE {table}{by_run} SET status = '{AWAITED}' \
+         WHERE run = ${run} AND status IN ('{WATCHED}', '{UNAWAITED}') AND event_type = ${request_type}"
     );
-    tx.change_rows(store.sql(&sql, vec![run.into(), request_type.into()]))
-        .await
+    tx.change_rows(store.statement(update)).await
 }
 
 /// Marks the open steps of a run that ends. They are then pruned with their saga.
 pub(super) async fn stop_awaiting(tx: CallerTransaction<'_>, run: Uuid) -> Result<(), StoreError> {
     let store = tx.store;
     let table = &store.tables().saga;
-    let sql = format!(
-        "UPDATE {table}{} SET status = '{UNAWAITED}', status_at = {} WHERE run = ? AND status IN ('{AWAITED}', '{WATCHED}')",
-        store.dialect().by_index(table, "run"),
-        store.now()
+    let by_run = store.dialect().by_index(table, "run");
+    let update = sql!(
+        "UPDATE {table}{by_run} SET status = '{UNAWAITED}', status_at = {store.now()} \
+         WHERE run = ${run} AND status IN ('{AWAITED}', '{WATCHED}')"
     );
-    tx.execute(store.sql(&sql, vec![run.into()])).await
+    tx.execute(store.statement(update)).await
 }
 
 /// The steps with one type of request whose outcome a saga waits for.
@@ -148,13 +143,12 @@ pub struct OpenSteps {
 
 /// Counts the open steps of a run.
 pub(super) async fn open_of(store: &SeaOrm, run: Uuid) -> Result<Vec<OpenSteps>, StoreError> {
-    let sql = format!(
-        "SELECT event_type, COUNT(*) AS steps, {} AS since FROM {} WHERE run = ? AND status = '{AWAITED}' \
-         GROUP BY event_type ORDER BY event_type",
-        store.micros("MIN(started_at)"),
-        store.tables().saga
+    let since = store.micros("MIN(started_at)");
+    let select = sql!(
+        "SELECT event_type, COUNT(*) AS steps, {since} AS since FROM {store.tables().saga} \
+         WHERE run = ${run} AND status = '{AWAITED}' GROUP BY event_type ORDER BY event_type"
     );
-    let open = store.fetch(READ, store.sql(&sql, vec![run.into()]), |row| {
+    let open = store.fetch(READ, store.statement(select), |row| {
         Ok(OpenSteps {
             event_type: row.get("event_type")?,
             count: row.get("steps")?,
@@ -170,11 +164,7 @@ pub(crate) async fn asker(
     service: &str,
     request: Uuid,
 ) -> Result<Option<SagaAddress>, StoreError> {
-    let sql = format!(
-        "SELECT name, saga_key FROM {} WHERE id = ? AND status = '{AWAITED}'",
-        store.tables().saga
-    );
-    let statement = store.sql(&sql, vec![request_id(service, request).into()]);
+    let statement = store.statement(sql!("SELECT name, saga_key FROM {store.tables().saga} WHERE id = ${request_id(service, request)} AND status = '{AWAITED}'"));
     let found = store.fetch_one(READ, statement, |row| {
         Ok(SagaAddress {
             service: service.to_owned(),
@@ -195,12 +185,12 @@ pub(crate) struct AwaitedSteps {
 
 /// Counts the open steps of the sagas of all services. The query reads all open steps.
 pub(crate) async fn count_awaited(store: &SeaOrm) -> Result<Vec<AwaitedSteps>, StoreError> {
-    let sql = format!(
-        "SELECT service, name, event_type, COUNT(*) AS steps FROM {} WHERE status = '{AWAITED}' AND due_at IS NOT NULL \
-         GROUP BY service, name, event_type ORDER BY service, name, event_type",
-        store.tables().saga
+    let select = sql!(
+        "SELECT service, name, event_type, COUNT(*) AS steps FROM {store.tables().saga} \
+         WHERE status = '{AWAITED}' AND due_at IS NOT NULL \
+         GROUP BY service, name, event_type ORDER BY service, name, event_type"
     );
-    let counts = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+    let counts = store.fetch(READ, store.statement(select), |row| {
         Ok(AwaitedSteps {
             service: row.get("service")?,
             saga: row.get("name")?,

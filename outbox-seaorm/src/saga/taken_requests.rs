@@ -9,7 +9,7 @@ use sea_orm::DbErr;
 use uuid::Uuid;
 
 use super::row::{self, RelatedRow, TAKEN};
-use crate::{SeaOrm, outbox::caller_transaction::CallerTransaction};
+use crate::{SeaOrm, db::dialect::sql, outbox::caller_transaction::CallerTransaction};
 
 /// Records a request with a run of `saga`. Returns `false` if the request needs no row.
 pub(super) async fn insert(
@@ -38,14 +38,13 @@ pub(super) async fn unanswered(
 ) -> Result<Vec<TakenRequest>, StoreError> {
     let store = tx.store;
     let table = &store.tables().saga;
-    let sql = format!(
-        "SELECT journal FROM {table}{} WHERE run = ? AND status = '{TAKEN}'{}",
-        store.dialect().by_index(table, "run"),
-        store.dialect().for_update()
+    let by_run = store.dialect().by_index(table, "run");
+    let select = sql!(
+        "SELECT journal FROM {table}{by_run} WHERE run = ${run} AND status = '{TAKEN}'{store.dialect().for_update()}"
     );
     let unreadable =
         |_| DbErr::Type("the row of a request was changed by hand, and cannot be read".to_owned());
-    let requests = tx.fetch(store.sql(&sql, vec![run.into()]), |row| {
+    let requests = tx.fetch(store.statement(select), |row| {
         serde_json::from_slice(&row.get::<Bytes>("journal")?).map_err(unreadable)
     });
     requests.await
@@ -53,11 +52,7 @@ pub(super) async fn unanswered(
 
 /// Counts the requests of a run that have no outcome.
 pub(super) async fn count(store: &SeaOrm, run: Uuid) -> Result<u64, StoreError> {
-    let sql = format!(
-        "SELECT COUNT(*) AS requests FROM {} WHERE run = ? AND status = '{TAKEN}'",
-        store.tables().saga
-    );
-    let statement = store.sql(&sql, vec![run.into()]);
+    let statement = store.statement(sql!("SELECT COUNT(*) AS requests FROM {store.tables().saga} WHERE run = ${run} AND status = '{TAKEN}'"));
     let count = store.fetch_one("count the requests of a saga", statement, |row| {
         row.get("requests")
     });

@@ -66,6 +66,14 @@ impl Fragment {
         self
     }
 
+    /// Returns the SQL that `outer` builds around this fragment. `outer` must use its argument once.
+    pub(crate) fn inside(self, outer: impl FnOnce(&str) -> String) -> Self {
+        Self {
+            sql: outer(&self.sql),
+            values: self.values,
+        }
+    }
+
     pub(crate) fn push(&mut self, piece: &(impl SqlPiece + ?Sized)) {
         piece.append_to(self);
     }
@@ -129,6 +137,7 @@ parameters!(
     bool => bool,
     i32 => i32,
     i64 => i64,
+    u32 => i64,
     Uuid => Uuid,
     str => String,
     String => String,
@@ -136,6 +145,15 @@ parameters!(
     Vec<u8> => Vec<u8>,
     Bytes => Vec<u8>,
 );
+
+/// The columns are signed, so a larger number becomes the largest that they can hold.
+impl Parameter for u64 {
+    type Bound = i64;
+
+    fn to_bound(&self) -> i64 {
+        i64::try_from(*self).unwrap_or(i64::MAX)
+    }
+}
 
 impl Parameter for Arc<str> {
     type Bound = String;

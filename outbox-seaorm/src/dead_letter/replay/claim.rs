@@ -13,7 +13,7 @@ use outbox_core::{
 use super::delivery::ReplayDelivery;
 use crate::{
     SeaOrm,
-    db::{Db, clock::duration_micros, rows::signed, system_transaction::SystemTransaction},
+    db::{Db, dialect::sql, system_transaction::SystemTransaction},
     queue::{message, replays},
     state::stored::StoredMessage,
 };
@@ -44,29 +44,20 @@ pub(super) async fn claim(
     let in_flight = store.inner.in_flight.clone();
     let tx = SystemTransaction::begin_volatile(store, CLAIM).await?;
     let is_due = is_due(store);
-    let select = format!(
-        "SELECT {}, {}, replay_deliveries FROM {table} WHERE consumer = ? AND {is_due} ORDER BY replay_at, number LIMIT ?",
-        message::columns(store),
-        replays::COLUMNS
+    let select = sql!(
+        "SELECT {message::columns(store)}, {replays::COLUMNS}, replay_deliveries FROM {table} \
+         WHERE consumer = ${consumer} AND {is_due} ORDER BY replay_at, number LIMIT ${demand as u64}"
     );
-    let due = tx.fetch(
-        store.sql(&select, vec![consumer.into(), signed(demand as u64)]),
-        |row| {
-            Ok(ClaimCandidate {
-                replay: replays::replayed(row)?,
-                deliveries: row.get("replay_deliveries")?,
-                stored: message::read(row)?,
-            })
-        },
-    );
+    let due = tx.fetch(store.statement(select), |row| {
+        Ok(ClaimCandidate {
+            replay: replays::replayed(row)?,
+            deliveries: row.get("replay_deliveries")?,
+            stored: message::read(row)?,
+        })
+    });
     let mut due = due.await?;
     // All processes update the rows in the same order, which prevents deadlocks.
     due.sort_by_key(|candidate| candidate.replay.number);
-    let update = format!(
-        "UPDATE {table} SET replay_deliveries = replay_deliveries + 1, replay_at = {} \
-         WHERE number = ? AND replays = ? AND replay_deliveries = ? AND {is_due}",
-        store.later()
-    );
     let mut claimed = Vec::new();
     for ClaimCandidate {
         replay,
@@ -74,13 +65,11 @@ pub(super) async fn claim(
         stored,
     } in due
     {
-        let values = vec![
-            duration_micros(spec.ack_wait).into(),
-            signed(replay.number),
-            signed(replay.count.into()),
-            signed(deliveries),
-        ];
-        if tx.execute(store.sql(&update, values)).await? > 0 {
+        let update = sql!(
+            "UPDATE {table} SET replay_deliveries = replay_deliveries + 1, replay_at = {store.after(spec.ack_wait)} \
+             WHERE number = ${replay.number} AND replays = ${replay.count} AND replay_deliveries = ${deliveries} AND {is_due}"
+        );
+        if tx.execute(store.statement(update)).await? > 0 {
             claimed.push(Delivered {
                 message: stored.message,
                 origin: stored.origin,
@@ -111,16 +100,14 @@ pub(super) async fn read_due_times(
     store: &SeaOrm,
     consumer: &str,
 ) -> Result<DueReplays, StoreError> {
-    let first = format!(
-        "SELECT -{} FROM {} WHERE paced_by = 0 AND consumer = ?",
-        store.age("MIN(replay_at)"),
-        store.tables().dead_letter
+    let overdue_for = store.age("MIN(replay_at)");
+    let first = sql!(
+        "SELECT -{overdue_for} FROM {store.tables().dead_letter} WHERE paced_by = 0 AND consumer = ${consumer}"
     );
-    let sql = format!(
-        "SELECT ({first}) AS first_in, ({first} AND replay_at > {}) AS next_in",
-        store.statement_time()
+    let select = sql!(
+        "SELECT ({first}) AS first_in, ({first} AND replay_at > {store.statement_time()}) AS next_in"
     );
-    let found = store.fetch_one(CLAIM, store.sql(&sql, vec![consumer.into(); 2]), |row| {
+    let found = store.fetch_one(CLAIM, store.statement(select), |row| {
         let first_in: Option<Duration> = row.get("first_in")?;
         Ok(DueReplays {
             any_is_due: first_in == Some(Duration::ZERO),

@@ -8,7 +8,7 @@ use outbox_core::broker::{BrokerError, DeliveryHandle, Replayed};
 use super::schedule;
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, rows::signed},
+    db::dialect::sql,
     dead_letter::resolve,
     queue::{broker_error, consumer_queue::Queue},
     state::in_flight::InFlightToken,
@@ -88,18 +88,12 @@ async fn postpone(
     count: u32,
     delay: Duration,
 ) -> Result<(), BrokerError> {
-    let sql = format!(
-        "UPDATE {} SET replay_at = {} WHERE number = ? AND replays = ? AND paced_by = 0",
-        store.tables().dead_letter,
-        store.later()
+    let update = sql!(
+        "UPDATE {store.tables().dead_letter} SET replay_at = {store.after(delay)} \
+         WHERE number = ${number} AND replays = ${count} AND paced_by = 0"
     );
-    let values = vec![
-        duration_micros(delay).into(),
-        signed(number),
-        signed(count.into()),
-    ];
     let done = store
-        .execute("change when a replay is due", store.sql(&sql, values))
+        .execute("change when a replay is due", store.statement(update))
         .await;
     done.map(drop).map_err(broker_error)
 }

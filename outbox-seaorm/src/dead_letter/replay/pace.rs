@@ -8,14 +8,13 @@
 use std::time::Duration;
 
 use outbox_core::error::StoreError;
-use sea_orm::Value;
 
 use crate::{
     SeaOrm,
     db::{
         clock::{Clock, duration_micros},
-        dialect::{binds, padded},
-        rows::{SqlRow, signed},
+        dialect::{Fragment, padded, sql},
+        rows::SqlRow,
     },
     dead_letter::copies,
 };
@@ -31,16 +30,18 @@ pub(super) async fn release(
     store: &SeaOrm,
     consumer: &str,
 ) -> Result<Option<Duration>, StoreError> {
-    let sql = format!(
-        "SELECT id, per_second FROM {} WHERE id = (SELECT MIN(paced_by) FROM {} WHERE paced_by > ?)",
-        store.tables().audit_log,
-        store.tables().dead_letter
-    );
+    let tables = store.tables();
+    let next_replay = |after_entry: i64| {
+        store.statement(sql!(
+            "SELECT id, per_second FROM {tables.audit_log} \
+             WHERE id = (SELECT MIN(paced_by) FROM {tables.dead_letter} WHERE paced_by > ${after_entry})"
+        ))
+    };
     let mut after_entry = 0_i64;
     let mut next_step_in = None;
     let read = |row: SqlRow<'_>| Ok((row.get("id")?, row.get::<u32>("per_second")?));
     while let Some((entry, rate)) = store
-        .fetch_one(RELEASE, store.sql(&sql, vec![after_entry.into()]), read)
+        .fetch_one(RELEASE, next_replay(after_entry), read)
         .await?
     {
         let due_in = release_step(store, consumer, entry, rate.max(1)).await?;
@@ -59,22 +60,21 @@ async fn release_step(
     rate: u32,
 ) -> Result<Option<Duration>, StoreError> {
     let table = &store.tables().dead_letter;
-    let sql = format!(
-        "SELECT number, -{} AS due_in FROM {table} WHERE paced_by = ? AND consumer = ? ORDER BY replay_at LIMIT ?",
-        store.age("replay_at")
-    );
+    let overdue_for = store.age("replay_at");
     let size = (STEP * rate).as_secs().clamp(1, 256);
+    let select = sql!(
+        "SELECT number, -{overdue_for} AS due_in FROM {table} WHERE paced_by = ${entry} AND consumer = ${consumer} \
+         ORDER BY replay_at LIMIT ${size}"
+    );
     let next = store
-        .fetch(
-            RELEASE,
-            store.sql(&sql, vec![entry.into(), consumer.into(), signed(size)]),
-            |row| Ok((row.get::<i64>("number")?, row.get::<Duration>("due_in")?)),
-        )
+        .fetch(RELEASE, store.statement(select), |row| {
+            Ok((row.get::<i64>("number")?, row.get::<Duration>("due_in")?))
+        })
         .await?;
-    let due: Vec<Value> = next
+    let due: Vec<i64> = next
         .iter()
         .filter(|(_, due_in)| due_in.is_zero())
-        .map(|(number, _)| (*number).into())
+        .map(|(number, _)| *number)
         .collect();
     if due.is_empty() {
         return Ok(next.first().map(|(_, due_in)| *due_in));
@@ -82,14 +82,11 @@ async fn release_step(
     if !reserve(store, entry, Duration::from_secs(due.len() as u64) / rate).await? {
         return Ok(Some(STEP));
     }
-    let mut values: Vec<_> = padded(&due).cloned().collect();
-    let sql = format!(
-        "UPDATE {table} SET paced_by = 0, {} WHERE number IN ({}) AND paced_by = ?",
-        copies::outdate(store),
-        binds(values.len())
+    let update = sql!(
+        "UPDATE {table} SET paced_by = 0, {copies::outdate(store)} \
+         WHERE number IN ({Fragment::list(padded(&due))}) AND paced_by = ${entry}"
     );
-    values.push(entry.into());
-    store.execute(RELEASE, store.sql(&sql, values)).await?;
+    store.execute(RELEASE, store.statement(update)).await?;
     Ok(Some(Duration::ZERO))
 }
 
@@ -102,11 +99,7 @@ async fn reserve(store: &SeaOrm, entry: i64, time: Duration) -> Result<bool, Sto
     let now = dialect.now(&Clock::Database);
     let earliest = dialect.add_micros(&now, &format!("(-{})", duration_micros(STEP)));
     let start = format!("(CASE WHEN release_at > {earliest} THEN release_at ELSE {earliest} END)");
-    let sql = format!(
-        "UPDATE {} SET release_at = {} WHERE id = ? AND release_at <= {now}",
-        store.tables().audit_log,
-        dialect.add_micros(&start, "?")
-    );
-    let statement = store.sql(&sql, vec![duration_micros(time).into(), entry.into()]);
+    let end = store.shifted(&start, duration_micros(time));
+    let statement = store.statement(sql!("UPDATE {store.tables().audit_log} SET release_at = {end} WHERE id = ${entry} AND release_at <= {now}"));
     Ok(store.execute(RELEASE, statement).await?.rows_affected() > 0)
 }

@@ -1,4 +1,4 @@
-//! Moves the due replays of a consumer with order or places into its queue. A letter in the queue has no due time.
+//! Moves the due replays of a consumer with order or slots into its queue. A letter in the queue has no due time.
 
 use std::{collections::HashMap, time::SystemTime};
 
@@ -6,14 +6,12 @@ use outbox_core::{
     broker::{ConsumerSpec, Replayed},
     error::StoreError,
 };
-use sea_orm::Value;
 
 use super::claim;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{binds, padded},
-        rows::signed,
+        dialect::{Fragment, padded, sql},
         system_transaction::SystemTransaction,
     },
     queue::{
@@ -72,27 +70,18 @@ pub(super) async fn requeue(store: &SeaOrm, spec: &ConsumerSpec) -> Result<bool,
 pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
     let tables = store.tables();
     let is_queued = "paced_by = 0 AND replay_at IS NULL";
-    let select = format!(
-        "SELECT number FROM {} WHERE consumer = ? AND {is_queued} AND number NOT IN (\
-         SELECT origin_seq FROM {} WHERE queue = ? AND origin_stream = '{}')",
-        tables.dead_letter,
-        tables.queue_message,
-        message::LETTERS
+    let select = sql!(
+        "SELECT number FROM {tables.dead_letter} WHERE consumer = ${consumer} AND {is_queued} AND number NOT IN (\
+         SELECT origin_seq FROM {tables.queue_message} WHERE queue = ${consumer} AND origin_stream = '{message::LETTERS}')"
     );
-    let missing = store.fetch(
-        REQUEUE,
-        store.sql(&select, vec![consumer.into(); 2]),
-        |row| row.get("number"),
-    );
-    let update = format!(
-        "UPDATE {} SET replay_at = {} WHERE number = ? AND {is_queued}",
-        tables.dead_letter,
-        store.now()
-    );
+    let missing = store.fetch(REQUEUE, store.statement(select), |row| {
+        row.get::<u64>("number")
+    });
     for number in missing.await? {
-        store
-            .execute(REQUEUE, store.sql(&update, vec![signed(number)]))
-            .await?;
+        let update = sql!(
+            "UPDATE {tables.dead_letter} SET replay_at = {store.now()} WHERE number = ${number} AND {is_queued}"
+        );
+        store.execute(REQUEUE, store.statement(update)).await?;
     }
     Ok(())
 }
@@ -100,15 +89,11 @@ pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreEr
 /// Reads one page of due letters, and sorts them into the order in which their messages were first stored.
 async fn read_due(queue: &Queue) -> Result<Vec<DueLetter>, StoreError> {
     let store = &queue.store;
-    let sql = format!(
-        "SELECT {}, {}, {} AS read_at FROM {} WHERE consumer = ? AND {} ORDER BY replay_at, number LIMIT {PAGE}",
-        message::columns(store),
-        replays::COLUMNS,
-        store.dialect().micros(&store.now()),
-        store.tables().dead_letter,
-        claim::is_due(store)
-    );
-    let statement = store.sql(&sql, vec![queue.name.as_ref().into()]);
+    let statement = store.statement(sql!(
+        "SELECT {message::columns(store)}, {replays::COLUMNS}, {store.dialect().micros(&store.now())} AS read_at \
+         FROM {store.tables().dead_letter} WHERE consumer = ${queue.name} AND {claim::is_due(store)} \
+         ORDER BY replay_at, number LIMIT {PAGE}"
+    ));
     let due = store.fetch(REQUEUE, statement, |row| {
         Ok(DueLetter {
             replay: replays::replayed(row)?,
@@ -133,16 +118,12 @@ async fn mark_queued(
 ) -> Result<Vec<RequeuedLetter>, StoreError> {
     let db = tx.db;
     let table = &db.tables().dead_letter;
-    let numbers: Vec<Value> = padded(&due)
-        .map(|letter| signed(letter.replay.number))
-        .collect();
-    let select = format!(
-        "SELECT number, replays, blocking_seq FROM {table} WHERE number IN ({}) AND {} ORDER BY number{}",
-        binds(numbers.len()),
-        claim::is_due(db),
-        db.dialect().for_update()
+    let numbers = Fragment::list(padded(&due).map(|letter| letter.replay.number));
+    let select = sql!(
+        "SELECT number, replays, blocking_seq FROM {table} WHERE number IN ({numbers}) AND {claim::is_due(db)} \
+         ORDER BY number{db.dialect().for_update()}"
     );
-    let locked = tx.fetch(db.sql(&select, numbers), |row| {
+    let locked = tx.fetch(db.statement(select), |row| {
         let replay: (u64, u32) = (row.get("number")?, row.get("replays")?);
         Ok((replay, row.get("blocking_seq")?))
     });
@@ -165,14 +146,11 @@ async fn mark_queued(
         });
     }
     if !queued.is_empty() {
-        let numbers: Vec<Value> = padded(&queued)
-            .map(|letter| signed(letter.number))
-            .collect();
-        let update = format!(
-            "UPDATE {table} SET replay_at = NULL, blocking_seq = NULL WHERE number IN ({})",
-            binds(numbers.len())
+        let numbers = Fragment::list(padded(&queued).map(|letter| letter.number));
+        let update = sql!(
+            "UPDATE {table} SET replay_at = NULL, blocking_seq = NULL WHERE number IN ({numbers})"
         );
-        tx.execute(db.sql(&update, numbers)).await?;
+        tx.execute(db.statement(update)).await?;
     }
     Ok(queued)
 }

@@ -11,17 +11,14 @@ use sea_orm::Statement;
 
 use crate::{
     SeaOrm,
-    db::{
-        clock::{duration_micros, time_micros},
-        rows::signed,
-    },
+    db::{clock::time_micros, dialect::sql},
     dead_letter::copies,
 };
 
 /// The SQL assignments that cancel a replay: the row is `dead` again, and the replay is not counted.
 pub(crate) const WITHDRAW: &str = "state = 'dead', paced_by = NULL, replays = replays - 1";
 
-/// The turn of one letter in a replay that is limited to a number of letters per second.
+/// The position of one letter in a replay that is limited to a number of letters per second.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ReplayPace {
     /// The id of the replay's entry in the audit log. That entry stores the rate.
@@ -40,28 +37,18 @@ pub(crate) fn statement(
     dead_at: SystemTime,
     pace: Option<ReplayPace>,
 ) -> Statement {
-    // In a rate-limited replay, the letter keeps its copy in the DLQ until its turn comes.
+    // In a rate-limited replay, the letter keeps its copy in the DLQ until it is released.
     let outdate_copy = match pace {
         Some(_) => String::new(),
         None => format!(", {}", copies::outdate(store)),
     };
-    let sql = format!(
-        "UPDATE {} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
-         paced_by = ?, replay_at = {}{outdate_copy} WHERE number = ? AND state = 'dead' AND {} = ?",
-        store.tables().dead_letter,
-        store.later(),
-        store.micros("dead_at")
-    );
     let ReplayPace { entry, delay } = pace.unwrap_or_default();
-    store.sql(
-        &sql,
-        vec![
-            entry.into(),
-            duration_micros(delay).into(),
-            signed(number),
-            time_micros(dead_at).into(),
-        ],
-    )
+    let dead_at_micros = store.micros("dead_at");
+    store.statement(sql!(
+        "UPDATE {store.tables().dead_letter} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
+         paced_by = ${entry}, replay_at = {store.after(delay)}{outdate_copy} \
+         WHERE number = ${number} AND state = 'dead' AND {dead_at_micros} = ${time_micros(dead_at)}"
+    ))
 }
 
 /// Returns the name under which a consumer is notified of replays. Notifications name queues too, so this name is one
@@ -77,12 +64,10 @@ pub(crate) fn notify(store: &SeaOrm, consumer: &str) {
 
 /// Makes the replays of a removed consumer dead letters again.
 pub(crate) async fn withdraw_all(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
-    let sql = format!(
-        "UPDATE {} SET {WITHDRAW}, {} WHERE consumer = ? AND state = 'replaying'",
-        store.tables().dead_letter,
-        copies::outdate(store)
-    );
-    let statement = store.sql(&sql, vec![store.service.qualify(consumer).into()]);
+    let statement = store.statement(sql!(
+        "UPDATE {store.tables().dead_letter} SET {WITHDRAW}, {copies::outdate(store)} \
+         WHERE consumer = ${store.service.qualify(consumer)} AND state = 'replaying'"
+    ));
     store
         .execute("withdraw the replays of a consumer", statement)
         .await
@@ -93,15 +78,14 @@ pub(crate) async fn withdraw_all(store: &SeaOrm, consumer: &str) -> Result<(), S
 /// name, and the time for which its earliest replay has been due. A long time suggests that no process takes the
 /// replays.
 pub(crate) async fn unattended(store: &SeaOrm) -> Result<Vec<(String, Duration)>, StoreError> {
-    let sql = format!(
-        "SELECT consumer, {} AS overdue FROM {} WHERE paced_by = 0 AND {} GROUP BY consumer \
-         HAVING COUNT(CASE WHEN replay_at IS NULL OR replay_deliveries > 0 AND replay_at > {} THEN 1 END) = 0",
-        store.age("MIN(replay_at)"),
-        store.tables().dead_letter,
-        store.service.owns("service"),
-        store.statement_time()
+    let overdue_for = store.age("MIN(replay_at)");
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT consumer, {overdue_for} AS overdue FROM {store.tables().dead_letter} \
+         WHERE paced_by = 0 AND {is_own} GROUP BY consumer \
+         HAVING COUNT(CASE WHEN replay_at IS NULL OR replay_deliveries > 0 AND replay_at > {store.statement_time()} THEN 1 END) = 0"
     );
-    let found = store.fetch("look for stalled replays", store.sql(&sql, vec![]), |row| {
+    let found = store.fetch("look for stalled replays", store.statement(select), |row| {
         let consumer: String = row.get("consumer")?;
         let name = store.service.unqualify(&consumer).unwrap_or(&consumer);
         Ok((name.to_owned(), row.get("overdue")?))
@@ -111,17 +95,16 @@ pub(crate) async fn unattended(store: &SeaOrm) -> Result<Vec<(String, Duration)>
 
 /// Counts the replays of each consumer, up to a limit. Replays in a queue are left out, because the queue counts them.
 pub(crate) async fn backlogs(store: &SeaOrm) -> Result<Vec<ConsumerProgress>, StoreError> {
-    let sql = format!(
+    let is_own = store.service.owns("service");
+    let select = sql!(
         "SELECT consumer, COUNT(CASE WHEN replay_deliveries = 0 THEN 1 END) AS pending, \
          COUNT(CASE WHEN replay_deliveries > 0 THEN 1 END) AS delivered FROM (\
-           SELECT consumer, replay_deliveries FROM {} WHERE {} AND state = 'replaying' AND replay_at IS NOT NULL LIMIT {}\
-         ) AS r GROUP BY consumer",
-        store.tables().dead_letter,
-        store.service.owns("service"),
-        Backlog::COUNT_LIMIT
+           SELECT consumer, replay_deliveries FROM {store.tables().dead_letter} \
+           WHERE {is_own} AND state = 'replaying' AND replay_at IS NOT NULL LIMIT {Backlog::COUNT_LIMIT}\
+         ) AS replaying GROUP BY consumer"
     );
     store
-        .fetch("count the replays", store.sql(&sql, vec![]), |row| {
+        .fetch("count the replays", store.statement(select), |row| {
             let consumer: String = row.get("consumer")?;
             let mut progress = ConsumerProgress::default();
             progress.name = store

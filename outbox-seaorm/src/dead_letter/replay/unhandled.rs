@@ -8,14 +8,13 @@ use outbox_core::{
     store::ConsumerDescription,
     wire,
 };
-use sea_orm::Value;
 
 use super::schedule;
 use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
     },
     dead_letter::copies,
     queue::message,
@@ -33,13 +32,11 @@ pub(crate) async fn replay(
     consumers: &[ConsumerDescription],
     max_age: Duration,
 ) -> Result<u64, StoreError> {
-    let sql = format!(
-        "SELECT DISTINCT consumer FROM {} WHERE {} AND {}",
-        store.tables().dead_letter,
-        store.service.owns("service"),
-        is_unhandled()
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT DISTINCT consumer FROM {store.tables().dead_letter} WHERE {is_own} AND {is_unhandled()}"
     );
-    let affected = store.fetch(REPLAY, store.sql(&sql, vec![]), |row| row.get("consumer"));
+    let affected = store.fetch(REPLAY, store.statement(select), |row| row.get("consumer"));
     let affected: Vec<String> = affected.await?;
     let mut total = 0;
     for consumer in consumers {
@@ -71,27 +68,17 @@ async fn replay_of(
     consumer: &ConsumerDescription,
     max_age: Duration,
 ) -> Result<u64, StoreError> {
-    let CandidateFilter {
-        condition,
-        patterns,
-    } = candidates(consumer);
-    let select = format!(
-        "SELECT number, subject, headers FROM {} WHERE consumer = ? AND {} AND number > ? \
-         AND stored_at > {} AND ({condition}) ORDER BY number LIMIT {PAGE}",
-        store.tables().dead_letter,
-        is_unhandled(),
-        store.later()
-    );
+    let name = store.service.qualify(&consumer.name);
+    let oldest = store.shifted(&store.now(), -duration_micros(max_age));
     let mut after = 0_i64;
     let mut count = 0;
     loop {
-        let mut values: Vec<Value> = vec![
-            store.service.qualify(&consumer.name).into(),
-            after.into(),
-            (-duration_micros(max_age)).into(),
-        ];
-        values.extend(patterns.iter().map(Value::from));
-        let page = store.fetch(REPLAY, store.sql(&select, values), |row| {
+        let select = sql!(
+            "SELECT number, subject, headers FROM {store.tables().dead_letter} \
+             WHERE consumer = ${name} AND {is_unhandled()} AND number > ${after} \
+             AND stored_at > {oldest} AND ({candidates(consumer)}) ORDER BY number LIMIT {PAGE}"
+        );
+        let page = store.fetch(REPLAY, store.statement(select), |row| {
             let message = WireMessage {
                 subject: row.get("subject")?,
                 headers: message::headers(&row.get::<String>("headers")?),
@@ -116,35 +103,26 @@ async fn replay_of(
     }
 }
 
-/// An SQL condition, with the `LIKE` patterns that are its parameters.
-struct CandidateFilter {
-    condition: String,
-    patterns: Vec<String>,
-}
-
 /// Returns a filter that matches at least the letters for which the consumer has a handler.
 ///
 /// Without the filter, a process that still lacks the handler would read all those letters each time. [`has_handler`]
 /// makes the exact decision.
-fn candidates(consumer: &ConsumerDescription) -> CandidateFilter {
+fn candidates(consumer: &ConsumerDescription) -> Fragment {
     // The wildcards of subjects, and the escape character of `LIKE`, become `%`. That can only find too many rows,
     // never too few.
     let pattern = |text: &str| text.replace(['*', '>', '\\'], "%");
     let by_subject = consumer
         .subjects
         .iter()
-        .map(|subject| ("subject LIKE ?", pattern(subject)));
+        .map(|subject| sql!("subject LIKE ${pattern(subject)}"));
     // The event's type is searched too, because a stream can store a message under another subject.
     let by_type = consumer
         .handlers
         .iter()
         .filter_map(|handler| handler.event_type.as_deref())
-        .map(|event_type| ("headers LIKE ?", format!("%: {}\n%", pattern(event_type))));
-    let (conditions, patterns): (Vec<_>, Vec<_>) = by_subject.chain(by_type).unzip();
-    CandidateFilter {
-        condition: conditions.join(" OR "),
-        patterns,
-    }
+        .map(|event_type| format!("%: {}\n%", pattern(event_type)))
+        .map(|header| sql!("headers LIKE ${header}"));
+    Fragment::join(by_subject.chain(by_type), " OR ")
 }
 
 fn has_handler(consumer: &ConsumerDescription, message: &WireMessage) -> bool {
@@ -158,15 +136,11 @@ pub(crate) async fn make_due(
     numbers: &[i64],
     condition: &str,
 ) -> Result<u64, StoreError> {
-    let numbers: Vec<Value> = padded(numbers).map(|number| (*number).into()).collect();
-    let sql = format!(
-        "UPDATE {} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, paced_by = 0, replay_at = {}, {} \
-         WHERE number IN ({}) AND {condition}",
-        store.tables().dead_letter,
-        store.statement_time(),
-        copies::outdate(store),
-        binds(numbers.len())
+    let update = sql!(
+        "UPDATE {store.tables().dead_letter} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
+         paced_by = 0, replay_at = {store.statement_time()}, {copies::outdate(store)} \
+         WHERE number IN ({Fragment::list(padded(numbers))}) AND {condition}"
     );
-    let done = store.execute(REPLAY, store.sql(&sql, numbers)).await?;
+    let done = store.execute(REPLAY, store.statement(update)).await?;
     Ok(done.rows_affected())
 }

@@ -10,11 +10,10 @@ use outbox_core::{
     Consumer, Dead, HandlerCall, HandlerError, IntegrationEvent, Request,
     internal::ReturnAddress,
 };
-use sea_orm::Value;
 
 use crate::{
     SeaOrm,
-    db::Upsert,
+    db::{Upsert, dialect::sql},
     outbox::requests::own_request_id,
     saga::row::{FAILED, REPLIED, REQUESTED},
     state::{reply_waiters::ReplyFormat, subscriptions::STORED_REPLIES},
@@ -83,26 +82,22 @@ async fn store_outcome(
         event_type: message.event_type.clone(),
         version: message.version,
     };
-    let outcome: Vec<Value> = vec![
-        message.payload.to_vec().into(),
-        serde_json::to_vec(&format)?.into(),
-        own_request_id(store, request).into(),
-    ];
+    let journal = serde_json::to_vec(&format)?;
+    let id = own_request_id(store, request);
     let table = &store.tables().saga;
     let now = store.now();
-    let update = format!(
-        "UPDATE {table} SET state = ?, journal = ?, status = '{status}', status_at = {now}, due_at = NULL \
-         WHERE id = ? AND status = '{REQUESTED}'"
+    let update = sql!(
+        "UPDATE {table} SET state = ${message.payload}, journal = ${journal}, status = '{status}', status_at = {now}, \
+         due_at = NULL WHERE id = ${id} AND status = '{REQUESTED}'"
     );
     // The row is missing if an operator has deleted it, or if another program has asked in this service's name.
-    let insert = format!(
+    let insert = sql!(
         "INSERT INTO {table} (state, journal, id, name, service, status, started_at, status_at) \
-         VALUES (?, ?, ?, ?, {}, '{status}', {now}, {now})",
-        store.service.literal()
+         VALUES (${message.payload}, ${journal}, ${id}, ${request_type}, {store.service.literal()}, '{status}', {now}, {now})"
     );
     let upsert = Upsert {
-        update: store.sql(&update, outcome.clone()),
-        insert: store.sql(&insert, [outcome, vec![request_type.into()]].concat()),
+        update: store.statement(update),
+        insert: store.statement(insert),
         key: "id",
     };
     store.upsert(STORE, &upsert).await?;

@@ -10,7 +10,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     internal::Chain,
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
         rows::SqlRow,
     },
     saga::row::{FAILED, REPLIED, REQUESTED},
@@ -174,14 +174,11 @@ pub(super) async fn read(
     store: &SeaOrm,
     row_ids: &[Uuid],
 ) -> Result<HashMap<Uuid, RequestState>, StoreError> {
-    let values = Vec::from_iter(padded(row_ids).map(|id| Value::from(*id)));
-    let sql = format!(
-        "SELECT id, status, state, journal FROM {} WHERE id IN ({})",
-        store.tables().saga,
-        binds(values.len())
-    );
+    let ids = Fragment::list(padded(row_ids));
+    let select =
+        sql!("SELECT id, status, state, journal FROM {store.tables().saga} WHERE id IN ({ids})");
     let read_row = |row: SqlRow<'_>| Ok((row.get("id")?, read_state(row)?));
-    let rows = store.fetch(READ, store.sql(&sql, values), read_row).await?;
+    let rows = store.fetch(READ, store.statement(select), read_row).await?;
     Ok(rows.into_iter().collect())
 }
 
