@@ -178,6 +178,10 @@ on_every_database! {
         let failing = bus.runtime().without_relay().state(Script::new(|_, _| Act::Hang)).consumer(shipping());
         let failing = Running::start(failing);
         await_problems("a late message and a process", &bus, &broker, &["behind"]).await;
+        // The problem is a notice until the backlog has grown for ten minutes.
+        let problems = bus.admin().overview().await.problems;
+        let advice = Vec::from_iter(problems.into_iter().map(|problem| Advice::of(&problem.notice_if(false)).text));
+        assert!(advice.concat().contains("`messages_per_transaction`"), "{advice:?}");
         failing.abort().await;
         running.stop().await;
     }

@@ -62,6 +62,9 @@ pub struct Problem {
     saga: Option<Box<SagaAddress>>,
     #[serde(default, with = "serde_time")]
     since: Option<SystemTime>,
+    /// Whether the consumer is known to refuse `messages_per_transaction`.
+    #[serde(skip)]
+    refuses_shared_transactions: bool,
 }
 
 impl Problem {
@@ -161,6 +164,7 @@ impl Problem {
             scope: None,
             saga: None,
             since: None,
+            refuses_shared_transactions: false,
         }
     }
 
@@ -231,6 +235,16 @@ impl Problem {
 
     pub fn saga(&self) -> Option<&SagaAddress> {
         self.saga.as_deref()
+    }
+
+    /// Leaves shared transactions out of the advice.
+    pub const fn without_shared_transactions(mut self) -> Self {
+        self.refuses_shared_transactions = true;
+        self
+    }
+
+    pub const fn may_share_transactions(&self) -> bool {
+        matches!(self.component, Some(Component::Consumer(_))) && !self.refuses_shared_transactions
     }
 
     pub fn about(mut self, about: &str) -> Self {

@@ -197,16 +197,27 @@ impl Advice {
                 "If the process runs, read its log. Otherwise start one.",
                 View::Processes,
             ),
-            (ProblemKind::Behind, _) => Self::show(
-                "More work arrives than is done. If the work fails or has become slower, remove that cause. \
-                 If only the traffic has grown, raise the concurrency, or add processes.",
-                details,
-            ),
+            (ProblemKind::Behind, _) => Self::for_backlog(problem, details),
             _ => Self::show(
                 "If no other problem has an error, read the logs of the processes.",
                 View::Processes,
             ),
         }
+    }
+
+    fn for_backlog(problem: &Problem, details: View) -> Self {
+        let mut advice = Self::show(
+            "More work arrives than is done. If the work fails or has become slower, remove that cause. \
+             If only the traffic has grown, raise the concurrency, or add processes.",
+            details,
+        );
+        if problem.may_share_transactions() {
+            advice.text.push_str(
+                " If the handlers are short, and each takes one event and the transaction, \
+                 let them share transactions with `messages_per_transaction`.",
+            );
+        }
+        advice
     }
 
     fn new(text: &str, step: Step) -> Self {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outbox::health::{Problem, ProblemKind};
+use outbox::{
+    admin::Advice,
+    health::{Problem, ProblemKind},
+};
 use outbox_tests::{Database, eventually, set_periods, test_on};
 
 use super::support::{Workers, job, worker};
@@ -54,6 +57,9 @@ async fn waiting_for_a_place_is_no_stall(database: Database) {
         problem.kind() == ProblemKind::Behind && problem.is_notice(),
         "{problem}"
     );
+    // A consumer with a global limit cannot share transactions.
+    let advice = Advice::of(&problem.notice_if(false)).text;
+    assert!(advice.ends_with("or add processes."), "{advice}");
     workers.calls.release([0]);
     workers.stop().await;
 }

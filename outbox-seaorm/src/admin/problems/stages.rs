@@ -13,7 +13,7 @@ use outbox_core::{
         subjects,
     },
     periods::Periods,
-    store::{Backlog, Component, Process, Sample},
+    store::{Backlog, Component, ConsumerDescription, Process, Sample},
 };
 
 use super::processes::sends_heartbeats;
@@ -130,8 +130,28 @@ pub(super) fn of_consumer(
         is_count_known.then_some(count),
         oldest.unwrap_or_default(),
     );
-    problems.extend(stage.problem(flow, &peaks(processes, Some(name))));
+    let backlog = stage.problem(flow, &peaks(processes, Some(name)));
+    let is_refused = consumer
+        .description
+        .as_ref()
+        .is_some_and(refuses_shared_transactions);
+    problems.extend(if is_refused {
+        backlog.map(Problem::without_shared_transactions)
+    } else {
+        backlog
+    });
     problems
+}
+
+fn refuses_shared_transactions(consumer: &ConsumerDescription) -> bool {
+    consumer.without_inbox
+        || consumer.global_concurrency.is_some()
+        || consumer.concurrency_per_key.is_some()
+        || consumer.concurrency_per_tenant.is_some()
+        || consumer
+            .handlers
+            .iter()
+            .any(|handler| handler.saga.is_some())
 }
 
 /// Returns the ordering key of the retrying messages, if there are several messages and all have that key.
