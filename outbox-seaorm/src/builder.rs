@@ -312,6 +312,8 @@ impl SeaOrmBuilder {
                 coalesced: parking_lot::Mutex::default(),
                 renewals: OnceLock::new(),
                 handled: parking_lot::Mutex::default(),
+                #[cfg(feature = "sagas")]
+                sagas_pruned_at: parking_lot::Mutex::default(),
                 #[cfg(feature = "replication")]
                 replication: Replication::new(self.replication.and_then(Result::ok)),
                 #[cfg(feature = "testing")]

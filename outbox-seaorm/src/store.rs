@@ -129,6 +129,8 @@ pub(crate) struct Inner {
     /// all.
     pub(crate) renewals: OnceLock<Batches<CaughtUpLease, bool>>,
     pub(crate) handled: Mutex<HandledCounts>,
+    #[cfg(feature = "sagas")]
+    pub(crate) sagas_pruned_at: Mutex<Option<tokio::time::Instant>>,
     #[cfg(feature = "replication")]
     pub(crate) replication: Replication,
     #[cfg(feature = "testing")]

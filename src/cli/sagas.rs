@@ -1,5 +1,6 @@
 //! Implements `outbox sagas`, which counts and lists the open sagas, and shows one saga.
 
+use outbox_core::store::Backlog;
 use serde_json::json;
 
 use super::{
@@ -21,7 +22,10 @@ pub(crate) async fn count(session: &CommandSession<'_>) -> Result<(), CommandErr
         .list(&counts, ["SAGA", "OPEN", "OLDEST"], |open| {
             [
                 plain(&open.name),
-                plain(open.count),
+                match open.count {
+                    count @ Backlog::COUNT_LIMIT.. => plain(format!("{count}+")),
+                    count => plain(count),
+                },
                 plain(format::duration(open.oldest)),
             ]
         });

@@ -2,6 +2,8 @@
 //!
 //! SQLite is not tested: its driver has no page counters, and its snapshots keep no deleted rows in the tables.
 
+mod large_tables;
+
 use std::time::Duration;
 
 use outbox::{Bus, SeaOrm};

@@ -51,7 +51,7 @@ impl<S: RuntimeStore> DeadLetterWatch<S> {
         }
         self.unsearched_sagas = None;
 
-        // The search for dead letters to replay reads all dead letters, so it is skipped while their count is
+        // The search reads all letters of missing handlers, so it is skipped while the count is
         // unchanged. But counting stops at `Backlog::COUNT_LIMIT`, so an unchanged count can hide new dead letters. The
         // search is therefore still repeated after some time.
         let is_current = |search: EmptySearch| {

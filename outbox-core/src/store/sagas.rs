@@ -37,7 +37,7 @@ pub enum Tracked {
 pub struct OpenSagas {
     /// The name in `#[saga(name = ..)]`.
     pub name: String,
-    /// The number of open sagas.
+    /// The number of open sagas, counted up to 10,000.
     pub count: u64,
     /// The time since the oldest of them has started.
     #[serde(with = "serde_time")]

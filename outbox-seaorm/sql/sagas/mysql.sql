@@ -13,8 +13,8 @@ CREATE TABLE IF NOT EXISTS `outbox_saga` (
     fingerprint BINARY(16),
     journal LONGBLOB,
     state LONGBLOB,
-    KEY `outbox_saga_status` (service, status, status_at, name),
-    KEY `outbox_saga_due` (service, status, due_at),
+    KEY `outbox_saga_status` (service, status, name, status_at),
+    KEY `outbox_saga_due` (service, status, name, event_type, due_at),
     KEY `outbox_saga_run` (run, status)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
 COMMENT = 'outbox (messaging library): the states of sagas, and the replies to requests. Deleting a row loses its saga.';

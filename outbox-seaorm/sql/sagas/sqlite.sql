@@ -17,9 +17,9 @@ CREATE TABLE IF NOT EXISTS "outbox_saga" (
 
 SELECT t.id, t.service, t.name, t.saga_key, t.status, t.started_at, t.status_at, t.due_at, t.run, t.event_type, t.subject, t.fingerprint, t.journal, t.state FROM "outbox_saga" AS t WHERE 1 = 0;
 
-CREATE INDEX IF NOT EXISTS "outbox_saga_status" ON "outbox_saga" (service, status, status_at, name);
+CREATE INDEX IF NOT EXISTS "outbox_saga_status" ON "outbox_saga" (service, status, name, status_at);
 
-CREATE INDEX IF NOT EXISTS "outbox_saga_due" ON "outbox_saga" (service, status, due_at) WHERE due_at IS NOT NULL;
+CREATE INDEX IF NOT EXISTS "outbox_saga_due" ON "outbox_saga" (service, status, name, event_type, due_at) WHERE due_at IS NOT NULL;
 
 CREATE INDEX IF NOT EXISTS "outbox_saga_run" ON "outbox_saga" (run, status) WHERE run IS NOT NULL;
 

@@ -5,3 +5,9 @@ ALTER TABLE `outbox_queue_claim` ADD COLUMN running_until DATETIME(6), LOCK = NO
 CREATE INDEX `outbox_queue_claim_running` ON `outbox_queue_claim` (running_until) LOCK = NONE;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue_claim', 2, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue_claim' AND version = 2);
+
+CREATE INDEX `outbox_dead_letter_message` ON `outbox_dead_letter` (message_id) LOCK = NONE;
+
+CREATE INDEX `outbox_dead_letter_reason` ON `outbox_dead_letter` (reason) LOCK = NONE;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_dead_letter', 2, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_dead_letter' AND version = 2);

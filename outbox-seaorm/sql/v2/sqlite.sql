@@ -5,3 +5,9 @@ ALTER TABLE "outbox_queue_claim" ADD COLUMN running_until INTEGER;
 CREATE INDEX "outbox_queue_claim_running" ON "outbox_queue_claim" (running_until) WHERE running_until IS NOT NULL;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue_claim', 2, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue_claim' AND version = 2);
+
+CREATE INDEX "outbox_dead_letter_message" ON "outbox_dead_letter" (message_id);
+
+CREATE INDEX "outbox_dead_letter_reason" ON "outbox_dead_letter" (reason);
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_dead_letter', 2, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_dead_letter' AND version = 2);

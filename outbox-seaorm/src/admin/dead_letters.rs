@@ -1,7 +1,7 @@
 //! Lists and finds dead letters.
 
 use outbox_core::{
-    broker::{DeadLetterId, MessageQuery},
+    broker::DeadLetterId,
     store::{HeldFilter, HeldReason, HeldRow},
 };
 
@@ -139,7 +139,7 @@ impl Admin {
                 found.extend(self.load(*id).await?.map(|stored| stored.summary()))
             }
             MessageRef::Message { id: message, .. } => {
-                let letters = read::with(self.store(), &MessageQuery::Id(*message)).await?;
+                let letters = read::of_message(self.store(), "dead", *message).await?;
                 found.extend(
                     letters
                         .iter()

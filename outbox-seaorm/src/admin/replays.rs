@@ -80,7 +80,8 @@ pub(super) enum Scheduling {
 }
 
 impl Admin {
-    /// Lists the 20 latest replays that `Action::StartReplay` has started, the latest first.
+    /// Lists the 20 latest replays that `Action::StartReplay` has started, the latest first. The search covers the latest
+    /// 10,000 entries of the audit log.
     pub async fn replays(&self) -> Result<Vec<Replay>, AdminError> {
         Ok(sql::replays::list(self.store(), None).await?)
     }

@@ -54,7 +54,7 @@ impl Admin {
             {
                 warnings.push(format!(
                     "The consumer handles the replies and deadlines of {} `{}`.",
-                    counted(open.count, "open saga"),
+                    crate::saga::read::capped_count(open.count, "open saga"),
                     open.name
                 ));
             }

@@ -23,7 +23,7 @@ impl Admin {
         self.store().tables().has_sagas
     }
 
-    /// Counts the open sagas by name, with the age of the oldest.
+    /// Counts the open sagas by name, up to 10,000 each, with the age of the oldest.
     pub async fn saga_counts(&self) -> Result<Vec<OpenSagas>, AdminError> {
         Ok(self.store().open_sagas().await?)
     }
@@ -113,7 +113,7 @@ impl Admin {
         if self.has_sagas() {
             unanswered = overdue::requests(self.store(), Duration::ZERO).await?;
         }
-        unanswered.retain(|requests| requests.saga.is_none() && requests.event_type == event_type);
+        unanswered.retain(|requests| requests.event_type == event_type);
         plan.subject = format!("each unanswered request {}", one_line(event_type, 200));
         let Some(requests) = unanswered.first() else {
             return Err(AdminError::Refused(format!(
@@ -123,7 +123,7 @@ impl Admin {
         };
         plan.warnings.push(format!(
             "This deletes the record of {}. Their callers then read that the request is not known.",
-            counted(requests.count, "request")
+            read::capped_count(requests.count, "request")
         ));
         plan.warnings.push(
             "The requests are not cancelled. A consumer that is deployed later can still handle them.".to_owned(),

@@ -128,13 +128,9 @@ impl Admin {
         wanted: &MessageQuery,
     ) -> Result<SearchResult<LocatedMessage>, AdminError> {
         let mut result = SearchResult::default();
-        let letters = read::with(self.store(), wanted).await?;
-        if letters.len() == read::MAX_FOUND {
-            let count = letters.len();
-            let gap = format!("the search of the dead letters has stopped after {count} matches");
-            result.gaps.push(gap);
-        }
-        for (number, letter) in letters {
+        let letters = read::search(self.store(), wanted).await?;
+        result.gaps = letters.gaps;
+        for (number, letter) in letters.messages {
             let Some(envelope) = read::envelope(&letter) else {
                 continue;
             };

@@ -13,7 +13,13 @@ use uuid::Uuid;
 use super::entry::{AuditEntry, AuditKey, AuditState, AuditedMessage, ChangeState};
 use crate::{
     SeaOrm,
-    db::{Upsert, clock::duration_micros, error::refused, rows::SqlRow},
+    db::{
+        Upsert,
+        clock::duration_micros,
+        dialect::{Fragment, padded, sql},
+        error::refused,
+        rows::SqlRow,
+    },
 };
 
 const WRITE: &str = "write to the audit log";
@@ -249,14 +255,20 @@ impl SeaOrm {
 
     /// Lists the entries that have caused the current pauses.
     pub(crate) async fn pause_entries(&self) -> Result<Vec<AuditEntry>, StoreError> {
-        let sql = format!(
-            "SELECT {} FROM {} AS j JOIN {} AS p ON p.entry = j.id WHERE {} ORDER BY 1",
-            entry_columns(self, "j.at"),
-            self.tables().audit_log,
-            self.tables().pause,
-            self.service.sees("p.service")
+        // With a join, the planner could read the whole audit log.
+        let is_visible = self.service.sees("service");
+        let pauses = sql!("SELECT entry FROM {self.tables().pause} WHERE {is_visible}");
+        let ids: Vec<i64> = self
+            .fetch(PAUSED, self.statement(pauses), |row| row.get("entry"))
+            .await?;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let columns = entry_columns(self, "j.at");
+        let entries = sql!(
+            "SELECT {columns} FROM {self.tables().audit_log} AS j WHERE j.id IN ({Fragment::list(padded(&ids))}) ORDER BY 1"
         );
-        self.fetch(PAUSED, self.sql(&sql, vec![]), entry).await
+        self.fetch(PAUSED, self.statement(entries), entry).await
     }
 
     /// Deletes a page of old entries with their messages. The entry of a current pause stays.

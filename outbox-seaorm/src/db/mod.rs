@@ -14,6 +14,7 @@ pub(crate) mod error;
 pub(crate) mod guard;
 mod handle;
 pub(crate) mod handler_transaction;
+pub(crate) mod index_scan;
 mod libraries;
 pub(crate) mod opaque;
 pub(crate) mod packet;

@@ -2,17 +2,18 @@
 
 use outbox_core::{
     Bytes, Envelope,
-    broker::{DeadLetter, DeadReason, MessageQuery},
+    broker::{DeadLetter, DeadReason, MessageQuery, SearchResult},
     error::StoreError,
-    store::Backlog,
     wire,
 };
 use sea_orm::DbErr;
+use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, sql},
+        index_scan::{count_limit, unindexed},
         rows::SqlRow,
     },
     queue::{message, prefilter},
@@ -22,7 +23,11 @@ const LIST: &str = "list dead letters";
 /// The largest number of letters in one page. It is small, because the payloads can be large.
 const PAGE: usize = 32;
 /// The most letters that a search returns.
-pub(crate) const MAX_FOUND: usize = 1000;
+const MAX_FOUND: usize = 1000;
+/// The number of the latest letters that a search for an ordering key covers. The headers have no index.
+const SEARCHED_FOR_KEY: u64 = 100_000;
+/// The same for the effects of a message, which each view of that message searches.
+const SEARCHED_FOR_EFFECTS: u64 = 10_000;
 
 /// Returns the columns that [`letter`] reads.
 pub(crate) fn columns(store: &SeaOrm) -> String {
@@ -61,7 +66,7 @@ pub(crate) fn letter(store: &SeaOrm, row: SqlRow<'_>) -> Result<(u64, DeadLetter
 }
 
 /// Reads the service's letters in `state` that meet `condition`. The condition can end with `ORDER BY` and `LIMIT`.
-pub(crate) async fn select(
+async fn select(
     store: &SeaOrm,
     state: &str,
     condition: Fragment,
@@ -89,14 +94,70 @@ pub(crate) async fn list(
     select(store, "dead", page).await
 }
 
+/// Returns the condition for the service's letters in `state`, for a query that another index should serve.
+pub(crate) fn is_own_unindexed(store: &SeaOrm, state: &str) -> Fragment {
+    let is_own = store.service.owns("service");
+    unindexed(&sql!("{is_own} AND state = '{state}'"))
+}
+
+/// Finds the letters of the message `id` that are in `state`, the latest first.
+pub(crate) async fn of_message(
+    store: &SeaOrm,
+    state: &str,
+    id: Uuid,
+) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
+    // With `ORDER BY number`, the planner could read the whole primary key.
+    let select = sql!(
+        "SELECT {columns(store)} FROM {store.tables().dead_letter} \
+         WHERE message_id = ${id} AND {is_own_unindexed(store, state)} LIMIT {MAX_FOUND}"
+    );
+    let mut found = store
+        .fetch(LIST, store.statement(select), |row| letter(store, row))
+        .await?;
+    found.sort_by_key(|(number, _)| std::cmp::Reverse(*number));
+    Ok(found)
+}
+
 /// Finds the latest dead letters that may match `wanted`. A search by a header can return letters that do not match.
-pub(crate) async fn with(
+pub(crate) async fn search(
     store: &SeaOrm,
     wanted: &MessageQuery,
-) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let may_match = prefilter::of(wanted);
-    let latest = sql!("{may_match} ORDER BY number DESC LIMIT {MAX_FOUND}");
-    select(store, "dead", latest).await
+) -> Result<SearchResult<(u64, DeadLetter)>, StoreError> {
+    let mut result = SearchResult::default();
+    if let MessageQuery::Id(id) = wanted {
+        result.messages = of_message(store, "dead", *id).await?;
+    } else {
+        let searched = match wanted {
+            MessageQuery::Key(_) => SEARCHED_FOR_KEY,
+            _ => SEARCHED_FOR_EFFECTS,
+        };
+        let omitted = number_before_latest(store, searched).await?;
+        result.gaps.extend(
+            omitted.map(|_| format!("only the latest {searched} dead letters were searched")),
+        );
+        let may_match = prefilter::of(wanted);
+        let latest = sql!(
+            "number > ${omitted.unwrap_or(0)} AND {may_match} ORDER BY number DESC LIMIT {MAX_FOUND}"
+        );
+        result.messages = select(store, "dead", latest).await?;
+    }
+    if result.messages.len() == MAX_FOUND {
+        let gap = format!("the search of the dead letters has stopped after {MAX_FOUND} matches");
+        result.gaps.push(gap);
+    }
+    Ok(result)
+}
+
+/// Returns the highest number of a dead letter that is not among the latest `count`.
+async fn number_before_latest(store: &SeaOrm, count: u64) -> Result<Option<u64>, StoreError> {
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT number FROM {store.tables().dead_letter} WHERE {is_own} AND state = 'dead' \
+         ORDER BY number DESC LIMIT 1 OFFSET {count}"
+    );
+    store
+        .fetch_one(LIST, store.statement(select), |row| row.get("number"))
+        .await
 }
 
 pub(crate) async fn get(store: &SeaOrm, number: u64) -> Result<Option<DeadLetter>, StoreError> {
@@ -121,7 +182,7 @@ pub(crate) async fn count(store: &SeaOrm) -> Result<u64, StoreError> {
     let select = sql!(
         "SELECT COUNT(*) AS count FROM (\
            SELECT number FROM {table}{by_service} WHERE {is_own} AND state = 'dead' \
-           ORDER BY number DESC LIMIT {Backlog::COUNT_LIMIT}\
+           ORDER BY number DESC {count_limit(store)}\
          ) AS latest"
     );
     let count = store.fetch_one(LIST, store.statement(select), |row| row.get("count"));

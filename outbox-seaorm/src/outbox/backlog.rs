@@ -48,6 +48,7 @@ fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
     let now = store.now();
     let age = |time| format!("{} - {}", dialect.micros(&now), dialect.micros(time));
     let limit = Backlog::COUNT_LIMIT;
+    let held_limit = dialect.scan_limit(&limit.to_string());
 
     let leader =
         format!("FROM {lease} WHERE name = ? AND owner IS NOT NULL AND leased_until > {now}");
@@ -71,10 +72,10 @@ fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
         };
         // Dead events are counted per service. All other held events wait for the relay, which all services share.
         let selections = match (reason, store.service.name()) {
-            (HeldReason::Dead, Some(_)) => vec![
+            (HeldReason::Dead, Some(service)) => vec![
+                // With `=`, PostgreSQL could read the primary key in place of the index of dead rows.
                 format!(
-                    "AND {} ORDER BY service, reason, id",
-                    store.service.owns("service")
+                    "AND service BETWEEN '{service}' AND '{service}' ORDER BY service, reason, id"
                 ),
                 "AND service IS NULL ORDER BY service, reason, id".to_owned(),
             ],
@@ -83,7 +84,7 @@ fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
         parts.extend(selections.into_iter().map(|selection| {
             format!(
                 "SELECT '{reason}', COUNT(*), {}, '' FROM (\
-                   SELECT {since} AS since FROM {held} WHERE target = ? AND reason = '{reason}' {selection} LIMIT {limit}\
+                   SELECT {since} AS since FROM {held} WHERE target = ? AND reason = '{reason}' {selection} {held_limit}\
                  ) AS w",
                 age("MIN(since)")
             )

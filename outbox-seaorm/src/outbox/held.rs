@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use outbox_core::{
     error::StoreError,
-    store::{HeldFilter, HeldReason, HeldRow},
+    store::{Backlog, HeldFilter, HeldReason, HeldRow},
 };
-use sea_orm::Value;
 
 use super::{
     requeue::{TIMED, held_by_key},
@@ -14,11 +13,16 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::dialect::{MESSAGE, binds},
+    db::{
+        dialect::{Fragment, MESSAGE, padded, sql},
+        index_scan::unindexed,
+    },
 };
 
 const LIST: &str = "read held rows";
 const NEXT_DUE: &str = "read when the next held row is due";
+/// The most rows that one query reads by their ids.
+const PAGE: usize = 512;
 
 /// Returns the columns that [`rows::held`] reads. The held table must have the alias `h`.
 pub(crate) fn columns(store: &SeaOrm) -> String {
@@ -38,12 +42,32 @@ pub(crate) fn columns(store: &SeaOrm) -> String {
 
 /// Returns the service's held rows that match `filter`.
 ///
-/// The query applies `max_bytes` to a running sum of sizes, and reads the payloads of only the rows that fit.
+/// The ids are chosen first, so that only the payloads within `max_bytes` are read. With a join, the planner could read
+/// the whole table.
 pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<HeldRow>, StoreError> {
-    if filter.limit == 0 {
-        return Ok(Vec::new());
+    loop {
+        let ids = matching_ids(store, filter).await?;
+        let mut found = Vec::new();
+        for page in ids.chunks(PAGE) {
+            let select = sql!(
+                "SELECT {columns(store)} FROM {store.tables().held} AS h \
+                 WHERE id IN ({Fragment::list(padded(page))}) AND {unindexed(&has_reason(filter))}"
+            );
+            let mut rows = store
+                .fetch(LIST, store.statement(select), rows::held)
+                .await?;
+            rows.sort_by_cached_key(|row| page.iter().position(|id| *id == row.id));
+            found.extend(rows);
+        }
+        // All chosen rows can have changed since. The caller would take an empty page for the end.
+        if ids.is_empty() || !found.is_empty() {
+            return Ok(found);
+        }
     }
-    let table = &store.tables().held;
+}
+
+/// Returns the ids of the rows that [`held`] reads, in their order. The first row can exceed `max_bytes`.
+async fn matching_ids(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<i64>, StoreError> {
     let order = if filter.after_id.is_some() {
         "id"
     } else if filter.reasons == [HeldReason::Scheduled] {
@@ -51,30 +75,80 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
     } else {
         "blocks_key DESC, seq, due_at, id"
     };
-    let mut condition = own(store);
-    let mut values: Vec<Value> = Vec::new();
-    if !filter.reasons.is_empty() {
-        condition.push_str(&format!(" AND reason IN ({})", binds(filter.reasons.len())));
-        values.extend(filter.reasons.iter().map(|reason| reason.as_str().into()));
-    }
-    if let Some(id) = filter.after_id {
-        condition.push_str(" AND id > ?");
-        values.push(id.into());
-    }
-    let sql = format!(
-        "SELECT {columns} FROM (\
-           SELECT id, position, SUM(size) OVER (ORDER BY position ROWS UNBOUNDED PRECEDING) AS total FROM (\
-             SELECT id, {size} AS size, ROW_NUMBER() OVER (ORDER BY {order}) AS position \
-             FROM {table} WHERE {condition} ORDER BY {order} LIMIT ?\
-           ) AS s\
-         ) AS r JOIN {table} AS h ON h.id = r.id \
-         WHERE r.total <= ? OR r.position = 1 ORDER BY r.position",
-        columns = columns(store),
-        size = store.dialect().payload_size(),
+    let select = sql!(
+        "SELECT id, size FROM ({candidates(store, filter)}) AS candidates ORDER BY {order} LIMIT ${filter.limit}"
     );
-    values.push(i64::from(filter.limit).into());
-    values.push(i64::try_from(filter.max_bytes).unwrap_or(i64::MAX).into());
-    store.fetch(LIST, store.sql(&sql, values), rows::held).await
+    let sizes = store.fetch(LIST, store.statement(select), |row| {
+        Ok((row.get("id")?, row.get::<u64>("size")?))
+    });
+    let mut ids = Vec::new();
+    let mut bytes = 0;
+    for (id, size) in sizes.await? {
+        bytes += size;
+        if bytes > filter.max_bytes as u64 && !ids.is_empty() {
+            break;
+        }
+        ids.push(id);
+    }
+    Ok(ids)
+}
+
+/// Returns the query for the rows that [`matching_ids`] sorts.
+///
+/// Each overview asks for dead and retrying rows in an order that no index has. Only [`Backlog::COUNT_LIMIT`] of them are sorted.
+fn candidates(store: &SeaOrm, filter: &HeldFilter) -> Fragment {
+    let dialect = store.dialect();
+    // The id is a literal. With a parameter, PostgreSQL keeps the plan for a small table, which reads the whole primary key.
+    let is_later = filter
+        .after_id
+        .map(|id| sql!(" AND id > {id}"))
+        .unwrap_or_default();
+    let matching = sql!(
+        "SELECT id, blocks_key, seq, due_at, CAST({dialect.payload_size()} AS {dialect.bigint_type()}) AS size \
+         FROM {store.tables().held} WHERE {has_reason(filter)}{is_later}"
+    );
+    let rows = match filter.after_id {
+        Some(_) => filter.limit.into(),
+        None => Backlog::COUNT_LIMIT.max(filter.limit.into()),
+    };
+    let limit = Fragment::around(&rows, |rows| dialect.scan_limit(rows));
+    match (filter.reasons.as_slice(), store.service.name()) {
+        ([HeldReason::Dead], Some(service)) => {
+            // With `=`, PostgreSQL could read the primary key in place of the index of dead rows.
+            let owners = [
+                sql!("service BETWEEN '{service}' AND '{service}'"),
+                sql!("service IS NULL"),
+            ];
+            let mut parts = Vec::new();
+            for (target, _) in store.tables().outboxes() {
+                parts.extend(owners.iter().map(|is_owned| {
+                    sql!(
+                        "SELECT * FROM (\
+                           {matching} AND target = ${target} AND {is_owned} ORDER BY service, reason, id {limit}\
+                         ) AS oldest"
+                    )
+                }));
+            }
+            Fragment::join(parts, " UNION ALL ")
+        }
+        ([HeldReason::Retrying], _) if filter.after_id.is_none() => {
+            sql!("{matching} AND {own(store)} ORDER BY target, due_at {limit}")
+        }
+        _ => sql!("{matching} AND {own(store)}"),
+    }
+}
+
+/// The reasons are literals, so that each one gets a plan, and can use its partial index.
+fn has_reason(filter: &HeldFilter) -> Fragment {
+    if filter.reasons.is_empty() {
+        return sql!("1 = 1");
+    }
+    let each = filter
+        .reasons
+        .iter()
+        .map(|reason| sql!("reason = '{reason}'"));
+    let any = Fragment::join(each, " OR ");
+    sql!("({any})")
 }
 
 /// Returns the service's held row `id`, unless it was discarded or superseded.

@@ -46,12 +46,13 @@ pub(super) async fn broker_retries(
 ) -> Result<Vec<Uuid>, StoreError> {
     let tables = store.tables();
     // `receipt` identifies the delivery that has failed. If it begins with `queue` or `replay`, the database redelivers
-    // the message, and not the broker.
+    // the message, and not the broker. Without the `CASE`, the planner could read all letters of the consumer.
     let sql = format!(
         "SELECT message_id FROM {} AS a WHERE consumer = ? AND next_attempt_at IS NOT NULL AND changed_at < {} \
          AND receipt NOT LIKE 'queue %' AND receipt NOT LIKE 'replay %' \
          AND NOT EXISTS (SELECT 1 FROM {} AS i WHERE i.consumer = a.consumer AND i.message_id IN (a.event_id, a.message_id)) \
-         AND NOT EXISTS (SELECT 1 FROM {} AS d WHERE d.consumer = a.consumer AND d.message_id = a.event_id) LIMIT 1000",
+         AND NOT EXISTS (SELECT 1 FROM {} AS d WHERE d.message_id = a.event_id \
+         AND CASE WHEN d.consumer = a.consumer THEN 1 ELSE 0 END = 1) LIMIT 1000",
         tables.attempt,
         store.later(),
         tables.inbox,

@@ -92,7 +92,9 @@ pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
 /// Returns the query for [`read_counts`].
 fn count_sql(queue: &Queue) -> Fragment {
     let store = &queue.store;
-    let limit = store.dialect().limit_along_index(Backlog::COUNT_LIMIT);
+    let limit = store
+        .dialect()
+        .scan_limit(&Backlog::COUNT_LIMIT.to_string());
     let messages = &store.tables().queue_message;
     let claims = &store.tables().queue_claim;
     let by_key = store.dialect().by_primary_key();
@@ -197,7 +199,7 @@ async fn read_chain_watermarks(queue: &Queue) -> Result<ChainWatermarks, StoreEr
     let store = &queue.store;
     let limit = store
         .dialect()
-        .limit_along_index(ChainWatermarks::MAX_CLAIMS as u64);
+        .scan_limit(&ChainWatermarks::MAX_CLAIMS.to_string());
     let sql = sql!(
         "SELECT seq, chain, (SELECT delivered_seq FROM {watermark::own_row(queue)}) AS delivered_seq \
          FROM {store.tables().queue_claim}{store.dialect().by_primary_key()} \

@@ -1,4 +1,7 @@
 //! Finds the deadlines and the requests that have waited for too long.
+//!
+//! Each name and each type of request is counted separately, up to `Backlog::COUNT_LIMIT`. So many rows of one kind do
+//! not hide another kind.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,7 +18,10 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::dialect::{Fragment, sql},
+    db::{
+        dialect::sql,
+        index_scan::{count_limit, distinct},
+    },
     queue::message,
 };
 
@@ -44,33 +50,27 @@ pub(crate) struct UnansweredRequests {
     pub(crate) age: Duration,
 }
 
-/// Returns the SQL after `FROM` for the service's rows whose `due_at` is older than `min_age`.
-fn due_rows(store: &SeaOrm, min_age: Duration) -> Fragment {
-    let table = &store.tables().saga;
-    let by_due_time = store.dialect().by_index(table, "due");
-    let is_own = store.service.owns("service");
-    sql!("{table}{by_due_time} WHERE {is_own} AND due_at < {store.ago(min_age)}")
-}
-
 /// Finds the open sagas with a deadline that has been due for more than `min_age`.
 pub(crate) async fn sagas(
     store: &SeaOrm,
     min_age: Duration,
 ) -> Result<Vec<OverdueSagas>, StoreError> {
-    let rows = sql!("{due_rows(store, min_age)} AND status = '{OPEN}'");
-    let count = sql!("SELECT name, COUNT(*) AS sagas FROM {rows} GROUP BY name ORDER BY name");
-    let counts = store.fetch(FIND, store.statement(count), |row| {
-        Ok((row.get::<String>("name")?, row.get("sagas")?))
-    });
+    let open = row::with_status(store, "due", OPEN);
     let age = store.age("due_at");
     let mut overdue = Vec::new();
-    for (name, count) in counts.await? {
+    for name in row::names(store, OPEN).await? {
+        // A saga has no `event_type`, but the index has that column before `due_at`.
+        let oldest_first = sql!(
+            "{open} AND name = ${name} AND event_type IS NULL AND due_at < {store.ago(min_age)} ORDER BY event_type, due_at"
+        );
         let statement = store.statement(sql!(
-            "SELECT saga_key, {age} AS age FROM {rows} AND name = ${name} ORDER BY due_at LIMIT 1"
+            "SELECT saga_key, {age} AS age, \
+             (SELECT COUNT(*) FROM (SELECT due_at FROM {oldest_first} {count_limit(store)}) AS oldest) AS sagas \
+             FROM {oldest_first} LIMIT 1"
         ));
         let found = store.fetch_one(FIND, statement, |found| {
             Ok(OverdueSagas {
-                count,
+                count: found.get("sagas")?,
                 first: row::address(store, &name, &found.get::<String>("saga_key")?),
                 age: found.get("age")?,
             })
@@ -80,27 +80,52 @@ pub(crate) async fn sagas(
     Ok(overdue)
 }
 
-/// Finds the requests of callers and the awaited steps that were sent more than `min_age` ago.
+/// Finds the requests of callers that were sent more than `min_age` ago.
 pub(crate) async fn requests(
     store: &SeaOrm,
     min_age: Duration,
 ) -> Result<Vec<UnansweredRequests>, StoreError> {
+    unanswered(store, REQUESTED, min_age).await
+}
+
+/// Finds the awaited steps that were sent more than `min_age` ago.
+pub(crate) async fn awaited_steps(
+    store: &SeaOrm,
+    min_age: Duration,
+) -> Result<Vec<UnansweredRequests>, StoreError> {
+    unanswered(store, AWAITED, min_age).await
+}
+
+async fn unanswered(
+    store: &SeaOrm,
+    status: &str,
+    min_age: Duration,
+) -> Result<Vec<UnansweredRequests>, StoreError> {
     let age = store.age("MIN(due_at)");
-    let select = sql!(
-        "SELECT status, name, event_type, MIN(subject) AS one_subject, COUNT(*) AS requests, {age} AS age \
-         FROM {due_rows(store, min_age)} AND status IN ('{REQUESTED}', '{AWAITED}') GROUP BY status, name, event_type"
-    );
-    let found = store.fetch(FIND, store.statement(select), |row| {
-        let is_step = row.get::<String>("status")? == AWAITED;
-        Ok(UnansweredRequests {
-            saga: is_step.then_some(row.get("name")?),
-            event_type: row.get("event_type")?,
-            subject: row.get("one_subject")?,
-            count: row.get("requests")?,
-            age: row.get("age")?,
-        })
-    });
-    found.await
+    let mut unanswered = Vec::new();
+    let with_status = row::with_status(store, "due", status);
+    for name in row::names(store, status).await? {
+        let sent = sql!("{with_status} AND name = ${name} AND due_at IS NOT NULL");
+        for event_type in distinct(store, FIND, "event_type", &sent).await? {
+            let select = sql!(
+                "SELECT event_type, MIN(subject) AS one_subject, COUNT(*) AS requests, {age} AS age FROM (\
+                   SELECT event_type, subject, due_at FROM {sent} AND event_type = ${event_type} \
+                   AND due_at < {store.ago(min_age)} ORDER BY due_at {count_limit(store)}\
+                 ) AS oldest GROUP BY event_type"
+            );
+            let found = store.fetch_one(FIND, store.statement(select), |row| {
+                Ok(UnansweredRequests {
+                    saga: (status == AWAITED).then(|| name.clone()),
+                    event_type: row.get("event_type")?,
+                    subject: row.get("one_subject")?,
+                    count: row.get("requests")?,
+                    age: row.get("age")?,
+                })
+            });
+            unanswered.extend(found.await?);
+        }
+    }
+    Ok(unanswered)
 }
 
 /// Finds the sagas without a deadline that wait for a step, although an operator has discarded or cancelled the request or
@@ -110,16 +135,24 @@ pub(crate) async fn abandoned_sagas(store: &SeaOrm) -> Result<BTreeSet<SagaAddre
     let service = store.service.name().unwrap_or_default();
     // This matches `ce-inreplyto` too.
     let names_service = format!("headers LIKE '%replyto: {service}%'");
-    let letters = sql!(
-        "SELECT message_id, headers FROM {tables.dead_letter} WHERE state = 'discarded' AND {names_service} \
-         ORDER BY number DESC LIMIT {LOOKED_UP}"
-    );
-    let events = sql!(
-        "SELECT message_id, headers FROM {tables.held} WHERE reason = 'discarded' AND {names_service} \
-         ORDER BY id DESC LIMIT {LOOKED_UP}"
-    );
+    // The indexes begin with the service or the target, so each one gets a query.
+    let mut queries = Vec::new();
+    let letters = sql!("{tables.dead_letter} WHERE service IS NOT NULL");
+    for owner in distinct(store, FIND, "service", &letters).await? {
+        queries.push(sql!(
+            "SELECT message_id, headers FROM {tables.dead_letter} WHERE service = ${owner} AND state = 'discarded' \
+             AND {names_service} ORDER BY number DESC LIMIT {LOOKED_UP}"
+        ));
+    }
+    let events = sql!("{tables.held} WHERE target IS NOT NULL");
+    for target in distinct(store, FIND, "target", &events).await? {
+        queries.push(sql!(
+            "SELECT message_id, headers FROM {tables.held} WHERE target = ${target} AND reason = 'discarded' \
+             AND {names_service} ORDER BY due_at DESC LIMIT {LOOKED_UP}"
+        ));
+    }
     let mut abandoned = BTreeSet::new();
-    for select in [letters, events] {
+    for select in queries {
         let requests = store.fetch(FIND, store.statement(select), |row| {
             let headers = message::headers(&row.get::<String>("headers")?);
             let discarded = WireMessage {

@@ -3,7 +3,13 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use outbox_core::{OrderingKey, error::StoreError, serde_time, store::OpenSagas};
+use outbox_core::{
+    OrderingKey,
+    error::StoreError,
+    internal::counted,
+    serde_time,
+    store::{Backlog, OpenSagas},
+};
 use sea_orm::DbErr;
 use serde::Serialize;
 use uuid::Uuid;
@@ -17,7 +23,7 @@ use super::{
 };
 use crate::{
     Bus, SeaOrm,
-    db::{dialect::sql, rows::SqlRow},
+    db::{dialect::sql, index_scan::count_limit, rows::SqlRow},
 };
 
 const READ: &str = "read the sagas";
@@ -209,38 +215,53 @@ pub(crate) async fn oldest_open(
     name: Option<&str>,
     limit: u32,
 ) -> Result<Vec<SagaSummary>, StoreError> {
-    let has_name = name
-        .map(|name| sql!(" AND name = ${name}"))
-        .unwrap_or_default();
+    let names = match name {
+        Some(name) => vec![name.to_owned()],
+        None => row::names(store, OPEN).await?,
+    };
+    let open = row::with_status(store, "status", OPEN);
     // The list needs no states, which can be large. One byte of the journal stands in for the state.
     let columns = columns(store, "SUBSTR(journal, 1, 1)");
-    let select = sql!(
-        "SELECT {columns} FROM {store.tables().saga} WHERE {is_open(store)}{has_name} ORDER BY status_at LIMIT ${limit}"
-    );
-    let found = store.fetch(READ, store.statement(select), read).await?;
-    Ok(found
-        .into_iter()
-        .flatten()
-        .map(|saga| saga.details.summary)
-        .collect())
+    let mut oldest = Vec::new();
+    for name in names {
+        let select = sql!(
+            "SELECT {columns} FROM {open} AND name = ${name} ORDER BY status_at LIMIT ${limit}"
+        );
+        let found = store.fetch(READ, store.statement(select), read).await?;
+        oldest.extend(found.into_iter().flatten().map(|saga| saga.details.summary));
+    }
+    oldest.sort_by_key(|saga| saga.started_at);
+    oldest.truncate(limit as usize);
+    Ok(oldest)
 }
 
-/// Counts the open sagas by name. The index has all columns of this query.
+/// Counts the open sagas of each name, up to [`Backlog::COUNT_LIMIT`].
 pub(crate) async fn count_open(store: &SeaOrm) -> Result<Vec<OpenSagas>, StoreError> {
+    let open = row::with_status(store, "status", OPEN);
     let age = store.age("MIN(status_at)");
-    let select = sql!(
-        "SELECT name, COUNT(*) AS sagas, {age} AS oldest FROM {store.tables().saga} WHERE {is_open(store)} GROUP BY name ORDER BY name"
-    );
-    let read = |row: SqlRow<'_>| {
-        Ok(OpenSagas::new(
-            row.get("name")?,
-            row.get("sagas")?,
-            row.get("oldest")?,
-        ))
-    };
-    store.fetch(READ, store.statement(select), read).await
+    let mut counts = Vec::new();
+    for name in row::names(store, OPEN).await? {
+        let select = sql!(
+            "SELECT name, COUNT(*) AS sagas, {age} AS age FROM (\
+               SELECT name, status_at FROM {open} AND name = ${name} ORDER BY status_at {count_limit(store)}\
+             ) AS oldest GROUP BY name"
+        );
+        let count = store.fetch_one(READ, store.statement(select), |row| {
+            Ok(OpenSagas::new(
+                row.get("name")?,
+                row.get("sagas")?,
+                row.get("age")?,
+            ))
+        });
+        counts.extend(count.await?);
+    }
+    Ok(counts)
 }
 
-fn is_open(store: &SeaOrm) -> String {
-    format!("{} AND status = '{OPEN}'", store.service.owns("service"))
+/// Describes a count that stops at [`Backlog::COUNT_LIMIT`], such as `3 requests`.
+pub(crate) fn capped_count(count: u64, noun: &str) -> String {
+    match count {
+        Backlog::COUNT_LIMIT.. => format!("at least {}", counted(count, noun)),
+        _ => counted(count, noun),
+    }
 }

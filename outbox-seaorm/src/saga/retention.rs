@@ -6,9 +6,9 @@ use outbox_core::{
     Store,
     error::{StoreError, StoreErrorKind},
     internal::RequestFailure,
-    store::SagaRows,
+    store::{Backlog, SagaRows},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::{
@@ -24,6 +24,7 @@ use crate::{
         dialect::{Fragment, padded, sql},
         system_transaction::SystemTransaction,
     },
+    dead_letter,
     outbox::caller_transaction::CallerTransaction,
 };
 
@@ -33,6 +34,9 @@ const ERASE: &str = "erase a saga";
 const PAGE: usize = 512;
 /// The pause after a full page, which leaves the table to the handlers.
 const PAUSE: Duration = Duration::from_millis(20);
+/// A deletion reads the dead letters, because only their headers name the rows that they need. So pruning is rare while
+/// the service has too many letters to count.
+const INTERVAL_WITH_MANY_LETTERS: Duration = Duration::from_hours(1);
 
 /// Deletes the finished rows among `rows` whose status is older than `age`.
 ///
@@ -43,6 +47,9 @@ pub(crate) async fn prune(
     rows: &SagaRows,
     age: Duration,
 ) -> Result<(), StoreError> {
+    if (rows.sagas.is_empty() && !rows.has_requests) || is_postponed(store).await? {
+        return Ok(());
+    }
     let is_old = sql!("status_at < {store.ago(age)}");
     if !rows.sagas.is_empty() {
         let names = Fragment::list(rows.sagas.keys());
@@ -52,10 +59,23 @@ pub(crate) async fn prune(
         delete_all(store, condition, Spared::SagasWithLetters(&rows.consumers)).await?;
     }
     if rows.has_requests {
-        let condition = sql!("status IN ('{REPLIED}', '{FAILED}') AND {is_old}");
-        delete_all(store, condition, Spared::DeadRequests).await?;
+        let mut types = row::names(store, REPLIED).await?;
+        types.extend(row::names(store, FAILED).await?);
+        if !types.is_empty() {
+            let names = Fragment::list(padded(&types));
+            let condition =
+                sql!("status IN ('{REPLIED}', '{FAILED}') AND name IN ({names}) AND {is_old}");
+            delete_all(store, condition, Spared::DeadRequests).await?;
+        }
     }
+    *store.inner.sagas_pruned_at.lock() = Some(Instant::now());
     Ok(())
+}
+
+async fn is_postponed(store: &SeaOrm) -> Result<bool, StoreError> {
+    let pruned_at = *store.inner.sagas_pruned_at.lock();
+    let is_recent = pruned_at.is_some_and(|at| at.elapsed() < INTERVAL_WITH_MANY_LETTERS);
+    Ok(is_recent && dead_letter::read::count(store).await? >= Backlog::COUNT_LIMIT)
 }
 
 /// Deletes the requests of callers with this type that have no outcome. If an outcome still comes, it gets a new row.
@@ -107,7 +127,7 @@ async fn delete_all(
     let mut kept = 0_i64;
     loop {
         let select = sql!(
-            "SELECT id, saga_key FROM {table} WHERE {own} AND {condition} ORDER BY status, status_at LIMIT {PAGE} OFFSET ${kept}"
+            "SELECT id, saga_key FROM {table} WHERE {own} AND {condition} ORDER BY status, name, status_at LIMIT {PAGE} OFFSET ${kept}"
         );
         let page = store.fetch(PRUNE, store.statement(select), |row| {
             Ok((

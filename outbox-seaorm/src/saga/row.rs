@@ -29,6 +29,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, sql},
+        index_scan::distinct,
         rows::SqlRow,
     },
     outbox::caller_transaction::CallerTransaction,
@@ -56,6 +57,19 @@ pub(crate) fn address(store: &SeaOrm, name: &str, key: &str) -> SagaAddress {
 /// Returns the primary key of a saga.
 pub(super) fn saga_id(saga: &SagaAddress) -> Uuid {
     Uuid::new_v5(&Uuid::NAMESPACE_OID, saga.to_string().as_bytes())
+}
+
+/// Returns the SQL after `FROM` for the service's rows with `status`. `index` is the suffix of the index that reads them.
+pub(super) fn with_status(store: &SeaOrm, index: &str, status: &str) -> Fragment {
+    let table = &store.tables().saga;
+    let is_own = store.service.owns("service");
+    sql!("{table}{store.dialect().by_index(table, index)} WHERE {is_own} AND status = '{status}'")
+}
+
+/// Lists the names of the service's rows with `status`.
+pub(super) async fn names(store: &SeaOrm, status: &str) -> Result<Vec<String>, StoreError> {
+    let rows = with_status(store, "status", status);
+    distinct(store, "list the names of sagas and requests", "name", &rows).await
 }
 
 /// A new row that belongs to a saga.

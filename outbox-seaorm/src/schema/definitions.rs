@@ -416,8 +416,8 @@ fn sagas<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
     fingerprint {id},
     journal {bytes},
     state {bytes}"))
-    .index("status", "service, status, status_at, name")
-    .partial_index("due", "service, status, due_at", "due_at IS NOT NULL")
+    .index("status", "service, status, name, status_at")
+    .partial_index("due", "service, status, name, event_type, due_at", "due_at IS NOT NULL")
     .partial_index("run", "run, status", "run IS NOT NULL")
 }
 

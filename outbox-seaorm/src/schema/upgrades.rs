@@ -16,7 +16,7 @@ use crate::db::{
 };
 
 /// The upgrades of this release, in the order of their versions.
-pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS];
+pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS, LETTER_SEARCH];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
 const LIMITS: Upgrade = Upgrade {
@@ -39,6 +39,24 @@ const LIMITS: Upgrade = Upgrade {
             suffix: "running",
             columns: "running_until",
             condition: Some("running_until IS NOT NULL"),
+        },
+    ],
+};
+
+/// The indexes that find the dead letters of one message, and those of a missing handler.
+const LETTER_SEARCH: Upgrade = Upgrade {
+    table: "outbox_dead_letter",
+    version: 2,
+    changes: &[
+        Change::AddIndex {
+            suffix: "message",
+            columns: "message_id",
+            condition: None,
+        },
+        Change::AddIndex {
+            suffix: "reason",
+            columns: "reason",
+            condition: None,
         },
     ],
 };

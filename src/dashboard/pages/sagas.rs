@@ -10,7 +10,7 @@ use crate::{
         filter::PAGE_SIZE,
         frame::{Frame, Page, Section},
         state::App,
-        text::{ago, due, number, rough, short_id},
+        text::{ago, capped, due, rough, short_id},
         urls::Urls,
     },
 };
@@ -67,7 +67,7 @@ fn count_table(urls: &Urls, counts: &[OpenSagas]) -> Markup {
                     @for open in counts {
                         tr {
                             td { a href=(urls.with("/sagas", &[("name", &open.name)])) { (open.name) } }
-                            td.number { (number(open.count)) }
+                            td.number { (capped(Some(open.count))) }
                             td.number { (rough(open.oldest)) }
                         }
                     }

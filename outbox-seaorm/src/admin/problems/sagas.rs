@@ -6,7 +6,7 @@ use outbox_core::{
     Problem, ProblemKind,
     broker::WireMessage,
     error::StoreError,
-    internal::{SagaAddress, announcement_type, counted, one_line},
+    internal::{SagaAddress, announcement_type, one_line},
     periods::Periods,
     store::{HandlerDescription, Process, RuntimeStore},
     wire,
@@ -18,6 +18,7 @@ use crate::{
     saga::{
         STORES_FAILURES,
         overdue::{self, UnansweredRequests},
+        read::capped_count,
     },
 };
 
@@ -30,9 +31,15 @@ impl Admin {
             return Ok(Vec::new());
         }
         let mut problems = self.overdue_deadlines(overview).await?;
-        let unanswered = overdue::requests(self.store(), Periods::current().late).await?;
+        let late = Periods::current().late;
+        let has_steps = overdue::has_awaited_steps(self.store()).await?;
+        let mut unanswered = Vec::new();
+        if has_steps {
+            unanswered = overdue::awaited_steps(self.store(), late).await?;
+        }
+        unanswered.extend(overdue::requests(self.store(), late).await?);
         problems.extend(self.unanswerable_requests(overview, &unanswered).await?);
-        if overdue::has_awaited_steps(self.store()).await? {
+        if has_steps {
             problems.extend(self.discarded_steps().await?);
         }
         Ok(problems)
@@ -46,7 +53,10 @@ impl Admin {
             let name = name_of(&saga);
             let mut summary = match overdue.count {
                 1 => format!("a deadline of {name} is overdue"),
-                count => format!("{count} sagas have an overdue deadline, such as {name}"),
+                count => format!(
+                    "{} have an overdue deadline, such as {name}",
+                    capped_count(count, "saga")
+                ),
             };
             if let Some(first) = self.first_waiting_message(overview, &saga).await? {
                 summary = format!("{summary}; {first}");
@@ -185,7 +195,7 @@ fn stores_outcomes(own: &[Process], request_type: &str) -> bool {
 
 fn stalled_requests(requests: &UnansweredRequests, cause: &str) -> Problem {
     let event_type = &requests.event_type;
-    let count = counted(requests.count, "request");
+    let count = capped_count(requests.count, "request");
     let mut summary = format!("no outcome will come for {count} of type `{event_type}`");
     let mut error = cause.to_owned();
     match &requests.saga {

@@ -78,6 +78,8 @@ const READ: &str = "read the replays";
 const WRITE: &str = "record a replay";
 /// The number of replays that [`list`] returns.
 const LISTED: usize = 20;
+/// The number of the latest entries of the audit log among which [`list`] looks for replays.
+const SEARCHED: usize = 10_000;
 /// A replay counts as interrupted if its audit entry is still `Started` after this time without progress. The
 /// operator's process has then probably ended before it gave due times to all letters.
 const ABANDONED: Duration = Duration::from_secs(60);
@@ -135,6 +137,10 @@ pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>,
     let dialect = store.dialect();
     let letters = waiting_letters("j.id");
     let events = waiting_events(store, "j.id");
+    let is_recent = format!(
+        " AND j.id > (SELECT MAX(id) FROM {}) - {SEARCHED}",
+        tables.audit_log
+    );
     let sql = format!(
         "SELECT {}, per_second, planned, scheduled, {} - {} AS idle, \
          (SELECT COUNT(*) FROM {} WHERE {letters}) + (SELECT COUNT(*) FROM {} WHERE {events}) AS waiting \
@@ -146,7 +152,7 @@ pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>,
         tables.held,
         tables.audit_log,
         store.service.owns("j.service"),
-        id.map_or("", |_| " AND j.id = ?")
+        id.map_or(is_recent.as_str(), |_| " AND j.id = ?")
     );
     let statement = store.sql(&sql, Vec::from_iter(id.map(Value::from)));
     store.fetch(READ, statement, read_replay).await

@@ -6,10 +6,13 @@
 use std::collections::HashMap;
 
 use outbox_core::{broker::FoundMessage, error::StoreError};
-use sea_orm::Value;
 use uuid::Uuid;
 
-use crate::{SeaOrm, db::dialect::binds};
+use crate::{
+    SeaOrm,
+    db::dialect::{Fragment, sql},
+    dead_letter::read::is_own_unindexed,
+};
 
 const CHECK: &str = "check the state of messages";
 /// The most ids in one statement.
@@ -62,18 +65,15 @@ pub(crate) async fn check_waits(
 }
 
 async fn read(store: &SeaOrm, ids: &[Uuid]) -> Result<Vec<(Uuid, SettledMessage)>, StoreError> {
-    let sql = format!(
-        "SELECT message_id, consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_handled FROM {} \
-         WHERE message_id IN ({list}) AND (unfinished = 0 OR discarded <> 0) \
-         UNION ALL SELECT message_id, consumer, 0 FROM {} WHERE {} AND state = 'dead' AND message_id IN ({list}) \
-         ORDER BY consumer",
-        store.tables().inbox,
-        store.tables().dead_letter,
-        store.service.owns("service"),
-        list = binds(ids.len())
+    let tables = store.tables();
+    let ids = Fragment::list(ids);
+    let is_dead = is_own_unindexed(store, "dead");
+    let select = sql!(
+        "SELECT message_id, consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_handled FROM {tables.inbox} \
+         WHERE message_id IN ({ids}) AND (unfinished = 0 OR discarded <> 0) \
+         UNION ALL SELECT message_id, consumer, 0 FROM {tables.dead_letter} WHERE message_id IN ({ids}) AND {is_dead}"
     );
-    let values = ids.iter().chain(ids).copied().map(Value::from).collect();
-    let rows = store.fetch(CHECK, store.sql(&sql, values), |row| {
+    let rows = store.fetch(CHECK, store.statement(select), |row| {
         let qualified: String = row.get("consumer")?;
         let Some(consumer) = store.service.unqualify(&qualified) else {
             return Ok(None);
@@ -84,5 +84,8 @@ async fn read(store: &SeaOrm, ids: &[Uuid]) -> Result<Vec<(Uuid, SettledMessage)
         };
         Ok(Some((row.get("message_id")?, settlement)))
     });
-    Ok(rows.await?.into_iter().flatten().collect())
+    // With `ORDER BY consumer`, the planner could read all letters in that order.
+    let mut settled: Vec<_> = rows.await?.into_iter().flatten().collect();
+    settled.sort_by(|(_, left), (_, right)| left.consumer.cmp(&right.consumer));
+    Ok(settled)
 }

@@ -16,7 +16,7 @@ use crate::{
     admin::AuditEntry,
     audit::log,
     db::{
-        dialect::{Fragment, binds, sql},
+        dialect::{Fragment, binds},
         rows::SqlRow,
         tables::Tables,
     },
@@ -128,7 +128,7 @@ async fn consumer_waits(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerWait>, S
         })
     });
     let mut waits = queued.await?;
-    let replays = read::select(store, "replaying", sql!("message_id = ${id}")).await?;
+    let replays = read::of_message(store, "replaying", id).await?;
     waits.extend(replays.into_iter().map(|(_, letter)| ConsumerWait {
         consumer: letter.consumer,
         since: letter.dead_at,

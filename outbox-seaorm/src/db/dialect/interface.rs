@@ -99,6 +99,11 @@ pub(crate) trait Dialect:
     /// file's path.
     fn database_name(&self, tables: &Tables) -> String;
 
+    /// Returns the `LIMIT` clause for a query that must stop after `rows` rows of an index, and not sort all its matches.
+    fn scan_limit(&self, rows: &str) -> String {
+        format!("LIMIT {rows}")
+    }
+
     /// Returns the type of a 64-bit integer in a CAST.
     fn bigint_type(&self) -> &'static str {
         "BIGINT"

@@ -19,11 +19,6 @@ pub(crate) trait QueueSql {
         false
     }
 
-    /// Returns a large `LIMIT` for a query that must follow the order of an index, even with stale statistics.
-    fn limit_along_index(&self, rows: u64) -> String {
-        format!("LIMIT {rows}")
-    }
-
     /// Returns the statement that locks the only row of the table `stream`, and returns its `columns`.
     fn lock_stream(&self, stream: &Table, columns: &str) -> String;
 

@@ -15,6 +15,7 @@ use crate::{
     db::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
+        index_scan::unindexed,
     },
     dead_letter::copies,
     queue::message,
@@ -23,6 +24,8 @@ use crate::{
 const REPLAY: &str = "replay the dead letters of a missing handler";
 
 const PAGE: usize = 512;
+/// The most numbers of letters that one search returns. Each search reads all letters of missing handlers.
+const MAX_FOUND: usize = 64 * PAGE;
 
 /// Replays the letters that died for lack of a handler, if one of `consumers` now has that handler.
 ///
@@ -33,11 +36,15 @@ pub(crate) async fn replay(
     max_age: Duration,
 ) -> Result<u64, StoreError> {
     let is_own = store.service.owns("service");
+    // Only the index on `reason` can serve this query.
     let select = sql!(
-        "SELECT DISTINCT consumer FROM {store.tables().dead_letter} WHERE {is_own} AND {is_unhandled()}"
+        "SELECT DISTINCT CASE WHEN {is_own} AND state = 'dead' THEN consumer END AS affected \
+         FROM {store.tables().dead_letter} WHERE {lacks_handler()}"
     );
-    let affected = store.fetch(REPLAY, store.statement(select), |row| row.get("consumer"));
-    let affected: Vec<String> = affected.await?;
+    let affected = store.fetch(REPLAY, store.statement(select), |row| {
+        row.get::<Option<String>>("affected")
+    });
+    let affected = Vec::from_iter(affected.await?.into_iter().flatten());
     let mut total = 0;
     for consumer in consumers {
         if affected.contains(&store.service.qualify(&consumer.name)) {
@@ -55,10 +62,10 @@ pub(crate) async fn replay(
     Ok(total)
 }
 
-fn is_unhandled() -> String {
+fn lacks_handler() -> String {
     let removed = DeadReason::HandlerRemoved;
     let unknown = DeadReason::UnknownType;
-    format!("state = 'dead' AND reason IN ('{removed}', '{unknown}')")
+    format!("reason IN ('{removed}', '{unknown}')")
 }
 
 /// Replays the letters of one consumer in the order of their numbers. That keeps the order of each key, because the
@@ -73,34 +80,51 @@ async fn replay_of(
     let mut after = 0_i64;
     let mut count = 0;
     loop {
-        let select = sql!(
-            "SELECT number, subject, headers FROM {store.tables().dead_letter} \
-             WHERE consumer = ${name} AND {is_unhandled()} AND number > ${after} \
-             AND stored_at > {oldest} AND ({candidates(consumer)}) ORDER BY number LIMIT {PAGE}"
+        let is_candidate = sql!(
+            "consumer = ${name} AND state = 'dead' AND number > ${after} AND stored_at > {oldest} AND ({candidates(consumer)})"
         );
-        let page = store.fetch(REPLAY, store.statement(select), |row| {
-            let message = WireMessage {
-                subject: row.get("subject")?,
-                headers: message::headers(&row.get::<String>("headers")?),
-                ..WireMessage::default()
-            };
-            Ok((row.get::<i64>("number")?, has_handler(consumer, &message)))
-        });
-        let page = page.await?;
-        let Some(&(last, _)) = page.last() else {
+        // Without `+ 0`, the planner could read all letters by their primary key.
+        let select = sql!(
+            "SELECT number FROM {store.tables().dead_letter} WHERE {lacks_handler()} AND {unindexed(&is_candidate)} \
+             ORDER BY number + 0 LIMIT {MAX_FOUND}"
+        );
+        let found = store.fetch(REPLAY, store.statement(select), |row| row.get("number"));
+        let found: Vec<i64> = found.await?;
+        let Some(&last) = found.last() else {
             return Ok(count);
         };
         after = last;
-        let numbers: Vec<_> = page
-            .iter()
-            .filter(|(_, has_handler)| *has_handler)
-            .map(|(number, _)| *number)
-            .collect();
-        if !numbers.is_empty() {
-            count += make_due(store, &numbers, &is_unhandled()).await?;
-            schedule::notify(store, &consumer.name);
+        for page in found.chunks(PAGE) {
+            count += replay_page(store, consumer, page).await?;
         }
     }
+}
+
+/// Replays the letters among `numbers` for which the consumer has a handler. Returns their number.
+async fn replay_page(
+    store: &SeaOrm,
+    consumer: &ConsumerDescription,
+    numbers: &[i64],
+) -> Result<u64, StoreError> {
+    let select = sql!(
+        "SELECT number, subject, headers FROM {store.tables().dead_letter} WHERE number IN ({Fragment::list(padded(numbers))})"
+    );
+    let with_handler = store.fetch(REPLAY, store.statement(select), |row| {
+        let message = WireMessage {
+            subject: row.get("subject")?,
+            headers: message::headers(&row.get::<String>("headers")?),
+            ..WireMessage::default()
+        };
+        Ok(has_handler(consumer, &message).then_some(row.get::<i64>("number")?))
+    });
+    let with_handler = Vec::from_iter(with_handler.await?.into_iter().flatten());
+    if with_handler.is_empty() {
+        return Ok(0);
+    }
+    let is_unhandled = format!("state = 'dead' AND {}", lacks_handler());
+    let count = make_due(store, &with_handler, &is_unhandled).await?;
+    schedule::notify(store, &consumer.name);
+    Ok(count)
 }
 
 /// Returns a filter that matches at least the letters for which the consumer has a handler.
@@ -136,6 +160,7 @@ pub(crate) async fn make_due(
     numbers: &[i64],
     condition: &str,
 ) -> Result<u64, StoreError> {
+    let condition = unindexed(&sql!("{condition}"));
     let update = sql!(
         "UPDATE {store.tables().dead_letter} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
          paced_by = 0, replay_at = {store.statement_time()}, {copies::outdate(store)} \

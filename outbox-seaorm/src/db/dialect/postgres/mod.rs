@@ -68,6 +68,12 @@ impl Dialect for Postgres {
         )
     }
 
+    /// If old statistics show fewer matches than the limit, the planner reads and sorts all matches. It cannot see the
+    /// value of a subquery, and then plans for a tenth of the matches.
+    fn scan_limit(&self, rows: &str) -> String {
+        format!("LIMIT (SELECT {rows})")
+    }
+
     fn database_name(&self, tables: &Tables) -> String {
         match &tables.schema {
             Some(schema) => format!("current_database() || '.{schema}'"),

@@ -19,12 +19,6 @@ impl QueueSql for Postgres {
         true
     }
 
-    /// If PostgreSQL expects fewer rows than the limit, it can read and sort all rows. The subquery hides the limit, so
-    /// PostgreSQL plans for the first tenth of the rows.
-    fn limit_along_index(&self, rows: u64) -> String {
-        format!("LIMIT (SELECT {rows})")
-    }
-
     /// The UPDATE changes no value, but unlike `SELECT .. FOR UPDATE`, it writes a new version of the row. The single
     /// statement that stores messages (`short_path/store.rs`) checks that version. A version newer than its snapshot
     /// tells the statement that the queues may have changed.
