@@ -1,4 +1,4 @@
-//! A failpoint is a named place between two effects, at which a test can kill or freeze its process.
+//! A failpoint is a named point between two effects, at which a test can kill or freeze its process.
 //!
 //! An effect is an SQL statement, or a message to a broker. The stores and brokers of this workspace give each effect a
 //! name, and report when the effect has taken place. This code is compiled only with the feature `failpoints`, which

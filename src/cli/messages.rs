@@ -114,7 +114,7 @@ pub(crate) fn blocker(message: &PendingMessage) -> Text {
     match &message.blocked_by {
         Some(first) if first.is_dead => bad(format!("dead letter {}", first.id)),
         Some(first) => plain(&first.id),
-        None if message.consumer.is_some() => plain("a free place of its key or tenant"),
+        None if message.consumer.is_some() => plain("a free slot of its key or tenant"),
         None => plain("its stream, or the relay"),
     }
 }

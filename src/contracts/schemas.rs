@@ -1,7 +1,7 @@
 //! Checks that each value that the publisher's JSON Schema allows is also allowed by the consumer's schema.
 //!
 //! In this module, `sent` is a part of the publisher's schema, and `wanted` is the matching part of the consumer's
-//! schema. `place` names that part in the report. Each check returns one sentence per incompatibility.
+//! schema. `path` names that part in the report. Each check returns one sentence per incompatibility.
 //!
 //! An unknown keyword in the publisher's schema can only forbid values, so the comparison ignores it. An unknown
 //! keyword in the consumer's schema may forbid a value that is sent, so the comparison reports "cannot tell".
@@ -99,7 +99,7 @@ struct SchemaPair {
 
 impl Comparison<'_> {
     /// Compares two schemas. Each alternative of `sent` must fit one alternative of `wanted`.
-    fn schemas(&mut self, place: &str, sent: &Value, wanted: &Value) -> Vec<String> {
+    fn schemas(&mut self, path: &str, sent: &Value, wanted: &Value) -> Vec<String> {
         // A recursive type reaches the same pair again. The outer call reports the findings for that pair.
         if self
             .in_progress
@@ -120,13 +120,13 @@ impl Comparison<'_> {
             });
             let found = possible
                 .iter()
-                .flat_map(|sent| self.best_match(place, sent, &accepted))
+                .flat_map(|sent| self.best_match(path, sent, &accepted))
                 .collect();
             self.in_progress.pop();
             return found;
         }
         vec![cannot_tell(format!(
-            "{place} has a schema that is invalid, too large, or refers to another file"
+            "{path} has a schema that is invalid, too large, or refers to another file"
         ))]
     }
 
@@ -135,13 +135,13 @@ impl Comparison<'_> {
     /// an enum, because these differences help the user most.
     fn best_match(
         &mut self,
-        place: &str,
+        path: &str,
         sent: &Alternative,
         accepted: &[Alternative],
     ) -> Vec<String> {
         let mut nearest = None;
         for wanted in accepted {
-            let found = self.alternatives(place, sent, wanted);
+            let found = self.alternatives(path, sent, wanted);
             if found.is_empty() {
                 return found;
             }
@@ -151,7 +151,7 @@ impl Comparison<'_> {
         }
         nearest.unwrap_or_else(|| {
             vec![format!(
-                "{place} can be {}, which the consumer does not know",
+                "{path} can be {}, which the consumer does not know",
                 variant(sent)
             )]
         })
@@ -160,7 +160,7 @@ impl Comparison<'_> {
     /// Compares two alternatives: first their types, then their constants, then the keywords of their type.
     fn alternatives(
         &mut self,
-        place: &str,
+        path: &str,
         sent: &Alternative,
         wanted: &Alternative,
     ) -> Vec<String> {
@@ -172,39 +172,39 @@ impl Comparison<'_> {
             && !is_subtype(sent_type, expected)
         {
             return vec![format!(
-                "{place} can be `{}`, and the consumer expects `{expected}`",
+                "{path} can be `{}`, and the consumer expects `{expected}`",
                 sent_type.unwrap_or("anything")
             )];
         }
         if let Some(constant) = wanted.get("const") {
-            return Vec::from_iter(constants(place, sent, constant));
+            return Vec::from_iter(constants(path, sent, constant));
         }
         let mut found = match sent_type {
             Some("null") => return Vec::new(),
             Some("boolean") => Vec::new(),
-            Some("integer" | "number") => numbers(place, sent, wanted),
-            Some("string") => strings(place, sent, wanted),
-            Some("array") => self.arrays(place, sent, wanted),
-            Some("object") => self.objects(place, sent, wanted),
+            Some("integer" | "number") => numbers(path, sent, wanted),
+            Some("string") => strings(path, sent, wanted),
+            Some("array") => self.arrays(path, sent, wanted),
+            Some("object") => self.objects(path, sent, wanted),
             _ => vec![cannot_tell(format!(
-                "{place} has no known type in the publisher's schema"
+                "{path} has no known type in the publisher's schema"
             ))],
         };
-        found.extend(unknown_keywords(place, sent, wanted));
+        found.extend(unknown_keywords(path, sent, wanted));
         found
     }
 
-    fn arrays(&mut self, place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+    fn arrays(&mut self, path: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
         let sent_length = bounds(sent, "Items");
         let mut found = Vec::from_iter(lengths(
-            place,
+            path,
             "items",
             &sent_length,
             &bounds(wanted, "Items"),
         ));
         if is_set(wanted) && !is_set(sent) {
             found.push(format!(
-                "{place} can have an item twice, and the consumer expects a set"
+                "{path} can have an item twice, and the consumer expects a set"
             ));
         }
         // The schema of a tuple lists one schema per index. One further index stands for all remaining items.
@@ -212,7 +212,7 @@ impl Comparison<'_> {
         let indexes = (0..=last_index).take_while(|index| (*index as u64) < *sent_length.end());
         for index in indexes {
             found.extend(self.schemas(
-                &format!("an item of {place}"),
+                &format!("an item of {path}"),
                 item(sent, index),
                 item(wanted, index),
             ));
@@ -220,15 +220,15 @@ impl Comparison<'_> {
         found
     }
 
-    fn objects(&mut self, place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+    fn objects(&mut self, path: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
         let sent = ObjectSchema::new(sent);
         let wanted = ObjectSchema::new(wanted);
-        let mut found = missing_fields(place, &sent, &wanted);
-        found.extend(self.named_fields(place, &sent, &wanted));
-        found.extend(renamed_field(place, &sent, &wanted));
-        found.extend(self.map_entries(place, &sent, &wanted));
+        let mut found = missing_fields(path, &sent, &wanted);
+        found.extend(self.named_fields(path, &sent, &wanted));
+        found.extend(renamed_field(path, &sent, &wanted));
+        found.extend(self.map_entries(path, &sent, &wanted));
         if sent.is_constant() {
-            found.push(cannot_tell(format!("{place} is a constant object")));
+            found.push(cannot_tell(format!("{path} is a constant object")));
         }
         found
     }
@@ -236,20 +236,20 @@ impl Comparison<'_> {
     /// Checks each field that the publisher's schema names.
     fn named_fields(
         &mut self,
-        place: &str,
+        path: &str,
         sent: &ObjectSchema<'_>,
         wanted: &ObjectSchema<'_>,
     ) -> Vec<String> {
         let mut found = Vec::new();
         for (name, schema) in &sent.fields {
-            let field = format!("{place}, field `{name}`,");
+            let field = format!("{path}, field `{name}`,");
             match (wanted.fields.get(name), wanted.additional) {
                 (Some(wanted), _) => found.extend(self.schemas(&field, schema, wanted)),
                 _ if !wanted.patterns.is_empty() => found.push(format!(
                     "{field} may not be a key that the consumer accepts"
                 )),
                 (None, Some(Value::Bool(false))) => found.push(format!(
-                    "{place} has the field `{name}`, which the consumer refuses"
+                    "{path} has the field `{name}`, which the consumer refuses"
                 )),
                 (None, Some(additional)) => found.extend(self.schemas(&field, schema, additional)),
                 // The consumer ignores the field.
@@ -262,12 +262,12 @@ impl Comparison<'_> {
     /// Checks the entries whose keys the publisher's schema does not name, such as the entries of a map.
     fn map_entries(
         &mut self,
-        place: &str,
+        path: &str,
         sent: &ObjectSchema<'_>,
         wanted: &ObjectSchema<'_>,
     ) -> Vec<String> {
         let mut found = Vec::new();
-        let value_place = format!("a value of {place}");
+        let value_path = format!("a value of {path}");
         let additional = wanted.additional.unwrap_or(ANY);
         let with_pattern = sent
             .patterns
@@ -279,16 +279,16 @@ impl Comparison<'_> {
                 // The consumer has the same key pattern, so the schemas of the values are compared. That is enough only
                 // if the consumer has no second pattern, which the same key could also match.
                 Some(values) if wanted.patterns.len() == 1 => {
-                    found.extend(self.schemas(&value_place, schema, values))
+                    found.extend(self.schemas(&value_path, schema, values))
                 }
                 _ if *additional == false || !wanted.patterns.is_empty() => {
-                    found.push(format!("{place} can have keys that the consumer refuses"));
+                    found.push(format!("{path} can have keys that the consumer refuses"));
                 }
-                _ => found.extend(self.schemas(&value_place, schema, additional)),
+                _ => found.extend(self.schemas(&value_path, schema, additional)),
             }
             // A key of the publisher's map can equal the name of a consumer's field, so the value must fit that field.
             for (name, field) in wanted.fields_missing_in(sent) {
-                found.extend(self.schemas(&format!("{place}, field `{name}`,"), schema, field));
+                found.extend(self.schemas(&format!("{path}, field `{name}`,"), schema, field));
             }
         }
         found
@@ -351,22 +351,18 @@ impl<'a> ObjectSchema<'a> {
 }
 
 /// Returns a sentence for each field that the consumer requires and the publisher does not always send.
-fn missing_fields(place: &str, sent: &ObjectSchema<'_>, wanted: &ObjectSchema<'_>) -> Vec<String> {
+fn missing_fields(path: &str, sent: &ObjectSchema<'_>, wanted: &ObjectSchema<'_>) -> Vec<String> {
     wanted
         .required
         .iter()
         .filter(|name| !sent.required.contains(name))
-        .map(|name| format!("{place} can lack the field {name}, which the consumer needs"))
+        .map(|name| format!("{path} can lack the field {name}, which the consumer needs"))
         .collect()
 }
 
 /// Returns a sentence if the consumer ignores a field that is sent, and has an optional field that is never sent.
 /// The field may have been renamed. Decoding would then succeed, and silently lose the value.
-fn renamed_field(
-    place: &str,
-    sent: &ObjectSchema<'_>,
-    wanted: &ObjectSchema<'_>,
-) -> Option<String> {
+fn renamed_field(path: &str, sent: &ObjectSchema<'_>, wanted: &ObjectSchema<'_>) -> Option<String> {
     let ignores_unknown_fields = wanted.patterns.is_empty() && wanted.additional.is_none();
     if !ignores_unknown_fields {
         return None;
@@ -376,7 +372,7 @@ fn renamed_field(
         .fields_missing_in(sent)
         .find(|(name, _)| !wanted.required.contains(&json!(name)))?;
     Some(cannot_tell(format!(
-        "{place} has no field `{optional}`, which the consumer reads if it exists. The consumer ignores \
+        "{path} has no field `{optional}`, which the consumer reads if it exists. The consumer ignores \
          `{ignored}`: was a field renamed?"
     )))
 }
@@ -387,21 +383,21 @@ fn is_subtype(sent: Option<&str>, wanted: &str) -> bool {
 }
 
 /// Returns a sentence if the publisher can send another value than the consumer's constant `wanted`.
-fn constants(place: &str, sent: &Alternative, wanted: &Value) -> Option<String> {
+fn constants(path: &str, sent: &Alternative, wanted: &Value) -> Option<String> {
     match sent.get("const") {
         Some(value) if value == wanted => None,
         Some(value) => Some(format!(
-            "{place} can be {value}, which the consumer does not know"
+            "{path} can be {value}, which the consumer does not know"
         )),
         None => Some(format!(
-            "{place} can be any `{}`, and the consumer knows only some values",
+            "{path} can be any `{}`, and the consumer knows only some values",
             text(sent, "type").unwrap_or("value")
         )),
     }
 }
 
 /// Returns a sentence for each keyword of the consumer that the comparison does not understand.
-fn unknown_keywords(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+fn unknown_keywords(path: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
     // An unknown keyword is harmless if the publisher's schema has it with an equal value, because the publisher then
     // obeys the same rule. There are two exceptions. `CONFLICT` only marks rules that could not be merged. And the
     // target of a `$ref` can differ between the two schemas.
@@ -417,16 +413,16 @@ fn unknown_keywords(place: &str, sent: &Alternative, wanted: &Alternative) -> Ve
         })
         .map(|(keyword, _)| {
             cannot_tell(format!(
-                "{place} has the keyword `{keyword}` in the consumer's schema"
+                "{path} has the keyword `{keyword}` in the consumer's schema"
             ))
         })
         .collect()
 }
 
-fn numbers(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+fn numbers(path: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
     if !are_numbers_comparable(sent, wanted) {
         return vec![cannot_tell(format!(
-            "{place} has an unknown format or a decimal bound in the consumer's schema"
+            "{path} has an unknown format or a decimal bound in the consumer's schema"
         ))];
     }
     let possible = alternatives::range(sent);
@@ -436,14 +432,14 @@ fn numbers(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
         && possible.min.is_none_or(|min| min < lowest)
     {
         found.push(format!(
-            "{place} can be below {lowest}, which the consumer refuses"
+            "{path} can be below {lowest}, which the consumer refuses"
         ));
     }
     if let Some(highest) = accepted.max
         && possible.max.is_none_or(|max| max > highest)
     {
         found.push(format!(
-            "{place} can be above {highest}, which the consumer refuses"
+            "{path} can be above {highest}, which the consumer refuses"
         ));
     }
     if text(wanted, "format") == Some("float")
@@ -451,7 +447,7 @@ fn numbers(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
         && text(sent, "format") != Some("float")
     {
         found.push(format!(
-            "{place} can be too large for the consumer's 32-bit number"
+            "{path} can be too large for the consumer's 32-bit number"
         ));
     }
     found
@@ -475,7 +471,7 @@ fn are_numbers_comparable(sent: &Alternative, wanted: &Alternative) -> bool {
         && text(wanted, "format").is_none_or(is_comparable_format)
 }
 
-fn strings(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
+fn strings(path: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> {
     let sent_length = match text(sent, "const") {
         Some(constant) => {
             let length = constant.chars().count() as u64;
@@ -484,7 +480,7 @@ fn strings(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
         None => bounds(sent, "Length"),
     };
     let mut found = Vec::from_iter(lengths(
-        place,
+        path,
         "characters",
         &sent_length,
         &bounds(wanted, "Length"),
@@ -493,7 +489,7 @@ fn strings(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
         (_, None) | (Some("ipv4" | "ipv6"), Some("ip")) => {}
         (sent, Some(wanted)) if sent == Some(wanted) => {}
         (_, Some(wanted)) => found.push(format!(
-            "{place} can be a text without the format `{wanted}`, which the consumer needs"
+            "{path} can be a text without the format `{wanted}`, which the consumer needs"
         )),
     }
     found
@@ -501,19 +497,19 @@ fn strings(place: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String>
 
 /// Returns a sentence if a string or an array can be shorter or longer than the consumer accepts.
 fn lengths(
-    place: &str,
+    path: &str,
     unit: &str,
     sent: &RangeInclusive<u64>,
     wanted: &RangeInclusive<u64>,
 ) -> Option<String> {
     if sent.start() < wanted.start() {
         Some(format!(
-            "{place} can have fewer than {} {unit}, which the consumer refuses",
+            "{path} can have fewer than {} {unit}, which the consumer refuses",
             wanted.start()
         ))
     } else if sent.end() > wanted.end() {
         Some(format!(
-            "{place} can have more than {} {unit}, which the consumer refuses",
+            "{path} can have more than {} {unit}, which the consumer refuses",
             wanted.end()
         ))
     } else {

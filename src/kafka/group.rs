@@ -470,15 +470,15 @@ fn offsets(client: &OffsetClient, partitions: &TopicPartitionList) -> KafkaResul
     Ok(offsets)
 }
 
-/// Returns the first or the end offset of each partition, as `place` says. Each Kafka broker gets one request for the
+/// Returns the first or the end offset of each partition, as `position` says. Each Kafka broker gets one request for the
 /// partitions that it leads.
 fn offsets_at(
     client: &OffsetClient,
     partitions: &TopicPartitionList,
-    place: Offset,
+    position: Offset,
 ) -> KafkaResult<TopicPartitionList> {
     let mut partitions = partitions.clone();
-    partitions.set_all_offsets(place)?;
+    partitions.set_all_offsets(position)?;
     client.offsets_for_times(partitions, REQUEST_TIMEOUT)
 }
 

@@ -34,7 +34,7 @@ const FILE: &str = "OUTBOX_CRASH_FILE";
 /// The environment variable with the URL of a child process's database.
 const DATABASE: &str = "OUTBOX_CRASH_DATABASE";
 /// The environment variable with the crash point at which a child process aborts.
-const CRASH_POINT: &str = "OUTBOX_CRASH_PLACE";
+const CRASH_POINT: &str = "OUTBOX_CRASH_POINT";
 /// The environment variable that says which call of [`crash_everywhere`] in the test has started a child process.
 const CALL: &str = "OUTBOX_CRASH_CALL";
 /// The most runs at the same time. More could exceed a server's limit on connections.
@@ -264,7 +264,7 @@ async fn crash_and_recover(
     let crash = async |url: &str| {
         prepare(scenario, url).await?;
         let exit = run_child(test, run, url).await?;
-        let _turn = test.recovery.lock().await;
+        let _lock = test.recovery.lock().await;
         Ok((exit, recover(scenario, url).await))
     };
     with_new_database(scenario, &run.file, crash).await
@@ -279,7 +279,7 @@ async fn prepare(scenario: &impl Scenario, url: &str) -> Result<(), BoxError> {
 
 /// Returns the file in which a child that does not crash lists its crash points.
 fn points_file(file: &Path) -> PathBuf {
-    file.with_extension("places")
+    file.with_extension("points")
 }
 
 /// Returns the file to which a child writes its error.

@@ -221,23 +221,23 @@ fn save(path: &Path, value: &Value) -> Result<(), String> {
 }
 
 /// Describes the first part that `old` has and `new` lacks, or that has another JSON type in `new`.
-fn missing_part(old: &Value, new: &Value, place: &str) -> Option<String> {
+fn missing_part(old: &Value, new: &Value, path: &str) -> Option<String> {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => old.iter().find_map(|(name, value)| {
-            let place = format!("{place}, field `{name}`");
+            let path = format!("{path}, field `{name}`");
             match new.get(name) {
-                Some(new) => missing_part(value, new, &place),
-                None => Some(format!("{place}, is gone")),
+                Some(new) => missing_part(value, new, &path),
+                None => Some(format!("{path}, is gone")),
             }
         }),
         (Value::Array(old), Value::Array(new)) => {
             let mut both = old.iter().zip(new);
-            both.find_map(|(old, new)| missing_part(old, new, &format!("{place}, items")))
+            both.find_map(|(old, new)| missing_part(old, new, &format!("{path}, items")))
         }
         // An optional field can be `null` in one of the examples, which says nothing about its type.
         (Value::Null, _) | (_, Value::Null) => None,
         _ if kind(old) == kind(new) => None,
-        _ => Some(format!("{place}, was {} and is {}", kind(old), kind(new))),
+        _ => Some(format!("{path}, was {} and is {}", kind(old), kind(new))),
     }
 }
 

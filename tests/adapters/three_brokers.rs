@@ -15,7 +15,7 @@ use crate::support::shop::{DEADLINE, connect, numbers};
 
 /// The targets of JetStream, RabbitMQ and Kafka.
 const TARGETS: [&str; 3] = ["default", "warehouse", "analytics"];
-const ORDERS_PER_TURN: i64 = 3;
+const ORDERS_PER_OUTAGE: i64 = 3;
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.orders.placed", key = number)]
@@ -122,7 +122,7 @@ async fn each_down_in_turn() {
             Some(_) => cluster.stop(),
         }
         let before = last;
-        last += ORDERS_PER_TURN;
+        last += ORDERS_PER_OUTAGE;
         let orders = Vec::from_iter((before + 1..=last).map(|number| Placed { number }));
         let tx = bus.begin().await.unwrap();
         bus.publish_all(&tx, &orders).await.unwrap();

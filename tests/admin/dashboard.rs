@@ -446,8 +446,8 @@ async fn guesses_are_slow_and_logged_and_lock_nobody_out() {
             .filter(|line| line.contains(secret) && line.contains("10.6.6.6"));
         assert_eq!(logged.count(), 5, "{lines:#?}");
     }
-    let place = lines.iter().position(|line| line.contains("signed in"));
-    assert!(place.is_some_and(|place| place < 4), "{lines:#?}");
+    let index = lines.iter().position(|line| line.contains("signed in"));
+    assert!(index.is_some_and(|index| index < 4), "{lines:#?}");
     assert!(
         !lines.concat().contains("guess") && !lines.concat().contains(TOKEN),
         "{lines:#?}"

@@ -68,8 +68,8 @@ impl Dashboard {
         for _ in 0..MAX_REPETITIONS {
             let mut does_something = false;
             // Neither quotes nor stars are nested.
-            for (place, part) in step.replace("**", "*").split(['"', '*']).enumerate() {
-                if place % 2 == 0 {
+            for (index, part) in step.replace("**", "*").split(['"', '*']).enumerate() {
+                if index % 2 == 0 {
                     continue;
                 }
                 does_something = true;

@@ -1,5 +1,5 @@
 //! A process dies, or is frozen beyond its lease, between every two effects that the framework has:
-//! one place at a time, in a shop that takes every path.
+//! one crash point at a time, in a shop that takes every path.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,15 +21,15 @@ const AT_ONCE: usize = 2;
 /// The seed for which the fewest orders take every path. Nearly all time goes into them.
 const SEED: u64 = 434_891;
 const ORDERS: i64 = 13;
-/// The environment variable that makes a walk take every place. Otherwise the rotation chooses every n-th.
+/// The environment variable that makes a walk take every crash point. Otherwise the rotation chooses every n-th.
 const EVERYWHERE: &str = "WALK_EVERYWHERE";
 const KILLED_EVERY: usize = 10;
 /// A frozen process takes longer.
 const FROZEN_EVERY: usize = 15;
-/// The walks through the queues have few places, so they skip fewer.
+/// The walks through the queues have few crash points, so they skip fewer.
 const IN_THE_QUEUES_EVERY: usize = 5;
 
-/// Places that every database and the broker must have: that none is forgotten when code moves.
+/// Crash points that every database and the broker must have: that none is forgotten when code moves.
 const LANDMARKS: [&str; 24] = [
     "begin a transaction: BEGIN",
     "write to the outbox: INSERT",
@@ -57,7 +57,7 @@ const LANDMARKS: [&str; 24] = [
     "STREAM.MSG: answered",
 ];
 
-/// Places of the broker in the database. All others are passed with NATS as well.
+/// Crash points of the broker in the database. All others are passed with NATS as well.
 const QUEUES: [&str; 6] = [
     "store messages in the queues: ",
     "fetch the messages of a queue: ",
@@ -67,7 +67,7 @@ const QUEUES: [&str; 6] = [
     "replay dead letters: ",
 ];
 
-/// Parts of the places at which the library of a handler's transaction matters.
+/// Parts of the crash points at which the library of a handler's transaction matters.
 const OF_HANDLERS: [&str; 4] = [
     "transaction",
     "in the inbox",
@@ -163,8 +163,8 @@ fn node(world: &World, library: Library, more: Option<(&str, &str)>) -> Child {
     world.node(0, EVERYTHING, &envs)
 }
 
-/// The places that a whole run passes, and how often.
-async fn places(kind: Database, broker: Broker, library: Library) -> BTreeMap<String, u32> {
+/// The crash points that a whole run passes, and how often.
+async fn points(kind: Database, broker: Broker, library: Library) -> BTreeMap<String, u32> {
     assert!(takes_every_path(), "choose another SEED, or more ORDERS");
     let world = world(kind, broker).await;
     let node = node(&world, library, Some((LISTING, "1")));
@@ -173,26 +173,26 @@ async fn places(kind: Database, broker: Broker, library: Library) -> BTreeMap<St
     assert!(findings.violations.is_empty(), "{findings}");
     node.terminate();
     node.exit(LONG).await;
-    let mut places = BTreeMap::new();
+    let mut points = BTreeMap::new();
     for line in node.lines() {
-        if let Some(place) = line.strip_prefix("place: ") {
-            *places.entry(place.to_owned()).or_default() += 1;
+        if let Some(point) = line.strip_prefix("point: ") {
+            *points.entry(point.to_owned()).or_default() += 1;
         }
     }
-    places
+    points
 }
 
-/// Ends a node at one place, lets another go on, and returns what is wrong. Says whether the node passed
-/// the place: some are passed only by a run in which something took long.
+/// Ends a node at one crash point, lets another go on, and returns what is wrong. Says whether the node passed
+/// the crash point: some are passed only by a run in which something took long.
 async fn end_at(
     kind: Database,
     broker: Broker,
     library: Library,
-    place: &str,
+    point: &str,
     end: End,
 ) -> Result<bool, String> {
     let world = world(kind, broker).await;
-    let here = format!("1, {place}");
+    let here = format!("1, {point}");
     let variable = if end == End::Killed { KILL_AT } else { STOP_AT };
     let first = node(&world, library, Some((variable, &here)));
     let reached = |node: &Child| {
@@ -200,8 +200,8 @@ async fn end_at(
             .iter()
             .any(|line| line.starts_with("reached: "))
     };
-    // Places at the end of a run are passed only when it is asked to stop.
-    eventually("the place, or everything placed", LONG, async || {
+    // Crash points at the end of a run are passed only when it is asked to stop.
+    eventually("the point, or everything placed", LONG, async || {
         reached(&first) || first.lines().iter().any(|line| line == PLACED)
     })
     .await;
@@ -213,11 +213,11 @@ async fn end_at(
                     return Err(format!("before {here}: {findings}"));
                 }
             }
-            () = eventually("the place", 2 * LONG, async || reached(&first)) => {}
+            () = eventually("the point", 2 * LONG, async || reached(&first)) => {}
         }
         if !reached(&first) {
             first.terminate();
-            eventually("the place, or the end", LONG, async || {
+            eventually("the point, or the end", LONG, async || {
                 reached(&first) || first.has_exited()
             })
             .await;
@@ -256,12 +256,12 @@ async fn end_at(
 
 /// A relay freezes inside the transaction that moves rows, which locks the lease. Another one takes over all the same.
 async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) {
-    for place in [
+    for point in [
         "return held rows to the outbox: INSERT",
         "move rows to the held table: DELETE",
     ] {
         let world = world(kind, Broker::Nats).await;
-        let here = format!("1, {place}");
+        let here = format!("1, {point}");
         let envs = [&direct(&world)[..], &[(STOP_AT, here.as_str())]].concat();
         // It only relays: a handler that is frozen keeps its message for as long.
         let first = world.node(0, "relay", &envs);
@@ -270,16 +270,16 @@ async fn a_relay_that_is_frozen_with_the_lease_keeps_nobody_out(kind: Database) 
         first.line_with("reached: ", LONG).await;
         second.line_with(PLACED, 2 * LONG).await;
         let findings = world.come_to_rest(false).await;
-        assert!(findings.violations.is_empty(), "{place}: {findings}");
+        assert!(findings.violations.is_empty(), "{point}: {findings}");
     }
 }
 
 test_on!(a_relay_that_is_frozen_with_the_lease_keeps_nobody_out: postgres, mariadb, mysql);
 
 async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
-    let mut places = places(kind, broker, library).await;
+    let mut points = points(kind, broker, library).await;
     if broker == Broker::Database {
-        places.retain(|place, _| QUEUES.iter().any(|queues| place.starts_with(queues)));
+        points.retain(|point, _| QUEUES.iter().any(|queues| point.starts_with(queues)));
     }
     let landmarks: &[&str] = match broker {
         Broker::Nats => &LANDMARKS,
@@ -291,12 +291,12 @@ async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
             (landmark, _) => landmark,
         };
         assert!(
-            places.keys().any(|place| place.starts_with(landmark)),
-            "nothing passes `{landmark}`; places: {places:#?}"
+            points.keys().any(|point| point.starts_with(landmark)),
+            "nothing passes `{landmark}`; points: {points:#?}"
         );
     }
     if library == Library::Sqlx {
-        places.retain(|place, _| OF_HANDLERS.iter().any(|part| place.contains(part)));
+        points.retain(|point, _| OF_HANDLERS.iter().any(|part| point.contains(part)));
     }
     let step = match end {
         _ if std::env::var_os(EVERYWHERE).is_some() => 1,
@@ -304,40 +304,40 @@ async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
         End::Killed => KILLED_EVERY,
         End::Frozen => FROZEN_EVERY,
     };
-    // The database changes with each rotation. A hash keeps the places from changing in step with it.
+    // The database changes with each rotation. A hash keeps the crash points from changing in step with it.
     let first = fastrand::Rng::with_seed(rotation() as u64).usize(..step);
-    let chosen: Vec<&String> = places.keys().skip(first).step_by(step).collect();
+    let chosen: Vec<&String> = points.keys().skip(first).step_by(step).collect();
     let ended: Vec<_> = stream::iter(&chosen)
-        .map(|place| async move { (place, end_at(kind, broker, library, place, end).await) })
+        .map(|point| async move { (point, end_at(kind, broker, library, point, end).await) })
         .buffer_unordered(AT_ONCE)
         .collect()
         .await;
     let (mut failures, mut passed_by) = (Vec::new(), Vec::new());
-    for (place, result) in ended {
+    for (point, result) in ended {
         match result {
             Ok(true) => {}
-            Ok(false) => passed_by.push(place.as_str()),
+            Ok(false) => passed_by.push(point.as_str()),
             Err(failure) => failures.push(failure),
         }
     }
     failures.sort();
     println!(
-        "{} of {} places, {} failures; not passed this time: {passed_by:?}",
+        "{} of {} points, {} failures; not passed this time: {passed_by:?}",
         chosen.len() - passed_by.len(),
-        places.len(),
+        points.len(),
         failures.len()
     );
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     // Those that a run passes only when something took long are few.
     assert!(passed_by.len() <= 3, "{passed_by:?}");
-    assert!(passed_by.len() < chosen.len(), "no place was reached");
+    assert!(passed_by.len() < chosen.len(), "no point was reached");
 }
 
-async fn killed_at_every_place(kind: Database) {
+async fn killed_at_every_crash_point(kind: Database) {
     walk(kind, Broker::Nats, Library::SeaOrm, End::Killed).await;
 }
 
-test_on!(killed_at_every_place: postgres, mariadb, mysql, sqlite);
+test_on!(killed_at_every_crash_point: postgres, mariadb, mysql, sqlite);
 
 async fn killed_with_sqlx(kind: Database) {
     walk(kind, Broker::Nats, Library::Sqlx, End::Killed).await;

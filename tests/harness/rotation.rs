@@ -1,4 +1,4 @@
-//! The number that chooses the variants, the places of frozen processes and the seeds of a run.
+//! The number that chooses the variants, the crash points of frozen processes and the seeds of a run.
 
 use std::{env, fs};
 

@@ -1,4 +1,4 @@
-//! The compiler's errors: one for each mistake, at its place, that says what to write.
+//! The compiler's errors: one for each mistake, at its location, that says what to write.
 //!
 //! The files in `ui` do not compile. Beside each stands what the compiler prints. `OUTBOX_WRITE_ERRORS=1` writes it anew.
 
@@ -72,9 +72,11 @@ fn errors(printed: &str) -> Vec<(&str, &str)> {
     let mut errors = Vec::new();
     while let Some(message) = lines.find(|line| line.starts_with("error")) {
         let mut rest = lines.by_ref().take_while(|line| !line.is_empty());
-        if let Some(place) = rest.find_map(|line| line.trim_start().strip_prefix("--> ")) {
+        if let Some(location) = rest.find_map(|line| line.trim_start().strip_prefix("--> ")) {
             errors.push((
-                place.rsplit_once(':').map_or(place, |(line, _column)| line),
+                location
+                    .rsplit_once(':')
+                    .map_or(location, |(line, _column)| line),
                 message,
             ));
         }
@@ -106,8 +108,8 @@ fn without_details(printed: &str) -> String {
     let mut kept = String::new();
     for line in printed.replace(&root, "").lines() {
         let text = line.trim_start();
-        let is_place = text.starts_with("--> ") || text.starts_with("::: ");
-        if is_place {
+        let is_location = text.starts_with("--> ") || text.starts_with("::: ");
+        if is_location {
             in_library = text.contains("src/");
         }
         let is_code = text.starts_with(|first: char| first.is_ascii_digit() || first == '|');
@@ -118,7 +120,7 @@ fn without_details(printed: &str) -> String {
             continue;
         }
         let line = match line.split_once(".rs:") {
-            Some((file, _)) if in_library && is_place => format!("{file}.rs"),
+            Some((file, _)) if in_library && is_location => format!("{file}.rs"),
             _ if text.starts_with("and ") => line.replace(|digit: char| digit.is_ascii_digit(), ""),
             _ => line.to_owned(),
         };

@@ -120,7 +120,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// `Block`: the followers of a dead row wait until it is replayed, with its old place.
+    /// `Block`: the followers of a dead row wait until it is replayed, with its old position.
     async fn followers_of_a_dead_row_wait_where_asked(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=5 {

@@ -543,10 +543,10 @@ async fn a_backlog_behind_dead_rows_is_read_once() {
     shop.await_messages(BACKLOG).await;
     stop.cancel();
     running.await.unwrap().unwrap();
-    let settled =
+    let deleted =
         "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox_event'";
     eventually("the sessions' counts", DEADLINE, async || {
-        numbers(db, settled).await[0] > DEAD + BACKLOG
+        numbers(db, deleted).await[0] > DEAD + BACKLOG
     })
     .await;
     let read = "SELECT SUM(idx_tup_read)::bigint AS number FROM pg_stat_user_indexes WHERE relname = 'outbox_event'";
@@ -604,8 +604,8 @@ on_servers! {
         stop.cancel();
         running.await.unwrap().unwrap();
         if kind == Database::Postgres {
-            let settled = "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox_event'";
-            eventually("the sessions' counts", DEADLINE, async || numbers(db, settled).await[0] >= ROWS).await;
+            let deleted = "SELECT n_tup_del AS number FROM pg_stat_user_tables WHERE relname = 'outbox_event'";
+            eventually("the sessions' counts", DEADLINE, async || numbers(db, deleted).await[0] >= ROWS).await;
         }
         let read = numbers(db, read).await[0] - before;
         // 430,000 index entries, and 120,000 pages; without passing over them 3,630,000 and 1,020,000.
@@ -639,7 +639,7 @@ on_servers! {
     }
 
     /// A number of a transaction that is still open lies in the middle of many that are gone.
-    async fn an_open_number_among_deleted_ones_keeps_its_turn(kind: Database) {
+    async fn an_open_number_among_deleted_ones_keeps_its_position(kind: Database) {
         let (_server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
         let relay = shop.relay();

@@ -14,7 +14,7 @@ use outbox::{
     store::{Clock, ManualClock},
 };
 use outbox_core::store::{
-    AttemptStart, Backlog, HeldReason, InboxStore, MessageKey, PoolKind, Store,
+    Backlog, HeldReason, InboxStore, MessageKey, OpenAttempt, PoolKind, Store,
 };
 use outbox_tests::{
     Database, Log, Operate, TestDatabase, eventually, on_every_database, sentences, test_on,
@@ -182,8 +182,8 @@ on_every_database! {
             let keys: Vec<_> = (0..1500).map(key).collect();
             store.record(&tx, &outbox_core::store::InboxWriter::new("shipping"), &keys).await.unwrap();
             store.commit(tx).await.unwrap();
-            let start = AttemptStart { start: uuid::Uuid::now_v7(), first: false, isolated: false, exclusive_for: Duration::ZERO };
-            store.start_attempt("shipping", keys[0].id_in_source(), &start).await.unwrap();
+            let start = OpenAttempt { attempt_id: uuid::Uuid::now_v7(), first: false, isolated: false, exclusive_for: Duration::ZERO };
+            store.open_attempt("shipping", keys[0].id_in_source(), &start).await.unwrap();
             clock.advance(Duration::from_secs(86_400) * days);
         }
         let stop = tokio_util::sync::CancellationToken::new();

@@ -160,7 +160,7 @@ async fn call_bulk_api(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delayed_batch_does_not_take_one_slot_per_message() {
+async fn a_delayed_batch_does_not_take_one_token_per_message() {
     let (pair, calls) = (
         Pair::new(Database::Postgres, Sharing::Database).await,
         Arc::default(),

@@ -51,7 +51,7 @@ async fn mail(number: i64, tx: &DatabaseTransaction, cx: &Context) -> Result<(),
     let key = cx.idempotency_key();
     let (owner, _) = key.split_once(':').unwrap();
     let sql = format!(
-        "INSERT INTO mails (owner, number, mail_key, place) \
+        "INSERT INTO mails (owner, number, mail_key, arrival) \
          SELECT '{owner}', {number}, '{key}', {}",
         count(tx, &format!("mails WHERE owner = '{owner}'")).await
     );
@@ -64,7 +64,7 @@ pub(super) async fn database(kind: Database) -> TestDatabase {
     let db = kind.fresh().await;
     for sql in [
         "CREATE TABLE mails (owner VARCHAR(80) NOT NULL, number BIGINT NOT NULL, \
-         mail_key VARCHAR(200) NOT NULL, place BIGINT NOT NULL)",
+         mail_key VARCHAR(200) NOT NULL, arrival BIGINT NOT NULL)",
         "CREATE TABLE closed (number BIGINT)",
     ] {
         execute(&db.connection, sql).await;
@@ -172,7 +172,7 @@ impl Service {
     /// The numbers that a consumer of this service has mailed, in the order of the effects.
     pub(super) async fn mailed_by(&self, consumer: &str) -> Vec<i64> {
         let owner = format!("{}.{consumer}", self.bus.service());
-        let sql = format!("SELECT number FROM mails WHERE owner = '{owner}' ORDER BY place");
+        let sql = format!("SELECT number FROM mails WHERE owner = '{owner}' ORDER BY arrival");
         column(&self.db, &sql).await
     }
 

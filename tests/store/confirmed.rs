@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use outbox::SeaOrm;
-use outbox_core::store::{OutboxRow, RelayStore, Settled};
+use outbox_core::store::{ConfirmedRow, OutboxRow, RelayStore};
 use outbox_tests::{Database, TestDatabase, on_every_database};
 
 use super::support::*;
 
 /// A row that a stream has confirmed as its message `sequence`.
-fn confirmed(row: &OutboxRow, stream: &str, sequence: u64) -> Settled {
-    Settled {
+fn confirmed(row: &OutboxRow, stream: &str, sequence: u64) -> ConfirmedRow {
+    ConfirmedRow {
         stream: stream.into(),
         stream_seq: sequence,
-        ..settled(row)
+        ..confirmed_row(row)
     }
 }
 
@@ -57,15 +57,15 @@ on_every_database! {
     async fn only_what_is_there_is_kept_and_once(db: TestDatabase) {
         let store = store(&db).await;
         let rows = publish(&store, &(0..700).map(|_| record(None)).collect::<Vec<_>>()).await;
-        let mut settled: Vec<_> = rows.iter().map(|row| confirmed(row, "S", 1)).collect();
-        settled[650].id = uuid::Uuid::now_v7();
-        settled.push(settled[3].clone());
-        assert_eq!(store.keep(TARGET, &settled).await.expect("keep"), 699);
+        let mut published: Vec<_> = rows.iter().map(|row| confirmed(row, "S", 1)).collect();
+        published[650].id = uuid::Uuid::now_v7();
+        published.push(published[3].clone());
+        assert_eq!(store.keep(TARGET, &published).await.expect("keep"), 699);
         assert_eq!(read_ids(&store).await, [rows[650].id]);
-        assert_eq!(store.keep(TARGET, &settled).await.expect("keep"), 0);
+        assert_eq!(store.keep(TARGET, &published).await.expect("keep"), 0);
         assert_eq!(store.keep(TARGET, &[]).await.expect("nothing is fine too"), 0);
         assert_eq!(count(&db).await, 699);
-        store.keep("other", &settled).await.expect_err("there is no such target");
+        store.keep("other", &published).await.expect_err("there is no such target");
     }
 
     /// Each stream returns its own, from a sequence on, in steps, in the order of its sequences.
@@ -114,12 +114,12 @@ on_every_database! {
             ),
         };
         run(&db.connection, on).await;
-        let settled: Vec<_> = rows[5..].iter().map(settled).collect();
-        store.keep(TARGET, &settled).await.expect_err("it cannot be deleted");
+        let published: Vec<_> = rows[5..].iter().map(confirmed_row).collect();
+        store.keep(TARGET, &published).await.expect_err("it cannot be deleted");
         store.return_kept(&lease, "S", 0, 10).await.expect_err("it cannot be deleted");
         run(&db.connection, off).await;
         assert_eq!((read_ids(&store).await.len(), count(&db).await), (15, 5));
-        assert_eq!(store.keep(TARGET, &settled).await.expect("keep"), 15);
+        assert_eq!(store.keep(TARGET, &published).await.expect("keep"), 15);
     }
 
     async fn it_is_pruned_by_age_in_steps(db: TestDatabase) {

@@ -144,7 +144,7 @@ on_every_database! {
         let store = outbox_seaorm::SeaOrm::builder(one.clone()).share_connections().build().expect("a store");
         for round in 0..200 {
             for pool in [PoolKind::User, PoolKind::Consumer] {
-                // Dropped after so many polls: each is another place in the exchange.
+                // Dropped after so many polls: each is another point in the exchange.
                 let mut begin = Box::pin(store.begin(pool));
                 for _ in 0..round % 20 {
                     if futures_util::poll!(begin.as_mut()).is_ready() {

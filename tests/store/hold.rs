@@ -139,11 +139,11 @@ on_every_database! {
         moves[7].reason = HeldReason::Dead;
         store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
         let mut found = Vec::new();
-        for mut place in [HeldFrom::Number(0), HeldFrom::Key(String::new())] {
+        for mut position in [HeldFrom::Number(0), HeldFrom::Key(String::new())] {
             loop {
-                let heads = store.held_from(TARGET, &place, 2).await.expect("walk");
+                let heads = store.held_from(TARGET, &position, 2).await.expect("walk");
                 let Some(last) = heads.last().cloned() else { break };
-                place = match last.key {
+                position = match last.key {
                     Some(key) => HeldFrom::Key(key + "\u{1}"),
                     None => HeldFrom::Number(last.seq.expect("a number") + 1),
                 };

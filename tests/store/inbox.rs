@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{SeaOrm, error::StoreErrorKind};
 use outbox_core::store::{
-    AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, InboxWriter, MessageKey, PoolKind,
+    AttemptEnd, AttemptLog, Charge, InboxStore, InboxWriter, MessageKey, OpenAttempt, PoolKind,
     PruneProgress, Recorded, Store,
 };
 use outbox_tests::{Database, TestDatabase, on_databases, on_every_database};
@@ -22,7 +22,7 @@ async fn record_one(store: &SeaOrm, consumer: &str, ids: &[Uuid]) -> Vec<bool> {
 
 fn end(opened: bool, isolated: bool, counted: bool, error: Option<&str>) -> AttemptEnd {
     AttemptEnd {
-        start: Uuid::now_v7(),
+        attempt_id: Uuid::now_v7(),
         opened,
         isolated,
         charge: if counted {
@@ -217,20 +217,20 @@ on_every_database! {
         store.start("a", id, false).await.expect("open");
         store.start("a", id, true).await.expect("open");
         let log = store.attempt_log("a", id).await.expect("the attempt log");
-        assert_eq!((log.attempts, log.open_starts, log.isolated_starts), (1, 2, 1));
+        assert_eq!((log.attempts, log.open_attempts, log.isolated_attempts), (1, 2, 1));
         clock.advance(MINUTE);
         let log = store.finish_attempt("a", id, &end(true, true, false, Some("busy"))).await.expect("end");
-        assert_eq!((log.attempts, log.open_starts, log.isolated_starts, log.uncounted), (1, 0, 0, 1));
+        assert_eq!((log.attempts, log.open_attempts, log.isolated_attempts, log.uncounted), (1, 0, 0, 1));
         store.start("a", id, false).await.expect("open");
         let log = store.finish_attempt("a", id, &end(false, false, false, None)).await.expect("end");
-        assert_eq!((log.uncounted, log.open_starts), (2, 1), "nothing had been opened");
+        assert_eq!((log.uncounted, log.open_attempts), (2, 1), "nothing had been opened");
         assert_eq!((log.first_error.as_deref(), log.last_error.as_deref()), (Some("first 🦀"), Some("busy")));
         assert_eq!((log.first_failed_at, log.last_failed_at), (first_failed_at, Some(clock.now())));
         let log = store.finish_attempt("a", id, &end(true, false, true, Some(&"é".repeat(3000)))).await.expect("end");
-        assert_eq!((log.attempts, log.open_starts, log.uncounted), (2, 0, 0), "a counted end ends the row");
+        assert_eq!((log.attempts, log.open_attempts, log.uncounted), (2, 0, 0), "a counted end ends the row");
         assert_eq!(log.last_error, Some("é".repeat(998) + "…"));
         let log = store.finish_attempt("a", id, &end(true, true, true, None)).await.expect("end");
-        assert_eq!((log.open_starts, log.isolated_starts), (0, 0), "never below zero");
+        assert_eq!((log.open_attempts, log.isolated_attempts), (0, 0), "never below zero");
         assert_eq!(store.attempt_log("b", id).await.expect("the attempt log"), AttemptLog::default());
         store.clear("b", id, None).await.expect("nothing to clear is no error");
         store.clear("a", id, None).await.expect("clear");
@@ -243,43 +243,43 @@ on_every_database! {
         for opened in [false, true] {
             let id = Uuid::now_v7();
             for attempt in 1..=3 {
-                let start = AttemptStart { start: Uuid::now_v7(), first: false, isolated: true, exclusive_for: Duration::ZERO };
-                let end = AttemptEnd { start: start.start, ..end(opened, opened, true, Some("failed")) };
+                let start = OpenAttempt { attempt_id: Uuid::now_v7(), first: false, isolated: true, exclusive_for: Duration::ZERO };
+                let end = AttemptEnd { attempt_id: start.attempt_id, ..end(opened, opened, true, Some("failed")) };
                 for _ in 0..3 {
                     if opened {
-                        assert!(store.start_attempt("a", id, &start).await.expect("open"));
+                        assert!(store.open_attempt("a", id, &start).await.expect("open"));
                         let log = store.attempt_log("a", id).await.expect("the attempt log");
-                        assert_eq!((log.open_starts, log.isolated_starts), (1, 1));
+                        assert_eq!((log.open_attempts, log.isolated_attempts), (1, 1));
                     }
                 }
                 for _ in 0..3 {
                     let log = store.finish_attempt("a", id, &end).await.expect("end");
-                    assert_eq!((log.attempts, log.open_starts, log.isolated_starts), (attempt, 0, 0));
+                    assert_eq!((log.attempts, log.open_attempts, log.isolated_attempts), (attempt, 0, 0));
                 }
             }
         }
     }
 
-    /// While an exclusive start lasts, no other is recorded, and it does not look like a crash.
-    async fn an_exclusive_start_keeps_others_out(db: TestDatabase) {
+    /// While an exclusive attempt lasts, no other is recorded, and it does not look like a crash.
+    async fn an_exclusive_attempt_keeps_others_out(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
         let id = Uuid::now_v7();
-        let exclusive = || AttemptStart { start: Uuid::now_v7(), first: false, isolated: false, exclusive_for: MINUTE };
+        let exclusive = || OpenAttempt { attempt_id: Uuid::now_v7(), first: false, isolated: false, exclusive_for: MINUTE };
         let (first, second, third) = (exclusive(), exclusive(), exclusive());
-        assert!(store.start_attempt("a", id, &first).await.expect("open"));
-        assert!(!store.start_attempt("a", id, &second).await.expect("open"));
-        assert!(store.start_attempt("b", id, &second).await.expect("open"), "of another consumer");
+        assert!(store.open_attempt("a", id, &first).await.expect("open"));
+        assert!(!store.open_attempt("a", id, &second).await.expect("open"));
+        assert!(store.open_attempt("b", id, &second).await.expect("open"), "of another consumer");
         assert!(store.attempt_log("a", id).await.expect("the attempt log").running);
         clock.advance(MINUTE / 2);
         store.renew_attempt("a", id, &first).await.expect("renew");
         clock.advance(MINUTE * 3 / 4);
-        assert!(!store.start_attempt("a", id, &second).await.expect("open"), "it was renewed");
+        assert!(!store.open_attempt("a", id, &second).await.expect("open"), "it was renewed");
         clock.advance(MINUTE);
-        assert!(store.start_attempt("a", id, &second).await.expect("open"), "it has expired");
-        let over = AttemptEnd { start: second.start, ..end(true, false, true, None) };
+        assert!(store.open_attempt("a", id, &second).await.expect("open"), "it has expired");
+        let over = AttemptEnd { attempt_id: second.attempt_id, ..end(true, false, true, None) };
         let log = store.finish_attempt("a", id, &over).await.expect("end");
-        assert_eq!((log.attempts, log.open_starts), (1, 1), "the first one never ended");
-        assert!(store.start_attempt("a", id, &third).await.expect("open"), "the second one has ended");
+        assert_eq!((log.attempts, log.open_attempts), (1, 1), "the first one never ended");
+        assert!(store.open_attempt("a", id, &third).await.expect("open"), "the second one has ended");
     }
 
     /// Of two starts at the same moment, the second one waits for a lock, and its time can be before that of the first.
@@ -290,7 +290,7 @@ on_every_database! {
         let id = Uuid::now_v7();
         late.start("a", id, false).await.expect("open");
         early.start("a", id, false).await.expect("open");
-        assert_eq!(early.attempt_log("a", id).await.expect("the attempt log").open_starts, 2);
+        assert_eq!(early.attempt_log("a", id).await.expect("the attempt log").open_attempts, 2);
     }
 
     /// An id names a message only within its source.
@@ -333,7 +333,7 @@ on_every_database! {
         assert_eq!(record("billing").await, Recorded::Duplicate);
     }
 
-    async fn starts_are_counted_one_by_one(db: TestDatabase) {
+    async fn open_attempts_are_counted_one_by_one(db: TestDatabase) {
         let store = store(&db).await;
         let id = Uuid::now_v7();
         let starts: Vec<_> = (0..10).map(|number| {
@@ -344,7 +344,7 @@ on_every_database! {
             start.await.expect("a task").expect("open");
         }
         let log = store.attempt_log("a", id).await.expect("the attempt log");
-        assert_eq!((log.open_starts, log.isolated_starts), (10, 5));
+        assert_eq!((log.open_attempts, log.isolated_attempts), (10, 5));
     }
 
     async fn pruning_is_bounded_and_goes_by_time(db: TestDatabase) {

@@ -27,7 +27,7 @@ on_every_database! {
             let row = publish(&store, &[record(None)]).await.remove(0);
             assert!(row.seq > last);
             last = row.seq;
-            store.settle(TARGET, &[settled(&row)]).await.expect("settle");
+            store.delete_confirmed(TARGET, &[confirmed_row(&row)]).await.expect("delete");
         }
     }
 
@@ -53,8 +53,8 @@ on_every_database! {
                 let age = row.occurred_at.elapsed().unwrap_or_else(|ahead| ahead.duration());
                 assert!(age < MINUTE, "{age:?}");
             }
-            let rows: Vec<_> = rows.iter().map(settled).collect();
-            assert_eq!(store.settle(TARGET, &rows).await.expect("settle"), rows.len() as u64);
+            let rows: Vec<_> = rows.iter().map(confirmed_row).collect();
+            assert_eq!(store.delete_confirmed(TARGET, &rows).await.expect("delete"), rows.len() as u64);
         }
     }
 
@@ -97,7 +97,7 @@ on_every_database! {
         assert_eq!(read_ids(&store).await, [kept.id]);
     }
 
-    /// Dropped after so many polls: each is another place in the exchange with the server. On MySQL the
+    /// Dropped after so many polls: each is another point in the exchange with the server. On MySQL the
     /// driver loses step if a statement is cut while it is prepared; the next one says so.
     async fn a_write_that_is_cancelled_is_whole_or_absent(db: TestDatabase) {
         let store = store(&db).await;
@@ -134,7 +134,7 @@ on_every_database! {
                 let found = written.iter().filter(|record| rows.iter().any(|row| row.id == record.id)).count();
                 assert!(found == 0 || usable && found == records, "{found} of {records} after {polls}");
                 assert_eq!(rows.last().map(|row| row.id), usable.then_some(last.id));
-                store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
+                store.delete_confirmed(TARGET, &rows.iter().map(confirmed_row).collect::<Vec<_>>()).await.expect("delete");
             }
         }
     }

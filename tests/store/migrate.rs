@@ -52,9 +52,9 @@ async fn use_all(store: &SeaOrm) {
     store.lowest_held(TARGET, &["k"]).await.expect("lowest");
     assert_eq!(held(store, all_held()).await.len(), 1);
     store
-        .settle(TARGET, &[settled(&rows[1])])
+        .delete_confirmed(TARGET, &[confirmed_row(&rows[1])])
         .await
-        .expect("settle");
+        .expect("delete");
     store.backlog(TARGET).await.expect("backlog");
     store.probe_watermark(TARGET, None).await.expect("probe");
     let tx = store.begin(PoolKind::Consumer).await.expect("begin");

@@ -32,7 +32,7 @@ on_every_database! {
     async fn shared_connections_are_the_users(db: TestDatabase) {
         let store = migrated(SeaOrm::builder(db.connect(1).await).share_connections().build().expect("a store")).await;
         let rows = publish(&store, &[record(None)]).await;
-        store.settle(TARGET, &[settled(&rows[0])]).await.expect("settle");
+        store.delete_confirmed(TARGET, &[confirmed_row(&rows[0])]).await.expect("delete");
         let tx = store.begin(PoolKind::Consumer).await.expect("begin");
         assert_eq!(store.record_ids(&tx, "a", &[Uuid::now_v7()]).await.expect("record"), [true]);
         store.commit(tx).await.expect("commit");
@@ -252,9 +252,9 @@ async fn everything_works_beside_a_sqlite_pool_of_one() {
         );
         let rows = read(&store, everything()).await;
         seen += store
-            .settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>())
+            .delete_confirmed(TARGET, &rows.iter().map(confirmed_row).collect::<Vec<_>>())
             .await
-            .expect("settle");
+            .expect("delete");
     }
     publisher.await.expect("the publisher");
     for consumer in consumers {

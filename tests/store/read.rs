@@ -100,22 +100,22 @@ on_every_database! {
     async fn deleting_asks_for_number_and_id(db: TestDatabase) {
         let store = store(&db).await;
         let rows = publish(&store, &(0..5).map(|_| record(None)).collect::<Vec<_>>()).await;
-        let mut wrong = settled(&rows[0]);
+        let mut wrong = confirmed_row(&rows[0]);
         wrong.id = rows[1].id;
-        let mut missing = settled(&rows[0]);
+        let mut missing = confirmed_row(&rows[0]);
         missing.seq = 1_000_000;
-        let deleted = store.settle(TARGET, &[wrong, missing, settled(&rows[2]), settled(&rows[3])]).await;
-        assert_eq!(deleted.expect("settle"), 2);
-        assert_eq!(store.settle(TARGET, &[settled(&rows[3])]).await.expect("settle"), 0, "again is no error");
-        assert_eq!(store.settle(TARGET, &[]).await.expect("settle"), 0);
+        let deleted = store.delete_confirmed(TARGET, &[wrong, missing, confirmed_row(&rows[2]), confirmed_row(&rows[3])]).await;
+        assert_eq!(deleted.expect("delete"), 2);
+        assert_eq!(store.delete_confirmed(TARGET, &[confirmed_row(&rows[3])]).await.expect("delete"), 0, "again is no error");
+        assert_eq!(store.delete_confirmed(TARGET, &[]).await.expect("delete"), 0);
         assert_eq!(read_ids(&store).await, [rows[0].id, rows[1].id, rows[4].id]);
     }
 
     async fn thousands_are_deleted_at_once(db: TestDatabase) {
         let store = store(&db).await;
         let rows = publish(&store, &(0..2500).map(|_| record(None)).collect::<Vec<_>>()).await;
-        let all: Vec<_> = rows.iter().map(settled).collect();
-        assert_eq!(store.settle(TARGET, &all).await.expect("settle"), 2500);
+        let all: Vec<_> = rows.iter().map(confirmed_row).collect();
+        assert_eq!(store.delete_confirmed(TARGET, &all).await.expect("delete"), 2500);
         assert!(read_ids(&store).await.is_empty());
     }
 
@@ -150,8 +150,8 @@ on_every_database! {
             let rows = read(&store, query).await;
             assert!(rows.is_sorted_by_key(|row| row.seq));
             seen.extend(rows.iter().map(|row| row.id));
-            let all: Vec<_> = rows.iter().map(settled).collect();
-            assert_eq!(store.settle(TARGET, &all).await.expect("settle"), rows.len() as u64);
+            let all: Vec<_> = rows.iter().map(confirmed_row).collect();
+            assert_eq!(store.delete_confirmed(TARGET, &all).await.expect("delete"), rows.len() as u64);
         }
         let mut committed = HashSet::new();
         for writer in writers {
@@ -190,7 +190,7 @@ on_every_database! {
         assert_eq!((backlog.pending, backlog.oldest_age), (2, Some(Duration::from_secs(20))));
         assert_eq!(backlog.held, [(outbox_core::store::HeldReason::Scheduled, 1)]);
         let rows = read(&store, everything()).await;
-        store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
+        store.delete_confirmed(TARGET, &rows.iter().map(confirmed_row).collect::<Vec<_>>()).await.expect("delete");
         assert_eq!(store.backlog(TARGET).await.expect("backlog").oldest_age, None, "the scheduled one is not due");
         clock.advance(Duration::from_secs(50));
         assert_eq!(store.backlog(TARGET).await.expect("backlog").oldest_age, Some(Duration::from_secs(10)));
@@ -223,7 +223,7 @@ on_every_database! {
             query.limit = 50;
             let rows = read(&store, query).await;
             let (gone, refused) = rows.split_at(rows.len() / 2);
-            store.settle(TARGET, &gone.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
+            store.delete_confirmed(TARGET, &gone.iter().map(confirmed_row).collect::<Vec<_>>()).await.expect("delete");
             let moves: Vec<_> = refused.iter().map(|row| to_held(row, HeldReason::Retrying)).collect();
             store.hold(&lease, &moves, DeadKeyPolicy::Skip).await.expect("hold");
             store.lowest_held(TARGET, &["k"]).await.expect("lowest");
@@ -277,7 +277,7 @@ on_databases! {
             let due = store.held_due(TARGET, &[], 100).await.expect("what is due");
             assert_eq!(due.len(), 2);
             store.requeue(&lease, &due).await.expect("bring back");
-            assert_eq!(store.settle(TARGET, &[settled(&rows[2])]).await.expect("settle"), 1);
+            assert_eq!(store.delete_confirmed(TARGET, &[confirmed_row(&rows[2])]).await.expect("delete"), 1);
             assert_eq!(read(&store, everything()).await.len(), 2, "those that were due");
         };
         tokio::time::timeout(Duration::from_secs(20), relaying).await.expect("it waits for the writer");
@@ -316,7 +316,7 @@ on_databases! {
         let level = sea_orm::IsolationLevel::RepeatableRead;
         let reader = db.connection.begin_with_config(Some(level), None).await.expect("begin");
         reader.query_all_raw(sea_orm::Statement::from_string(reader.get_database_backend(), "SELECT * FROM outbox_event")).await.expect("a snapshot");
-        store.settle(TARGET, &rows.iter().map(settled).collect::<Vec<_>>()).await.expect("settle");
+        store.delete_confirmed(TARGET, &rows.iter().map(confirmed_row).collect::<Vec<_>>()).await.expect("delete");
         let probe = store.probe_watermark(TARGET, None).await.expect("probe").expect("a probe");
         assert_eq!(probe.candidate, rows[1].seq);
         passed(&store, probe).await;

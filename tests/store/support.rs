@@ -8,9 +8,9 @@ use outbox::{
     store::{Clock, ManualClock},
 };
 use outbox_core::store::{
-    AttemptStart, HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, InboxStore,
-    InboxWriter, Lease, MessageKey, OutboxRecord, OutboxRow, PoolKind, PruneProgress, ReadQuery,
-    Recorded, RelayStore, SeqRuns, Settled, Store,
+    ConfirmedRow, HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, InboxStore,
+    InboxWriter, Lease, MessageKey, OpenAttempt, OutboxRecord, OutboxRow, PoolKind, PruneProgress,
+    ReadQuery, Recorded, RelayStore, SeqRuns, Store,
 };
 use outbox_tests::TestDatabase;
 use sea_orm::{ConnectionTrait, DatabaseConnection, Statement};
@@ -113,13 +113,13 @@ impl ById for SeaOrm {
     }
 
     async fn start(&self, consumer: &str, id: Uuid, isolated: bool) -> Result<(), StoreError> {
-        let start = AttemptStart {
-            start: Uuid::now_v7(),
+        let start = OpenAttempt {
+            attempt_id: Uuid::now_v7(),
             first: false,
             isolated,
             exclusive_for: Duration::ZERO,
         };
-        assert!(self.start_attempt(consumer, id, &start).await?);
+        assert!(self.open_attempt(consumer, id, &start).await?);
         Ok(())
     }
 
@@ -185,8 +185,8 @@ pub async fn read_ids(store: &SeaOrm) -> Vec<Uuid> {
         .collect()
 }
 
-pub fn settled(row: &OutboxRow) -> Settled {
-    Settled {
+pub fn confirmed_row(row: &OutboxRow) -> ConfirmedRow {
+    ConfirmedRow {
         seq: row.seq,
         id: row.id,
         stream: "S".into(),
@@ -236,8 +236,13 @@ pub async fn held(store: &SeaOrm, filter: HeldFilter) -> Vec<HeldRow> {
 /// The held rows that have a number.
 pub async fn all_heads(store: &SeaOrm) -> Vec<HeldSummary> {
     let mut heads = Vec::new();
-    for place in [HeldFrom::Number(0), HeldFrom::Key(String::new())] {
-        heads.extend(store.held_from(TARGET, &place, 10_000).await.expect("walk"));
+    for position in [HeldFrom::Number(0), HeldFrom::Key(String::new())] {
+        heads.extend(
+            store
+                .held_from(TARGET, &position, 10_000)
+                .await
+                .expect("walk"),
+        );
     }
     heads
 }

@@ -75,8 +75,8 @@ const VALID: OnePiano = OnePiano {
 
 #[tokio::test]
 async fn a_crash_loses_and_repeats_no_reservation() -> Result<(), BoxError> {
-    let places = crash_everywhere(&VALID).await?;
-    assert!(places > 20, "{places}");
+    let points = crash_everywhere(&VALID).await?;
+    assert!(points > 20, "{points}");
     Ok(())
 }
 

@@ -86,7 +86,7 @@ impl PublishOptions {
 
     /// Publishes the event this long after its row is written. The delay is measured by the database's clock.
     ///
-    /// The event takes its place in the order of its ordering key when it becomes due. So it is published after the
+    /// The event takes its position in the order of its ordering key when it becomes due. So it is published after the
     /// events of that key that were written during the delay.
     pub const fn delay(mut self, delay: Duration) -> Self {
         self.due = Some(Due::After(delay));

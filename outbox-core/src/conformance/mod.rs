@@ -84,7 +84,7 @@ fn headers(message: &WireMessage) -> Vec<(String, String)> {
 macro_rules! broker_conformance {
     ($setup:path, publishing) => {
         $crate::broker_conformance! { @ $setup, publishing:
-            a_confirmation_names_the_place
+            a_confirmation_names_the_position
             a_bad_subject_is_rejected_alone
         }
     };

@@ -5,7 +5,7 @@ use crate::broker::{FailureKind, PublishingBroker};
 
 /// Checks that a confirmation names the message's stream and sequence. A repeated message is either recognised, or
 /// stored again.
-pub async fn a_confirmation_names_the_place<B: PublishingBroker>(setup: Setup<B>) {
+pub async fn a_confirmation_names_the_position<B: PublishingBroker>(setup: Setup<B>) {
     let publisher = setup.broker.publisher().await.expect("a publisher");
     assert!(publisher.connection().is_some());
     let message = setup.message("once");

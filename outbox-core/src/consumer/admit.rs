@@ -1,4 +1,4 @@
-//! Admission decides whether a message runs now, by the message's attempt log: its earlier failures and starts.
+//! Admission decides whether a message runs now, by the message's attempt log: its earlier failures and open attempts.
 //!
 //! This file has the rules for a durable consumer, which is any consumer that does not run on every instance. The
 //! executor calls `admit` in `mode.rs`, which chooses between these rules and those of `every_instance.rs`.
@@ -40,7 +40,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if let Some(delay) = self.remaining_delay(attempt, &log) {
             return Admission::Settle(Settlement::Retry(delay));
         }
-        // Another delivery of this message has locked it in the attempt log (an exclusive start, see `start.rs`). That
+        // Another delivery of this message has locked it in the attempt log (an exclusive attempt, see `start.rs`). That
         // handler still runs, or its process has crashed. This delivery waits until the lock is released or expires,
         // because only then the log shows which of the two is true.
         if log.running {
@@ -103,7 +103,7 @@ fn dead_letter_cause(log: &AttemptLog, handler: Option<&HandlerSettings>) -> Opt
         DeadReason::Crashed => format!(
             "the process crashed {} times while it handled only this message: look for aborts, stack overflows, or \
              too much memory",
-            log.isolated_starts
+            log.isolated_attempts
         ),
         _ => log.last_error.clone().unwrap_or_default(),
     };

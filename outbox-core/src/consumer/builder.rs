@@ -257,9 +257,9 @@ impl Consumer {
 
     /// How many messages all processes of the consumer handle at the same time. Default: no limit.
     ///
-    /// Each running message takes one *place*. A message that waits for a place stays in the consumer's queue in the
+    /// Each running message takes one *slot*. A message that waits for a slot stays in the consumer's queue in the
     /// database, and uses no connection, no attempt, and none of its time-out. A message that waits for a retry has no
-    /// place. The places of a killed process are free after [`ack_wait`](Self::ack_wait).
+    /// slot. The slots of a killed process are free after [`ack_wait`](Self::ack_wait).
     ///
     /// [`concurrency`](Self::concurrency) still limits each process. The limit can be exceeded while a process without
     /// this option runs, and if a process cannot send its heartbeats for `ack_wait`. On `JetStream`, the consumer takes
@@ -334,7 +334,7 @@ impl Consumer {
     ///
     /// The calls are evenly spaced, at 91 % of this rate, so that variations in latency do not exceed another service's
     /// limit. A message that waits uses no connection, no attempt, and none of its time-out. A copy that the inbox drops
-    /// uses no turn. Retries use at most two thirds of the rate, so their delays can be longer than requested.
+    /// uses no token. Retries use at most two thirds of the rate, so their delays can be longer than requested.
     ///
     /// Each running process gets an equal share of the rate, and notices within two seconds that another one has
     /// started. The share of a killed process stays unused for 50 seconds. In a test with a simulated clock, the limit
@@ -674,13 +674,13 @@ impl Consumer {
                 .mode
                 .default_concurrency(self.usual_concurrency(connections)),
         };
-        if let Some(KeyLimit::PerTenant(places, _)) = limits.key_limit
-            && places as usize >= concurrency
+        if let Some(KeyLimit::PerTenant(slots, _)) = limits.key_limit
+            && slots as usize >= concurrency
         {
             tracing::warn!(
                 consumer = self.name(),
                 concurrency,
-                concurrency_per_tenant = places,
+                concurrency_per_tenant = slots,
                 "one tenant can occupy this whole process; lower `concurrency_per_tenant`, or raise `concurrency`"
             );
         }
@@ -740,9 +740,9 @@ impl Consumer {
             BATCH_CONCURRENCY
         } else if self.shares_transactions() {
             SHARED_TRANSACTION_CONCURRENCY
-        } else if let Some((places, _)) = self.limits.per_tenant {
+        } else if let Some((slots, _)) = self.limits.per_tenant {
             // One tenant must leave room for the others.
-            MESSAGE_CONCURRENCY.max((places as usize).saturating_mul(2))
+            MESSAGE_CONCURRENCY.max((slots as usize).saturating_mul(2))
         } else {
             MESSAGE_CONCURRENCY
         };

@@ -29,7 +29,7 @@ use crate::{
 const LAYER_GRACE: Duration = Duration::from_secs(2);
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Waits for the layers and for a connection, records the start of each attempt (`start.rs`), and calls the stack.
+    /// Waits for the layers and for a connection, opens the attempts (`start.rs`), and calls the stack.
     ///
     /// Messages that could not start are settled, and removed from `group`.
     pub(super) async fn call(
@@ -48,7 +48,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             None => return Err(AttemptFailure::CANCELLED),
         };
         let paused = call_state.timer.pause();
-        self.start(group, handler).await;
+        self.open_attempts(group, handler).await;
         drop(paused);
 
         let first = &group.first().ok_or(AttemptFailure::CANCELLED)?.message;

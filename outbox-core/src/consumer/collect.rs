@@ -1,7 +1,7 @@
-//! The collector gathers fetched messages into *collections*. The fetch loop starts one executor per collection.
+//! The collector gathers messages into *fetched batches*. The fetch loop starts one executor per fetched batch.
 //!
-//! A collection has one message, unless the consumer takes batches or shares transactions. The executor sorts a
-//! collection into groups, one per call of a handler (`group.rs`).
+//! A fetched batch has one message, unless the consumer takes batches or shares transactions. The executor sorts a
+//! fetched batch into groups, one per call of a handler (`group.rs`).
 
 use tokio::time::Instant;
 
@@ -10,15 +10,15 @@ use crate::broker::{BrokerError, Delivered, Subscription};
 
 /// Gathers the messages for the next executor, up to the size of a batch or of a shared transaction.
 ///
-/// The collector requests only the messages that fit into the collection. Further messages would wait here while
+/// The collector requests only the messages that fit into the fetched batch. Further messages would wait here while
 /// another process is idle.
 pub(super) struct Collector {
     grouping: Grouping,
     collected: Vec<Delivered>,
-    /// The time at which the collection is returned even if it is not full. It is `None` while the first message is
+    /// The time at which the fetched batch is returned even if it is not full. It is `None` while the first message is
     /// awaited.
     deadline: Option<Instant>,
-    /// The last collection was full, so more messages probably wait in the broker.
+    /// The last fetched batch was full, so more messages probably wait in the broker.
     was_full: bool,
 }
 
@@ -32,7 +32,7 @@ impl Collector {
         }
     }
 
-    /// Waits for at least one collection, and returns at most `groups` collections. This method is cancel safe.
+    /// Waits for at least one fetched batch, and returns at most `groups` of them. This method is cancel safe.
     pub(super) async fn next(
         &mut self,
         subscription: &mut dyn Subscription,
@@ -43,7 +43,7 @@ impl Collector {
             let messages = subscription.pull(groups).await?;
             return Ok(messages.into_iter().map(|message| vec![message]).collect());
         }
-        // An idle collector first waits for one message, and then asks for the rest. After a full collection, more
+        // An idle collector first waits for one message, and then asks for the rest. After a full fetched batch, more
         // messages probably wait, so the collector asks for all of them at once.
         if self.was_full {
             self.was_full = false;
@@ -73,7 +73,7 @@ impl Collector {
         Ok(vec![std::mem::take(&mut self.collected)])
     }
 
-    /// Returns the messages of the incomplete collection.
+    /// Returns the messages of the incomplete fetched batch.
     pub(super) fn into_rest(self) -> Vec<Delivered> {
         self.collected
     }

@@ -174,12 +174,12 @@ pub(super) fn exhausted(log: &AttemptLog, options: &HandlerOptions) -> Option<De
     if log.attempts >= options.max_attempts {
         return Some(DeadReason::OutOfAttempts);
     }
-    (log.isolated_starts >= options.max_crashes).then_some(DeadReason::Crashed)
+    (log.isolated_attempts >= options.max_crashes).then_some(DeadReason::Crashed)
 }
 
 /// Returns whether a message with this log may have crashed its process, and must therefore run alone.
 pub(super) const fn is_isolated(log: &AttemptLog) -> bool {
-    log.open_starts >= CRASHES_BEFORE_ISOLATION
+    log.open_attempts >= CRASHES_BEFORE_ISOLATION
 }
 
 /// Returns the time from the first wait to the latest failure, by the database's clock.
@@ -293,11 +293,11 @@ mod tests {
         let options = LIMITS.options;
         let mut log = AttemptLog {
             attempts: options.max_attempts - 1,
-            isolated_starts: options.max_crashes - 1,
+            isolated_attempts: options.max_crashes - 1,
             ..AttemptLog::default()
         };
         assert_eq!(exhausted(&log, &options), None);
-        log.isolated_starts += 1;
+        log.isolated_attempts += 1;
         assert_eq!(exhausted(&log, &options), Some(R::Crashed));
         log.attempts += 1;
         assert_eq!(exhausted(&log, &options), Some(R::OutOfAttempts));
@@ -306,9 +306,9 @@ mod tests {
     }
 
     #[test]
-    fn the_second_start_without_an_end_isolates_a_message() {
-        let after = |open_starts| AttemptLog {
-            open_starts,
+    fn the_second_open_attempt_isolates_a_message() {
+        let after = |open_attempts| AttemptLog {
+            open_attempts,
             ..AttemptLog::default()
         };
         assert!(!is_isolated(&after(1)));

@@ -1,7 +1,7 @@
 //! An executor is a task that takes messages through their handler, and then settles them: it tells the broker to
 //! acknowledge or redeliver each message.
 //!
-//! The fetch loop starts one executor per collection of messages (`collect.rs`). A collection has one message, unless
+//! The fetch loop starts one executor per fetched batch (`collect.rs`). A fetched batch has one message, unless
 //! the consumer takes batches or shares transactions.
 //!
 //! The executor sorts its messages into groups. A group is the messages of one call of the consumer's stack, whose
@@ -15,7 +15,7 @@
 //! | wait for a run permit | `permits.rs` | run, or cancel |
 //! | admit | `admit` in `mode.rs`, which calls `admit.rs` or `every_instance.rs` | run, or settle without a call |
 //! | wait for the rate limit and for isolation | `wait.rs` | run, redeliver or cancel |
-//! | record the starts, and call the stack | `start.rs`, `call.rs` | a success, or an error |
+//! | open the attempts, and call the stack | `start.rs`, `call.rs` | a success, or an error |
 //! | classify an error | `classify.rs` | the cause: the message, the database or a layer |
 //! | evaluate the call | `outcome.rs` | acknowledge, fail or split |
 //! | record a failure | `fail.rs` with the rules of `decide.rs`, or `every_instance.rs` | retry, or give up |
@@ -41,7 +41,7 @@ use super::{
     running_consumer::RunningConsumer,
     settings::HandlerSettings,
     settlement::Admission,
-    wait::Turn,
+    wait::ReadyCall,
 };
 use crate::{
     middleware::{CallState, DeliveryOutcome, MessageOutcome, PanicText, ROLLBACK_WAIT},
@@ -60,7 +60,7 @@ struct PendingGroups<'a> {
     fetch_permit: Option<FetchPermit>,
 }
 
-/// Handles and settles one collection of messages, which is usually a single message, and sends their heartbeats
+/// Handles and settles one fetched batch, which is usually a single message, and sends their heartbeats
 /// meanwhile.
 pub(super) async fn execute<S: RuntimeStore>(
     consumer: Arc<RunningConsumer<S>>,
@@ -157,9 +157,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             None => Admission::CANCELLED,
         };
         match admission {
-            Admission::Run(turn) => {
+            Admission::Run(ready) => {
                 return self
-                    .run_admitted(group, run_permit, turn, fetch_permit)
+                    .run_admitted(group, run_permit, ready, fetch_permit)
                     .await;
             }
             Admission::Settle(settlement) => {
@@ -177,13 +177,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     /// Only the first message is checked. That is enough, because a group of several messages has only messages that
     /// have a handler and no earlier failures (`group.rs`), and all of those are admitted. For the same reason, the
     /// result is `Admission::Settle` only for a group of one message.
-    async fn admit_and_wait(&self, group: &mut [Attempt<'_>]) -> Admission<Turn<'_>> {
+    async fn admit_and_wait(&self, group: &mut [Attempt<'_>]) -> Admission<ReadyCall<'_>> {
         let began = Instant::now();
         let Some(first) = group.first_mut() else {
             return Admission::CANCELLED;
         };
         match self.admit(first).await {
-            Admission::Run(handler) => self.wait_for_turn(group, handler, began).await,
+            Admission::Run(handler) => self.wait_until_ready(group, handler, began).await,
             Admission::Settle(settlement) => Admission::Settle(settlement),
             Admission::Fail(failure) => Admission::Fail(failure),
         }
@@ -194,22 +194,22 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         &self,
         mut group: AttemptGroup<'a>,
         mut run_permit: Option<SemaphorePermit<'_>>,
-        mut turn: Turn<'_>,
+        mut ready: ReadyCall<'_>,
         fetch_permit: Option<FetchPermit>,
     ) -> PendingGroups<'a> {
-        let call_state = CallState::new(turn.handler.options.timeout, self.connections.clone());
+        let call_state = CallState::new(ready.handler.options.timeout, self.connections.clone());
         call_state.hold_fetch_permit(fetch_permit);
         let result = self
-            .call_and_roll_back(&mut group, turn.handler, &call_state)
+            .call_and_roll_back(&mut group, ready.handler, &call_state)
             .await;
         let mut report = call_state.finish();
-        turn.end_call();
+        ready.end_call();
 
         let mut fetch_permit = report.fetch_permit.take();
         let call = FinishedCall {
             result,
             report,
-            cost: turn.began.elapsed(),
+            cost: ready.began.elapsed(),
         };
         let outcome = evaluate(&self.settings, group, call);
         if let GroupOutcome::Succeeded { outcome, .. } = &outcome {

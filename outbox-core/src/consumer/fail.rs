@@ -125,21 +125,21 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         attempt: &Attempt<'_>,
         failure: &AttemptFailure,
     ) -> Option<AttemptLog> {
-        let start = attempt
+        let open = attempt
             .in_flight
-            .start
+            .own_attempt
             .lock()
             .await
             .take()
-            .map(|open| open.start);
+            .map(|own| own.open);
         let charge = charge(failure.class, &attempt.log, &failure.text);
-        if start.is_none() && charge == Charge::Nothing {
+        if open.is_none() && charge == Charge::Nothing {
             return Some(attempt.log.clone());
         }
         let end = AttemptEnd {
-            start: start.map_or_else(Uuid::now_v7, |start| start.start),
-            opened: start.is_some(),
-            isolated: start.is_some_and(|start| start.isolated),
+            attempt_id: open.map_or_else(Uuid::now_v7, |open| open.attempt_id),
+            opened: open.is_some(),
+            isolated: open.is_some_and(|open| open.isolated),
             charge,
             error: (charge != Charge::Nothing).then(|| failure.text.clone()),
         };
@@ -235,20 +235,20 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         retries.insert(attempt.log_id(), retry)
     }
 
-    /// Returns the least delay with which retries leave time and turns for new messages.
+    /// Returns the least delay with which retries leave time and tokens for new messages.
     fn least_delay(&self, retries: &Retries, class: FailureClass) -> Duration {
-        let for_turns = |group_size| match &self.rate_limiter {
-            Some(limiter) => retries.least_delay_between_turns(limiter.period(), group_size),
+        let for_tokens = |group_size| match &self.rate_limiter {
+            Some(limiter) => retries.least_delay_between_tokens(limiter.period(), group_size),
             None => Duration::ZERO,
         };
         match class {
             FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable(_) => {
                 retries
                     .least_delay(self.settings.concurrency)
-                    .max(for_turns(1))
+                    .max(for_tokens(1))
             }
-            FailureClass::Early(_) => for_turns(1),
-            FailureClass::GroupDelayed(_) => for_turns(self.settings.grouping.size),
+            FailureClass::Early(_) => for_tokens(1),
+            FailureClass::GroupDelayed(_) => for_tokens(self.settings.grouping.size),
             _ => Duration::ZERO,
         }
     }

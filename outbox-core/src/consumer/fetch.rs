@@ -1,5 +1,5 @@
-//! The fetch loop pulls messages, and starts one executor task per collection of messages (`collect.rs`). A collection
-//! is usually one message. Each collection needs a free fetch permit (`permits.rs`).
+//! The fetch loop pulls messages, and starts one executor task per fetched batch (`collect.rs`). A fetched batch
+//! is usually one message. Each fetched batch needs a free fetch permit (`permits.rs`).
 //!
 //! | state | what the fetcher does | next state |
 //! |---|---|---|
@@ -78,7 +78,7 @@ pub(super) enum Opening {
     Later,
 }
 
-/// Fetches the messages of one feed, and starts an executor task for each collection of messages.
+/// Fetches the messages of one feed, and starts an executor task for each fetched batch.
 pub(super) struct Fetcher<S: RuntimeStore> {
     pub(super) consumer: Arc<RunningConsumer<S>>,
     pub(super) feed: FeedKind,
@@ -247,18 +247,18 @@ impl<S: RuntimeStore> Fetcher<S> {
                     if permits.any_in_flight() {
                         consumer.status.mark_active();
                     }
-                    consumer.status.set_turn_period(limiter.map(RateLimiter::period).unwrap_or_default());
+                    consumer.status.set_token_period(limiter.map(RateLimiter::period).unwrap_or_default());
                     backlog.request(subscription, name, &consumer.status, consumer.bus.metrics());
                 }
                 fetched = collector.next(subscription, available), if available > 0 => match fetched {
-                    Ok(collections) => {
+                    Ok(batches) => {
                         outage.worked(name);
                         consumer.status.mark_active();
-                        if !collections.is_empty() {
+                        if !batches.is_empty() {
                             consumer.status.mark_received();
                         }
-                        for collection in collections {
-                            self.start_executor(collection, permits);
+                        for batch in batches {
+                            self.start_executor(batch, permits);
                         }
                     }
                     Err(error) => break FetchEnd::Failed(error),
@@ -285,10 +285,10 @@ impl<S: RuntimeStore> Fetcher<S> {
         end
     }
 
-    fn start_executor(&self, collection: Vec<Delivered>, permits: &Arc<Permits>) {
+    fn start_executor(&self, batch: Vec<Delivered>, permits: &Arc<Permits>) {
         let consumer = Arc::clone(&self.consumer);
-        let deliveries: Vec<_> = collection.into_iter().map(InFlightDelivery::new).collect();
-        // The reservation is made before the task starts, so that the next pull does not fetch for the same turn.
+        let deliveries: Vec<_> = batch.into_iter().map(InFlightDelivery::new).collect();
+        // The reservation is made before the task starts, so that the next pull does not fetch for the same token.
         if let Some(first) = deliveries.first() {
             *first.reservation.lock() = consumer.rate_limiter.as_deref().map(RateLimiter::reserve);
         }

@@ -92,6 +92,6 @@ const fn has_no_history(log: &AttemptLog) -> bool {
     log.attempts == 0
         && log.waits == 0
         && log.uncounted == 0
-        && log.open_starts == 0
+        && log.open_attempts == 0
         && log.request.is_none()
 }

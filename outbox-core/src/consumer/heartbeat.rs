@@ -6,7 +6,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    in_flight::{InFlightDelivery, OpenStart},
+    in_flight::{InFlightDelivery, OwnAttempt},
     running_consumer::RunningConsumer,
 };
 use crate::{store::RuntimeStore, telemetry::Chain};
@@ -27,7 +27,7 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
     let overdue = Instant::now() + running.settings.longest_timeout() + GRACE;
     sleep(period).await;
     // The broker and the attempt log have separate loops. In one loop, a broker that hangs would delay the renewal of
-    // the exclusive starts (`start.rs`), and these locks would expire.
+    // the exclusive attempts (`start.rs`), and these locks would expire.
     let broker = repeat(period, deliveries, |in_flight| async move {
         // An overdue message that waits for the database gets no heartbeat. The broker then gives it to another
         // process, which may be able to use the database.
@@ -41,9 +41,9 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
         }
     });
     let attempt_log = repeat(period, deliveries, |in_flight| async move {
-        if let Some(OpenStart { id, start, .. }) = &*in_flight.start.lock().await
-            && !start.exclusive_for.is_zero()
-            && let Err(error) = running.store.renew_attempt(consumer, *id, start).await
+        if let Some(OwnAttempt { id, open, .. }) = &*in_flight.own_attempt.lock().await
+            && !open.exclusive_for.is_zero()
+            && let Err(error) = running.store.renew_attempt(consumer, *id, open).await
         {
             tracing::debug!(%consumer, error = %Chain(&error), "the lock of a running message could not be renewed");
         }

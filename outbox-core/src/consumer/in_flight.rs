@@ -10,20 +10,20 @@ use crate::{
     broker::Delivered,
     handler::ReceivedMessage,
     message::foreign,
-    store::{AttemptLog, AttemptStart},
+    store::{AttemptLog, OpenAttempt},
 };
 
 /// A message that was fetched and is not settled yet.
 ///
-/// A heartbeat holds the mutex of `settled` or of a start while it is sent, so settling waits for it. Otherwise a
+/// A heartbeat holds the mutex of `settled` or of `own_attempt` while it is sent, so settling waits for it. Otherwise a
 /// heartbeat could reach the broker after a request for redelivery, and replace the requested delay.
 pub(super) struct InFlightDelivery {
     pub(super) delivered: Delivered,
     /// The executor has answered the broker, so no further heartbeat is sent.
     pub(super) settled: Mutex<bool>,
-    /// The start of the message's current attempt, if one was recorded in the attempt log.
-    pub(super) start: Mutex<Option<OpenStart>>,
-    /// Under a rate limit, the first message of a collection has the collection's reservation until it needs its turn.
+    /// The message's current attempt, if it was opened in the attempt log.
+    pub(super) own_attempt: Mutex<Option<OwnAttempt>>,
+    /// Under a rate limit, the first message of a fetched batch has the batch's reservation until it needs its token.
     pub(super) reservation: parking_lot::Mutex<Option<Reservation>>,
 }
 
@@ -33,7 +33,7 @@ impl InFlightDelivery {
         Self {
             delivered,
             settled: Mutex::new(false),
-            start: Mutex::new(None),
+            own_attempt: Mutex::new(None),
             reservation: parking_lot::Mutex::new(None),
         }
     }
@@ -59,7 +59,7 @@ impl Attempt<'_> {
     /// of this attempt, and whether an earlier attempt has not ended.
     pub(super) fn adopt_log(&mut self, log: AttemptLog) {
         self.message.attempt = log.attempts + 1;
-        self.message.has_open_start = log.open_starts > 0;
+        self.message.has_open_attempt = log.open_attempts > 0;
         self.log = log;
     }
 
@@ -74,25 +74,25 @@ impl Attempt<'_> {
     }
 }
 
-/// The ids of a consumer's messages that this process has locked with an exclusive start (`start.rs`).
+/// The ids of a consumer's messages that this process has locked with an exclusive attempt (`start.rs`).
 ///
 /// During an outage, the lock in the database cannot be renewed, and expires. This set still keeps a copy of the
 /// message from running in the same process.
-pub(super) type ExclusiveStarts = Arc<parking_lot::Mutex<HashSet<Uuid>>>;
+pub(super) type ExclusiveAttempts = Arc<parking_lot::Mutex<HashSet<Uuid>>>;
 
-/// The start of an attempt that this process records in the attempt log, and that has not ended yet.
-pub(super) struct OpenStart {
+/// An attempt that this process opens in the attempt log, and that has not ended yet.
+pub(super) struct OwnAttempt {
     /// The message's id in the attempt log.
     pub(super) id: Uuid,
-    pub(super) start: AttemptStart,
-    /// For an exclusive start, the set that contains `id`. Dropping this value removes `id` from the set.
-    exclusive: Option<ExclusiveStarts>,
+    pub(super) open: OpenAttempt,
+    /// For an exclusive attempt, the set that contains `id`. Dropping this value removes `id` from the set.
+    exclusive: Option<ExclusiveAttempts>,
 }
 
-impl OpenStart {
-    /// Returns `None` if the start is exclusive, and a copy of the message already runs in this process.
-    pub(super) fn new(id: Uuid, start: AttemptStart, all: &ExclusiveStarts) -> Option<Self> {
-        let exclusive = if start.exclusive_for.is_zero() {
+impl OwnAttempt {
+    /// Returns `None` if the attempt is exclusive, and a copy of the message already runs in this process.
+    pub(super) fn new(id: Uuid, open: OpenAttempt, all: &ExclusiveAttempts) -> Option<Self> {
+        let exclusive = if open.exclusive_for.is_zero() {
             None
         } else if all.lock().insert(id) {
             Some(Arc::clone(all))
@@ -101,13 +101,13 @@ impl OpenStart {
         };
         Some(Self {
             id,
-            start,
+            open,
             exclusive,
         })
     }
 }
 
-impl Drop for OpenStart {
+impl Drop for OwnAttempt {
     fn drop(&mut self) {
         if let Some(all) = &self.exclusive {
             all.lock().remove(&self.id);

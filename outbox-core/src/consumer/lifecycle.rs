@@ -178,7 +178,7 @@ impl ConsumerSet {
             connections: built.connections,
             isolation: environment.isolation.clone(),
             unhandled,
-            exclusive_starts: Arc::default(),
+            exclusive_attempts: Arc::default(),
             sharing_suspended_at: None.into(),
             stop: self.stop.clone(),
             database: environment.database.clone(),

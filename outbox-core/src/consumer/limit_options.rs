@@ -18,7 +18,7 @@ pub(super) struct LimitOptions {
 impl LimitOptions {
     /// Returns the name and the value of each option that is set to a number of messages.
     fn numbers(&self) -> impl Iterator<Item = (&'static str, u32)> {
-        let per_tenant = self.per_tenant.as_ref().map(|(places, _)| *places);
+        let per_tenant = self.per_tenant.as_ref().map(|(slots, _)| *slots);
         [
             ("concurrency_per_key", self.per_key),
             ("concurrency_per_tenant", per_tenant),
@@ -50,10 +50,10 @@ impl LimitOptions {
             return Err(format!("`{name}` must be at least 1"));
         }
         let key_limit = match (&self.per_tenant, self.per_key) {
-            (Some((places, tenant)), _) => {
-                Some(KeyLimit::PerTenant(*places, tenant.reader(handlers)?))
+            (Some((slots, tenant)), _) => {
+                Some(KeyLimit::PerTenant(*slots, tenant.reader(handlers)?))
             }
-            (None, Some(places)) => Some(KeyLimit::PerKey(places)),
+            (None, Some(slots)) => Some(KeyLimit::PerKey(slots)),
             (None, None) => self.latest_per_key.then_some(KeyLimit::Latest),
         };
         Ok(ConsumerLimits {

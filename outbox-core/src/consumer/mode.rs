@@ -9,7 +9,7 @@
 //! | subscription | one for all processes, and one for replays | one per process |
 //! | during an outage of the database | pauses | continues |
 //! | admission | by the attempt log (`admit.rs`) | each message that has a handler |
-//! | starts | in the attempt log, where needed (`start.rs`) | not recorded |
+//! | open attempts | in the attempt log, where needed (`start.rs`) | not recorded |
 //! | failures | in the attempt log (`fail.rs`) | counted by the broker's deliveries (`every_instance.rs`) |
 //! | a message that cannot succeed | becomes a dead letter | is skipped |
 
@@ -22,7 +22,7 @@ use super::{
     running_consumer::RunningConsumer,
     settings::{ConsumerMode, HandlerSettings},
     settlement::{Admission, LetterCause},
-    start::StartPolicy,
+    start::OpenPolicy,
 };
 use crate::{
     broker::{DeadReason, StartAt},
@@ -75,12 +75,12 @@ impl ConsumerMode {
         }
     }
 
-    /// Returns for which attempts a start is recorded in the attempt log before the handler runs.
-    pub(super) const fn start_policy(self, inbox_mode: InboxMode) -> StartPolicy {
+    /// Returns which attempts are opened in the attempt log before the handler runs.
+    pub(super) const fn open_policy(self, inbox_mode: InboxMode) -> OpenPolicy {
         match (self, inbox_mode) {
-            (Self::WithInbox, InboxMode::Deferred) => StartPolicy::Exclusive,
-            (Self::WithInbox | Self::WithoutInbox, _) => StartPolicy::AfterRedelivery,
-            (Self::EveryInstance, _) => StartPolicy::Never,
+            (Self::WithInbox, InboxMode::Deferred) => OpenPolicy::Exclusive,
+            (Self::WithInbox | Self::WithoutInbox, _) => OpenPolicy::AfterRedelivery,
+            (Self::EveryInstance, _) => OpenPolicy::Never,
         }
     }
 }

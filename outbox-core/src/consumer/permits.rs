@@ -1,10 +1,10 @@
-//! Permits limit how many collections of messages (`collect.rs`) a consumer fetches, and how many handlers it runs.
+//! Permits limit how many fetched batches (`collect.rs`) a consumer holds, and how many handlers it runs.
 
 use std::sync::Arc;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-/// The fetch permits and the run permits of one fetcher. Each collection of messages needs a fetch permit, and each
+/// The fetch permits and the run permits of one fetcher. Each fetched batch needs a fetch permit, and each
 /// call of the stack needs a run permit. Usually, both are for one message.
 ///
 /// The fetch permit is released when the handler's commit begins, so the next message arrives during the commit. The
@@ -17,7 +17,7 @@ pub(super) struct Permits {
     released: Notify,
 }
 
-/// The fetch permit of one collection of messages. Each group of these messages has a clone, and the last clone
+/// The fetch permit of one fetched batch. Each group of these messages has a clone, and the last clone
 /// releases the permit.
 pub(super) type FetchPermit = Arc<dyn Send + Sync>;
 
@@ -30,7 +30,7 @@ impl Permits {
         })
     }
 
-    /// Returns how many further collections of messages can be fetched.
+    /// Returns how many further batches can be fetched.
     pub(super) fn available(&self) -> usize {
         self.fetch.available_permits()
     }

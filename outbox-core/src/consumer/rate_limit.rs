@@ -1,8 +1,8 @@
 //! The rate limiter spaces the calls of a consumer across all its processes.
 //!
-//! Time is divided into slots of one call each, and the live processes take the slots in turn. A slot of this process is
-//! a *turn*. So the calls of all processes are evenly spaced, and the processes need to agree only on the clock, and on
-//! the order of their turns.
+//! Each call takes a *token*. Time is divided into *ticks* with one token each, and the ticks go round-robin to the
+//! live processes. An unused token expires. So the calls of all processes are evenly spaced, and the processes need to
+//! agree only on the clock, and on their order.
 
 use std::{
     sync::Arc,
@@ -22,21 +22,21 @@ use crate::store::{Process, RuntimeStore};
 /// The processes are counted again when the last count is older than this.
 const SHARE_AGE: Duration = Duration::from_secs(1);
 /// The longest sleep before the processes are counted again. If another process has ended meanwhile, this process can
-/// get an earlier slot.
+/// get an earlier tick.
 pub(super) const LONGEST_SLEEP: Duration = Duration::from_secs(20);
-/// A slot can be used at least this long after its start, because timers are too coarse for high rates.
+/// A tick can be used at least this long after its start, because timers are too coarse for high rates.
 const MIN_LATENESS: Duration = Duration::from_millis(10);
-/// The consumer fetches only as many messages as have a slot within this time. Further messages stay in the broker,
+/// The consumer fetches only as many messages as have a tick within this time. Further messages stay in the broker,
 /// where other processes can get them.
 pub(super) const PREFETCH: Duration = Duration::from_millis(250);
 
 pub(super) struct RateLimiter {
-    /// The length of a slot in nanoseconds, which is never zero.
-    slot: u128,
+    /// The length of a tick in nanoseconds, which is never zero.
+    tick: u128,
     process: Uuid,
     consumer: Arc<str>,
-    state: Mutex<SlotState>,
-    /// A call holds this lock while it waits for its turn. Tokio's lock is fair, so the calls get their turns in the
+    state: Mutex<TickState>,
+    /// A call holds this lock while it waits for its token. Tokio's lock is fair, so the calls get their tokens in the
     /// order of their arrival.
     line: tokio::sync::Mutex<()>,
     /// Counts the reservations: each of them holds a receiver of this channel.
@@ -45,17 +45,17 @@ pub(super) struct RateLimiter {
     unused: Arc<Notify>,
 }
 
-/// A call that expects a turn: its messages are fetched, and its handler has not started.
+/// A call that expects a token: its messages are fetched, and its handler has not started.
 pub(super) struct Reservation {
     made_at: Instant,
     counted: Option<watch::Receiver<()>>,
-    /// The signal for a reservation that ends without a turn. It is `None` once the call has its turn.
+    /// The signal for a reservation that ends without a token. It is `None` once the call has its token.
     unused: Option<Arc<Notify>>,
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        // The count falls before the signal, so that a woken pull finds the turn free.
+        // The count falls before the signal, so that a woken pull finds the token free.
         self.counted = None;
         if let Some(unused) = &self.unused {
             unused.notify_one();
@@ -64,27 +64,27 @@ impl Drop for Reservation {
 }
 
 #[derive(Default)]
-struct SlotState {
+struct TickState {
     /// The number of live processes that have started before this process.
     earlier: u128,
     /// The number of live processes that have started after this process.
     later: u128,
     counted_at: Option<Instant>,
-    last_slot: u128,
-    /// The longest time from a fetch to the wait for its turn, among the recent calls.
+    last_tick: u128,
+    /// The longest time from a fetch to the wait for its token, among the recent calls.
     preparation: Duration,
 }
 
-impl SlotState {
+impl TickState {
     const fn processes(&self) -> u128 {
         self.earlier + 1 + self.later
     }
 
-    /// Returns the first unused slot of this process, from the slot `first` on.
-    fn next_slot(&self, first: u128) -> u128 {
-        let earliest = first.max(self.last_slot + 1);
+    /// Returns the first unused tick of this process, from the tick `first` on.
+    fn next_tick(&self, first: u128) -> u128 {
+        let earliest = first.max(self.last_tick + 1);
         let processes = self.processes();
-        // This process owns the slots whose number, modulo the number of processes, is `self.earlier`.
+        // This process owns the ticks whose number, modulo the number of processes, is `self.earlier`.
         let distance = (self.earlier + processes - earliest % processes) % processes;
         earliest + distance
     }
@@ -101,20 +101,20 @@ impl SlotState {
     }
 }
 
-/// A slot of this process.
-struct OwnSlot {
+/// A tick of this process.
+struct OwnTick {
     number: u128,
     starts_in: Duration,
 }
 
 impl RateLimiter {
-    /// Creates the limiter of `consumer` in `process`, with slots that are a tenth longer than `interval`.
+    /// Creates the limiter of `consumer` in `process`, with ticks that are a tenth longer than `interval`.
     ///
     /// A handler's requests take different times to reach the service that has the limit. Without this margin, they
     /// could arrive there closer together than `interval`.
     pub(super) fn new(interval: Duration, process: Uuid, consumer: Arc<str>) -> Self {
         Self {
-            slot: (interval.as_nanos() * 11 / 10).max(1),
+            tick: (interval.as_nanos() * 11 / 10).max(1),
             process,
             consumer,
             state: Mutex::default(),
@@ -124,30 +124,30 @@ impl RateLimiter {
         }
     }
 
-    pub(super) fn slot_length(&self) -> Duration {
-        from_nanos(self.slot)
+    pub(super) fn tick_length(&self) -> Duration {
+        from_nanos(self.tick)
     }
 
-    /// Returns how long after its start a slot can still be used. For long slots, that is half of their margin.
+    /// Returns how long after its start a tick can still be used. For long ticks, that is half of their margin.
     pub(super) fn lateness(&self) -> Duration {
-        from_nanos(self.slot / 22).max(MIN_LATENESS)
+        from_nanos(self.tick / 22).max(MIN_LATENESS)
     }
 
-    /// Returns how long the recent calls have needed from their fetch to the wait for their turn.
+    /// Returns how long the recent calls have needed from their fetch to the wait for their token.
     pub(super) fn preparation(&self) -> Duration {
         self.state.lock().preparation
     }
 
-    /// Returns the time between two turns of this process.
+    /// Returns the time between two tokens of this process.
     pub(super) fn period(&self) -> Duration {
-        from_nanos(self.slot * self.state.lock().processes())
+        from_nanos(self.tick * self.state.lock().processes())
     }
 
-    /// Returns for how many further calls the consumer should fetch messages: the slots within [`PREFETCH`], less the
+    /// Returns for how many further calls the consumer should fetch messages: the ticks within [`PREFETCH`], less the
     /// reservations.
     pub(super) fn demand(&self) -> usize {
-        let slots = usize::try_from(PREFETCH.as_nanos().div_ceil(self.slot)).unwrap_or(usize::MAX);
-        slots.saturating_sub(self.reservations.receiver_count())
+        let ticks = usize::try_from(PREFETCH.as_nanos().div_ceil(self.tick)).unwrap_or(usize::MAX);
+        ticks.saturating_sub(self.reservations.receiver_count())
     }
 
     pub(super) fn reserve(&self) -> Reservation {
@@ -168,11 +168,11 @@ impl RateLimiter {
         self.unused.notified().await;
     }
 
-    /// Returns the time until the first turn that no reservation will take.
-    pub(super) fn until_free_turn(&self) -> Duration {
+    /// Returns the time until the first token that no reservation will take.
+    pub(super) fn until_free_token(&self) -> Duration {
         let mut state = self.state.lock();
         let reserved = self.reservations.receiver_count() as u128;
-        self.own_slot(&mut state, reserved).starts_in
+        self.own_tick(&mut state, reserved).starts_in
     }
 
     /// Counts the consumer's processes, unless the last count is recent. If the query fails, the last count stays.
@@ -191,7 +191,7 @@ impl RateLimiter {
         }
     }
 
-    /// Waits for the next turn of this process. This method is cancel safe.
+    /// Waits for the next token of this process. This method is cancel safe.
     pub(super) async fn acquire(
         &self,
         mut reservation: Reservation,
@@ -203,35 +203,35 @@ impl RateLimiter {
             state.preparation = recent_peak(state.preparation, preparation);
         }
         let _first_in_line = self.line.lock().await;
-        let slot = loop {
+        let tick = loop {
             self.count_processes(processes).await;
-            let slot = self.own_slot(&mut self.state.lock(), 0);
-            if slot.starts_in <= SHARE_AGE {
-                break slot;
+            let tick = self.own_tick(&mut self.state.lock(), 0);
+            if tick.starts_in <= SHARE_AGE {
+                break tick;
             }
-            sleep((slot.starts_in - SHARE_AGE).min(LONGEST_SLEEP)).await;
+            sleep((tick.starts_in - SHARE_AGE).min(LONGEST_SLEEP)).await;
         };
-        if !slot.starts_in.is_zero() {
-            sleep(slot.starts_in).await;
+        if !tick.starts_in.is_zero() {
+            sleep(tick.starts_in).await;
         }
-        // Both changes happen under the lock, or `until_free_turn` could count this call twice.
+        // Both changes happen under the lock, or `until_free_token` could count this call twice.
         let mut state = self.state.lock();
-        state.last_slot = slot.number;
+        state.last_tick = tick.number;
         reservation.unused = None;
         drop(reservation);
     }
 
-    /// Returns the slot of this process that follows its next `skipped` slots.
-    fn own_slot(&self, state: &mut SlotState, skipped: u128) -> OwnSlot {
+    /// Returns the tick of this process that follows its next `skipped` ticks.
+    fn own_tick(&self, state: &mut TickState, skipped: u128) -> OwnTick {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let lateness = self.lateness();
-        // If the clock was set back, the last slot is in the future, and would stop all calls until then.
-        state.last_slot = state.last_slot.min((now + lateness).as_nanos() / self.slot);
-        let first = now.saturating_sub(lateness).as_nanos().div_ceil(self.slot);
-        let number = state.next_slot(first) + skipped * state.processes();
-        OwnSlot {
+        // If the clock was set back, the last tick is in the future, and would stop all calls until then.
+        state.last_tick = state.last_tick.min((now + lateness).as_nanos() / self.tick);
+        let first = now.saturating_sub(lateness).as_nanos().div_ceil(self.tick);
+        let number = state.next_tick(first) + skipped * state.processes();
+        OwnTick {
             number,
-            starts_in: from_nanos((number * self.slot).saturating_sub(now.as_nanos())),
+            starts_in: from_nanos((number * self.tick).saturating_sub(now.as_nanos())),
         }
     }
 }
@@ -250,20 +250,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_slot_belongs_to_one_process() {
-        let slots = |earlier| {
-            let mut state = SlotState {
+    fn each_tick_belongs_to_one_process() {
+        let ticks = |earlier| {
+            let mut state = TickState {
                 earlier,
                 later: 2 - earlier,
-                ..SlotState::default()
+                ..TickState::default()
             };
             [(); 3].map(|()| {
-                state.last_slot = state.next_slot(10);
-                state.last_slot
+                state.last_tick = state.next_tick(10);
+                state.last_tick
             })
         };
         assert_eq!(
-            [0, 1, 2].map(slots),
+            [0, 1, 2].map(ticks),
             [[12, 15, 18], [10, 13, 16], [11, 14, 17]]
         );
     }

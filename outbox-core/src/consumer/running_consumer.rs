@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{
     database_watch::DatabaseWatch,
     decide::AFTER_OUTAGE,
-    in_flight::ExclusiveStarts,
+    in_flight::ExclusiveAttempts,
     isolation::IsolationLock,
     process_list::ProcessList,
     rate_limit::RateLimiter,
@@ -53,7 +53,7 @@ pub(super) struct RunningConsumer<S: Store> {
     pub(super) connections: Option<ConnectionShare>,
     /// The permits to run a handler. New messages and replays share them, so both count towards the concurrency.
     pub(super) run_permits: Arc<Semaphore>,
-    pub(super) exclusive_starts: ExclusiveStarts,
+    pub(super) exclusive_attempts: ExclusiveAttempts,
     pub(super) rate_limiter: Option<Arc<RateLimiter>>,
     pub(super) isolation: IsolationLock,
     pub(super) unhandled: UnhandledState,

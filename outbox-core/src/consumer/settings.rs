@@ -253,11 +253,11 @@ impl ConsumerSettings {
             concurrency: self.concurrency,
             latest_per_key: matches!(key_limit, Some(KeyLimit::Latest)),
             concurrency_per_key: match key_limit {
-                Some(KeyLimit::PerKey(places)) => Some(*places),
+                Some(KeyLimit::PerKey(slots)) => Some(*slots),
                 _ => None,
             },
             concurrency_per_tenant: match key_limit {
-                Some(KeyLimit::PerTenant(places, _)) => Some(*places),
+                Some(KeyLimit::PerTenant(slots, _)) => Some(*slots),
                 _ => None,
             },
             global_concurrency: self.consumer_limits.global_concurrency,

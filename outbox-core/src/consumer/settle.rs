@@ -71,7 +71,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             self.suspend_sharing();
         }
         let finish = |in_flight: &'a InFlightDelivery| {
-            join(self.ack(in_flight), self.clear_start(in_flight))
+            join(self.ack(in_flight), self.clear_attempt(in_flight))
         };
         join_all(handled.into_iter().map(finish)).await;
         skipped
@@ -103,11 +103,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Removes the row `id` of the attempt log, unless another delivery has locked it with an exclusive start
-    /// (`start.rs`). `own_start` is the id of the caller's start, whose lock does not prevent the removal.
-    pub(super) async fn clear_log(&self, id: Uuid, own_start: Option<Uuid>) {
+    /// Removes the row `id` of the attempt log, unless another delivery has locked it with an exclusive attempt
+    /// (`start.rs`). `own_attempt` is the id of the caller's attempt, whose lock does not prevent the removal.
+    pub(super) async fn clear_log(&self, id: Uuid, own_attempt: Option<Uuid>) {
         let consumer = &self.settings.name;
-        if let Err(error) = self.store.clear(consumer, id, own_start).await {
+        if let Err(error) = self.store.clear(consumer, id, own_attempt).await {
             tracing::debug!(%consumer, error = %Chain(&error), "a row of the attempt log stays until it is pruned");
         }
     }

@@ -1,10 +1,10 @@
-//! Right before a handler runs, this step records the start of its attempt in the attempt log.
+//! Right before a handler runs, this step opens its attempt in the attempt log.
 //!
-//! The record is called a *start*, and has two purposes. A start without a recorded end shows that a process has
-//! crashed. An *exclusive start* is also a lock: the log refuses other starts of the message, so copies of the message
-//! cannot run at the same time. Heartbeats renew the lock. After a crash, it expires within the ack wait.
+//! An *open attempt* has two purposes. An attempt that stays open shows that a process has crashed. An *exclusive*
+//! attempt is also a lock: the log refuses other attempts at the message, so copies of the message cannot run at the
+//! same time. Heartbeats renew the lock. After a crash, it expires within the ack wait.
 //!
-//! A start costs a commit, so it is recorded only where [`StartPolicy`] asks for it.
+//! Opening an attempt costs a commit, so it happens only where [`OpenPolicy`] asks for it.
 
 use std::time::Duration;
 
@@ -14,124 +14,127 @@ use uuid::Uuid;
 use super::{
     decide::is_isolated,
     group::AttemptGroup,
-    in_flight::{Attempt, InFlightDelivery, OpenStart},
+    in_flight::{Attempt, InFlightDelivery, OwnAttempt},
     running_consumer::RunningConsumer,
     settings::HandlerSettings,
     settlement::Settlement,
 };
 use crate::{
-    store::{AttemptEnd, AttemptStart, Charge, RuntimeStore},
+    store::{AttemptEnd, Charge, OpenAttempt, RuntimeStore},
     telemetry::Chain,
 };
 
-/// For which attempts a start is recorded in the attempt log.
+/// Which attempts are opened in the attempt log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StartPolicy {
+pub(super) enum OpenPolicy {
     Never,
-    /// Starts are recorded from the second delivery on, to detect a message that crashes its process.
+    /// Attempts are opened from the second delivery on, to detect a message that crashes its process.
     AfterRedelivery,
-    /// Each attempt records an exclusive start, which locks the message. This is for a handler without a transaction.
+    /// Each attempt is opened as exclusive, and so locks the message. This is for a handler without a transaction.
     /// In a transaction, the uncommitted inbox row would keep copies of the message from running.
     Exclusive,
 }
 
-/// The result of recording one start.
-enum StartOutcome {
-    Started,
+/// The result of opening one attempt.
+enum OpenOutcome {
+    Opened,
     /// A copy of the message is running, or the runtime stops.
     Refused(Settlement),
 }
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Records the starts of a group, if it needs any. Settles and removes the messages that cannot start.
-    pub(super) async fn start(&self, group: &mut AttemptGroup<'_>, handler: &HandlerSettings) {
+    /// Opens the attempts of a group, if it needs that. Settles and removes the messages that cannot start.
+    pub(super) async fn open_attempts(
+        &self,
+        group: &mut AttemptGroup<'_>,
+        handler: &HandlerSettings,
+    ) {
         let has_redelivery = group.iter().any(|attempt| attempt.message.deliveries > 1);
-        let exclusive_for = match self.settings.mode.start_policy(handler.inbox_mode) {
-            StartPolicy::Exclusive => self.settings.ack_wait,
-            StartPolicy::AfterRedelivery if has_redelivery => Duration::ZERO,
-            StartPolicy::AfterRedelivery | StartPolicy::Never => return,
+        let exclusive_for = match self.settings.mode.open_policy(handler.inbox_mode) {
+            OpenPolicy::Exclusive => self.settings.ack_wait,
+            OpenPolicy::AfterRedelivery if has_redelivery => Duration::ZERO,
+            OpenPolicy::AfterRedelivery | OpenPolicy::Never => return,
         };
-        let starts = group
+        let opening = group
             .iter()
-            .map(|attempt| self.start_or_settle(attempt, exclusive_for));
-        let mut started = join_all(starts).await.into_iter();
-        group.retain(|_| started.next() == Some(true));
+            .map(|attempt| self.open_or_settle(attempt, exclusive_for));
+        let mut opened = join_all(opening).await.into_iter();
+        group.retain(|_| opened.next() == Some(true));
     }
 
-    /// Records the start of a message, or else settles the message. Returns whether the message has started.
-    async fn start_or_settle(&self, attempt: &Attempt<'_>, exclusive_for: Duration) -> bool {
-        match self.record_start(attempt, exclusive_for).await {
-            StartOutcome::Started => true,
-            StartOutcome::Refused(settlement) => {
+    /// Opens the attempt at a message, or else settles the message. Returns whether the attempt is open.
+    async fn open_or_settle(&self, attempt: &Attempt<'_>, exclusive_for: Duration) -> bool {
+        match self.open_attempt(attempt, exclusive_for).await {
+            OpenOutcome::Opened => true,
+            OpenOutcome::Refused(settlement) => {
                 self.settle(attempt, settlement).await;
                 false
             }
         }
     }
 
-    async fn record_start(&self, attempt: &Attempt<'_>, exclusive_for: Duration) -> StartOutcome {
+    async fn open_attempt(&self, attempt: &Attempt<'_>, exclusive_for: Duration) -> OpenOutcome {
         let consumer = &self.settings.name;
         let id = attempt.log_id();
-        let mut open = attempt.in_flight.start.lock().await;
-        // If a group has failed and was split, its messages run again with the starts that were recorded for the first
-        // call.
-        if open.is_some() {
-            return StartOutcome::Started;
+        let mut own = attempt.in_flight.own_attempt.lock().await;
+        // If a group has failed and was split, its messages run again with the open attempts of the first call.
+        if own.is_some() {
+            return OpenOutcome::Opened;
         }
-        let start = AttemptStart {
-            start: Uuid::now_v7(),
+        let open = OpenAttempt {
+            attempt_id: Uuid::now_v7(),
             first: attempt.is_first(),
             isolated: is_isolated(&attempt.log),
             exclusive_for,
         };
-        let Some(local) = OpenStart::new(id, start, &self.exclusive_starts) else {
+        let Some(local) = OwnAttempt::new(id, open, &self.exclusive_attempts) else {
             return self.copy_is_running(attempt);
         };
-        let record = || self.store.start_attempt(consumer, id, &start);
+        let record = || self.store.open_attempt(consumer, id, &open);
         match self.until_database_works(record).await {
             Some(true) => {
-                *open = Some(local);
-                StartOutcome::Started
+                *own = Some(local);
+                OpenOutcome::Opened
             }
             Some(false) => self.copy_is_running(attempt),
-            None => StartOutcome::Refused(Settlement::REDELIVER_NOW),
+            None => OpenOutcome::Refused(Settlement::REDELIVER_NOW),
         }
     }
 
-    fn copy_is_running(&self, attempt: &Attempt<'_>) -> StartOutcome {
+    fn copy_is_running(&self, attempt: &Attempt<'_>) -> OpenOutcome {
         tracing::debug!(
             consumer = %self.settings.name, message_id = %attempt.message.envelope.id,
             "the message is already being handled; this delivery waits"
         );
-        StartOutcome::Refused(Settlement::blocked(attempt.in_flight))
+        OpenOutcome::Refused(Settlement::blocked(attempt.in_flight))
     }
 
-    /// Removes the start of a handled message from the attempt log.
+    /// Removes the open attempt of a handled message from the attempt log.
     ///
     /// The DELETE runs after the handler's commit, and not in the handler's transaction. If the database had rolled
     /// that transaction back early, a DELETE in it would commit alone, and erase the attempts of a message that has not
     /// succeeded.
-    pub(super) async fn clear_start(&self, in_flight: &InFlightDelivery) {
-        let start = in_flight.start.lock().await.take();
-        if let Some(open) = start {
-            Box::pin(self.clear_log(open.id, Some(open.start.start))).await;
+    pub(super) async fn clear_attempt(&self, in_flight: &InFlightDelivery) {
+        let own = in_flight.own_attempt.lock().await.take();
+        if let Some(own) = own {
+            Box::pin(self.clear_log(own.id, Some(own.open.attempt_id))).await;
         }
     }
 
     /// Records the end of an attempt whose `Context::run_blocking` work still runs when the runtime stops. Without an
     /// end, the exit of the process would count as a crash.
     ///
-    /// An exclusive start keeps its lock, because the work still runs.
+    /// An exclusive attempt keeps its lock, because the work still runs.
     pub(super) async fn record_graceful_stop(&self, attempt: &Attempt<'_>) {
-        let open = attempt.in_flight.start.lock().await;
-        let Some(OpenStart { start, .. }) = &*open else {
+        let own = attempt.in_flight.own_attempt.lock().await;
+        let Some(OwnAttempt { open, .. }) = &*own else {
             return;
         };
         let end = AttemptEnd {
-            // The end gets a new id. With the id of the start, it would release the lock of an exclusive start.
-            start: Uuid::now_v7(),
+            // The end gets a new id. With the id of the open attempt, it would release the lock of an exclusive attempt.
+            attempt_id: Uuid::now_v7(),
             opened: true,
-            isolated: start.isolated,
+            isolated: open.isolated,
             charge: Charge::Nothing,
             error: None,
         };

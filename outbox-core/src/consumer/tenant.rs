@@ -5,13 +5,13 @@ use crate::{
     handler::HandlerInfo,
 };
 
-/// The place in a message that names its tenant. Pass it to
+/// The location in a message that names its tenant. Pass it to
 /// [`Consumer::concurrency_per_tenant`](crate::Consumer::concurrency_per_tenant).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tenant(NamedPlace);
+pub struct Tenant(NamedLocation);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum NamedPlace {
+enum NamedLocation {
     Header(String),
     SubjectField(String),
 }
@@ -20,27 +20,27 @@ impl Tenant {
     /// The tenant is the value of a header, which [`PublishOptions::header`](crate::PublishOptions::header) sets. The
     /// name is compared without case. All messages without the header count as one tenant.
     pub fn header(name: impl Into<String>) -> Self {
-        Self(NamedPlace::Header(name.into()))
+        Self(NamedLocation::Header(name.into()))
     }
 
     /// The tenant is a field of the subject, such as `tenant` in `#[event(subject = "shop.{tenant}.orders.placed")]`.
     ///
     /// The runtime refuses a handler whose event lacks the field in its subject.
     pub fn subject_field(name: impl Into<String>) -> Self {
-        Self(NamedPlace::SubjectField(name.into()))
+        Self(NamedLocation::SubjectField(name.into()))
     }
 
     /// Returns the reader for a consumer with these handlers. An error says what to change.
     pub(super) fn reader(&self, handlers: &[&HandlerInfo]) -> Result<TenantReader, String> {
         let location = match &self.0 {
-            NamedPlace::Header(name) if !is_header_name(name) => {
+            NamedLocation::Header(name) if !is_header_name(name) => {
                 return Err(format!(
                     "{name:?} in `Tenant::header` is not the name of a header: use printable ASCII without blanks and \
                      colons"
                 ));
             }
-            NamedPlace::Header(name) => TenantLocation::Header(name.clone()),
-            NamedPlace::SubjectField(name) => {
+            NamedLocation::Header(name) => TenantLocation::Header(name.clone()),
+            NamedLocation::SubjectField(name) => {
                 let indexes = handlers
                     .iter()
                     .map(|handler| Ok((handler.route, token_index(handler, name)?)));

@@ -1,4 +1,4 @@
-//! An admitted message waits for its turn: first for a slot of the rate limit (`rate_limit.rs`), and then for the lock
+//! An admitted message waits first for a token of the rate limit (`rate_limit.rs`), and then for the lock
 //! that lets a message run alone after crashes (`isolation.rs`).
 
 use tokio::time::Instant;
@@ -15,10 +15,10 @@ use super::{
 };
 use crate::store::{Recorded, RuntimeStore};
 
-/// The right of a group to call its handler now.
-pub(super) struct Turn<'a> {
+/// A call that has its token and the isolation lock, and can begin now.
+pub(super) struct ReadyCall<'a> {
     pub(super) handler: &'a HandlerSettings,
-    /// The time at which the group got its run permit, or its slot of the rate limit.
+    /// The time at which the group got its run permit, or its token of the rate limit.
     pub(super) began: Instant,
     access: LockAccess,
     isolation: Option<IsolationGuard<'a>>,
@@ -26,7 +26,7 @@ pub(super) struct Turn<'a> {
     _report: Option<IsolationReport<'a>>,
 }
 
-impl Turn<'_> {
+impl ReadyCall<'_> {
     /// Releases the isolation lock after the call, unless the message is isolated.
     ///
     /// An isolated message keeps the lock until the end of its attempt is recorded in the attempt log. Otherwise
@@ -39,7 +39,7 @@ impl Turn<'_> {
 }
 
 /// The end of a wait for the rate limit.
-enum SlotWait {
+enum TokenWait {
     Granted,
     /// The consumer stops or is paused.
     Interrupted,
@@ -47,19 +47,19 @@ enum SlotWait {
 
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Waits until the group may call `handler`. `began` is the time at which the group got its run permit.
-    pub(super) async fn wait_for_turn<'a>(
+    pub(super) async fn wait_until_ready<'a>(
         &'a self,
         group: &[Attempt<'_>],
         handler: &'a HandlerSettings,
         mut began: Instant,
-    ) -> Admission<Turn<'a>> {
+    ) -> Admission<ReadyCall<'a>> {
         let Some(attempt) = group.first() else {
             return Admission::CANCELLED;
         };
         if let Some(limiter) = &self.rate_limiter {
-            match Box::pin(self.wait_for_slot(limiter, group)).await {
-                SlotWait::Granted => began = Instant::now(),
-                SlotWait::Interrupted => return Admission::CANCELLED,
+            match Box::pin(self.wait_for_token(limiter, group)).await {
+                TokenWait::Granted => began = Instant::now(),
+                TokenWait::Interrupted => return Admission::CANCELLED,
             }
         }
         let access = if is_isolated(&attempt.log) {
@@ -74,7 +74,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             .run_until_cancelled(self.isolation.enter(access))
             .await
         {
-            Some(Ok(guard)) => Admission::Run(Turn {
+            Some(Ok(guard)) => Admission::Run(ReadyCall {
                 handler,
                 began,
                 access,
@@ -86,23 +86,23 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    async fn wait_for_slot(&self, limiter: &RateLimiter, group: &[Attempt<'_>]) -> SlotWait {
+    async fn wait_for_token(&self, limiter: &RateLimiter, group: &[Attempt<'_>]) -> TokenWait {
         let reserved = group
             .iter()
             .find_map(|attempt| attempt.in_flight.reservation.lock().take());
         let reservation = reserved.unwrap_or_else(|| limiter.reserve());
         if !self.will_call_handler(group).await {
-            return SlotWait::Granted;
+            return TokenWait::Granted;
         }
         tokio::select! {
             biased;
-            () = self.stop.cancelled() => SlotWait::Interrupted,
-            () = self.until_paused() => SlotWait::Interrupted,
-            () = limiter.acquire(reservation, &self.processes) => SlotWait::Granted,
+            () = self.stop.cancelled() => TokenWait::Interrupted,
+            () = self.until_paused() => TokenWait::Interrupted,
+            () = limiter.acquire(reservation, &self.processes) => TokenWait::Granted,
         }
     }
 
-    /// Returns `false` if the inbox will drop all messages of the group, so that the group needs no turn.
+    /// Returns `false` if the inbox will drop all messages of the group, so that the group needs no token.
     async fn will_call_handler(&self, group: &[Attempt<'_>]) -> bool {
         if !self.settings.has_inbox() {
             return true;

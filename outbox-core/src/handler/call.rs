@@ -5,7 +5,7 @@ use std::{fmt, pin::Pin, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    Context, HandlerError, Payload, ReceivedMessage, StateMap, TransactionSlot, info::HandlerInfo,
+    Context, HandlerError, Payload, ReceivedMessage, StateMap, TransactionCell, info::HandlerInfo,
 };
 use crate::{bus::SagaEvents, message::envelope::Envelope};
 
@@ -18,7 +18,7 @@ pub struct HandlerCall<'a> {
     /// The messages of the call. There is at least one.
     pub(crate) messages: &'a [ReceivedMessage],
     pub(crate) context: &'a Context,
-    pub(crate) transaction: &'a TransactionSlot,
+    pub(crate) transaction: &'a TransactionCell,
     pub(crate) state: &'a StateMap,
     pub(crate) handler: &'a HandlerInfo,
     pub(crate) saga_events: &'a Arc<SagaEvents>,

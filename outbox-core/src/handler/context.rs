@@ -17,7 +17,7 @@ use super::{
     message::ReceivedMessage,
     sink::EventSink,
     timer::Timer,
-    transaction::{TransactionSlot, cannot_begin},
+    transaction::{TransactionCell, cannot_begin},
 };
 use crate::{
     broker::StreamPosition,
@@ -49,7 +49,7 @@ pub struct Context {
     /// Keeps the transaction alive while the reference that `begin` has returned can be used. The inbox can commit only
     /// as the sole owner of the transaction. So a clone of the context starts with this field empty, and does not
     /// prevent the commit.
-    borrowed: OnceLock<Arc<TransactionSlot>>,
+    borrowed: OnceLock<Arc<TransactionCell>>,
 }
 
 #[derive(Clone)]
@@ -64,9 +64,9 @@ struct Inner {
     timer: Option<Timer>,
     threads: TaskTracker,
     sink: EventSink,
-    transaction: Weak<TransactionSlot>,
-    /// The owner of the transaction's slot in a unit test. In a consumer, the inbox owns the slot.
-    _owned: Option<Arc<TransactionSlot>>,
+    transaction: Weak<TransactionCell>,
+    /// The owner of the transaction's cell in a unit test. In a consumer, the inbox owns the cell.
+    _owned: Option<Arc<TransactionCell>>,
 }
 
 impl Clone for Context {
@@ -83,7 +83,7 @@ impl Context {
         timer: &Timer,
         threads: &TaskTracker,
         sink: EventSink,
-        transaction: &Arc<TransactionSlot>,
+        transaction: &Arc<TransactionCell>,
     ) -> Self {
         Self::of(Inner {
             message: Arc::clone(&message.envelope),
@@ -114,7 +114,7 @@ impl Context {
     /// Events that are published with it are not written to the database: [`published`](Self::published) returns them.
     #[must_use]
     pub fn test() -> Self {
-        let slot = Arc::default();
+        let cell = Arc::default();
         Self::of(Inner {
             message: Arc::new(Envelope::for_tests(Bytes::new())),
             others: Arc::default(),
@@ -124,8 +124,8 @@ impl Context {
             deliveries: 1,
             timer: None,
             threads: TaskTracker::new(),
-            transaction: Arc::downgrade(&slot),
-            _owned: Some(slot),
+            transaction: Arc::downgrade(&cell),
+            _owned: Some(cell),
             sink: EventSink::Test(Arc::default()),
         })
     }
@@ -135,9 +135,9 @@ impl Context {
     #[must_use]
     pub fn with_transaction<T: Send + Sync + 'static>(self, tx: Arc<T>) -> Self {
         if let EventSink::Test(_) = &self.inner.sink
-            && let Some(slot) = self.inner.transaction.upgrade()
+            && let Some(cell) = self.inner.transaction.upgrade()
         {
-            slot.lend(tx);
+            cell.lend(tx);
         }
         self
     }
@@ -178,15 +178,15 @@ impl Context {
     ///
     /// As `begin`.
     pub async fn begin_as<T: 'static>(&self) -> Result<&T, StoreError> {
-        self.slot()?.get_or_begin().await
+        self.cell()?.get_or_begin().await
     }
 
-    /// Returns the slot of the handler's transaction, and keeps it alive for as long as this value.
-    pub(super) fn slot(&self) -> Result<&TransactionSlot, StoreError> {
-        let Some(slot) = self.inner.transaction.upgrade() else {
+    /// Returns the cell of the handler's transaction, and keeps it alive for as long as this value.
+    pub(super) fn cell(&self) -> Result<&TransactionCell, StoreError> {
+        let Some(cell) = self.inner.transaction.upgrade() else {
             return Err(cannot_begin("the handler has already returned"));
         };
-        Ok(self.borrowed.get_or_init(|| slot))
+        Ok(self.borrowed.get_or_init(|| cell))
     }
 
     /// The context of one message of a batch. Events that are published with it have this message as their cause, and

@@ -24,7 +24,7 @@ pub(crate) struct ReceivedMessage {
     pub(crate) replayed_after: Option<DeadReason>,
     /// An earlier attempt has started and not ended. The process of that attempt may have crashed. It may also be
     /// frozen, with its transaction still open.
-    pub(crate) has_open_start: bool,
+    pub(crate) has_open_attempt: bool,
 }
 
 impl ReceivedMessage {
@@ -37,7 +37,7 @@ impl ReceivedMessage {
             attempt: 1,
             deliveries: 1,
             replayed_after: None,
-            has_open_start: false,
+            has_open_attempt: false,
         }
     }
 

@@ -47,5 +47,5 @@ pub(crate) use {
     offered_row::OfferedRow,
     sink::EventSink,
     timer::Timer,
-    transaction::{TransactionSlot, cannot_begin},
+    transaction::{TransactionCell, cannot_begin},
 };

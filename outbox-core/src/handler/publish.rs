@@ -176,7 +176,7 @@ impl Context {
             let record = record.map_err(HandlerError::reject)?;
             match sink {
                 EventSink::Bus { bus, .. } => {
-                    bus.write_in_own_transaction(self.slot()?, record, provenance)
+                    bus.write_in_own_transaction(self.cell()?, record, provenance)
                         .await?
                 }
                 EventSink::Test(_) => sink.keep(record),

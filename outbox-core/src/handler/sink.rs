@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::{HandlerError, TransactionSlot};
+use super::{HandlerError, TransactionCell};
 use crate::{
     bus::{Bus, EventEncoder, Provenance, PublishObservers},
     error::{PublishError, StoreError, StoreErrorKind},
@@ -90,10 +90,10 @@ pub(crate) trait AnyBus: Any + Send + Sync {
 
     fn statements_of(&self, record: &OutboxRecord) -> Result<Vec<SqlStatement>, PublishError>;
 
-    /// Writes `record` in the transaction of `slot`, and begins that transaction if it is not open.
+    /// Writes `record` in the transaction of `cell`, and begins that transaction if it is not open.
     fn write_in_own_transaction<'a>(
         &'a self,
-        slot: &'a TransactionSlot,
+        cell: &'a TransactionCell,
         record: OutboxRecord,
         provenance: Provenance,
     ) -> BoxFuture<'a, Result<(), HandlerError>>;
@@ -114,12 +114,12 @@ impl<S: Store> AnyBus for Bus<S> {
 
     fn write_in_own_transaction<'a>(
         &'a self,
-        slot: &'a TransactionSlot,
+        cell: &'a TransactionCell,
         record: OutboxRecord,
         provenance: Provenance,
     ) -> BoxFuture<'a, Result<(), HandlerError>> {
         Box::pin(async move {
-            let tx = slot.get_or_begin::<S::Tx>().await?;
+            let tx = cell.get_or_begin::<S::Tx>().await?;
             let bus_tx = BusTx::unwatched(tx.into());
             self.write(Ok(bus_tx), Ok(record), &provenance).await?;
             Ok(())

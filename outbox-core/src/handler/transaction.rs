@@ -1,4 +1,4 @@
-//! A slot holds the transaction of one call of a handler. The inbox owns the slot, and lends the transaction to the
+//! A cell holds the transaction of one call of a handler. The inbox owns the cell, and lends the transaction to the
 //! layers and to the handler.
 
 use std::{
@@ -21,18 +21,18 @@ type BeginTransaction = Box<
 >;
 
 /// Holds the transaction of one call of a handler. The transaction is either open from the start, or begins in
-/// `Context::begin`. The default slot is for a call without an inbox: it is empty, and cannot begin a transaction.
+/// `Context::begin`. The default cell is for a call without an inbox: it is empty, and cannot begin a transaction.
 #[derive(Default)]
-pub(crate) struct TransactionSlot {
+pub(crate) struct TransactionCell {
     open: OnceCell<Box<dyn AnyTxGuard>>,
     begin: Option<BeginTransaction>,
-    /// The inbox row of a handler that has its own transaction. The slot then stays empty.
+    /// The inbox row of a handler that has its own transaction. The cell then stays empty.
     offered_row: Option<Arc<OfferedRow>>,
     /// The name of a type that a layer has asked for, although another library has begun the transaction.
     missed: OnceLock<&'static str>,
 }
 
-impl TransactionSlot {
+impl TransactionCell {
     pub(crate) fn open<S: Store>(tx: TxGuard<S>) -> Arc<Self> {
         Arc::new(Self {
             open: OnceCell::new_with(Some(Box::new(tx))),
@@ -40,7 +40,7 @@ impl TransactionSlot {
         })
     }
 
-    /// Creates a slot that calls `begin` when the transaction is first needed.
+    /// Creates a cell that calls `begin` when the transaction is first needed.
     pub(crate) fn lazy(begin: BeginTransaction) -> Arc<Self> {
         Arc::new(Self {
             begin: Some(begin),
@@ -48,7 +48,7 @@ impl TransactionSlot {
         })
     }
 
-    /// Creates the slot of a handler that inserts `row` in its own transaction.
+    /// Creates the cell of a handler that inserts `row` in its own transaction.
     pub(crate) fn offering(row: &Arc<OfferedRow>) -> Arc<Self> {
         Arc::new(Self {
             offered_row: Some(Arc::clone(row)),
@@ -60,7 +60,7 @@ impl TransactionSlot {
         self.offered_row.clone()
     }
 
-    /// Fills an empty slot with the transaction of a unit test.
+    /// Fills an empty cell with the transaction of a unit test.
     pub(super) fn lend<T: Send + Sync + 'static>(&self, tx: Arc<T>) {
         let _ = self.open.set(Box::new(TestTransaction(tx)));
     }

@@ -190,7 +190,7 @@ impl OutboxRow {
 
 /// A row of the outbox whose message the broker has confirmed, so that the relay can delete the row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settled {
+pub struct ConfirmedRow {
     /// The row's number in the outbox.
     pub seq: i64,
     /// The row's message id. A row with the same number and another id is not deleted, because the database can reuse numbers.

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use super::delivery::Delivery;
-use crate::handler::{Context, EventSink, TransactionSlot};
+use crate::handler::{Context, EventSink, TransactionCell};
 
 /// New messages with their transaction. This is the request of a handler, and of layers inside the inbox.
 ///
@@ -21,14 +21,14 @@ use crate::handler::{Context, EventSink, TransactionSlot};
 pub struct TransactionalDelivery {
     pub(super) delivery: Delivery,
     pub(super) context: Context,
-    pub(super) transaction: Arc<TransactionSlot>,
+    pub(super) transaction: Arc<TransactionCell>,
 }
 
 impl TransactionalDelivery {
     pub(super) fn new(
         delivery: Delivery,
         sink: EventSink,
-        transaction: Arc<TransactionSlot>,
+        transaction: Arc<TransactionCell>,
     ) -> Self {
         let context = Context::new(
             delivery.first(),

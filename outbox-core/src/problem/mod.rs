@@ -195,11 +195,11 @@ impl Problem {
         keys: u64,
         dead_letter: Option<DeadLetterId>,
     ) -> Self {
-        let place = consumer.map_or("the outbox".to_owned(), |name| format!("consumer `{name}`"));
+        let owner = consumer.map_or("the outbox".to_owned(), |name| format!("consumer `{name}`"));
         let summary = match dead_letter {
-            Some(id) if keys == 1 => format!("dead letter {id} blocks 1 ordering key of {place}"),
+            Some(id) if keys == 1 => format!("dead letter {id} blocks 1 ordering key of {owner}"),
             _ => format!(
-                "dead letters block {} of {place}",
+                "dead letters block {} of {owner}",
                 counted(keys, "ordering key")
             ),
         };

@@ -1,6 +1,6 @@
 //! Limits the publishes to subjects that may never answer.
 //!
-//! A publish without an answer keeps its place in the window until its time-out. A circuit prevents more such publishes
+//! A publish without an answer keeps its slot in the window until its time-out. A circuit prevents more such publishes
 //! for one subject. But a filter such as `shop.*.orders.placed` can stand for any number of subjects, which together
 //! could fill the window. So after one subject has timed out, the rows of the filter's other subjects are sent as
 //! *probes*, until their subject has answered. All probes together may use only half of the window.
@@ -26,10 +26,10 @@ pub(super) struct SubjectProbes {
     max_in_flight: usize,
     in_flight: HashSet<i64>,
     new: VecDeque<WaitingProbe>,
-    /// The waiting rows that come from the held table. They take turns with the new rows, so that neither kind starves.
+    /// The waiting rows that come from the held table. They alternate with the new rows, so that neither kind starves.
     requeued: VecDeque<WaitingProbe>,
-    /// The kind of row that had the last turn.
-    turn: RowOrigin,
+    /// The kind of row that the last probe preferred.
+    preferred: RowOrigin,
 }
 
 impl SubjectProbes {
@@ -39,7 +39,7 @@ impl SubjectProbes {
             in_flight: HashSet::new(),
             new: VecDeque::new(),
             requeued: VecDeque::new(),
-            turn: RowOrigin::New,
+            preferred: RowOrigin::New,
         }
     }
 
@@ -61,13 +61,13 @@ impl SubjectProbes {
         if self.in_flight.len() >= self.max_in_flight {
             return None;
         }
-        let last_turn = self.turn;
-        self.turn = match last_turn {
+        let previous = self.preferred;
+        self.preferred = match previous {
             RowOrigin::New => RowOrigin::Requeued,
             RowOrigin::Requeued => RowOrigin::New,
         };
-        let preferred = self.queue(self.turn).pop_front();
-        let probe = preferred.or_else(|| self.queue(last_turn).pop_front())?;
+        let preferred = self.queue(self.preferred).pop_front();
+        let probe = preferred.or_else(|| self.queue(previous).pop_front())?;
         self.in_flight.insert(probe.seq);
         Some(probe.seq)
     }

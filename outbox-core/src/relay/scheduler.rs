@@ -53,7 +53,7 @@ use super::{
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
-    store::{HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns, Settled},
+    store::{ConfirmedRow, HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns},
 };
 
 /// How many waiting rows each open circuit may keep in memory when memory is full. The other rows move to the held
@@ -82,7 +82,7 @@ struct PendingRow {
 /// The state of an ordering key that has rows in memory.
 #[derive(Debug, Default)]
 struct KeyState {
-    /// `true` while a row of the key has its turn: the row is ready, in flight, or waits for its stream.
+    /// `true` while a row of the key is active: the row is ready, in flight, or waits for its stream.
     has_active_row: bool,
     /// The rows that wait behind the active row, in their order.
     followers: VecDeque<i64>,
@@ -176,7 +176,7 @@ pub(super) struct RelayScheduler {
     ready: VecDeque<i64>,
     pub(super) circuits: Circuits,
     pub(super) probes: SubjectProbes,
-    confirmed: Vec<Settled>,
+    confirmed: Vec<ConfirmedRow>,
     moves: VecDeque<PendingMove>,
 
     /// The keys whose latest row has become dead. Their held rows are requeued one by one, because the next row may fail
@@ -438,7 +438,7 @@ impl RelayScheduler {
         let Some(row) = self.remove_published(seq, now) else {
             return;
         };
-        self.confirmed.push(Settled {
+        self.confirmed.push(ConfirmedRow {
             seq,
             id: row.data.id,
             stream: Arc::clone(&ack.stream),
@@ -590,7 +590,7 @@ impl RelayScheduler {
         self.wants_walk = true;
     }
 
-    /// If the row `seq`, which has its key's turn, blocks no key: lets the next row of its key go.
+    /// If the row `seq`, which is its key's active row, blocks no key: lets the next row of its key go.
     fn step_aside(&mut self, seq: i64) {
         if let Some(name) = self.leave_key(seq) {
             self.advance_key(&name);
@@ -818,7 +818,7 @@ impl RelayScheduler {
         }
     }
 
-    /// Returns the rows that wait for a circuit, or for their turn as a probe.
+    /// Returns the rows that wait for a circuit, or to be sent as a probe.
     fn paused_rows(&self) -> Vec<i64> {
         let mut paused = self.circuits.waiting();
         paused.extend(self.probes.waiting());
@@ -850,17 +850,17 @@ impl RelayScheduler {
         self.confirmed.len()
     }
 
-    pub(super) fn take_confirmed(&mut self) -> Vec<Settled> {
+    pub(super) fn take_confirmed(&mut self) -> Vec<ConfirmedRow> {
         mem::take(&mut self.confirmed)
     }
 
     /// Takes back the rows of a failed deletion, so that the next deletion includes them.
-    pub(super) fn on_deletion_failed(&mut self, mut rows: Vec<Settled>) {
+    pub(super) fn on_deletion_failed(&mut self, mut rows: Vec<ConfirmedRow>) {
         rows.append(&mut self.confirmed);
         self.confirmed = rows;
     }
 
-    pub(super) fn on_deleted(&mut self, rows: &[Settled]) {
+    pub(super) fn on_deleted(&mut self, rows: &[ConfirmedRow]) {
         for row in rows {
             self.in_memory.remove(&row.seq);
         }

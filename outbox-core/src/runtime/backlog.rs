@@ -30,26 +30,26 @@ pub(super) struct BacklogWatch<S: RuntimeStore> {
     pub(super) pauses: Pauses,
     pub(super) period: Duration,
     /// The number of the next tick, modulo `STANDBY_TICKS`. An error resets it, so that the next tick measures again.
-    pub(super) turn: u32,
+    pub(super) tick: u32,
 }
 
 impl<S: RuntimeStore> BacklogWatch<S> {
     /// Measures the outbox of the bus's target. Each sixth tick also measures the store's other targets, which may have
     /// no relay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
-        let turn = self.turn;
-        self.turn = (turn + 1) % STANDBY_TICKS;
-        if turn > 0 && !self.health.is_leader() {
+        let tick = self.tick;
+        self.tick = (tick + 1) % STANDBY_TICKS;
+        if tick > 0 && !self.health.is_leader() {
             return Ok(());
         }
         let began = Instant::now();
         let own = self.measure(self.bus.target()).await;
-        own.inspect_err(|_| self.turn = 0)?;
+        own.inspect_err(|_| self.tick = 0)?;
         let next = began + (began.elapsed() * PAUSE_FACTOR).min(self.period * STANDBY_TICKS);
         let mut result = Ok(());
         for target in self.bus.store().targets() {
-            if turn == 0 && target != self.bus.target() {
-                let measured = self.measure(&target).await.inspect_err(|_| self.turn = 0);
+            if tick == 0 && target != self.bus.target() {
+                let measured = self.measure(&target).await.inspect_err(|_| self.tick = 0);
                 result = result.and(measured);
             }
         }

@@ -71,7 +71,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             health: self.health.clone(),
             pauses: self.pauses.clone(),
             period: periods.outbox_backlog,
-            turn: 0,
+            tick: 0,
         };
         jobs.add("measuring the backlog", backlog.period, backlog, |watch| {
             watch.tick().boxed()

@@ -9,7 +9,6 @@ mod conflict;
 mod consumer_watch;
 mod coordination;
 mod dead_letters;
-mod foreign_reader;
 mod handled;
 mod maintenance;
 mod os_signals;
@@ -20,6 +19,7 @@ mod running;
 mod service_watch;
 mod start;
 mod stop;
+mod unknown_reader;
 
 use std::{fmt, sync::Arc, time::Duration};
 

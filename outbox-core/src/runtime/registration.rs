@@ -9,8 +9,8 @@ use uuid::Uuid;
 use super::{
     RuntimeError,
     conflict::{self, BrokerConflict},
-    foreign_reader::find_foreign_reader,
     rename,
+    unknown_reader::find_unknown_reader,
 };
 use crate::{
     Health,
@@ -79,7 +79,7 @@ impl<S: RuntimeStore> Registration<S> {
         ) {
             return Ok(RegistrationOutcome::Refused(error.into()));
         }
-        if let Some(error) = find_foreign_reader(store, service, &self.description, broker).await? {
+        if let Some(error) = find_unknown_reader(store, service, &self.description, broker).await? {
             return Ok(RegistrationOutcome::Refused(error.into()));
         }
         // The other entries are read after this entry is written. Of two runtimes with different brokers that start

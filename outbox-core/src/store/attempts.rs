@@ -10,12 +10,12 @@ use uuid::Uuid;
 pub struct AttemptLog {
     /// The number of failures that count towards `max_attempts`.
     pub attempts: u32,
-    /// The number of *open starts*: calls of the handler whose start was recorded, and whose end was not. The process
+    /// The number of *open attempts*: calls of the handler whose start was recorded, and whose end was not. The process
     /// of such a call has died, or still runs the handler.
-    pub open_starts: u32,
-    /// The number of open starts during which no other handler ran in the runtime. Only this message can have caused
-    /// such a crash, so these starts count towards `max_crashes`.
-    pub isolated_starts: u32,
+    pub open_attempts: u32,
+    /// The number of open attempts during which no other handler ran in the runtime. Only this message can have caused
+    /// such a crash, so these attempts count towards `max_crashes`.
+    pub isolated_attempts: u32,
     /// Whether an unfinished call of the handler still keeps other calls for this message from starting. That handler
     /// is running, or its process has died less than `ack_wait` ago.
     pub running: bool,
@@ -69,15 +69,15 @@ pub struct RetryNote {
 /// The record that a handler is about to run for a message. If no end is recorded later, the record shows that the
 /// process has crashed during the attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AttemptStart {
-    /// The id of this attempt's start. Recording a start with the same id again only renews `exclusive_for`.
-    pub start: Uuid,
+pub struct OpenAttempt {
+    /// The id of this attempt. Opening an attempt with the same id again only renews `exclusive_for`.
+    pub attempt_id: Uuid,
     /// Whether this is the message's first delivery. The log then probably has no row for the message, so the store
     /// tries a cheaper INSERT first.
     pub first: bool,
     /// The message is isolated: no other handler of the runtime runs during this attempt.
     pub isolated: bool,
-    /// For this time, or until this start ends, the log refuses other starts of the message. Zero lets copies of the
+    /// For this time, or until this attempt ends, the log refuses other attempts at the message. Zero lets copies of the
     /// message run at the same time.
     pub exclusive_for: Duration,
 }
@@ -85,13 +85,13 @@ pub struct AttemptStart {
 /// The end of an attempt that has not succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttemptEnd {
-    /// The id from the attempt's `AttemptStart`, or a new id if no start was recorded. Recording an end with this id
+    /// The id from the `OpenAttempt`, or a new id if the attempt was not opened. Recording an end with this id
     /// again changes nothing.
-    pub start: Uuid,
-    /// Whether the attempt's start was recorded. If so, this end lowers `AttemptLog::open_starts`.
+    pub attempt_id: Uuid,
+    /// Whether the attempt was opened in the log. If so, this end lowers `AttemptLog::open_attempts`.
     pub opened: bool,
     /// Whether the handler ran while no other handler of the runtime did. The process has survived that run, so the
-    /// message did not cause the earlier crashes either. This end then closes all open starts of the message.
+    /// message did not cause the earlier crashes either. This end then closes all open attempts of the message.
     pub isolated: bool,
     /// Which counter of the attempt log the failure changes.
     pub charge: Charge,

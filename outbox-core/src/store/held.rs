@@ -122,7 +122,7 @@ pub struct HoldMove {
 pub struct HeldSummary {
     /// The row's id in the held table.
     pub id: i64,
-    /// The sequence number that the row had in the outbox. The row returns under this number, and so keeps its place
+    /// The sequence number that the row had in the outbox. The row returns under this number, and so keeps its position
     /// among the events of its key. With `None`, the row gets a new number.
     pub seq: Option<i64>,
     /// The ordering key.

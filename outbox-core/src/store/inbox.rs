@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    AttemptEnd, AttemptLog, AttemptStart, RetryNote, Store,
+    AttemptEnd, AttemptLog, OpenAttempt, RetryNote, Store,
     inbox_writer::InboxWriter,
     message_key::{MessageKey, Recorded},
 };
@@ -308,23 +308,23 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn attempt_log(&self, consumer: &str, id: Uuid) -> Result<AttemptLog, StoreError>;
 
-    /// Records that the handler is about to run: adds one to `open_starts`, and also to `isolated_starts` if
-    /// `start.isolated` is set. Returns `false` and records nothing while the `exclusive_for` of another start of the
-    /// message lasts.
+    /// Records that the handler is about to run: adds one to `open_attempts`, and also to `isolated_attempts` if
+    /// `attempt.isolated` is set. Returns `false` and records nothing while the `exclusive_for` of another attempt at
+    /// the message lasts.
     ///
     /// # Errors
     ///
     /// [`StoreError`]. Repeating the call is harmless.
     #[doc(hidden)]
-    async fn start_attempt(
+    async fn open_attempt(
         &self,
         consumer: &str,
         id: Uuid,
-        start: &AttemptStart,
+        attempt: &OpenAttempt,
     ) -> Result<bool, StoreError>;
 
-    /// Extends a recorded start of a handler that still runs. The log refuses other starts of the message for
-    /// `start.exclusive_for` from now.
+    /// Extends the open attempt of a handler that still runs. The log refuses other attempts at the message for
+    /// `attempt.exclusive_for` from now.
     ///
     /// # Errors
     ///
@@ -334,7 +334,7 @@ pub trait InboxStore: Store {
         &self,
         consumer: &str,
         id: Uuid,
-        start: &AttemptStart,
+        attempt: &OpenAttempt,
     ) -> Result<(), StoreError>;
 
     /// Records the end of an attempt, and returns the message's log with this end.
@@ -364,8 +364,8 @@ pub trait InboxStore: Store {
     ) -> Result<(), StoreError>;
 
     /// Removes a message from the attempt log, after a success, a duplicate or a dead letter, or before a replay. `own`
-    /// is the id of the caller's start. The message stays in the log while the `exclusive_for` of another start lasts,
-    /// because that start's handler may still run.
+    /// is the id of the caller's attempt. The message stays in the log while the `exclusive_for` of another attempt
+    /// lasts, because that attempt's handler may still run.
     ///
     /// # Errors
     ///

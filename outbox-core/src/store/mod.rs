@@ -37,7 +37,7 @@ mod timers;
 mod unit_of_work;
 
 pub use self::{
-    attempts::{AttemptEnd, AttemptLog, AttemptStart, Charge, OperatorRequest, RetryNote},
+    attempts::{AttemptEnd, AttemptLog, Charge, OpenAttempt, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
     held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, UnknownHeldReason},
     inbox::{Aborted, CallFailure, HandledAges, InboxStore, PruneCursor, PruneProgress},
@@ -67,5 +67,5 @@ pub(crate) use self::{
 };
 pub use crate::{
     component::Component,
-    message::row::{OutboxRecord, OutboxRow, RequestTracking, Settled},
+    message::row::{ConfirmedRow, OutboxRecord, OutboxRow, RequestTracking},
 };

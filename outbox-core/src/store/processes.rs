@@ -160,7 +160,7 @@ impl ConsumerDescription {
         ];
         let numbers = numbers
             .into_iter()
-            .filter_map(|(places, scope)| Some(format!("{} at once {scope}", places?)));
+            .filter_map(|(slots, scope)| Some(format!("{} at once {scope}", slots?)));
         latest.into_iter().chain(numbers).collect()
     }
 

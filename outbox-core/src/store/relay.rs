@@ -14,7 +14,7 @@ use super::{
 use crate::{
     broker::Publisher,
     error::{StoreError, StoreErrorKind},
-    message::row::{OutboxRow, Settled},
+    message::row::{ConfirmedRow, OutboxRow},
     policy::DeadKeyPolicy,
 };
 
@@ -132,7 +132,7 @@ pub trait RelayStore: Store {
     fn poll_interval(&self, target: &str) -> Duration;
 
     /// Returns a writer if `publisher` belongs to the broker in this store's database. The relay then uses the writer in place
-    /// of `publisher` and [`settle`](Self::settle).
+    /// of `publisher` and [`delete_confirmed`](Self::delete_confirmed).
     fn queue_writer(
         &self,
         target: &str,
@@ -149,7 +149,11 @@ pub trait RelayStore: Store {
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
-    async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError>;
+    async fn delete_confirmed(
+        &self,
+        target: &str,
+        rows: &[ConfirmedRow],
+    ) -> Result<u64, StoreError>;
 
     /// Moves rows from the outbox to the held table, all or none. The same transaction first renews `lease`, so only
     /// the leader can move rows.
@@ -269,13 +273,13 @@ pub trait RelayStore: Store {
     async fn release(&self, lease: &Lease) -> Result<(), StoreError>;
 
     /// Moves confirmed rows to the table of confirmed events, by sequence number and id, instead of deleting them as
-    /// [`settle`](super::RelayStore::settle) does. The relay can then publish them again if the broker loses them.
-    /// Returns how many rows were still in the outbox. This method does not check the lease.
+    /// [`delete_confirmed`](super::RelayStore::delete_confirmed) does. The relay can then publish them again if the
+    /// broker loses them. Returns how many rows were still in the outbox. This method does not check the lease.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; the rows are still in the outbox, unless a commit's outcome is unknown.
-    async fn keep(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
+    async fn keep(&self, target: &str, rows: &[ConfirmedRow]) -> Result<u64, StoreError> {
         let _ = (target, rows);
         let message = "this store cannot keep confirmed events: remove `keep_confirmed` from the relay's options";
         Err(StoreError::new(
@@ -331,7 +335,7 @@ pub trait RelayStore: Store {
     /// Moves up to `limit` events that `keep` has saved back to the outbox, because `stream` has lost them. Takes the
     /// events in the stream's order, beginning at the stream's sequence `from`. Returns how many events were moved.
     ///
-    /// The events get their old places in the outbox, as in [`requeue`](super::RelayStore::requeue). The same
+    /// The events get their old positions in the outbox, as in [`requeue`](super::RelayStore::requeue). The same
     /// transaction first renews `lease`.
     ///
     /// # Errors

@@ -91,7 +91,7 @@ pub struct PendingMessage {
     #[serde(with = "serde_time")]
     pub next_attempt_at: Option<SystemTime>,
     /// The message that a blocked message waits for. `None` if an event waits for its stream or for the relay, and if a
-    /// consumer's message waits for any free place of its key or tenant.
+    /// consumer's message waits for any free slot of its key or tenant.
     pub blocked_by: Option<Blocker>,
     /// The host and process of a running message.
     pub process: Option<String>,

@@ -71,7 +71,7 @@ impl Db {
         let begin = move || guard::begin_unguarded(Arc::clone(&pools), driver, isolation);
         let beginning = async {
             if connections.handlers_must_queue() {
-                self.in_turn(begin).await
+                self.with_writer_lock(begin).await
             } else {
                 begin().await
             }
@@ -90,13 +90,13 @@ impl Db {
         self.check_connection(guard::BEGIN)?;
         let db = self.connections.user().clone();
         let guard = self.dialect().guard(ConnectionOwner::Application);
-        self.in_turn(move || guard::begin(db.clone(), driver, Some(guard)))
+        self.with_writer_lock(move || guard::begin(db.clone(), driver, Some(guard)))
             .await
     }
 
     /// Runs `begin`, which begins a transaction. SQLite has only one write lock, so there the writers of this process
     /// first queue in the order of their arrival. Their wait is limited by the time-out for getting a connection.
-    pub(crate) async fn in_turn<T: Send + 'static, F>(
+    pub(crate) async fn with_writer_lock<T: Send + 'static, F>(
         &self,
         begin: impl Fn() -> F + Send + 'static,
     ) -> Result<T, StoreError>
@@ -106,7 +106,7 @@ impl Db {
         if !self.dialect().has_single_writer() {
             return begin().await;
         }
-        // The wait runs in a separate task. Otherwise a caller that stops polling would keep its turn, and block the
+        // The wait runs in a separate task. Otherwise a caller that stops polling would keep the lock, and block the
         // relay's writes.
         let waiting = tokio::spawn(queue_and_begin(Arc::clone(&self.connections), begin));
         waiting.await.unwrap_or_else(|_| {
@@ -157,25 +157,25 @@ impl Db {
     }
 }
 
-/// Waits for this process's turn to write to SQLite, and runs `begin`. Tries again while the database is busy.
+/// Waits for this process's lock for writes to SQLite, and runs `begin`. Tries again while the database is busy.
 async fn queue_and_begin<T, F>(pools: Arc<Pools>, begin: impl Fn() -> F) -> Result<T, StoreError>
 where
     F: Future<Output = Result<T, StoreError>>,
 {
     /// After this time, a writer lets the next one in the queue go ahead, while its own `begin` continues. This
     /// prevents a deadlock: `begin` may be waiting for a connection that a writer further back in the queue holds.
-    const TURN: Duration = Duration::from_secs(1);
+    const LONGEST_HOLD: Duration = Duration::from_secs(1);
     const RETRY_PAUSE: Duration = Duration::from_millis(5);
     /// This cap keeps the deadline from overflowing.
     const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
     let deadline = Instant::now() + pools.acquire_timeout().min(LONGEST_WAIT);
     loop {
-        let turn = timeout_at(deadline, pools.writer()).await;
+        let lock = timeout_at(deadline, pools.writer()).await;
         let mut beginning = pin!(begin());
-        let within_turn = timeout(TURN, &mut beginning).await;
-        drop(turn);
-        let begun = match within_turn {
+        let while_locked = timeout(LONGEST_HOLD, &mut beginning).await;
+        drop(lock);
+        let begun = match while_locked {
             Ok(begun) => begun,
             Err(_) => beginning.await,
         };

@@ -31,7 +31,7 @@ pub(crate) struct SystemTransaction<'a> {
     inner: ResettingTransaction,
     /// The operation that this transaction's errors name.
     pub(crate) operation: &'static str,
-    /// On SQLite, the transaction holds this process's turn to write.
+    /// On SQLite, the transaction holds this process's lock for writes.
     _writer: Option<MutexGuard<'a, ()>>,
 }
 

@@ -5,7 +5,7 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{AttemptEnd, AttemptLog, AttemptStart, Charge, InboxStore, OperatorRequest, RetryNote},
+    store::{AttemptEnd, AttemptLog, Charge, InboxStore, OpenAttempt, OperatorRequest, RetryNote},
 };
 use sea_orm::Statement;
 use uuid::Uuid;
@@ -39,8 +39,8 @@ pub(super) async fn attempt_log(
     let log = store.fetch_one(LOG, read(store, consumer, id), |row| {
         Ok(AttemptLog {
             attempts: row.get("attempts")?,
-            open_starts: row.get("open_starts")?,
-            isolated_starts: row.get("isolated_starts")?,
+            open_attempts: row.get("open_starts")?,
+            isolated_attempts: row.get("isolated_starts")?,
             waits: row.get::<Option<_>>("waits")?.unwrap_or(0),
             transaction_ended: row.get::<Option<_>>("transaction_ended")? == Some(true),
             running: row.get("running")?,
@@ -62,25 +62,25 @@ pub(super) async fn attempt_log(
 
 /// Records that an attempt starts. Returns `false`, and records nothing, if another attempt at the message is still
 /// *exclusive*: it has not ended, and its `exclusive_for` has not passed.
-pub(super) async fn start_attempt(
+pub(super) async fn open_attempt(
     store: &SeaOrm,
     consumer: &str,
     id: Uuid,
-    start: &AttemptStart,
+    attempt: &OpenAttempt,
 ) -> Result<bool, StoreError> {
-    if start.first {
+    if attempt.first {
         // A first attempt usually has no row yet, so its INSERT can be shared with other messages.
-        let step = CoalescedStep::StartAttempt(start.exclusive_for);
+        let step = CoalescedStep::OpenAttempt(attempt.exclusive_for);
         let row = CoalescedRow {
             message_id: id,
-            token: start.start,
+            token: attempt.attempt_id,
         };
         if store.coalesced(OPEN, step, consumer, [row]).await {
             return Ok(true);
         }
     }
     store
-        .upsert(OPEN, &record_start(store, consumer, id, start))
+        .upsert(OPEN, &record_open(store, consumer, id, attempt))
         .await
 }
 
@@ -89,9 +89,9 @@ pub(super) async fn renew_attempt(
     store: &SeaOrm,
     consumer: &str,
     id: Uuid,
-    start: &AttemptStart,
+    attempt: &OpenAttempt,
 ) -> Result<(), StoreError> {
-    let write = record_start(store, consumer, id, start);
+    let write = record_open(store, consumer, id, attempt);
     store.execute(OPEN, write.update).await.map(drop)
 }
 
@@ -174,16 +174,16 @@ fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
 
 /// Returns the statements that record the start of an attempt. They change nothing while the `exclusive_until` of
 /// another attempt is in the future.
-fn record_start(store: &SeaOrm, consumer: &str, id: Uuid, start: &AttemptStart) -> Upsert {
+fn record_open(store: &SeaOrm, consumer: &str, id: Uuid, attempt: &OpenAttempt) -> Upsert {
     let now = store.now();
     let table = &store.tables().attempt;
     let consumer = store.service.qualify(consumer);
-    let isolated = i32::from(start.isolated);
-    let own = start.start;
+    let isolated = i32::from(attempt.isolated);
+    let own = attempt.attempt_id;
     // An attempt that excludes no others stores NULL in `exclusive_until`, and not the current time. A statement that
     // has waited for this row's lock has read the clock before the wait. For that statement the stored time would be in
     // the future, so it would refuse its own attempt.
-    let exclusive_for = Some(start.exclusive_for).filter(|time| !time.is_zero());
+    let exclusive_for = Some(attempt.exclusive_for).filter(|time| !time.is_zero());
     let exclusive_until = Fragment::around(&exclusive_for.map(duration_micros), |micros| {
         store.dialect().add_micros(&now, micros)
     });
@@ -272,7 +272,7 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     let table = &store.tables().attempt;
     let consumer = store.service.qualify(consumer);
     let ended = (end.charge == Charge::TransactionEnded).then_some(1_i32);
-    let own = end.start;
+    let own = end.attempt_id;
     let error = clip(end.error.as_deref());
     let is_first_wait = end.charge == Charge::Wait(1);
     let waiting_since = if is_first_wait { &now } else { "NULL" };

@@ -36,7 +36,7 @@ const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CoalescedStep {
     /// Records in the attempt log that the handler starts. For the given time, no copy of the message can start.
-    StartAttempt(Duration),
+    OpenAttempt(Duration),
     /// Checks that the inbox has no row for the message.
     CheckIsNew,
     /// Inserts the message's inbox row.
@@ -108,7 +108,7 @@ async fn run(
     consumer: &str,
     mut rows: &[CoalescedRow],
 ) -> Result<u64, StoreError> {
-    let is_insert = matches!(step, CoalescedStep::StartAttempt(_) | CoalescedStep::Record);
+    let is_insert = matches!(step, CoalescedStep::OpenAttempt(_) | CoalescedStep::Record);
     let mut succeeded = 0;
     while !rows.is_empty() {
         let size = if is_insert && rows.len() > MAX_UNSPLIT_ROWS {
@@ -183,8 +183,8 @@ fn statement(
     let ids: Vec<_> = rows.iter().map(|row| row.message_id).collect();
     let tokens: Vec<_> = rows.iter().map(|row| row.token).collect();
     match step {
-        CoalescedStep::StartAttempt(exclusive_for) => {
-            let columns = start_columns(store, tokens, exclusive_for);
+        CoalescedStep::OpenAttempt(exclusive_for) => {
+            let columns = open_attempt_columns(store, tokens, exclusive_for);
             insert(store, &store.tables().attempt, consumer, ids, columns)
         }
         CoalescedStep::CheckIsNew => count_new(store, consumer, ids),
@@ -201,7 +201,7 @@ fn statement(
 
 /// Returns the columns of new rows in the attempt log, each of which records one attempt that has started and not
 /// ended. `starts` has the ids of these attempts.
-fn start_columns(store: &SeaOrm, starts: Vec<Uuid>, exclusive_for: Duration) -> Vec<Column> {
+fn open_attempt_columns(store: &SeaOrm, starts: Vec<Uuid>, exclusive_for: Duration) -> Vec<Column> {
     let durations = vec![duration_micros(exclusive_for); starts.len()];
     vec![
         Column::new("last_start", Items::Ids(starts)),

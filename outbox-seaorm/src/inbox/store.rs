@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
-        Aborted, AttemptEnd, AttemptLog, AttemptStart, CallFailure, HandledAges, InboxStore,
-        InboxWriter, MessageKey, PruneProgress, Recorded, RetryNote, SqlStatement,
+        Aborted, AttemptEnd, AttemptLog, CallFailure, HandledAges, InboxStore, InboxWriter,
+        MessageKey, OpenAttempt, PruneProgress, Recorded, RetryNote, SqlStatement,
     },
 };
 use uuid::Uuid;
@@ -284,22 +284,22 @@ impl InboxStore for SeaOrm {
         attempt_log::attempt_log(self, consumer, id).await
     }
 
-    async fn start_attempt(
+    async fn open_attempt(
         &self,
         consumer: &str,
         id: Uuid,
-        start: &AttemptStart,
+        attempt: &OpenAttempt,
     ) -> Result<bool, StoreError> {
-        attempt_log::start_attempt(self, consumer, id, start).await
+        attempt_log::open_attempt(self, consumer, id, attempt).await
     }
 
     async fn renew_attempt(
         &self,
         consumer: &str,
         id: Uuid,
-        start: &AttemptStart,
+        attempt: &OpenAttempt,
     ) -> Result<(), StoreError> {
-        attempt_log::renew_attempt(self, consumer, id, start).await
+        attempt_log::renew_attempt(self, consumer, id, attempt).await
     }
 
     async fn finish_attempt(

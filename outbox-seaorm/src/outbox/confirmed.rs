@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use outbox_core::{
     error::StoreError,
-    store::{Lease, Settled},
+    store::{ConfirmedRow, Lease},
 };
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
@@ -30,10 +30,10 @@ const RETURN: &str = "return lost events to the outbox";
 pub(super) async fn keep(
     store: &SeaOrm,
     target: &str,
-    settled: &[Settled],
+    confirmed: &[ConfirmedRow],
 ) -> Result<u64, StoreError> {
     let table = store.outbox(target, KEEP)?;
-    let mut rows: Vec<&Settled> = settled.iter().collect();
+    let mut rows: Vec<&ConfirmedRow> = confirmed.iter().collect();
     // A row that is listed twice would be copied twice and deleted once.
     rows.sort_by_key(|row| row.seq);
     rows.dedup_by_key(|row| row.seq);
@@ -63,7 +63,7 @@ pub(super) async fn keep(
 }
 
 /// Returns the statement that copies `rows` from the outbox `table`, with their positions in the broker's stream.
-fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&Settled]) -> Statement {
+fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&ConfirmedRow]) -> Statement {
     let dialect = store.dialect();
     let Fragment { sql: rows, values } = dialect.parameter_rows(
         "sent",

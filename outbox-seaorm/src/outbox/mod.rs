@@ -49,8 +49,8 @@ use outbox_core::{
     broker::Publisher,
     error::StoreError,
     store::{
-        HeldFrom, HeldSummary, HoldMove, Lease, OutboxRow, QueueWriter, ReadQuery, RelayStore,
-        Settled, WatermarkProbe,
+        ConfirmedRow, HeldFrom, HeldSummary, HoldMove, Lease, OutboxRow, QueueWriter, ReadQuery,
+        RelayStore, WatermarkProbe,
     },
 };
 use uuid::Uuid;
@@ -91,8 +91,12 @@ impl RelayStore for SeaOrm {
         queue::writer(self, target, publisher)
     }
 
-    async fn settle(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
-        read::settle(self, target, rows).await
+    async fn delete_confirmed(
+        &self,
+        target: &str,
+        rows: &[ConfirmedRow],
+    ) -> Result<u64, StoreError> {
+        read::delete_confirmed(self, target, rows).await
     }
 
     async fn hold(
@@ -166,7 +170,7 @@ impl RelayStore for SeaOrm {
         lease::release(self, lease).await
     }
 
-    async fn keep(&self, target: &str, rows: &[Settled]) -> Result<u64, StoreError> {
+    async fn keep(&self, target: &str, rows: &[ConfirmedRow]) -> Result<u64, StoreError> {
         confirmed::keep(self, target, rows).await
     }
 

@@ -2,7 +2,7 @@
 
 use outbox_core::{
     error::StoreError,
-    store::{OutboxRow, ReadQuery, Settled},
+    store::{ConfirmedRow, OutboxRow, ReadQuery},
 };
 
 use super::rows;
@@ -37,13 +37,13 @@ pub(crate) async fn select(
 }
 
 /// Deletes confirmed rows from the outbox. Returns how many of the rows were still there.
-pub(super) async fn settle(
+pub(super) async fn delete_confirmed(
     store: &SeaOrm,
     target: &str,
-    settled: &[Settled],
+    confirmed: &[ConfirmedRow],
 ) -> Result<u64, StoreError> {
     let table = store.outbox(target, SETTLE)?;
-    let rows: Vec<_> = settled
+    let rows: Vec<_> = confirmed
         .iter()
         .map(|row| OutboxKey {
             seq: row.seq,

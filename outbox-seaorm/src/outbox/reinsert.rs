@@ -1,5 +1,5 @@
 //! Moves events back to the outbox, from `outbox_held` or from `outbox_confirmed`. An event gets its old `seq` if
-//! possible, and so keeps its place in the order.
+//! possible, and so keeps its position in the order.
 
 use std::collections::HashSet;
 

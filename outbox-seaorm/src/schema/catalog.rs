@@ -38,7 +38,7 @@ impl Catalog {
         let query = Statement::from_string(backend, dialect.list_tables());
         let mut tables = Vec::new();
         for row in db.query_all_raw(query).await? {
-            let schema: Option<String> = row.try_get("", "place")?;
+            let schema: Option<String> = row.try_get("", "schema_name")?;
             let default_schema: Option<String> = row.try_get("", "own")?;
             tables.push(CatalogTable {
                 is_default_schema: schema == default_schema,

@@ -29,14 +29,14 @@ impl SeaOrm {
 async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
     let tables = store.tables();
     let sql = format!(
-        "SELECT id, {} AS place FROM {}",
+        "SELECT id, {} AS database_name FROM {}",
         store.dialect().database_name(tables),
         tables.installation
     );
     let found = store.fetch_one(READ, store.sql(&sql, vec![]), |row| {
-        Ok((row.get("id")?, row.get::<String>("place")?))
+        Ok((row.get("id")?, row.get::<String>("database_name")?))
     });
-    let (id, place) = found.await?.ok_or_else(|| {
+    let (id, database_name) = found.await?.ok_or_else(|| {
         let message = format!(
             "the table {} is empty: call `bus.migrate()`",
             tables.installation
@@ -44,7 +44,7 @@ async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
         refused(StoreErrorKind::Schema, READ, message)
     })?;
     // Only the name of a SQLite file counts, because its folder differs between a container and the container's host.
-    let name = place.rsplit(['/', '\\']).next().unwrap_or_default();
+    let name = database_name.rsplit(['/', '\\']).next().unwrap_or_default();
     Ok(InstallationId {
         id: Uuid::new_v5(&id, name.as_bytes()),
         database: name.to_owned(),

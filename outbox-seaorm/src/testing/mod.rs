@@ -164,7 +164,7 @@ impl SeaOrm {
             self.now()
         );
         // While no message is in flight, a running message is one whose process has crashed, or whose acknowledgement
-        // was lost. The other messages of its queue can need its place, so they are not ready until the place expires.
+        // was lost. The other messages of its queue can need its slot, so they are not ready until the slot expires.
         let crashed = format!(
             "(SELECT queue FROM {} WHERE {})",
             tables.queue_claim,

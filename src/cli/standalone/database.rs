@@ -21,7 +21,7 @@ const MALFORMED: &str = "DATABASE_URL is not valid. Write `postgres://user:passw
 pub(super) struct Database {
     pub(super) connection: DatabaseConnection,
     /// The database's name and server, or its file. The text has no password, and can be printed.
-    pub(super) place: String,
+    pub(super) location: String,
 }
 
 pub(super) async fn connect() -> Result<Database, CommandError> {
@@ -47,7 +47,7 @@ pub(super) async fn connect() -> Result<Database, CommandError> {
     let connection = sea_orm::Database::connect(options).await;
     Ok(Database {
         connection: connection.map_err(|error| failed(error.to_string()))?,
-        place: match driver.name() {
+        location: match driver.name() {
             Some(name) => format!("{name} at {server}"),
             None => server,
         },

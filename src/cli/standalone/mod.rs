@@ -117,11 +117,14 @@ async fn run_command(
     program: &str,
     out: &Output,
 ) -> Result<CommandOutcome, CommandError> {
-    let Database { connection, place } = database::connect().await?;
+    let Database {
+        connection,
+        location,
+    } = database::connect().await?;
     let migration = format!("{program} migrate");
     let Some(tables) = arguments.tables.find(&connection).await? else {
         let message = format!(
-            "the database {place} has no tables of outbox. If it is the service's database, create them"
+            "the database {location} has no tables of outbox. If it is the service's database, create them"
         );
         return Err(CommandError::new("schema", message).suggest(migration));
     };
@@ -145,7 +148,7 @@ async fn run_command(
     let service = RecordedService::choose(store, arguments.service.as_deref(), unknown).await?;
     let mut admin = service.bus.admin();
     let mut connections = Connections {
-        database: Some(place),
+        database: Some(location),
         ..Connections::default()
     };
     match nats::url(service.broker()) {
@@ -181,8 +184,11 @@ async fn bus_to_migrate(
     arguments: &Arguments,
     options: MigrateOptions,
 ) -> Result<Bus, CommandError> {
-    let Database { connection, place } = database::connect().await?;
-    note(dim(format!("database: {place}")));
+    let Database {
+        connection,
+        location,
+    } = database::connect().await?;
+    note(dim(format!("database: {location}")));
     let found = match arguments.tables.find(&connection).await {
         _ if options.separate => None,
         Err(mut error) if error.code == "schema" => {

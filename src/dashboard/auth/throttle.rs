@@ -22,21 +22,21 @@ pub(super) struct Throttle {
     /// The time at which the pause after the last wrong guess ends. Tokio's mutex is fair, so the checks that wait for
     /// this mutex form the queue.
     paused_until: Mutex<Option<Instant>>,
-    /// One lock per client, which a check takes before it joins the queue. A client therefore holds one place in the
+    /// One lock per client, which a check takes before it joins the queue. A client therefore holds one position in the
     /// queue, and its many requests cannot push other clients back.
     clients: parking_lot::Mutex<HashMap<Option<IpAddr>, Weak<Mutex<()>>>>,
 }
 
 impl Throttle {
-    /// Runs `verify` when it is the client's turn. If `verify` returns `None`, the guess was wrong, and the next check
-    /// must wait. `secret` names the kind of secret in the log.
+    /// Runs `verify` when the client is first in the queue. If `verify` returns `None`, the guess was wrong, and the
+    /// next check must wait. `secret` names the kind of secret in the log.
     pub(super) async fn check<T>(
         &self,
         client: Option<IpAddr>,
         secret: &'static str,
         verify: impl FnOnce() -> Option<T>,
     ) -> Option<T> {
-        let _place = self.client_lock(client).lock_owned().await;
+        let _client_lock = self.client_lock(client).lock_owned().await;
         let mut paused_until = self.paused_until.lock().await;
         // The pause for a wrong guess is taken here, before the next check. If it came after the wrong guess instead, a
         // client could skip the pause by closing its connection.

@@ -253,7 +253,7 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
                 i.mark.late {} " the earlier message " (links::message(urls, &first.id))
             }
             (MessageState::Blocked, None) if message.consumer.is_some() => {
-                i.mark.late {} " a free place of its key or tenant"
+                i.mark.late {} " a free slot of its key or tenant"
             }
             (MessageState::Blocked, None) => {
                 i.mark.late {} " its stream, or " a href=(urls.to("/processes")) { "the relay" }

@@ -34,7 +34,7 @@ async fn publish_when_able(publisher: &Arc<dyn Publisher>, subject: &str, text: 
 async fn the_publisher_keeps_the_rules_of_a_relay() {
     let scene = Scene::shared(KafkaCluster::start().await, 3).await;
     let setup = || Setup::new(scene.kafka.clone(), &scene.topic);
-    publishing::a_confirmation_names_the_place(setup()).await;
+    publishing::a_confirmation_names_the_position(setup()).await;
     publishing::a_bad_subject_is_rejected_alone(setup()).await;
 }
 

@@ -81,7 +81,7 @@ impl Service {
 
     pub(super) async fn on(database: Database, name: &str, broker: &RabbitMq) -> Self {
         let db = database.fresh().await;
-        let table = "CREATE TABLE mails (place SERIAL PRIMARY KEY, number BIGINT NOT NULL)";
+        let table = "CREATE TABLE mails (arrival SERIAL PRIMARY KEY, number BIGINT NOT NULL)";
         db.connection.execute_unprepared(table).await.unwrap();
         let bus = Bus::new(name, db.connection.clone());
         bus.store().migrate().await.unwrap();
@@ -129,7 +129,8 @@ impl Service {
 
     /// In the order of the effects.
     pub(super) async fn mailed(&self) -> Vec<i64> {
-        self.column("SELECT number FROM mails ORDER BY place").await
+        self.column("SELECT number FROM mails ORDER BY arrival")
+            .await
     }
 
     /// Waits until each of these numbers has one effect, and no other number has one.

@@ -66,8 +66,8 @@ async fn older_processes_finish_the_backlog_of_a_canary(cell: Cell) {
     workers.stop().await;
 }
 
-fn per_tenant(places: u32) -> Consumer {
-    worker().concurrency_per_tenant(places, Tenant::header("tenant"))
+fn per_tenant(slots: u32) -> Consumer {
+    worker().concurrency_per_tenant(slots, Tenant::header("tenant"))
 }
 
 /// The limit rises, then counts keys instead of tenants, and is then removed.

@@ -1,4 +1,4 @@
-//! Waiting for a place or a turn is no stall. A place that nobody frees is one.
+//! Waiting for a slot or a token is no stall. A slot that nobody frees is one.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ async fn verdict(workers: &Workers, kinds: &[ProblemKind]) -> Problem {
 
 const OF_BACKLOGS: &[ProblemKind] = &[ProblemKind::Behind, ProblemKind::Stalled];
 
-async fn waiting_for_a_place_is_no_stall(database: Database) {
+async fn waiting_for_a_slot_is_no_stall(database: Database) {
     let mut workers = open(database).await;
     workers
         .start(2, || worker().latest_per_key().global_concurrency(1))
@@ -64,7 +64,7 @@ async fn waiting_for_a_place_is_no_stall(database: Database) {
     workers.stop().await;
 }
 
-async fn waiting_for_a_turn_is_no_stall(database: Database) {
+async fn waiting_for_a_token_is_no_stall(database: Database) {
     let mut workers = open(database).await;
     let rarely = Duration::from_hours(24 * 365 * 100);
     workers
@@ -79,7 +79,7 @@ async fn waiting_for_a_turn_is_no_stall(database: Database) {
     workers.stop().await;
 }
 
-async fn a_place_that_nobody_frees_is_a_stall(database: Database) {
+async fn a_slot_that_nobody_frees_is_a_stall(database: Database) {
     let mut workers = open(database).await;
     workers.start(1, || worker().global_concurrency(1)).await;
     workers
@@ -99,6 +99,6 @@ async fn a_place_that_nobody_frees_is_a_stall(database: Database) {
     workers.stop().await;
 }
 
-test_on!(waiting_for_a_place_is_no_stall: postgres, mariadb, sqlite);
-test_on!(waiting_for_a_turn_is_no_stall: postgres, mariadb, sqlite);
-test_on!(a_place_that_nobody_frees_is_a_stall: postgres, mariadb, sqlite);
+test_on!(waiting_for_a_slot_is_no_stall: postgres, mariadb, sqlite);
+test_on!(waiting_for_a_token_is_no_stall: postgres, mariadb, sqlite);
+test_on!(a_slot_that_nobody_frees_is_a_stall: postgres, mariadb, sqlite);

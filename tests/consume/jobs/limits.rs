@@ -1,4 +1,4 @@
-//! At most so many messages run at a time in all processes, and a message that waits has no place.
+//! At most so many messages run at a time in all processes, and a message that waits has no slot.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,9 +24,9 @@ on_each_broker!(
     a_global_limit_holds_across_processes,
     a_limit_per_key_holds_across_processes,
     an_ordered_consumer_keeps_its_order_under_a_global_limit,
-    retries_and_replays_wait_for_a_place,
+    retries_and_replays_wait_for_a_slot,
     snoozing_jobs_starve_no_other_job_of_their_limit,
-    a_kill_frees_its_place,
+    a_kill_frees_its_slot,
     each_idle_process_takes_ready_jobs,
 );
 
@@ -73,7 +73,7 @@ async fn a_limit_per_key_holds_across_processes(cell: Cell) {
         .unwrap();
     assert!(!blocked.is_empty() && blocked.iter().all(|message| message.blocked_by.is_none()));
 
-    // Each of the jobs that end together passes its place on.
+    // Each of the jobs that end together passes its slot on.
     workers.calls.release(workers.calls.started());
     workers.until_calls(12).await;
     workers.calls.release(0..60);
@@ -106,8 +106,8 @@ async fn an_ordered_consumer_keeps_its_order_under_a_global_limit(cell: Cell) {
     workers.stop().await;
 }
 
-/// A job that waits for its retry has stepped aside. When it is due, it waits for the job that has its place.
-async fn retries_and_replays_wait_for_a_place(cell: Cell) {
+/// A job that waits for its retry has stepped aside. When it is due, it waits for the job that has its slot.
+async fn retries_and_replays_wait_for_a_slot(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     for (first, limit) in [10, 20, 30].into_iter().zip(ONE_AT_A_TIME) {
         workers.start(2, || limit(worker())).await;
@@ -180,7 +180,7 @@ async fn each_idle_process_takes_ready_jobs(cell: Cell) {
             .clone()
             .map(|number| job(number, &number.to_string(), &[Step::Hang]));
         workers.world.publish(&Vec::from_iter(jobs)).await;
-        eventually("a job in each place", Duration::from_secs(12), async || {
+        eventually("a job in each slot", Duration::from_secs(12), async || {
             workers.calls.started().len() as i64 == numbers.end
         })
         .await;
@@ -196,7 +196,7 @@ async fn hang(_: Job) -> Result<(), HandlerError> {
     std::future::pending().await
 }
 
-async fn a_kill_frees_its_place(cell: Cell) {
+async fn a_kill_frees_its_slot(cell: Cell) {
     let limited = |consumer: Consumer| {
         let consumer = consumer.global_concurrency(1).concurrency_per_key(1);
         consumer.ack_wait(Duration::from_secs(3))
@@ -213,7 +213,7 @@ async fn a_kill_frees_its_place(cell: Cell) {
         .await;
     workers.until_rows("outbox_queue_claim", 3).await;
 
-    // Three heartbeats take as long as the ack wait. They keep the place.
+    // Three heartbeats take as long as the ack wait. They keep the slot.
     let mut leases = BTreeSet::new();
     eventually("four heartbeats", DEADLINE, async || {
         leases.extend(running_until(&workers).await);
@@ -228,7 +228,7 @@ async fn a_kill_frees_its_place(cell: Cell) {
     workers.stop().await;
 }
 
-/// Returns the ends of the taken places, as texts.
+/// Returns the ends of the taken slots, as texts.
 async fn running_until(workers: &Workers) -> Vec<String> {
     let db = &workers.world.db.connection;
     let sql = "SELECT CAST(running_until AS CHAR(40)) FROM outbox_queue_claim WHERE running_until IS NOT NULL";

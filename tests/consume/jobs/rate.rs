@@ -1,4 +1,4 @@
-//! The rate limit works together with keys, places and retries.
+//! The rate limit works together with keys, slots and retries.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use crate::consume::{
 };
 
 on_each_broker!(
-    waiting_jobs_leave_turns_for_new_ones,
-    one_busy_key_gets_the_turns_of_all_processes,
-    a_copy_uses_no_turn,
-    a_message_is_replaced_while_it_waits_for_its_turn,
+    waiting_jobs_leave_tokens_for_new_ones,
+    one_busy_key_gets_the_tokens_of_all_processes,
+    a_copy_uses_no_token,
+    a_message_is_replaced_while_it_waits_for_its_token,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The snoozing jobs ask for three times the rate.
-async fn waiting_jobs_leave_turns_for_new_ones(cell: Cell) {
+async fn waiting_jobs_leave_tokens_for_new_ones(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers.start(1, || worker().rate_limit(10, SECOND)).await;
     let snoozing =
@@ -32,19 +32,19 @@ async fn waiting_jobs_leave_turns_for_new_ones(cell: Cell) {
     workers.stop().await;
 }
 
-/// A process has every third slot. So two calls in a row are less than two slots apart only in different processes.
-async fn one_busy_key_gets_the_turns_of_all_processes(cell: Cell) {
-    const SLOT: Duration = Duration::from_millis(550);
+/// A process has every third tick. So two calls in a row are less than two ticks apart only in different processes.
+async fn one_busy_key_gets_the_tokens_of_all_processes(cell: Cell) {
+    const TICK: Duration = Duration::from_millis(550);
     let mut workers = Workers::open(cell).await;
     workers
         .start(3, || worker().ordered().rate_limit(2, SECOND))
         .await;
     workers.world.publish(&of_one_key(0..100)).await;
-    // The test does not measure a rate, which a busy machine would lower. It waits for a series of consecutive slots.
-    outbox_tests::eventually("six calls in consecutive slots", 60 * SECOND, async || {
+    // The test does not measure a rate, which a busy machine would lower. It waits for a series of consecutive ticks.
+    outbox_tests::eventually("six calls in consecutive ticks", 60 * SECOND, async || {
         let times = workers.calls.start_times();
         let gaps = Vec::from_iter(times.windows(2).map(|pair| pair[1] - pair[0]));
-        let is_consecutive = |gap: &Duration| (SLOT / 2..SLOT * 3 / 2).contains(gap);
+        let is_consecutive = |gap: &Duration| (TICK / 2..TICK * 3 / 2).contains(gap);
         let has_series = gaps
             .windows(6)
             .any(|series| series.iter().all(is_consecutive));
@@ -55,8 +55,8 @@ async fn one_busy_key_gets_the_turns_of_all_processes(cell: Cell) {
     workers.stop().await;
 }
 
-/// With a turn each, the copies would outlast the test's deadline.
-async fn a_copy_uses_no_turn(cell: Cell) {
+/// With a token each, the copies would outlast the test's deadline.
+async fn a_copy_uses_no_token(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     let jobs = Vec::from_iter((0..40).map(|number| job(number, &number.to_string(), &[])));
     workers.start(1, worker).await;
@@ -75,7 +75,7 @@ async fn a_copy_uses_no_turn(cell: Cell) {
     workers.stop().await;
 }
 
-async fn a_message_is_replaced_while_it_waits_for_its_turn(cell: Cell) {
+async fn a_message_is_replaced_while_it_waits_for_its_token(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers
         .start(1, || worker().latest_per_key().rate_limit(1, 6 * SECOND))

@@ -20,7 +20,7 @@ fn of_tenant(tenant: &str, number: i64, steps: &[Step]) -> WireMessage {
     message
 }
 
-/// The places of the tenant are as many as the default concurrency of a consumer without tenants.
+/// The slots of the tenant are as many as the default concurrency of a consumer without tenants.
 async fn a_job_overtakes_the_burst_of_a_tenant_whose_calls_hang(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers

@@ -73,12 +73,12 @@ async fn layers_see_failures_and_share_the_transaction(cell: Cell) {
     let world = World::open(cell).await;
     world.publish(&third_has(24, &Step::Reject)).await;
     let seen = Arc::<Mutex<BTreeSet<&str>>>::default();
-    let witness = |place| {
+    let witness = |position| {
         let seen = Arc::clone(&seen);
         MapErrLayer::new(move |error: BoxError| {
             seen.lock()
                 .unwrap()
-                .extend(error.is::<DeliveryError>().then_some(place));
+                .extend(error.is::<DeliveryError>().then_some(position));
             error
         })
     };

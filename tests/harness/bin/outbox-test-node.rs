@@ -72,9 +72,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .ok_or("say what to do: relay,consumer")?;
     let db = connect(&std::env::var("DATABASE_URL")?, 10).await?;
     if roles == "upgrade" {
-        outbox_core::failpoint::observe(|place| {
-            if place.starts_with("upgrade") {
-                println!("{place}");
+        outbox_core::failpoint::observe(|point| {
+            if point.starts_with("upgrade") {
+                println!("{point}");
                 std::io::stdin().lines().next();
             }
         });

@@ -376,12 +376,12 @@ impl<'a> Storm<'a> {
             Fault::RemoveLimits => self.remove_limits(moment).await,
             Fault::StopNode => self.replace(index, build).await,
             Fault::LoseHostInHandler => {
-                let place = "1, consumer `shipping` handles `shop.orders.placed`: RETURN";
-                self.lose_host(service, build, place).await;
+                let point = "1, consumer `shipping` handles `shop.orders.placed`: RETURN";
+                self.lose_host(service, build, point).await;
             }
             Fault::LoseHost => {
-                let place = format!("{}, anywhere", self.random.u32(1..200));
-                self.lose_host(service, build, &place).await;
+                let point = format!("{}, anywhere", self.random.u32(1..200));
+                self.lose_host(service, build, &point).await;
             }
             // It lasts until the end of the storm.
             Fault::TurnReadOnly
@@ -522,10 +522,10 @@ impl<'a> Storm<'a> {
         }
     }
 
-    /// Starts a node that freezes at `place`, and never continues it.
+    /// Starts a node that freezes at `point`, and never continues it.
     ///
     /// The node places no orders. The locks of an application's own transactions are a known limit, and so is SQLite's writer.
-    async fn lose_host(&mut self, service: Service, build: Build, place: &str) {
+    async fn lose_host(&mut self, service: Service, build: Build, point: &str) {
         if self.world.db.kind == Database::Sqlite || self.lost.len() == LOST_HOSTS {
             return;
         }
@@ -533,7 +533,7 @@ impl<'a> Storm<'a> {
         let node = self.world.node(
             slot,
             &build.with_roles("relay,consumer"),
-            &[(STOP_AT, place)],
+            &[(STOP_AT, point)],
         );
         let deadline = Instant::now() + Duration::from_secs(10);
         while !node.printed().contains("reached:") && Instant::now() < deadline {

@@ -38,11 +38,11 @@ pub const SEED: &str = "HISTORY_SEED";
 pub const ORDERS: &str = "HISTORY_ORDERS";
 /// The environment variable with the milliseconds between two orders.
 pub const PACE: &str = "HISTORY_PACE_MS";
-/// The environment variable that names the place to die at: `how often it is passed, its name`.
+/// The environment variable that names the crash point to die at: `how often it is passed, its name`.
 pub const KILL_AT: &str = "HISTORY_KILL_AT";
-/// As [`KILL_AT`], to be frozen there instead. With the name `anywhere`, all places count.
+/// As [`KILL_AT`], to be frozen there instead. With the name `anywhere`, all crash points count.
 pub const STOP_AT: &str = "HISTORY_STOP_AT";
-/// The environment variable that makes the node print `place: ..` for each place that it passes.
+/// The environment variable that makes the node print `point: ..` for each crash point that it passes.
 pub const LISTING: &str = "HISTORY_LISTING";
 
 /// The environment variable that makes the relay keep what it has published.
@@ -60,7 +60,7 @@ pub(super) const HEALTH: &str = "health:";
 /// The line that a node prints when all its consumers have subscribed.
 pub(super) const SUBSCRIBED: &str = "all consumers run";
 
-/// The line that a node prints when all its orders are placed. No name of a place, or of a subject, contains it.
+/// The line that a node prints when all its orders are placed. No name of a crash point, or of a subject, contains it.
 pub const PLACED: &str = "all orders are placed";
 
 /// Reports to write, which their stream does not take at first.
@@ -80,7 +80,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// When it cannot start.
 pub async fn run_node(slot: i64, roles: &str) -> Result<(), Box<dyn Error>> {
-    observe_places();
+    observe_points();
     let url = std::env::var("DATABASE_URL")?;
     let service = Service::of_slot(slot);
     let db = connected(async || connect(&url, 10).await).await?;
@@ -340,8 +340,8 @@ fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Lists the places passed, or ends this process at one of them, as the environment says.
-fn observe_places() {
+/// Lists the crash points passed, or ends this process at one of them, as the environment says.
+fn observe_points() {
     if [KILL_AT, STOP_AT, LISTING]
         .iter()
         .all(|name| std::env::var_os(name).is_none())
@@ -349,20 +349,20 @@ fn observe_places() {
         return;
     }
     static PASSED: Mutex<Option<HashMap<String, u32>>> = Mutex::new(None);
-    failpoint::observe(|place| {
+    failpoint::observe(|point| {
         let mut passed = PASSED.lock();
-        let mut pass = |place: &str| {
+        let mut pass = |point: &str| {
             let times = passed
                 .get_or_insert_default()
-                .entry(place.to_owned())
+                .entry(point.to_owned())
                 .or_default();
             *times += 1;
-            format!("{times}, {place}")
+            format!("{times}, {point}")
         };
-        let here = pass(place);
+        let here = pass(point);
         let anywhere = pass("anywhere");
         if std::env::var_os(LISTING).is_some() {
-            println!("place: {place}");
+            println!("point: {point}");
         }
         let signal = match () {
             () if std::env::var(KILL_AT).is_ok_and(|wanted| wanted == here) => Signal::KILL,

@@ -113,7 +113,7 @@ impl Plan {
             9 | 10 => Handling::TakeTime,
             _ => Handling::Ship,
         };
-        // Scheduled events have no place in the order of their key.
+        // Scheduled events have no position in the order of their key.
         let keyed = publishing != Publishing::Scheduled && random.u8(..4) > 0;
         Planned {
             number,

@@ -33,7 +33,7 @@ const LOOK: Duration = Duration::from_millis(400);
 
 const OUTBOX: &str = "outbox";
 
-/// How much a service has left to do, by place. A redelivery changes none of the numbers.
+/// How much a service has left to do, by stage. A redelivery changes none of the numbers.
 type Work = BTreeMap<String, i64>;
 
 impl World {
@@ -87,7 +87,7 @@ impl World {
                 let (before, since) = progress
                     .entry(service)
                     .or_insert_with(|| (Work::new(), look));
-                let is_less = |(place, count)| left.get(place).is_none_or(|now| now < count);
+                let is_less = |(stage, count)| left.get(stage).is_none_or(|now| now < count);
                 // Events in the outbox of another database are the work of that database's services.
                 let waits_for_others = !left.contains_key(OUTBOX)
                     && self
@@ -150,18 +150,19 @@ impl World {
         Ok(work)
     }
 
-    /// The unfinished work of each service. Places are read in the order in which an order passes them, so that none is missed.
+    /// The unfinished work of each service. Stages are read in the order in which an order passes them, so that none is
+    /// missed.
     async fn work(&self) -> Result<BTreeMap<Service, Work>, BoxError> {
         let services = self.services();
         let mut work: BTreeMap<_, _> = services
             .iter()
             .map(|&service| (service, Work::new()))
             .collect();
-        let mut note = |service: Service, place: &str, left: i64| {
+        let mut note = |service: Service, stage: &str, left: i64| {
             if left > 0 {
                 work.entry(service)
                     .or_default()
-                    .insert(place.to_owned(), left);
+                    .insert(stage.to_owned(), left);
             }
         };
         for (source, tables) in [("orders", OF_PLACED), ("effects", OF_SHIPPED)] {

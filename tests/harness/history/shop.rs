@@ -180,7 +180,7 @@ pub(super) async fn count(
     if order.handling == Handling::Reject {
         misbehave(&order, tx, &cx).await?;
         // On SQLite, no order can arrive during a transaction. A series of slow replays would only block all writers,
-        // and the jobs would lose their places without heartbeats.
+        // and the jobs would lose their slots without heartbeats.
         if tx.get_database_backend() != DbBackend::Sqlite {
             tokio::time::sleep(Duration::from_secs(3)).await;
         }

@@ -106,8 +106,8 @@ async fn record(
         let length = client.read_u32().await?;
         let mut body = vec![0; length.saturating_sub(4) as usize];
         client.read_exact(&mut body).await?;
-        let text = |place| {
-            let field = body.split(|byte| *byte == 0).nth(place);
+        let text = |index| {
+            let field = body.split(|byte| *byte == 0).nth(index);
             String::from_utf8_lossy(field.unwrap_or_default()).into_owned()
         };
         match kind {

@@ -20,7 +20,7 @@ const KILLS: usize = 30;
 const EFFECTS_PER_KILL: i64 = 40;
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Waits for a moment, so that kills also meet this place.
+/// Waits for a moment, so that kills also meet this crash point.
 async fn linger() {
     sleep(Duration::from_millis(fastrand::u64(0..20))).await;
 }

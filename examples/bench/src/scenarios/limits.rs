@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// A name, and the function that sets the consumer's option.
 type Variant = (&'static str, fn(Consumer) -> Consumer);
 
-/// The first variant is the reference. A prefetched message takes a place, so the global limit is far above the
+/// The first variant is the reference. A prefetched message takes a slot, so the global limit is far above the
 /// concurrency. A limit above 8 per tenant would raise the default concurrency.
 const VARIANTS: [Variant; 5] = [
     ("`ordered()`", Consumer::ordered),
@@ -81,10 +81,10 @@ impl Backlog {
     /// Replaces the messages of the stream with this backlog. The keys take turns, and so do the tenants.
     async fn publish(self, world: &World) -> Outcome {
         world.empty("outbox_stream_message").await?;
-        for turn in 0..self.messages_per_key {
+        for round in 0..self.messages_per_key {
             let jobs = (0..KEYS).map(|key| Job {
                 tenant: format!("tenant-{}", key % TENANTS),
-                batch: format!("batch-{}", turn % self.subjects_per_key),
+                batch: format!("batch-{}", round % self.subjects_per_key),
                 key: format!("key-{key}"),
                 body: "x".repeat(BODY),
             });

@@ -15,9 +15,9 @@ use crate::{
 
 /// The approximate bytes of an event's row.
 const ROW: usize = 356;
-/// The variants take turns this often per round, because the time of a commit drifts.
-const TURNS: usize = 10;
-/// Transactions of one turn.
+/// The variants alternate this often per round, because the time of a commit drifts.
+const ITERATIONS: usize = 10;
+/// Transactions of one iteration.
 const TRANSACTIONS: usize = 32;
 
 #[derive(Debug, Clone, Copy)]
@@ -98,11 +98,11 @@ async fn round(world: &World, variants: &[How]) -> Outcome<Vec<f64>> {
     let mut times = vec![0.0; variants.len()];
     let mut order: Vec<_> = (0..variants.len()).collect();
     world.empty("outbox_event").await?;
-    for _ in 0..TURNS {
+    for _ in 0..ITERATIONS {
         // The background work of one variant must not always slow the same other one down.
         fastrand::shuffle(&mut order);
         for &index in &order {
-            times[index] += time(world, variants[index]).await? / TURNS as f64;
+            times[index] += time(world, variants[index]).await? / ITERATIONS as f64;
         }
     }
     Ok(times)

@@ -93,8 +93,8 @@ struct ConsumerActivity {
     at: Option<Instant>,
     /// The last time at which the consumer received a message.
     received_at: Option<SystemTime>,
-    /// The time between two turns of this process under a rate limit. A message can wait so long without a stall.
-    turn_period: Duration,
+    /// The time between two tokens of this process under a rate limit. A message can wait so long without a stall.
+    token_period: Duration,
 }
 
 impl SharedConsumerStatus {
@@ -155,9 +155,9 @@ impl SharedConsumerStatus {
     /// be waiting that the consumer does not get. A consumer that an operator has paused is not idle.
     pub(crate) fn is_idle(&self) -> bool {
         let ConsumerActivity {
-            at, turn_period, ..
+            at, token_period, ..
         } = *self.activity.lock();
-        at.is_some_and(|at| at.elapsed() > Periods::current().failing + turn_period)
+        at.is_some_and(|at| at.elapsed() > Periods::current().failing + token_period)
             && self.status.lock().paused_by.is_none()
     }
 
@@ -175,8 +175,8 @@ impl SharedConsumerStatus {
         Some(LastReceived { consumer, at })
     }
 
-    pub(super) fn set_turn_period(&self, period: Duration) {
-        self.activity.lock().turn_period = period;
+    pub(super) fn set_token_period(&self, period: Duration) {
+        self.activity.lock().token_period = period;
     }
 
     pub(crate) fn totals(&self) -> Totals {

@@ -111,9 +111,9 @@ impl Retries {
         one_round.mul_f64(1.5 + 1.5 * fastrand::f64())
     }
 
-    /// Returns the least delay with which retries use under two thirds of the turns of a rate limit. `period` is the
-    /// time between two turns, and one call takes `group_size` messages.
-    pub(crate) fn least_delay_between_turns(
+    /// Returns the least delay with which retries use under two thirds of the tokens of a rate limit. `period` is the
+    /// time between two tokens, and one call takes `group_size` messages.
+    pub(crate) fn least_delay_between_tokens(
         &self,
         period: Duration,
         group_size: usize,

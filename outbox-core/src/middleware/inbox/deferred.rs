@@ -3,7 +3,8 @@
 //!
 //! A call to another service can take seconds. An open transaction would hold a connection meanwhile, and on SQLite
 //! block all other writers. Without a transaction, no uncommitted inbox row locks the message. Instead, a lock in the
-//! attempt log (an exclusive start, see `consumer/start.rs`) keeps copies of the message from running at the same time.
+//! attempt log (an exclusive attempt, see `consumer/start.rs`) keeps copies of the message from running at the same
+//! time.
 
 use std::{any::TypeId, time::Duration};
 
@@ -12,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::session::{FAILED_BEFORE, InboxSession, InboxTransaction, roll_back, with_second_key};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
-    handler::{HandlerError, OfferedRow, TransactionSlot, cannot_begin},
+    handler::{HandlerError, OfferedRow, TransactionCell, cannot_begin},
     middleware::{
         Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionOwner, TransactionService,
     },
@@ -46,12 +47,12 @@ pub(super) async fn handle<S: InboxStore>(
         call_with_own_transaction(&session, &mut inner, &new).await?;
         return Ok(DeliveryOutcome::of(&recorded));
     }
-    let slot = TransactionSlot::lazy(Box::new({
+    let cell = TransactionCell::lazy(Box::new({
         let session = session.clone();
         let new = new.clone();
         move |borrowed| Box::pin(begin_for_handler(session.clone(), new.clone(), borrowed))
     }));
-    let tx = session.call(&mut inner, new.clone(), slot).await?;
+    let tx = session.call(&mut inner, new.clone(), cell).await?;
     session.call_state.release_fetch_permit();
     match tx {
         Some(tx) => session.commit(tx, &new.messages).await?,
@@ -70,8 +71,8 @@ async fn call_with_own_transaction<S: InboxStore>(
     let keys = delivery.keys();
     let statement = store.record_statement(&delivery.consumer, &keys).await;
     let row = OfferedRow::new(statement.map_err(DeliveryError::from)?);
-    let slot = TransactionSlot::offering(&row);
-    let result = session.call(inner, delivery.clone(), slot).await.map(drop);
+    let cell = TransactionCell::offering(&row);
+    let result = session.call(inner, delivery.clone(), cell).await.map(drop);
     session.call_state.release_fetch_permit();
     if !row.is_taken() {
         result?;
@@ -116,7 +117,7 @@ async fn check_unlocked<S: InboxStore>(
     delivery: &Delivery,
 ) -> Result<(), DeliveryError> {
     let mut messages = delivery.messages.iter();
-    if messages.any(|message| message.has_open_start) && !session.store().has_single_writer() {
+    if messages.any(|message| message.has_open_attempt) && !session.store().has_single_writer() {
         let probe = begin(session, delivery).await?;
         roll_back(probe.tx).await;
     }

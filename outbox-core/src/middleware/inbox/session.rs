@@ -7,7 +7,7 @@ use tower::Service;
 use crate::{
     bus::Bus,
     error::{BoxError, StoreError, StoreErrorKind},
-    handler::{EventSink, HandlerError, ReceivedMessage, TransactionSlot},
+    handler::{EventSink, HandlerError, ReceivedMessage, TransactionCell},
     message::request::REPLY_TO,
     middleware::{
         CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
@@ -91,18 +91,18 @@ impl<S: InboxStore> InboxSession<S> {
         let timer = &self.call_state.timer;
         timer.start_within(timer.timeout().max(IDLE_MARGIN));
         let tx = self
-            .call(inner, delivery, TransactionSlot::open(tx))
+            .call(inner, delivery, TransactionCell::open(tx))
             .await?;
         Ok(tx.ok_or(STILL_BORROWED)?)
     }
 
-    /// Calls the ready service `inner`, and returns the transaction of `slot` if one is open. Rolls back if the call
+    /// Calls the ready service `inner`, and returns the transaction of `cell` if one is open. Rolls back if the call
     /// fails.
     pub(super) async fn call(
         &self,
         inner: &mut TransactionService,
         delivery: Delivery,
-        slot: Arc<TransactionSlot>,
+        cell: Arc<TransactionCell>,
     ) -> Result<Option<TxGuard<S>>, BoxError> {
         // A retry layer can call again after a failure. The failed call's handler may have ended its transaction, and
         // only the rollback shows that. So this call waits for the rollback, and then refuses to run a handler that
@@ -111,9 +111,9 @@ impl<S: InboxStore> InboxSession<S> {
         if self.call_state.has_ended_transaction() {
             return Err(TransactionEnded.into());
         }
-        let has_failed = self.has_failed_before(&delivery, slot.get()).await;
+        let has_failed = self.has_failed_before(&delivery, cell.get()).await;
         if has_failed.map_err(DeliveryError::from)? {
-            if let Some(tx) = Arc::into_inner(slot).and_then(TransactionSlot::into_guard::<S>) {
+            if let Some(tx) = Arc::into_inner(cell).and_then(TransactionCell::into_guard::<S>) {
                 roll_back(tx).await;
             }
             return Err(DeliveryError::from(HandlerError::reject(FAILED_BEFORE)).into());
@@ -121,20 +121,20 @@ impl<S: InboxStore> InboxSession<S> {
         let mut guard = AbortGuard {
             session: self,
             messages: Arc::clone(&delivery.messages),
-            slot: Some(Arc::clone(&slot)),
+            cell: Some(Arc::clone(&cell)),
             failure: CallFailure::Cancelled,
         };
         #[cfg(feature = "failpoints")]
         let called = delivery.with_messages(Arc::clone(&delivery.messages));
-        let request = TransactionalDelivery::new(delivery, self.sink.clone(), slot);
+        let request = TransactionalDelivery::new(delivery, self.sink.clone(), cell);
         let result = inner.call(request).await.and_then(|handled| {
             #[cfg(feature = "failpoints")]
             self.inject_faults(&called)?;
-            let is_ours = |slot: &mut _| Arc::ptr_eq(&handled.0.transaction, slot);
-            Ok(guard.slot.take_if(is_ours).ok_or(OTHER_RESPONSE)?)
+            let is_ours = |cell: &mut _| Arc::ptr_eq(&handled.0.transaction, cell);
+            Ok(guard.cell.take_if(is_ours).ok_or(OTHER_RESPONSE)?)
         });
         let error = match result {
-            Ok(slot) => return Ok(Arc::into_inner(slot).ok_or(STILL_BORROWED)?.into_guard()),
+            Ok(cell) => return Ok(Arc::into_inner(cell).ok_or(STILL_BORROWED)?.into_guard()),
             Err(error) => error,
         };
         // If the handler has not returned, a layer has cancelled or refused the call. The guard then reports
@@ -233,15 +233,15 @@ struct AbortGuard<'a, S: InboxStore> {
     session: &'a InboxSession<S>,
     /// The messages of the guarded call.
     messages: Arc<[ReceivedMessage]>,
-    /// The call's transaction. A successful call takes the slot, which disarms the guard.
-    slot: Option<Arc<TransactionSlot>>,
+    /// The call's transaction. A successful call takes the cell, which disarms the guard.
+    cell: Option<Arc<TransactionCell>>,
     failure: CallFailure,
 }
 
 impl<S: InboxStore> Drop for AbortGuard<'_, S> {
     fn drop(&mut self) {
-        let slot = self.slot.take().and_then(Arc::into_inner);
-        let Some(tx) = slot.and_then(TransactionSlot::into_guard::<S>) else {
+        let cell = self.cell.take().and_then(Arc::into_inner);
+        let Some(tx) = cell.and_then(TransactionCell::into_guard::<S>) else {
             return;
         };
         let session = self.session.clone();

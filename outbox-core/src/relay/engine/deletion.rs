@@ -6,7 +6,7 @@ use super::outcomes::StatementOutcome;
 use crate::{
     error::StoreError,
     relay::scheduler::RelayScheduler,
-    store::{RelayStore, Settled},
+    store::{ConfirmedRow, RelayStore},
     telemetry,
 };
 
@@ -21,15 +21,15 @@ pub(super) enum Disposal {
 
 /// Removes rows that the broker has confirmed from the outbox. Returns how many of the rows were still in the outbox.
 ///
-/// [`RelayStore::settle`] deletes the rows. [`RelayStore::keep`] moves them to `outbox_confirmed`.
+/// [`RelayStore::delete_confirmed`] deletes the rows. [`RelayStore::keep`] moves them to `outbox_confirmed`.
 pub(super) async fn remove_confirmed<S: RelayStore>(
     store: &S,
     target: &str,
     disposal: Disposal,
-    rows: &[Settled],
+    rows: &[ConfirmedRow],
 ) -> Result<u64, StoreError> {
     match disposal {
-        Disposal::Delete => store.settle(target, rows).await,
+        Disposal::Delete => store.delete_confirmed(target, rows).await,
         Disposal::Keep => store.keep(target, rows).await,
     }
 }

@@ -1,8 +1,9 @@
 //! Runs the leader's work: one task that reads rows, publishes them and deletes them, all at the same time.
 //!
-//! Each turn of the loop starts everything that is due, and then waits for the next result or deadline. SQL statements
-//! run in separate tasks. Publishes are futures of the engine's task. The publishes that await the broker's answer form
-//! the *window*, whose size is limited. No transaction is open and no row is locked while the broker is called.
+//! Each iteration of the loop starts everything that is due, and then waits for the next result or deadline. SQL
+//! statements run in separate tasks. Publishes are futures of the engine's task. The publishes that await the broker's
+//! answer form the *window*, whose size is limited. No transaction is open and no row is locked while the broker is
+//! called.
 //!
 //! | file | part |
 //! |---|---|

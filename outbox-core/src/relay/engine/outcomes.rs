@@ -12,7 +12,7 @@ use crate::{
     broker::{PublishAck, PublishFailure},
     error::StoreError,
     relay::{requeue::HeldSearch, scheduler::PendingMove, skip::ReadStart},
-    store::{HeldSummary, OutboxRow, Settled, WatermarkProbe, WriteOutcome},
+    store::{ConfirmedRow, HeldSummary, OutboxRow, WatermarkProbe, WriteOutcome},
 };
 
 /// The most rows of one stream that one statement deletes from `outbox_confirmed`, the table of `keep_confirmed`.
@@ -43,7 +43,7 @@ pub(super) enum StatementOutcome {
         result: Result<(), StoreError>,
     },
     Deleted {
-        rows: Vec<Settled>,
+        rows: Vec<ConfirmedRow>,
         /// How many of `rows` the statement has found in the outbox and removed.
         result: Result<u64, StoreError>,
     },

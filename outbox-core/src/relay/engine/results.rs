@@ -14,7 +14,7 @@ use crate::{
     error::{StoreError, StoreErrorKind},
     policy::Backoff,
     relay::{requeue::HeldSearch, scheduler::PendingMove},
-    store::{OutboxRow, RelayStore, Settled, WatermarkProbe},
+    store::{ConfirmedRow, OutboxRow, RelayStore, WatermarkProbe},
     telemetry,
 };
 
@@ -114,7 +114,7 @@ impl<S: RelayStore> Engine<S> {
 
     fn on_deleted(
         &mut self,
-        rows: Vec<Settled>,
+        rows: Vec<ConfirmedRow>,
         result: Result<u64, StoreError>,
         now: Instant,
     ) -> Result<(), EngineExit> {

@@ -31,8 +31,8 @@ use crate::{
         status::SharedStatus,
     },
     store::{
-        Cancellation, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, Lease, OutboxRecord,
-        OutboxRow, PoolKind, ReadQuery, RelayStore, Settled, Store, TimerRef, WatermarkProbe,
+        Cancellation, ConfirmedRow, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, Lease,
+        OutboxRecord, OutboxRow, PoolKind, ReadQuery, RelayStore, Store, TimerRef, WatermarkProbe,
     },
     wake::signal::WakeSignal,
 };
@@ -242,7 +242,7 @@ impl RelayStore for Fake {
         tokio::time::sleep(Duration::from_millis(2)).await;
         Ok(rows)
     }
-    async fn settle(&self, _: &str, rows: &[Settled]) -> Result<u64, StoreError> {
+    async fn delete_confirmed(&self, _: &str, rows: &[ConfirmedRow]) -> Result<u64, StoreError> {
         self.ask()?;
         if self.0.undeletable.swap(false, Ordering::SeqCst) {
             return Err(StoreError::new(StoreErrorKind::Busy, "delete", "deadlock"));

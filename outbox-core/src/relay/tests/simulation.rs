@@ -25,7 +25,7 @@ use super::super::{
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
-    store::{HeldFrom, HeldReason, HeldSummary, OutboxRow, SeqRuns, Settled, WatermarkProbe},
+    store::{ConfirmedRow, HeldFrom, HeldReason, HeldSummary, OutboxRow, SeqRuns, WatermarkProbe},
 };
 
 const KEYS: usize = 5;
@@ -170,7 +170,7 @@ struct Read {
 
 /// A statement, or several that follow each other. It takes effect, and is answered later.
 enum Task {
-    Delete(Vec<Settled>, bool),
+    Delete(Vec<ConfirmedRow>, bool),
     Hold(Vec<PendingMove>, bool),
     BringBack(Vec<HeldSummary>, Box<Self>),
     Read(Box<Read>),
@@ -289,8 +289,8 @@ impl World {
         if self.relay.window.is_empty() {
             return;
         }
-        let place = self.rng.usize(..self.relay.window.len());
-        let seq = self.relay.window.swap_remove(place);
+        let index = self.rng.usize(..self.relay.window.len());
+        let seq = self.relay.window.swap_remove(index);
         let Some(row) = self.relay.scheduler.row(seq).cloned() else {
             panic!("a row in flight left memory")
         };
@@ -382,8 +382,8 @@ impl World {
         if self.tasks.is_empty() {
             return;
         }
-        let place = self.rng.usize(..self.tasks.len());
-        let (lease, task) = self.tasks.swap_remove(place);
+        let index = self.rng.usize(..self.tasks.len());
+        let (lease, task) = self.tasks.swap_remove(index);
         let tables = &mut self.tables;
         let now = self.now;
         let on_dead_event = self.relay.scheduler.on_dead_event;

@@ -62,7 +62,8 @@ pub(crate) trait SchemaSql {
 
     /// Returns the query for the tables that may be outbox's, in all schemas and with any prefix.
     ///
-    /// Each row has the table's schema as `place`, the connection's default schema as `own`, and the table's `name`.
+    /// Each row has the table's schema as `schema_name`, the connection's default schema as `own`, and the table's
+    /// `name`.
     fn list_tables(&self) -> &'static str;
 
     /// Returns whether each schema is a separate database of the server.

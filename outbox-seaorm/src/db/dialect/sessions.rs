@@ -75,7 +75,7 @@ pub(crate) trait SessionSql: Sync {
     fn change_role(&self, role: PoolRole, session: Option<&str>) -> String;
 
     /// Returns whether this database's pooler keeps counting a client that has closed its socket while it waited for a
-    /// session. Closing such a connection frees no place in the pooler.
+    /// session. Closing such a connection frees no slot in the pooler.
     fn pooler_counts_closed_clients(&self) -> bool {
         false
     }

@@ -35,12 +35,12 @@ pub(crate) fn together(mut statements: Vec<Statement>) -> Vec<Statement> {
     let last = statements.len() - 1;
     let mut sql = String::from("WITH ");
     let mut values = Vec::new();
-    for (place, statement) in statements.drain(..).enumerate() {
+    for (index, statement) in statements.drain(..).enumerate() {
         let text = shift_parameters(&statement.sql, values.len());
         values.extend(statement.values.into_iter().flat_map(|values| values.0));
-        sql.push_str(&match place {
+        sql.push_str(&match index {
             0 => format!("s0 AS ({text})"),
-            _ if place < last => format!(", s{place} AS ({text})"),
+            _ if index < last => format!(", s{index} AS ({text})"),
             _ => format!(" {text}"),
         });
     }

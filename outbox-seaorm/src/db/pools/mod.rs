@@ -346,7 +346,7 @@ impl Pools {
         self.limits.size(role)
     }
 
-    /// Waits for this process's turn to write to SQLite. Returns `None` at once for a database server.
+    /// Waits for this process's lock for writes to SQLite. Returns `None` at once for a database server.
     ///
     /// SQLite has one write lock. Statements that waited for it inside SQLite could take all connections, while the lock's
     /// holder needs one to read. This queue is also fair, which SQLite's lock is not.
@@ -360,7 +360,7 @@ impl Pools {
     /// Returns whether the next handler must wait in the queue for SQLite's write lock, [`writer`](Self::writer()).
     ///
     /// Passing the lock to another writer takes a millisecond or more. So only one handler per `TIME_SLICE` queues,
-    /// which gives the other writers their turn. The remaining handlers skip the queue.
+    /// which lets the other writers continue. The remaining handlers skip the queue.
     pub(crate) fn handlers_must_queue(&self) -> bool {
         const TIME_SLICE: Duration = Duration::from_millis(100);
         let mut queued_at = self.handlers_queued_at.lock();

@@ -1,6 +1,6 @@
 //! The subscription of a consumer to its replays.
 //!
-//! The subscription polls for due letters. For a consumer with order or places, it moves them into the queue and
+//! The subscription polls for due letters. For a consumer with order or slots, it moves them into the queue and
 //! returns nothing. Any other consumer gets them from the subscription.
 
 use std::{sync::Arc, time::Duration};

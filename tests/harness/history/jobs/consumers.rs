@@ -99,14 +99,14 @@ pub(crate) fn consumers(seed: u64, limits: JobLimits) -> [Consumer; 2] {
     if limits == JobLimits::Unset {
         return [refreshing, exporting];
     }
-    let places = EXPORTS_PER_TENANT;
+    let slots = EXPORTS_PER_TENANT;
     let exporting = match TenantSource::of_seed(seed) {
-        TenantSource::Key => exporting.concurrency_per_key(places),
+        TenantSource::Key => exporting.concurrency_per_key(slots),
         TenantSource::Header => {
-            exporting.concurrency_per_tenant(places, Tenant::header(TENANT_HEADER))
+            exporting.concurrency_per_tenant(slots, Tenant::header(TENANT_HEADER))
         }
         TenantSource::SubjectField => {
-            exporting.concurrency_per_tenant(places, Tenant::subject_field("tenant"))
+            exporting.concurrency_per_tenant(slots, Tenant::subject_field("tenant"))
         }
     };
     let refreshing = refreshing.latest_per_key().global_concurrency(REFRESHES);

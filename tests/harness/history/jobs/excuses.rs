@@ -68,11 +68,11 @@ impl Excuses {
         }
         let length = silence.end.duration_since(silence.start);
         let length = length.unwrap_or_default();
-        // A place outlasts one missing heartbeat.
+        // A slot outlasts one missing heartbeat.
         if length >= HEARTBEAT {
             self.all.push(Excuse {
                 slot,
-                // A message that has lost its place can start when its process has connected again. The delay of
+                // A message that has lost its slot can start when its process has connected again. The delay of
                 // that grows with the outage.
                 began_before: silence.end + length.min(ACK_WAIT),
                 // The last heartbeat can be one period older than the fault.

@@ -9,7 +9,7 @@ use super::{
     journal::Call,
 };
 
-/// Which calls of a consumer share the places.
+/// Which calls of a consumer share the slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Consumer,
@@ -22,7 +22,7 @@ pub(super) struct Limit {
     pub(super) name: &'static str,
     consumer: &'static str,
     scope: Scope,
-    places: u32,
+    slots: u32,
 }
 
 pub(super) const LIMITS: [Limit; 3] = [
@@ -30,29 +30,29 @@ pub(super) const LIMITS: [Limit; 3] = [
         name: "all refreshes",
         consumer: REFRESHING,
         scope: Scope::Consumer,
-        places: REFRESHES,
+        slots: REFRESHES,
     },
     Limit {
         name: "a document's refreshes",
         consumer: REFRESHING,
         scope: Scope::Group,
-        places: 1,
+        slots: 1,
     },
     Limit {
         name: "a tenant's exports",
         consumer: EXPORTING,
         scope: Scope::Group,
-        places: EXPORTS_PER_TENANT,
+        slots: EXPORTS_PER_TENANT,
     },
 ];
 
 /// How often the calls have put a limit to the test.
 ///
-/// The two cases are counted separately. Under load, one fetch often takes all places, so the calls of two processes
+/// The two cases are counted separately. Under load, one fetch often takes all slots, so the calls of two processes
 /// seldom overlap.
 #[derive(Debug, Default)]
 pub(super) struct LimitCases {
-    /// A call has taken the last place.
+    /// A call has taken the last slot.
     pub(super) reached: usize,
     /// A call has followed a call of another process under the same limit.
     pub(super) shared: usize,
@@ -61,7 +61,7 @@ pub(super) struct LimitCases {
 impl Limit {
     /// Reports each start that exceeds the limit. `calls` are in the order of their starts.
     pub(super) fn check(&self, calls: &[Call], violations: &mut Vec<String>) -> LimitCases {
-        let places = self.places as usize;
+        let slots = self.slots as usize;
         let own = calls.iter().filter(|it| it.start.consumer == self.consumer);
         let mut by_group = BTreeMap::<_, Vec<&Call>>::new();
         let mut cases = LimitCases::default();
@@ -73,11 +73,11 @@ impl Limit {
             }
             running.retain(|it| it.ended.line > call.began.line);
             running.push(call);
-            if running.len() > places {
+            if running.len() > slots {
                 let name = self.name;
                 let calls = Vec::from_iter(running.iter().map(|it| describe(it))).join("; ");
-                violations.push(format!("{name}: more than {places} at a time: {calls}"));
-            } else if running.len() == places {
+                violations.push(format!("{name}: more than {slots} at a time: {calls}"));
+            } else if running.len() == slots {
                 cases.reached += 1;
             }
         }

@@ -15,7 +15,7 @@ pub(super) const FIRST_NUMBER: i64 = WORKER_SLOT * SLOT;
 /// The numbers of a burst begin at a multiple of this.
 pub(super) const BURST: i64 = 20;
 
-/// A burst has more documents than their consumer has places.
+/// A burst has more documents than their consumer has slots.
 const DOCUMENTS: i64 = 3;
 const EXPORTS: i64 = 6;
 
@@ -31,7 +31,7 @@ pub(super) enum Behaviour {
     Snooze,
     /// Becomes a dead letter, which the worker replays.
     Reject,
-    /// Runs for longer than the ack wait at the first delivery, so only heartbeats keep its place.
+    /// Runs for longer than the ack wait at the first delivery, so only heartbeats keep its slot.
     OutlastAckWait,
 }
 
@@ -127,7 +127,7 @@ fn job(random: &mut fastrand::Rng, number: i64) -> Job {
     Job {
         number,
         behaviour,
-        // A place is also taken before and after its call. Short calls would seldom overlap on a busy machine.
+        // A slot is also taken before and after its call. Short calls would seldom overlap on a busy machine.
         work: Duration::from_millis(random.u64(200..500)),
     }
 }

@@ -95,7 +95,7 @@ impl SchemaSql for MySql {
     }
 
     fn list_tables(&self) -> &'static str {
-        "SELECT CAST(table_schema AS CHAR) AS place, CAST(DATABASE() AS CHAR) AS own, CAST(table_name AS CHAR) AS name \
+        "SELECT CAST(table_schema AS CHAR) AS schema_name, CAST(DATABASE() AS CHAR) AS own, CAST(table_name AS CHAR) AS name \
              FROM information_schema.tables WHERE table_name LIKE '%outbox%' ORDER BY 1, 3"
     }
 

@@ -112,7 +112,7 @@ impl SchemaSql for Postgres {
     }
 
     fn list_tables(&self) -> &'static str {
-        "SELECT schemaname::text AS place, current_schema()::text AS own, tablename::text AS name \
+        "SELECT schemaname::text AS schema_name, current_schema()::text AS own, tablename::text AS name \
              FROM pg_catalog.pg_tables WHERE tablename LIKE '%outbox%' ORDER BY 1, 3"
     }
 

@@ -92,7 +92,7 @@ impl SchemaSql for Sqlite {
     }
 
     fn list_tables(&self) -> &'static str {
-        "SELECT NULL AS place, NULL AS own, name FROM sqlite_master WHERE type = 'table' ORDER BY 3"
+        "SELECT NULL AS schema_name, NULL AS own, name FROM sqlite_master WHERE type = 'table' ORDER BY 3"
     }
 
     fn has_private_databases(&self) -> bool {

@@ -259,8 +259,8 @@ impl ConnectionPool {
         let db = &connection.db;
         let limit = MIN_CHECK_PAUSE.min(self.limits.statement_timeout);
         if self.stays_counted_after_close(&connection) {
-            // The statement may only be waiting in the pooler, and closing the connection would free no place there. So the
-            // connection is treated like one with an abandoned statement.
+            // The statement may only be waiting in the pooler, and closing the connection would free no slot there. So
+            // the connection is treated like one with an abandoned statement.
             let _ = timeout(limit, db.execute_unprepared(&sql)).await;
             return self.reclaim(connection).await;
         }

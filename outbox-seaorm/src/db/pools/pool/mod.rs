@@ -251,7 +251,7 @@ impl ConnectionPool {
         let mut size = self.limits.size(self.role) as usize;
         if self.role == PoolRole::System && self.monitor().is_pooled() {
             // A pooler can keep counting a connection that the monitor has closed, while the monitor opens a new one.
-            // The system's pool gives up one place, so that the process stays within its total.
+            // The system's pool gives up one slot, so that the process stays within its total.
             size -= 1;
         }
         size.max(1)
@@ -359,7 +359,7 @@ impl ConnectionPool {
 }
 
 impl PooledConnection {
-    /// Closes the connection, and keeps its place in the pool until the server has probably stopped counting it.
+    /// Closes the connection, and keeps its slot in the pool until the server has probably stopped counting it.
     async fn close(self) {
         let _ = timeout(CLOSE_GRACE, sqlx_pool::close(&self.db)).await;
         sleep(CLOSE_GRACE).await;

@@ -8,8 +8,8 @@ use super::{ConnectionPool, PoolState, SPARE_AFTER, TICK};
 use crate::db::{pool_role::PoolRole, pools::server_limits::is_nearly_full};
 
 impl ConnectionPool {
-    /// Closes spare connections early while the server is nearly full, because other processes may be waiting for a place.
-    /// Ends when the pool has at most one connection left.
+    /// Closes spare connections early while the server is nearly full, because other processes may be waiting for a
+    /// slot. Ends when the pool has at most one connection left.
     pub(super) async fn make_room(pool: Weak<Self>) {
         let mut checked_at = Instant::now();
         loop {

@@ -2,7 +2,7 @@
 //!
 //! A copy on another server has the original's installation id. The database after a failover has the same id, too, so
 //! the id cannot tell the two cases apart. The difference is that the original of a copy still has runtimes. They read
-//! the broker's consumers, but this database gets no heartbeats from them. Such a runtime is a *foreign reader*.
+//! the broker's consumers, but this database gets no heartbeats from them. Such a runtime is an *unknown reader*.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// unavailable broker counts as having no such reader.
 ///
 /// Call this function before the runtime registers. Otherwise two runtimes that start on the copy would each see the
-/// other's entry, and would mistake the foreign reader for that runtime.
-pub(super) async fn find_foreign_reader(
+/// other's entry, and would mistake the unknown reader for that runtime.
+pub(super) async fn find_unknown_reader(
     store: &impl RuntimeStore,
     service: &str,
     description: &ProcessDescription,
@@ -85,7 +85,7 @@ async fn first_read<'a>(
 
 /// Returns the error for the consumer `name`, which is read by a process that this database does not know.
 fn refusal(broker: &Broker, service: &str, name: &str) -> BrokerError {
-    let place = match broker {
+    let resource = match broker {
         Broker::Source(_) => format!(
             "the queue or group `{service}.{name}` in {}",
             broker.describe()
@@ -97,7 +97,7 @@ fn refusal(broker: &Broker, service: &str, name: &str) -> BrokerError {
         _ => "another `JetStream::builder().namespace(..)`",
     };
     BrokerError::configuration(format!(
-        "{place} is read by a process that is not in this database, and each would get only a part of the messages. \
+        "{resource} is read by a process that is not in this database, and each would get only a part of the messages. \
          Stop that process. If this database is a copy, and its original is in use, give the copy {remedy}"
     ))
 }
