@@ -79,7 +79,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     }
 
     /// Returns how much longer a redelivered message must wait, or `None` if it can run. While many messages fail,
-    /// retries get long delays, which are given to the broker in parts (`status/retries.rs`).
+    /// retries get long delays, which are given to the broker in parts (`pacing.rs`).
     ///
     /// The wait ends early if an operator has asked to retry or dead-letter the message.
     fn remaining_delay(&self, attempt: &Attempt<'_>, log: &AttemptLog) -> Option<Duration> {
@@ -88,7 +88,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if !can_wait {
             return None;
         }
-        self.retries().postpone(attempt.log_id())
+        self.retries().pacer.postpone(attempt.log_id())
     }
 }
 

@@ -2,13 +2,13 @@
 
 use tower::load_shed::error::Overloaded;
 
-use super::decide::FailureClass;
+use super::decide::{FailureClass, Progress};
 use crate::{
     broker::DeadReason,
     error::{BoxError, StoreErrorKind, find},
     handler::{HandlerErrorKind, MissingVersions, TooEarly, UnreadableState, marked_kind},
     middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
-    store::InboxStore,
+    store::{AttemptLog, InboxStore},
     telemetry::Chain,
     text::one_line,
 };
@@ -32,6 +32,18 @@ impl AttemptFailure {
         class: FailureClass::Cancelled,
         text: String::new(),
     };
+
+    /// Returns whether an early message has advanced since the last failure in `log`.
+    ///
+    /// The log has no column for the awaited version. It keeps the text of [`MissingVersions`], which names that
+    /// version.
+    pub(super) fn progress(&self, log: &AttemptLog) -> Progress {
+        let is_same_wait = log.last_error.as_ref() == Some(&self.text);
+        match self.class {
+            FailureClass::Early(_) if !is_same_wait => Progress::Advanced,
+            _ => Progress::Unchanged,
+        }
+    }
 
     /// Reclassifies the failure of a handler that was cancelled while it waited for a lock. The lock is the cause, so
     /// the failure must not use an attempt of the message.
@@ -159,6 +171,26 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
 mod tests {
     use super::*;
     use crate::error::StoreError;
+
+    #[test]
+    fn an_early_message_advances_when_a_missing_version_is_applied() {
+        let after = |applied| {
+            let missing = MissingVersions {
+                version: 9,
+                applied,
+            };
+            AttemptFailure {
+                class: FailureClass::Early(missing.count()),
+                text: missing.to_string(),
+            }
+        };
+        let log = AttemptLog {
+            last_error: Some(after(3).text),
+            ..AttemptLog::default()
+        };
+        assert_eq!(after(3).progress(&log), Progress::Unchanged);
+        assert_eq!(after(4).progress(&log), Progress::Advanced);
+    }
 
     #[test]
     fn an_interruption_of_the_database_is_not_a_failure_of_the_message() {

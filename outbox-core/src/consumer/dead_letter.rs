@@ -7,9 +7,9 @@ use uuid::Uuid;
 
 use super::{
     in_flight::{Attempt, InFlightDelivery},
+    pacing::Retry,
     running_consumer::RunningConsumer,
     settlement::LetterCause,
-    status::retries::Retry,
 };
 use crate::{
     broker::{DeadLetter, DeadLetterId, DeadReason, Delivered},
@@ -147,7 +147,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if announcement.is_some() {
             self.bus.notify_relay();
         }
-        self.retries().remove(id);
+        self.retries().pacer.remove(id);
         self.retries().totals.dead += 1;
         self.report_dead_letter(letter, key, number);
         let terminate = in_flight.delivered.handle.terminate(letter.reason.as_str());
@@ -184,7 +184,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             replayed: letter.replays > 0,
             ..Retry::after(delay)
         };
-        self.retries().insert(id, retry);
+        self.retries().pacer.insert(id, retry);
         delay
     }
 

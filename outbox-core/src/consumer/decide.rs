@@ -75,6 +75,15 @@ impl FailureClass {
     }
 }
 
+/// Whether the messages that an early message waits for are being handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// The message waits for another predecessor than at its last attempt, or waits for the first time.
+    Advanced,
+    /// The message waits for the same predecessor, or is not early.
+    Unchanged,
+}
+
 /// The options that limit the retries of one handler's messages.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RetryLimits {
@@ -96,16 +105,15 @@ pub(super) enum Decision {
     Separate,
 }
 
-/// Returns how the failure of a single message changes its attempt log. `error` is the failure's text.
-pub(super) fn charge(failure: FailureClass, log: &AttemptLog, error: &str) -> Charge {
+/// Returns how the failure of a single message changes its attempt log.
+pub(super) fn charge(failure: FailureClass, log: &AttemptLog, progress: Progress) -> Charge {
     use FailureClass as F;
     match failure {
         F::Cancelled | F::Outage => Charge::Nothing,
         F::Busy | F::Interrupted if log.uncounted + 1 >= CONFLICTS_PER_ATTEMPT => Charge::Attempt,
         F::Busy | F::Interrupted | F::Unsupported(_) => Charge::Uncounted,
-        // The error's text names the first missing version. A new text shows that the entity makes progress, so the
-        // count of waits starts again.
-        F::Early(_) if log.last_error.as_deref() != Some(error) => Charge::Wait(1),
+        // The count of waits starts again, so that `max_wait` applies to each missing version separately.
+        F::Early(_) if progress == Progress::Advanced => Charge::Wait(1),
         // `Charge::Wait` sets the count of waits. With the current count, only the error's text is recorded.
         F::NotStarted | F::PartialOutage | F::GroupDelayed(_) => Charge::Wait(log.waits),
         F::Unavailable(_) | F::Early(_) => Charge::Wait(log.waits + 1),
@@ -196,7 +204,9 @@ mod tests {
     use super::{
         DeadReason as R,
         Decision::{Backoff, Bisect, DeadLetter, Nak, Separate},
-        FailureClass as F, *,
+        FailureClass as F,
+        Progress::{Advanced, Unchanged},
+        *,
     };
 
     const LIMITS: RetryLimits = RetryLimits {
@@ -209,7 +219,6 @@ mod tests {
             attempts,
             uncounted,
             waits,
-            last_error: Some("the same".to_owned()),
             waiting_since: Some(SystemTime::UNIX_EPOCH),
             last_failed_at: Some(SystemTime::UNIX_EPOCH + Duration::from_hours(hours.into())),
             ..AttemptLog::default()
@@ -260,22 +269,22 @@ mod tests {
     fn charges() {
         #[rustfmt::skip]
         let table = [
-            (F::Cancelled,                   19, "the same", Charge::Nothing),
-            (F::Outage,                      19, "the same", Charge::Nothing),
-            (F::Busy,                        18, "the same", Charge::Uncounted),
-            (F::Busy,                        19, "the same", Charge::Attempt),
-            (F::Interrupted,                 18, "the same", Charge::Uncounted),
-            (F::Unsupported(R::UnknownType), 19, "the same", Charge::Uncounted),
-            (F::NotStarted,                  19, "the same", Charge::Wait(7)),
-            (F::Unavailable(None),           19, "another",  Charge::Wait(8)),
-            (F::Early(1),                    19, "the same", Charge::Wait(8)),
-            (F::Early(1),                    19, "another",  Charge::Wait(1)),
-            (F::Failed(None),                0,  "the same", Charge::Attempt),
-            (F::TimedOut,                    0,  "the same", Charge::Attempt),
-            (F::Fatal(R::TransactionEnded),  0,  "the same", Charge::TransactionEnded),
+            (F::Cancelled,                   19, Unchanged, Charge::Nothing),
+            (F::Outage,                      19, Unchanged, Charge::Nothing),
+            (F::Busy,                        18, Unchanged, Charge::Uncounted),
+            (F::Busy,                        19, Unchanged, Charge::Attempt),
+            (F::Interrupted,                 18, Unchanged, Charge::Uncounted),
+            (F::Unsupported(R::UnknownType), 19, Unchanged, Charge::Uncounted),
+            (F::NotStarted,                  19, Unchanged, Charge::Wait(7)),
+            (F::Unavailable(None),           19, Advanced,  Charge::Wait(8)),
+            (F::Early(1),                    19, Unchanged, Charge::Wait(8)),
+            (F::Early(1),                    19, Advanced,  Charge::Wait(1)),
+            (F::Failed(None),                0,  Unchanged, Charge::Attempt),
+            (F::TimedOut,                    0,  Unchanged, Charge::Attempt),
+            (F::Fatal(R::TransactionEnded),  0,  Unchanged, Charge::TransactionEnded),
         ];
-        for (failure, uncounted, error, expected) in table {
-            let charged = charge(failure, &log([0, uncounted, 7, 0]), error);
+        for (failure, uncounted, progress, expected) in table {
+            let charged = charge(failure, &log([0, uncounted, 7, 0]), progress);
             assert_eq!(charged, expected, "{failure:?} {uncounted}");
         }
     }

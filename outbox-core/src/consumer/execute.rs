@@ -18,7 +18,7 @@
 //! | open the attempts, and call the stack | `start.rs`, `call.rs` | a success, or an error |
 //! | classify an error | `classify.rs` | the cause: the message, the database or a layer |
 //! | evaluate the call | `outcome.rs` | acknowledge, fail or split |
-//! | record a failure | `fail.rs` with the rules of `decide.rs`, or `every_instance.rs` | retry, or give up |
+//! | record a failure | `fail.rs` with the rules of `decide.rs` and `pacing.rs`, or `every_instance.rs` | retry, or give up |
 //! | settle | `settle.rs`, `dead_letter.rs` | nothing: it answers the broker |
 //!
 //! If several messages fail together, the failure usually counts for none of them. Their group is split, and the parts

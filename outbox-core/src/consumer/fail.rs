@@ -1,7 +1,6 @@
 //! When a message fails, this step records the failure in the attempt log, and chooses a retry or a dead letter.
 //!
-//! The rules are in `decide.rs`. This module applies them to the message's log. It also paces the retries: it lengthens
-//! their delays while many messages fail.
+//! The rules are in `decide.rs` and `pacing.rs`. This module applies them to the message's log.
 
 use std::time::Duration;
 
@@ -13,9 +12,9 @@ use super::{
     classify::AttemptFailure,
     decide::{Decision, FailureClass, charge, decide},
     in_flight::Attempt,
+    pacing::Retry,
     running_consumer::RunningConsumer,
     settlement::{LetterCause, Settlement},
-    status::retries::{Retries, Retry},
 };
 use crate::{
     broker::KeyLimit,
@@ -108,14 +107,14 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         self.settle(attempt, settlement).await;
         if will_retry {
             // With a slow database, recording a failure takes longer than the attempt. The delays of retries grow with
-            // the time that failures take (`Retries::least_delay`), so that time must include the recording.
+            // the time that failures take (`pacing.rs`), so that time must include the recording.
             let timeout = self
                 .settings
                 .limits(&attempt.message.envelope)
                 .options
                 .timeout;
             let recording = began.elapsed().min(timeout);
-            self.retries().add_cost(attempt.log_id(), recording);
+            self.retries().pacer.add_cost(attempt.log_id(), recording);
         }
     }
 
@@ -132,7 +131,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             .await
             .take()
             .map(|own| own.open);
-        let charge = charge(failure.class, &attempt.log, &failure.text);
+        let charge = charge(failure.class, &attempt.log, failure.progress(&attempt.log));
         if open.is_none() && charge == Charge::Nothing {
             return Some(attempt.log.clone());
         }
@@ -207,7 +206,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Adds a retry to the consumer's status. Returns `delay`, or a longer delay while many messages wait for a retry.
+    /// Gives a retry to the pacer. Returns `delay`, or a longer delay while many messages wait for a retry.
     fn track_retry(
         &self,
         attempt: &Attempt<'_>,
@@ -217,7 +216,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         delay: Duration,
     ) -> Duration {
         let mut retries = self.retries();
-        let paced = self.least_delay(&retries, class);
+        let paced = retries
+            .pacer
+            .paced_delay(class, &self.settings, self.rate_limiter.as_deref());
         let mut retry = Retry {
             failures: reported_failures(class, log, attempt.in_flight.deliveries()),
             age: failing_for(class, log),
@@ -232,25 +233,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             retry.failures = retry.failures.max(REPEATED);
             retry.age += cost;
         }
-        retries.insert(attempt.log_id(), retry)
-    }
-
-    /// Returns the least delay with which retries leave time and tokens for new messages.
-    fn least_delay(&self, retries: &Retries, class: FailureClass) -> Duration {
-        let for_tokens = |group_size| match &self.rate_limiter {
-            Some(limiter) => retries.least_delay_between_tokens(limiter.period(), group_size),
-            None => Duration::ZERO,
-        };
-        match class {
-            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable(_) => {
-                retries
-                    .least_delay(self.settings.concurrency)
-                    .max(for_tokens(1))
-            }
-            FailureClass::Early(_) => for_tokens(1),
-            FailureClass::GroupDelayed(_) => for_tokens(self.settings.grouping.size),
-            _ => Duration::ZERO,
-        }
+        retries.pacer.insert(attempt.log_id(), retry)
     }
 }
 

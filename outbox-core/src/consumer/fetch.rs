@@ -429,7 +429,7 @@ impl BacklogReport {
             let is_empty = pending
                 .as_ref()
                 .is_ok_and(|pending| pending.ack_pending == 0);
-            status.retries().expire(is_empty.then_some(asked_at));
+            status.retries().pacer.expire(is_empty.then_some(asked_at));
             let error = pending
                 .as_ref()
                 .err()

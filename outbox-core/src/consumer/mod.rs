@@ -27,6 +27,7 @@ mod lifecycle;
 mod limit_options;
 mod mode;
 mod outcome;
+mod pacing;
 mod permits;
 mod process_list;
 mod rate_limit;

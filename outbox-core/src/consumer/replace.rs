@@ -99,7 +99,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     async fn drop_replaced(&self, attempt: &Attempt<'_>) {
         if attempt.message.deliveries > 0 {
-            self.retries().remove(attempt.log_id());
+            self.retries().pacer.remove(attempt.log_id());
             self.clear_log(attempt.log_id(), None).await;
         }
         self.ack(attempt.in_flight).await;

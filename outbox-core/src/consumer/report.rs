@@ -16,7 +16,7 @@ const QUIET_WAIT: Duration = Duration::from_secs(10);
 impl<S: RuntimeStore> RunningConsumer<S> {
     pub(super) fn report_success(&self, attempt: &Attempt<'_>, outcome: MessageOutcome) {
         if outcome == MessageOutcome::Duplicate {
-            self.retries().remove(attempt.log_id());
+            self.retries().pacer.remove(attempt.log_id());
             return self.report_duplicate(attempt);
         }
         let consumer = &self.settings.name;
