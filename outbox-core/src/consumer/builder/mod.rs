@@ -1,41 +1,32 @@
-//! A [`Consumer`] collects handlers, options and layers. When the runtime starts, this module checks them and composes
-//! the consumer's service.
+//! A [`Consumer`] collects handlers, options and layers. This file has the methods that users call, in the order of
+//! their documentation.
+//!
+//! When the runtime starts, `check.rs` refuses wrong options, and `build.rs` composes the settings and the service.
 
-use std::{fmt, sync::Arc, time::Duration};
+mod build;
+mod check;
 
-use tower::{Layer, service_fn};
+use std::{fmt, time::Duration};
 
+use tower::service_fn;
+
+pub(crate) use self::build::BuiltConsumer;
 use super::{
     limit_options::LimitOptions,
-    settings::{
-        AnnouncementOptions, ConsumerError, ConsumerMode, ConsumerSettings, DeadDetails, Grouping,
-        HandlerSettings, saga_routing,
-    },
-    subjects::subscribed,
+    settings::{AnnouncementOptions, ConsumerMode, DeadDetails},
     tenant::Tenant,
 };
 use crate::{
-    broker::{ConsumerLimits, KeyLimit, StartAt},
-    bus::{Bus, SagaEvents},
-    error::check_settings,
-    handler::{Handler, HandlerInfo, HandlerOptions, Requirements, StateMap},
+    broker::StartAt,
+    handler::{Handler, HandlerInfo, HandlerOptions, Requirements},
     middleware::{
-        BoxedService, BuiltStack, DeliveryLayer, DeliveryService, InboxLayer, Router, Stack,
-        TransactionLayer, TransactionService, build_stack, call_handler, without_inbox,
+        BoxedService, BuiltStack, DeliveryLayer, Router, Stack, TransactionLayer,
+        TransactionService, build_stack, call_handler,
     },
-    name,
     policy::DeadKeyPolicy,
-    store::{ConnectionShare, InboxStore, largest_share},
 };
 
-/// The most messages of a shared transaction, each of which takes a savepoint. PostgreSQL keeps up to 64 savepoints per
-/// transaction in shared memory. A transaction with more savepoints slows down all other sessions.
-const MOST_SAVEPOINTS: u32 = 50;
-
 // These are the defaults of a consumer's options.
-const MESSAGE_CONCURRENCY: usize = 16;
-const SHARED_TRANSACTION_CONCURRENCY: usize = 4;
-const BATCH_CONCURRENCY: usize = 2;
 const BATCH_SIZE: u32 = 100;
 const LINGER: Duration = Duration::from_millis(20);
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -108,25 +99,6 @@ struct RegisteredHandler {
     service: TransactionService,
 }
 
-impl RegisteredHandler {
-    /// Checks that the runtime has the state and the type of transaction that the handler's arguments need.
-    fn check_requirements<S: InboxStore>(&self, store: &S, state: &StateMap) -> Result<(), String> {
-        let handler = self.info.name;
-        if let Some(name) = self.requirements.missing_state(state) {
-            let others = match state.names() {
-                names if names.is_empty() => String::new(),
-                names => format!(" (it has {names:?})"),
-            };
-            return Err(format!(
-                "handler `{handler}` takes `State<{name}>`, and the runtime has no `{name}`: add `.state(..)` with \
-                 one{others}"
-            ));
-        }
-        let checked = self.requirements.check_transaction(store);
-        checked.map_err(|why| format!("handler `{handler}` {why}"))
-    }
-}
-
 impl Consumer {
     /// Creates the consumer to which `handlers!` adds its handlers.
     pub(crate) fn empty() -> Self {
@@ -194,8 +166,8 @@ impl Consumer {
 
     /// Replaces the name in the attributes of the handlers, for example with one from the configuration.
     ///
-    /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1 to
-    /// 64 ASCII letters, digits, `-` and `_`.
+    /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1
+    /// to 64 ASCII letters, digits, `-` and `_`.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -300,9 +272,9 @@ impl Consumer {
     /// }
     /// ```
     ///
-    /// Keep `messages` below [`concurrency`](Self::concurrency). Otherwise one tenant whose calls hang can occupy a whole
-    /// process, and the runtime logs a warning. The default concurrency is therefore at least twice `messages`, unless
-    /// the handlers lack connections for that.
+    /// Keep `messages` below [`concurrency`](Self::concurrency). Otherwise one tenant whose calls hang can occupy a
+    /// whole process, and the runtime logs a warning. The default concurrency is therefore at least twice `messages`,
+    /// unless the handlers lack connections for that.
     pub fn concurrency_per_tenant(mut self, messages: u32, tenant: Tenant) -> Self {
         self.limits.per_tenant = Some((messages, tenant));
         self
@@ -489,11 +461,9 @@ impl Consumer {
     /// ```
     /// # use outbox_core::{BoxError, Bus, Consumer, HandledDelivery, InboxLayer, TransactionalDelivery};
     /// # use outbox_core::{middleware::{self, Next}, store::InboxStore};
-    /// # async fn audit(delivery: TransactionalDelivery, next: Next<TransactionalDelivery>) -> Result<HandledDelivery, BoxError> {
-    /// #     next.run(delivery).await
-    /// # }
-    /// # fn example<S: InboxStore>(consumer: Consumer, bus: Bus<S>) -> Consumer {
-    /// consumer.stack(|router| {
+    /// # async fn audit(delivery: TransactionalDelivery, next: Next<TransactionalDelivery>) -> Result<HandledDelivery,
+    /// BoxError> { #     next.run(delivery).await # } # fn example<S: InboxStore>(consumer: Consumer, bus: Bus<S>) ->
+    /// Consumer { consumer.stack(|router| {
     ///     tower::ServiceBuilder::new()
     ///         .load_shed()
     ///         .layer(InboxLayer::new(&bus))
@@ -513,215 +483,9 @@ impl Consumer {
     }
 }
 
-/// A consumer that is ready to run.
-pub(crate) struct BuiltConsumer {
-    pub(crate) settings: ConsumerSettings,
-    pub(crate) service: DeliveryService,
-    pub(crate) state: StateMap,
-    /// The consumer's share of the handlers' connections. A consumer without an inbox has none.
-    pub(crate) connections: Option<ConnectionShare>,
-}
-
 impl Consumer {
     pub(crate) const fn has_inbox(&self) -> bool {
         self.mode.has_inbox()
-    }
-
-    /// Checks the consumer and composes its service.
-    ///
-    /// `inboxes` is the number of the runtime's consumers that have an inbox. `layers` are the runtime's layers, which
-    /// wrap each consumer.
-    pub(crate) fn build<S: InboxStore>(
-        mut self,
-        bus: &Bus<S>,
-        state: &StateMap,
-        inboxes: usize,
-        layers: &[Box<dyn DeliveryLayer>],
-        saga_events: &Arc<SagaEvents>,
-    ) -> Result<BuiltConsumer, ConsumerError> {
-        for change in &self.change_options {
-            for handler in &mut self.handlers {
-                handler.options = change(handler.options);
-            }
-        }
-        let refuse = |why: String| ConsumerError::new(self.name(), why);
-        name::check(self.name()).map_err(|why| refuse(format!("its {why}")))?;
-        if !self.mode.is_durable()
-            && let Some(what) = self.needs_shared_state()
-        {
-            return Err(refuse(format!(
-                "it runs on every instance, so it has no inbox, no transaction and no stored position, and it {what}: \
-                 remove that, or `.on_every_instance()`"
-            )));
-        }
-        let handlers = Vec::from_iter(self.handlers());
-        let subjects = subscribed(&handlers, self.filters.as_deref()).map_err(refuse)?;
-        self.check_limits().map_err(refuse)?;
-        let mut limits = self.limits.build(&handlers).map_err(refuse)?;
-        limits.has_rate_limit = !self.call_intervals.is_empty();
-        for handler in &self.handlers {
-            self.check(handler, bus.store(), state).map_err(refuse)?;
-        }
-        let service = self.service(bus).map_err(|why| refuse(why.to_owned()))?;
-        let outer = self.outer.iter().chain(layers);
-        let connections =
-            largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
-        Ok(BuiltConsumer {
-            settings: self.settings::<S>(bus.service(), subjects, limits, connections, saga_events),
-            service: outer.fold(service, |service, layer| layer.wrap(service)),
-            state: state.clone(),
-            connections: self.mode.has_inbox().then(|| bus.budget().join()),
-        })
-    }
-
-    /// Describes the first option or handler that a consumer on every instance cannot have, because it needs state in
-    /// the database or the broker. The text is a part of an error message.
-    fn needs_shared_state(&self) -> Option<String> {
-        let default = HandlerOptions::new();
-        let options = [
-            ("ordered", self.ordered),
-            ("announce_dead_letters", self.announcements.is_on),
-            ("rate_limit", !self.call_intervals.is_empty()),
-            (
-                "unsupported_retry_delay",
-                self.unsupported_retry_delay.is_some(),
-            ),
-            (
-                "max_wait",
-                self.handlers
-                    .iter()
-                    .any(|handler| handler.options.max_wait != default.max_wait),
-            ),
-            (
-                "max_crashes",
-                self.handlers
-                    .iter()
-                    .any(|handler| handler.options.max_crashes != default.max_crashes),
-            ),
-            (
-                "start_at(StartAt::Beginning)",
-                self.start_at == Some(StartAt::Beginning),
-            ),
-            ("messages_per_transaction", self.per_transaction > 1),
-            ("layer_in_transaction", !self.inner.is_empty()),
-            ("stack", !self.stacks.is_empty()),
-        ];
-        let mut set = options
-            .into_iter()
-            .filter_map(|(option, is_set)| is_set.then_some(option))
-            .chain(self.limits.for_keys())
-            .chain(self.limits.first_number());
-        if let Some(option) = set.next() {
-            return Some(format!("sets `{option}`"));
-        }
-        let handler = self
-            .handlers
-            .iter()
-            .find(|handler| handler.info.takes_transaction)?;
-        Some(format!(
-            "has handler `{}`, which takes a transaction",
-            handler.info.name
-        ))
-    }
-
-    fn router(&self) -> Router {
-        let route = |handler: &RegisteredHandler| (handler.info.route, handler.service.clone());
-        Router::new(self.handlers.iter().map(route).collect())
-    }
-
-    /// Composes the service that the outer layers wrap: the inbox, the inner layers and the router.
-    fn service<S: InboxStore>(&self, bus: &Bus<S>) -> Result<DeliveryService, &'static str> {
-        match self.stacks.as_slice() {
-            [] if self.mode.has_inbox() => {
-                let router = BoxedService::new(self.router());
-                let inner = self
-                    .inner
-                    .iter()
-                    .fold(router, |service, layer| layer.wrap(service));
-                Ok(InboxLayer::new(bus).layer(inner).into_service())
-            }
-            [] if self.inner.is_empty() => Ok(without_inbox(bus, self.router())),
-            [] => Err(
-                "it has no inbox, so there is no transaction: use `layer` instead of `layer_in_transaction`",
-            ),
-            [_] if !self.mode.has_inbox() => {
-                Err("it sets `without_inbox`, and its `stack` has an inbox: remove one of them")
-            }
-            [_] if !self.inner.is_empty() => Err(
-                "it has `stack` and `layer_in_transaction`: move the layer into the stack, after `InboxLayer`",
-            ),
-            [stack] if stack.uses_only(bus.id()) => Ok(stack.service.clone()),
-            [_] => Err(
-                "its `stack` needs the inbox of the runtime's bus: pass that bus to `InboxLayer::new`",
-            ),
-            _ => Err("it calls `stack` twice: put all layers into one stack"),
-        }
-    }
-
-    /// Fills in the defaults of the options. `connections` is the largest number of database connections that the
-    /// consumer can get.
-    fn settings<S: InboxStore>(
-        &self,
-        service: &str,
-        subjects: Vec<String>,
-        limits: ConsumerLimits,
-        connections: usize,
-        saga_events: &Arc<SagaEvents>,
-    ) -> ConsumerSettings {
-        let concurrency = match self.concurrency {
-            Some(concurrency) => concurrency as usize,
-            None => self
-                .mode
-                .default_concurrency(self.usual_concurrency(connections)),
-        };
-        if let Some(KeyLimit::PerTenant(slots, _)) = limits.key_limit
-            && slots as usize >= concurrency
-        {
-            tracing::warn!(
-                consumer = self.name(),
-                concurrency,
-                concurrency_per_tenant = slots,
-                "one tenant can occupy this whole process; lower `concurrency_per_tenant`, or raise `concurrency`"
-            );
-        }
-        if self.has_saga() && !self.is_ordered() {
-            tracing::info!(
-                consumer = self.name(),
-                "the limit per key or tenant replaces the order of the saga's messages"
-            );
-        }
-        let handlers = self.handlers.iter().map(|handler| {
-            let settings = HandlerSettings::new(
-                &handler.info,
-                handler.options,
-                handler.requirements.borrowed::<S>(),
-                self.per_transaction,
-                self.announcements,
-            );
-            (handler.info.route, settings)
-        });
-        ConsumerSettings {
-            name: Arc::from(self.name()),
-            subjects,
-            handlers: handlers.collect(),
-            concurrency: concurrency.max(1),
-            call_interval: self.call_intervals.iter().copied().max(),
-            may_be_new: self.name.is_some() || self.start_at.is_some(),
-            ack_wait: self.ack_wait,
-            unsupported_retry_delay: self
-                .unsupported_retry_delay
-                .unwrap_or(UNSUPPORTED_RETRY_DELAY),
-            mode: self.mode,
-            grouping: self.grouping(),
-            shares_transactions: self.shares_transactions(),
-            start_at: self.mode.start_at(self.start_at),
-            order: self
-                .is_ordered()
-                .then(|| self.on_dead_event.unwrap_or_default()),
-            consumer_limits: limits,
-            sagas: saga_routing(service, self.handlers()),
-            saga_events: Arc::clone(saga_events),
-        }
     }
 
     fn has_saga(&self) -> bool {
@@ -734,213 +498,19 @@ impl Consumer {
         self.ordered || self.has_saga() && self.limits.for_keys().next().is_none()
     }
 
-    /// Returns the default concurrency for the consumer's kind of handlers.
-    fn usual_concurrency(&self, connections: usize) -> usize {
-        let concurrency = if self.takes_batches() {
-            BATCH_CONCURRENCY
-        } else if self.shares_transactions() {
-            SHARED_TRANSACTION_CONCURRENCY
-        } else if let Some((slots, _)) = self.limits.per_tenant {
-            // One tenant must leave room for the others.
-            MESSAGE_CONCURRENCY.max((slots as usize).saturating_mul(2))
-        } else {
-            MESSAGE_CONCURRENCY
-        };
-        // If each handler needs a connection, further messages would only wait for one.
-        if self.handlers().all(|info| info.takes_transaction) {
-            concurrency.min(connections)
-        } else {
-            concurrency
-        }
-    }
-
-    fn grouping(&self) -> Grouping {
-        if self.takes_batches() {
-            return Grouping {
-                size: self.batch_size.unwrap_or(BATCH_SIZE) as usize,
-                linger: self.linger.unwrap_or(LINGER),
-            };
-        }
-        Grouping {
-            size: self.per_transaction.max(1) as usize,
-            linger: Duration::ZERO,
-        }
-    }
-
     const fn shares_transactions(&self) -> bool {
         self.per_transaction > 1
-    }
-
-    /// Checks that a handler can run in this consumer. The error says what to change.
-    fn check<S: InboxStore>(
-        &self,
-        handler: &RegisteredHandler,
-        store: &S,
-        state: &StateMap,
-    ) -> Result<(), String> {
-        handler.check_requirements(store, state)?;
-        if handler.options.timeout.is_zero() {
-            return Err(format!(
-                "handler `{}` has a time-out of zero, so it could never run",
-                handler.info.name
-            ));
-        }
-        self.check_ranges(&handler.options)?;
-        self.check_coordination(&handler.info)?;
-        self.check_combinations(&handler.info)
-    }
-
-    /// Checks that the consumer's options fit a handler that takes a saga, replies, or has its dead letters announced.
-    fn check_coordination(&self, info: &HandlerInfo) -> Result<(), String> {
-        let has_saga = info.saga().is_some();
-        let conflicts = [
-            (
-                has_saga && self.shares_transactions(),
-                "takes a saga, and a shared transaction would lock several sagas: remove `messages_per_transaction`",
-            ),
-            (
-                has_saga && self.limits.latest_per_key,
-                "takes a saga, which would never see the replaced messages: remove `latest_per_key`",
-            ),
-            (
-                info.replies() && self.limits.latest_per_key,
-                "replies, and a replaced request would get no reply: remove `latest_per_key`",
-            ),
-            (
-                info.replies() && !self.mode.has_inbox(),
-                "replies, which needs a transaction: remove `without_inbox` or `on_every_instance`",
-            ),
-            (
-                info.has_own_transaction() && !self.mode.has_inbox(),
-                "takes `InboxRow`, which needs an inbox: remove `without_inbox` or `on_every_instance`",
-            ),
-            (
-                self.announcements.is_on && info.route.event_type.is_none(),
-                "takes `Json` or `Bytes`, and only the dead letters of events can be announced: move it to another \
-                 consumer, or remove `announce_dead_letters`",
-            ),
-        ];
-        match conflicts.into_iter().find(|(applies, _)| *applies) {
-            Some((_, why)) => Err(format!("handler `{}` {why}", info.name)),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks that the limits across processes fit each other, and fit the consumer's other options.
-    fn check_limits(&self) -> Result<(), String> {
-        let mut for_keys = self
-            .ordered
-            .then_some("ordered")
-            .into_iter()
-            .chain(self.limits.for_keys());
-        if let Some((first, second)) = for_keys.next().zip(for_keys.next()) {
-            return Err(format!(
-                "it sets `{first}` and `{second}`, and a consumer can have only one rule for its keys: remove one of them"
-            ));
-        }
-        if self.limits.latest_per_key && !self.mode.has_inbox() {
-            return Err(
-                "it sets `latest_per_key`, which needs the inbox to recognise copies: remove `without_inbox`".to_owned(),
-            );
-        }
-        match self.limits.first_number() {
-            Some(option) if self.takes_batches() => Err(format!(
-                "it sets `{option}`, which counts single messages, and its handlers take a `Vec`: remove the option, or \
-                 take single events"
-            )),
-            Some(option) if self.shares_transactions() => Err(format!(
-                "it sets `{option}`, which counts single messages, and `messages_per_transaction`: remove one of them"
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that the consumer's options fit each other, and fit the handler's arguments.
-    fn check_combinations(&self, info: &HandlerInfo) -> Result<(), String> {
-        let handler = info.name;
-        if !self.mode.has_inbox() && info.takes_transaction {
-            return Err(format!(
-                "handler `{handler}` takes a transaction, and a consumer without an inbox has none: remove the argument \
-                 or `.without_inbox()`"
-            ));
-        }
-        let has_transaction = self.handlers().any(|info| info.takes_transaction);
-        if self.shares_transactions() && (self.takes_batches() || !has_transaction) {
-            let why = if has_transaction {
-                "takes a `Vec`, whose messages already share a transaction"
-            } else {
-                "takes no transaction"
-            };
-            return Err(format!(
-                "it sets `messages_per_transaction`, and handler `{handler}` {why}: remove the option"
-            ));
-        }
-        if self.on_dead_event.is_some() && !self.is_ordered() {
-            return Err(
-                "it sets `on_dead_event`, and it is not ordered: add `.ordered()`".to_owned(),
-            );
-        }
-        let for_batches = [
-            ("batch_size", self.batch_size.is_some()),
-            ("linger", self.linger.is_some()),
-        ];
-        match for_batches.into_iter().find(|(_, is_set)| *is_set) {
-            Some((option, _)) if !self.takes_batches() => Err(format!(
-                "it sets `{option}`, and handler `{handler}` takes single events: only a handler whose first argument is \
-                 a `Vec` takes batches"
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    fn check_ranges(&self, options: &HandlerOptions) -> Result<(), &'static str> {
-        let ack_waits = Duration::from_secs(1)..=Duration::from_hours(24);
-        check_settings([
-            (
-                self.concurrency != Some(0),
-                "`concurrency` must be at least 1",
-            ),
-            (
-                self.batch_size != Some(0),
-                "`batch_size` must be at least 1",
-            ),
-            (
-                (1..=MOST_SAVEPOINTS).contains(&self.per_transaction),
-                "`messages_per_transaction` must be from 1 to 50",
-            ),
-            (
-                ack_waits.contains(&self.ack_wait),
-                "`ack_wait` must be from 1 s to a day",
-            ),
-            (
-                self.linger <= Some(self.ack_wait / 4),
-                "`linger` must be at most a quarter of `ack_wait`",
-            ),
-            (
-                !self.call_intervals.contains(&Duration::ZERO),
-                "both values of `rate_limit` must be above zero",
-            ),
-            (
-                self.call_intervals.is_empty() || self.per_transaction == 1,
-                "`rate_limit` cannot wait in a transaction: remove `messages_per_transaction`",
-            ),
-            (
-                options.max_attempts > 0,
-                "`max_attempts` must be at least 1",
-            ),
-            options.backoff.rule(),
-            (options.max_crashes > 0, "`max_crashes` must be at least 1"),
-            (
-                options.timeout <= Duration::from_hours(7 * 24),
-                "`timeout` must be at most a week",
-            ),
-        ])
     }
 
     fn takes_batches(&self) -> bool {
         self.handlers
             .iter()
             .any(|handler| handler.info.takes_batches)
+    }
+
+    fn router(&self) -> Router {
+        let route = |handler: &RegisteredHandler| (handler.info.route, handler.service.clone());
+        Router::new(self.handlers.iter().map(route).collect())
     }
 }
 

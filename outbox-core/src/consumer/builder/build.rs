@@ -1,0 +1,210 @@
+//! When the runtime starts, this module fills in a consumer's defaults, and composes its service.
+
+use std::{sync::Arc, time::Duration};
+
+use tower::Layer;
+
+use super::{BATCH_SIZE, Consumer, LINGER, UNSUPPORTED_RETRY_DELAY};
+use crate::{
+    broker::{ConsumerLimits, KeyLimit},
+    bus::{Bus, SagaEvents},
+    consumer::{
+        settings::{ConsumerError, ConsumerSettings, Grouping, HandlerSettings, saga_routing},
+        subjects::subscribed,
+    },
+    handler::StateMap,
+    middleware::{BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Stack, without_inbox},
+    name,
+    store::{ConnectionShare, InboxStore, largest_share},
+};
+
+// These are the defaults of `concurrency`.
+const MESSAGE_CONCURRENCY: usize = 16;
+const SHARED_TRANSACTION_CONCURRENCY: usize = 4;
+const BATCH_CONCURRENCY: usize = 2;
+
+/// A consumer that is ready to run.
+pub(crate) struct BuiltConsumer {
+    pub(crate) settings: ConsumerSettings,
+    pub(crate) service: DeliveryService,
+    pub(crate) state: StateMap,
+    /// The consumer's share of the handlers' connections. A consumer without an inbox has none.
+    pub(crate) connections: Option<ConnectionShare>,
+}
+
+impl Consumer {
+    /// Checks the consumer and composes its service.
+    ///
+    /// `inboxes` is the number of the runtime's consumers that have an inbox. `layers` are the runtime's layers, which
+    /// wrap each consumer.
+    pub(crate) fn build<S: InboxStore>(
+        mut self,
+        bus: &Bus<S>,
+        state: &StateMap,
+        inboxes: usize,
+        layers: &[Box<dyn DeliveryLayer>],
+        saga_events: &Arc<SagaEvents>,
+    ) -> Result<BuiltConsumer, ConsumerError> {
+        for change in &self.change_options {
+            for handler in &mut self.handlers {
+                handler.options = change(handler.options);
+            }
+        }
+        let refuse = |why: String| ConsumerError::new(self.name(), why);
+        name::check(self.name()).map_err(|why| refuse(format!("its {why}")))?;
+        if !self.mode.is_durable()
+            && let Some(what) = self.needs_shared_state()
+        {
+            return Err(refuse(format!(
+                "it runs on every instance, so it has no inbox, no transaction and no stored position, and it {what}: \
+                 remove that, or `.on_every_instance()`"
+            )));
+        }
+        let handlers = Vec::from_iter(self.handlers());
+        let subjects = subscribed(&handlers, self.filters.as_deref()).map_err(refuse)?;
+        self.check_limits().map_err(refuse)?;
+        let mut limits = self.limits.build(&handlers).map_err(refuse)?;
+        limits.has_rate_limit = !self.call_intervals.is_empty();
+        for handler in &self.handlers {
+            self.check(handler, bus.store(), state).map_err(refuse)?;
+        }
+        let service = self.service(bus).map_err(|why| refuse(why.to_owned()))?;
+        let outer = self.outer.iter().chain(layers);
+        let connections =
+            largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
+        Ok(BuiltConsumer {
+            settings: self.settings::<S>(bus.service(), subjects, limits, connections, saga_events),
+            service: outer.fold(service, |service, layer| layer.wrap(service)),
+            state: state.clone(),
+            connections: self.mode.has_inbox().then(|| bus.budget().join()),
+        })
+    }
+
+    /// Composes the service that the outer layers wrap: the inbox, the inner layers and the router.
+    fn service<S: InboxStore>(&self, bus: &Bus<S>) -> Result<DeliveryService, &'static str> {
+        match self.stacks.as_slice() {
+            [] if self.mode.has_inbox() => {
+                let router = BoxedService::new(self.router());
+                let inner = self
+                    .inner
+                    .iter()
+                    .fold(router, |service, layer| layer.wrap(service));
+                Ok(InboxLayer::new(bus).layer(inner).into_service())
+            }
+            [] if self.inner.is_empty() => Ok(without_inbox(bus, self.router())),
+            [] => Err(
+                "it has no inbox, so there is no transaction: use `layer` instead of `layer_in_transaction`",
+            ),
+            [_] if !self.mode.has_inbox() => {
+                Err("it sets `without_inbox`, and its `stack` has an inbox: remove one of them")
+            }
+            [_] if !self.inner.is_empty() => Err(
+                "it has `stack` and `layer_in_transaction`: move the layer into the stack, after `InboxLayer`",
+            ),
+            [stack] if stack.uses_only(bus.id()) => Ok(stack.service.clone()),
+            [_] => Err(
+                "its `stack` needs the inbox of the runtime's bus: pass that bus to `InboxLayer::new`",
+            ),
+            _ => Err("it calls `stack` twice: put all layers into one stack"),
+        }
+    }
+
+    /// Fills in the defaults of the options. `connections` is the largest number of database connections that the
+    /// consumer can get.
+    fn settings<S: InboxStore>(
+        &self,
+        service: &str,
+        subjects: Vec<String>,
+        limits: ConsumerLimits,
+        connections: usize,
+        saga_events: &Arc<SagaEvents>,
+    ) -> ConsumerSettings {
+        let concurrency = match self.concurrency {
+            Some(concurrency) => concurrency as usize,
+            None => self
+                .mode
+                .default_concurrency(self.usual_concurrency(connections)),
+        };
+        if let Some(KeyLimit::PerTenant(slots, _)) = limits.key_limit
+            && slots as usize >= concurrency
+        {
+            tracing::warn!(
+                consumer = self.name(),
+                concurrency,
+                concurrency_per_tenant = slots,
+                "one tenant can occupy this whole process; lower `concurrency_per_tenant`, or raise `concurrency`"
+            );
+        }
+        if self.has_saga() && !self.is_ordered() {
+            tracing::info!(
+                consumer = self.name(),
+                "the limit per key or tenant replaces the order of the saga's messages"
+            );
+        }
+        let handlers = self.handlers.iter().map(|handler| {
+            let settings = HandlerSettings::new(
+                &handler.info,
+                handler.options,
+                handler.requirements.borrowed::<S>(),
+                self.per_transaction,
+                self.announcements,
+            );
+            (handler.info.route, settings)
+        });
+        ConsumerSettings {
+            name: Arc::from(self.name()),
+            subjects,
+            handlers: handlers.collect(),
+            concurrency: concurrency.max(1),
+            call_interval: self.call_intervals.iter().copied().max(),
+            may_be_new: self.name.is_some() || self.start_at.is_some(),
+            ack_wait: self.ack_wait,
+            unsupported_retry_delay: self
+                .unsupported_retry_delay
+                .unwrap_or(UNSUPPORTED_RETRY_DELAY),
+            mode: self.mode,
+            grouping: self.grouping(),
+            shares_transactions: self.shares_transactions(),
+            start_at: self.mode.start_at(self.start_at),
+            order: self
+                .is_ordered()
+                .then(|| self.on_dead_event.unwrap_or_default()),
+            consumer_limits: limits,
+            sagas: saga_routing(service, self.handlers()),
+            saga_events: Arc::clone(saga_events),
+        }
+    }
+
+    /// Returns the default concurrency for the consumer's kind of handlers.
+    fn usual_concurrency(&self, connections: usize) -> usize {
+        let concurrency = if self.takes_batches() {
+            BATCH_CONCURRENCY
+        } else if self.shares_transactions() {
+            SHARED_TRANSACTION_CONCURRENCY
+        } else if let Some((slots, _)) = self.limits.per_tenant {
+            // One tenant must leave room for the others.
+            MESSAGE_CONCURRENCY.max((slots as usize).saturating_mul(2))
+        } else {
+            MESSAGE_CONCURRENCY
+        };
+        // If each handler needs a connection, further messages would only wait for one.
+        if self.handlers().all(|info| info.takes_transaction) {
+            concurrency.min(connections)
+        } else {
+            concurrency
+        }
+    }
+
+    fn grouping(&self) -> Grouping {
+        if self.takes_batches() {
+            return Grouping {
+                size: self.batch_size.unwrap_or(BATCH_SIZE) as usize,
+                linger: self.linger.unwrap_or(LINGER),
+            };
+        }
+        Grouping {
+            size: self.per_transaction.max(1) as usize,
+            linger: Duration::ZERO,
+        }
+    }
+}
