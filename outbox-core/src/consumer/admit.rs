@@ -1,24 +1,81 @@
-//! Admission decides whether a message runs now, by the message's attempt log: its earlier failures and open attempts.
+//! Admission decides whether a message runs now, and then waits until its handler may be called.
 //!
-//! This file has the rules for a durable consumer, which is any consumer that does not run on every instance. The
-//! executor calls `admit` in `mode.rs`, which chooses between these rules and those of `every_instance.rs`.
+//! 1. A durable consumer decides by the message's attempt log. A consumer on every instance has the rules of
+//!    `every_instance.rs`. `admit` in `mode.rs` chooses between the two.
+//! 2. The message waits for a token of the rate limit (`rate_limit.rs`).
+//! 3. The message waits for the lock that isolates a message after crashes (`isolation.rs`).
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{
-    decide::exhausted,
+    decide::{exhausted, is_isolated},
     in_flight::Attempt,
+    isolation::{IsolationGuard, LockAccess},
+    rate_limit::RateLimiter,
     running_consumer::RunningConsumer,
     settings::HandlerSettings,
     settlement::{Admission, LetterCause, Settlement},
+    status::IsolationReport,
     unhandled::HandlerLocation,
 };
 use crate::{
     broker::DeadReason,
-    store::{AttemptLog, OperatorRequest, RuntimeStore},
+    store::{AttemptLog, OperatorRequest, Recorded, RuntimeStore},
 };
 
+/// A call that has its token and the isolation lock, and can begin now.
+pub(super) struct ReadyCall<'a> {
+    pub(super) handler: &'a HandlerSettings,
+    /// The time at which the group got its run permit, or its token of the rate limit.
+    pub(super) began: Instant,
+    access: LockAccess,
+    isolation: Option<IsolationGuard<'a>>,
+    /// Shows an isolated message in the consumer's status.
+    _report: Option<IsolationReport<'a>>,
+}
+
+impl ReadyCall<'_> {
+    /// Releases the isolation lock after the call, unless the message is isolated.
+    ///
+    /// An isolated message keeps the lock until the end of its attempt is recorded in the attempt log. Otherwise
+    /// another handler could crash the process before that, and the crash would count against the isolated message.
+    pub(super) fn end_call(&mut self) {
+        if self.access == LockAccess::Shared {
+            self.isolation = None;
+        }
+    }
+}
+
+/// The end of a wait for the rate limit.
+enum TokenWait {
+    Granted,
+    /// The consumer stops or is paused.
+    Interrupted,
+}
+
 impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Admits a group, and then waits for the rate limit and the isolation lock.
+    ///
+    /// Only the first message is checked. That is enough, because a group of several messages has only messages that
+    /// have a handler and no earlier failures (`group.rs`), and all of those are admitted. For the same reason, the
+    /// result is `Admission::Settle` only for a group of one message.
+    pub(super) async fn admit_and_wait(
+        &self,
+        group: &mut [Attempt<'_>],
+    ) -> Admission<ReadyCall<'_>> {
+        let began = Instant::now();
+        let Some(first) = group.first_mut() else {
+            return Admission::CANCELLED;
+        };
+        match self.admit(first).await {
+            Admission::Run(handler) => self.wait_until_ready(group, handler, began).await,
+            Admission::Settle(settlement) => Admission::Settle(settlement),
+            Admission::Fail(failure) => Admission::Fail(failure),
+        }
+    }
+
     /// Decides whether a message runs now, and puts the message's attempt log into `attempt.log`.
     pub(super) async fn admit_durable(
         &self,
@@ -40,9 +97,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if let Some(delay) = self.remaining_delay(attempt, &log) {
             return Admission::Settle(Settlement::Retry(delay));
         }
-        // Another delivery of this message has locked it in the attempt log (an exclusive attempt, see `start.rs`). That
-        // handler still runs, or its process has crashed. This delivery waits until the lock is released or expires,
-        // because only then the log shows which of the two is true.
+        // Another delivery of this message has locked it in the attempt log (an exclusive attempt, see
+        // `attempt_log.rs`). That handler still runs, or its process has crashed. This delivery waits until the lock is
+        // released or expires, because only then the log shows which of the two is true.
         if log.running {
             return Admission::Settle(Settlement::blocked(attempt.in_flight));
         }
@@ -56,28 +113,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
-    /// Returns the message's attempt log, or `None` if the runtime stops first.
-    ///
-    /// At a first delivery, the log is taken to be empty, and is not read from the database.
-    pub(super) async fn read_log(&self, attempt: &Attempt<'_>) -> Option<AttemptLog> {
-        let consumer = &self.settings.name;
-        let id = attempt.log_id();
-        if attempt.rejoins_batch {
-            return Some(attempt.log.clone());
-        }
-        if attempt.message.deliveries > 1 {
-            let read = || self.store.attempt_log(consumer, id);
-            return self.until_database_works(read).await;
-        }
-        // A replayed dead letter starts again with zero attempts. Its old log still exists if a process has crashed
-        // between storing the dead letter and clearing the log.
-        if attempt.message.is_replayed() {
-            let clear = || self.store.clear(consumer, id, None);
-            self.until_database_works(clear).await?;
-        }
-        Some(AttemptLog::default())
-    }
-
     /// Returns how much longer a redelivered message must wait, or `None` if it can run. While many messages fail,
     /// retries get long delays, which are given to the broker in parts (`pacing.rs`).
     ///
@@ -89,6 +124,72 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             return None;
         }
         self.retries().pacer.postpone(attempt.log_id())
+    }
+
+    /// Waits until the group may call `handler`. `began` is the time at which the group got its run permit.
+    async fn wait_until_ready<'a>(
+        &'a self,
+        group: &[Attempt<'_>],
+        handler: &'a HandlerSettings,
+        mut began: Instant,
+    ) -> Admission<ReadyCall<'a>> {
+        let Some(attempt) = group.first() else {
+            return Admission::CANCELLED;
+        };
+        if let Some(limiter) = &self.rate_limiter {
+            match Box::pin(self.wait_for_token(limiter, group)).await {
+                TokenWait::Granted => began = Instant::now(),
+                TokenWait::Interrupted => return Admission::CANCELLED,
+            }
+        }
+        let access = if is_isolated(&attempt.log) {
+            LockAccess::Isolated
+        } else {
+            LockAccess::Shared
+        };
+        let report = (access == LockAccess::Isolated)
+            .then(|| self.status.isolating(attempt.message.envelope.id));
+        match self
+            .stop
+            .run_until_cancelled(self.isolation.enter(access))
+            .await
+        {
+            Some(Ok(guard)) => Admission::Run(ReadyCall {
+                handler,
+                began,
+                access,
+                isolation: Some(guard),
+                _report: report,
+            }),
+            Some(Err(_elapsed)) => Admission::Settle(Settlement::blocked(attempt.in_flight)),
+            None => Admission::CANCELLED,
+        }
+    }
+
+    async fn wait_for_token(&self, limiter: &RateLimiter, group: &[Attempt<'_>]) -> TokenWait {
+        let reserved = group
+            .iter()
+            .find_map(|attempt| attempt.in_flight.reservation.lock().take());
+        let reservation = reserved.unwrap_or_else(|| limiter.reserve());
+        if !self.will_call_handler(group).await {
+            return TokenWait::Granted;
+        }
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => TokenWait::Interrupted,
+            () = self.until_paused() => TokenWait::Interrupted,
+            () = limiter.acquire(reservation, &self.processes) => TokenWait::Granted,
+        }
+    }
+
+    /// Returns `false` if the inbox will drop all messages of the group, so that the group needs no token.
+    async fn will_call_handler(&self, group: &[Attempt<'_>]) -> bool {
+        if !self.settings.has_inbox() {
+            return true;
+        }
+        let keys: Vec<_> = group.iter().map(|attempt| attempt.message.key).collect();
+        let recorded = self.store.look_up(&self.settings.name, &keys).await;
+        !recorded.is_ok_and(|recorded| recorded.iter().all(|state| *state == Recorded::Duplicate))
     }
 }
 

@@ -29,7 +29,7 @@ use crate::{
 const LAYER_GRACE: Duration = Duration::from_secs(2);
 
 impl<S: RuntimeStore> RunningConsumer<S> {
-    /// Waits for the layers and for a connection, opens the attempts (`start.rs`), and calls the stack.
+    /// Waits for the layers and for a connection, opens the attempts (`attempt_log.rs`), and calls the stack.
     ///
     /// Messages that could not start are settled, and removed from `group`.
     pub(super) async fn call(

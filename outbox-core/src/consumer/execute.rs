@@ -13,9 +13,8 @@
 //! | replace older messages | `replace.rs` | with `latest_per_key`: continue, or skip a copy |
 //! | form groups | `group.rs` | which messages run in one call |
 //! | wait for a run permit | `permits.rs` | run, or cancel |
-//! | admit | `admit` in `mode.rs`, which calls `admit.rs` or `every_instance.rs` | run, or settle without a call |
-//! | wait for the rate limit and for isolation | `wait.rs` | run, redeliver or cancel |
-//! | open the attempts, and call the stack | `start.rs`, `call.rs` | a success, or an error |
+//! | admit, and wait for a token and for isolation | `admit.rs` | run, or settle without a call |
+//! | open the attempts, and call the stack | `attempt_log.rs`, `call.rs` | a success, or an error |
 //! | classify an error | `classify.rs` | the cause: the message, the database or a layer |
 //! | evaluate the call | `outcome.rs` | acknowledge, fail or split |
 //! | record a failure | `fail.rs` with the rules of `decide.rs` and `pacing.rs`, or `every_instance.rs` | retry, or give up |
@@ -27,9 +26,10 @@
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
-use tokio::{sync::SemaphorePermit, time::Instant};
+use tokio::sync::SemaphorePermit;
 
 use super::{
+    admit::ReadyCall,
     classify::AttemptFailure,
     decide::FailureClass,
     decode::decode,
@@ -41,7 +41,6 @@ use super::{
     running_consumer::RunningConsumer,
     settings::HandlerSettings,
     settlement::Admission,
-    wait::ReadyCall,
 };
 use crate::{
     middleware::{CallState, DeliveryOutcome, MessageOutcome, PanicText, ROLLBACK_WAIT},
@@ -170,23 +169,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             Admission::Fail(failure) => self.fail_all(&group, &failure, Duration::ZERO).await,
         }
         PendingGroups::default()
-    }
-
-    /// Admits a group, and then waits for the rate limit and the isolation lock.
-    ///
-    /// Only the first message is checked. That is enough, because a group of several messages has only messages that
-    /// have a handler and no earlier failures (`group.rs`), and all of those are admitted. For the same reason, the
-    /// result is `Admission::Settle` only for a group of one message.
-    async fn admit_and_wait(&self, group: &mut [Attempt<'_>]) -> Admission<ReadyCall<'_>> {
-        let began = Instant::now();
-        let Some(first) = group.first_mut() else {
-            return Admission::CANCELLED;
-        };
-        match self.admit(first).await {
-            Admission::Run(handler) => self.wait_until_ready(group, handler, began).await,
-            Admission::Settle(settlement) => Admission::Settle(settlement),
-            Admission::Fail(failure) => Admission::Fail(failure),
-        }
     }
 
     /// Calls the stack with an admitted group, and settles the group. Returns the messages that have to run again.

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::{
     classify::AttemptFailure,
-    decide::{Decision, FailureClass, charge, decide},
+    decide::{Decision, FailureClass, decide},
     in_flight::Attempt,
     pacing::Retry,
     running_consumer::RunningConsumer,
@@ -18,15 +17,11 @@ use super::{
 };
 use crate::{
     broker::KeyLimit,
-    error::StoreErrorKind,
     periods::Periods,
     policy::Backoff,
     problem::{FailedMessage, retries::REPEATED},
-    store::{AttemptEnd, AttemptLog, Charge, RuntimeStore},
+    store::{AttemptLog, RuntimeStore},
 };
-
-/// The text that the attempt log gets if the database refuses the text of an error.
-const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
 
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Records the failure for each message of a group, and settles the messages. `cost` is how long the attempt took.
@@ -116,49 +111,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             let recording = began.elapsed().min(timeout);
             self.retries().pacer.add_cost(attempt.log_id(), recording);
         }
-    }
-
-    /// Records the end of an attempt, and returns the new log. Returns `None` if the runtime stops first.
-    async fn record_end(
-        &self,
-        attempt: &Attempt<'_>,
-        failure: &AttemptFailure,
-    ) -> Option<AttemptLog> {
-        let open = attempt
-            .in_flight
-            .own_attempt
-            .lock()
-            .await
-            .take()
-            .map(|own| own.open);
-        let charge = charge(failure.class, &attempt.log, failure.progress(&attempt.log));
-        if open.is_none() && charge == Charge::Nothing {
-            return Some(attempt.log.clone());
-        }
-        let end = AttemptEnd {
-            attempt_id: open.map_or_else(Uuid::now_v7, |open| open.attempt_id),
-            opened: open.is_some(),
-            isolated: open.is_some_and(|open| open.isolated),
-            charge,
-            error: (charge != Charge::Nothing).then(|| failure.text.clone()),
-        };
-        let without_text = AttemptEnd {
-            error: end.error.as_ref().map(|_| REFUSED_TEXT.to_owned()),
-            ..end.clone()
-        };
-        let consumer = &self.settings.name;
-        let id = attempt.log_id();
-        let record = || async {
-            match self.store.finish_attempt(consumer, id, &end).await {
-                // The error's text is the only free-form value, so it is the likely cause of a refusal. The database
-                // would refuse the same text again, and the message would never be settled.
-                Err(error) if error.kind() == StoreErrorKind::Other => {
-                    self.store.finish_attempt(consumer, id, &without_text).await
-                }
-                recorded => recorded,
-            }
-        };
-        self.until_database_works(record).await
     }
 
     /// Decides what follows a failure that `log` already includes, and reports the failure.

@@ -27,7 +27,7 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
     let overdue = Instant::now() + running.settings.longest_timeout() + GRACE;
     sleep(period).await;
     // The broker and the attempt log have separate loops. In one loop, a broker that hangs would delay the renewal of
-    // the exclusive attempts (`start.rs`), and these locks would expire.
+    // the exclusive attempts (`attempt_log.rs`), and these locks would expire.
     let broker = repeat(period, deliveries, |in_flight| async move {
         // An overdue message that waits for the database gets no heartbeat. The broker then gives it to another
         // process, which may be able to use the database.

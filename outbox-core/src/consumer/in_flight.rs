@@ -74,7 +74,7 @@ impl Attempt<'_> {
     }
 }
 
-/// The ids of a consumer's messages that this process has locked with an exclusive attempt (`start.rs`).
+/// The ids of a consumer's messages that this process has locked with an exclusive attempt (`attempt_log.rs`).
 ///
 /// During an outage, the lock in the database cannot be renewed, and expires. This set still keeps a copy of the
 /// message from running in the same process.

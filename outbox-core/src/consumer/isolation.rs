@@ -1,7 +1,7 @@
 //! A message that may have crashed its process is isolated: it runs while no other handler of the runtime does.
 //!
 //! Only a crash during an isolated run counts towards `max_crashes`, because only then the cause is certain. A crash
-//! shows as an attempt that stays open in the attempt log (`start.rs`).
+//! shows as an attempt that stays open in the attempt log (`attempt_log.rs`).
 
 use std::{sync::Arc, time::Duration};
 

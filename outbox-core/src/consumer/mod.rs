@@ -5,7 +5,7 @@
 //! `outcome.rs`. `settle.rs` carries the decision out. `mode.rs` has the differences between the kinds of consumers.
 
 mod admit;
-mod announce;
+mod attempt_log;
 mod builder;
 mod call;
 mod classify;
@@ -37,13 +37,11 @@ mod running_consumer;
 mod settings;
 mod settle;
 mod settlement;
-mod start;
 mod status;
 mod subjects;
 mod tenant;
 mod unhandled;
 mod unhandled_state;
-mod wait;
 
 pub(crate) use builder::BuiltConsumer;
 pub use builder::Consumer;

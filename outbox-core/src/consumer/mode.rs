@@ -9,20 +9,20 @@
 //! | subscription | one for all processes, and one for replays | one per process |
 //! | during an outage of the database | pauses | continues |
 //! | admission | by the attempt log (`admit.rs`) | each message that has a handler |
-//! | open attempts | in the attempt log, where needed (`start.rs`) | not recorded |
+//! | open attempts | in the attempt log, where needed (`attempt_log.rs`) | not recorded |
 //! | failures | in the attempt log (`fail.rs`) | counted by the broker's deliveries (`every_instance.rs`) |
 //! | a message that cannot succeed | becomes a dead letter | is skipped |
 
 use std::time::Duration;
 
 use super::{
+    attempt_log::OpenPolicy,
     classify::AttemptFailure,
     fetch::FeedKind,
     in_flight::{Attempt, InFlightDelivery},
     running_consumer::RunningConsumer,
     settings::{ConsumerMode, HandlerSettings},
     settlement::{Admission, LetterCause},
-    start::OpenPolicy,
 };
 use crate::{
     broker::{DeadReason, StartAt},

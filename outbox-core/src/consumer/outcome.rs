@@ -123,7 +123,7 @@ fn after_failure<'a>(
     cost: Duration,
 ) -> GroupOutcome<'a> {
     let Some(first) = group.first() else {
-        // No message could start, and `start.rs` has already settled each of them.
+        // No message could start, and `attempt_log.rs` has already settled each of them.
         return GroupOutcome::all_failed(group, failure, cost);
     };
     let limits = settings.limits(&first.message.envelope);

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use uuid::Uuid;
 
 use super::{
     group::AttemptGroup,
@@ -100,15 +99,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let noted = Box::pin(self.store.note_retry(consumer, attempt.log_id(), &note));
         if let Some(Err(error)) = self.abandon.run_until_cancelled(noted).await {
             tracing::debug!(%consumer, error = %Chain(&error), "the time of a retry could not be recorded");
-        }
-    }
-
-    /// Removes the row `id` of the attempt log, unless another delivery has locked it with an exclusive attempt
-    /// (`start.rs`). `own_attempt` is the id of the caller's attempt, whose lock does not prevent the removal.
-    pub(super) async fn clear_log(&self, id: Uuid, own_attempt: Option<Uuid>) {
-        let consumer = &self.settings.name;
-        if let Err(error) = self.store.clear(consumer, id, own_attempt).await {
-            tracing::debug!(%consumer, error = %Chain(&error), "a row of the attempt log stays until it is pruned");
         }
     }
 

@@ -3,8 +3,8 @@
 //!
 //! A call to another service can take seconds. An open transaction would hold a connection meanwhile, and on SQLite
 //! block all other writers. Without a transaction, no uncommitted inbox row locks the message. Instead, a lock in the
-//! attempt log (an exclusive attempt, see `consumer/start.rs`) keeps copies of the message from running at the same
-//! time.
+//! attempt log (an exclusive attempt, see `consumer/attempt_log.rs`) keeps copies of the message from running at the
+//! same time.
 
 use std::{any::TypeId, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Right before a handler runs, this step opens its attempt in the attempt log.
+//! The executor reads a message's attempt log, and opens an attempt right before the handler runs. It records the end
+//! of a failed attempt, and clears the log after a success.
 //!
 //! An *open attempt* has two purposes. An attempt that stays open shows that a process has crashed. An *exclusive*
 //! attempt is also a lock: the log refuses other attempts at the message, so copies of the message cannot run at the
@@ -12,7 +13,8 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::{
-    decide::is_isolated,
+    classify::AttemptFailure,
+    decide::{charge, is_isolated},
     group::AttemptGroup,
     in_flight::{Attempt, InFlightDelivery, OwnAttempt},
     running_consumer::RunningConsumer,
@@ -20,9 +22,13 @@ use super::{
     settlement::Settlement,
 };
 use crate::{
-    store::{AttemptEnd, Charge, OpenAttempt, RuntimeStore},
+    error::StoreErrorKind,
+    store::{AttemptEnd, AttemptLog, Charge, OpenAttempt, RuntimeStore},
     telemetry::Chain,
 };
+
+/// The text that the attempt log gets if the database refuses the text of an error.
+const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
 
 /// Which attempts are opened in the attempt log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +49,28 @@ enum OpenOutcome {
 }
 
 impl<S: RuntimeStore> RunningConsumer<S> {
+    /// Returns the message's attempt log, or `None` if the runtime stops first.
+    ///
+    /// At a first delivery, the log is taken to be empty, and is not read from the database.
+    pub(super) async fn read_log(&self, attempt: &Attempt<'_>) -> Option<AttemptLog> {
+        let consumer = &self.settings.name;
+        let id = attempt.log_id();
+        if attempt.rejoins_batch {
+            return Some(attempt.log.clone());
+        }
+        if attempt.message.deliveries > 1 {
+            let read = || self.store.attempt_log(consumer, id);
+            return self.until_database_works(read).await;
+        }
+        // A replayed dead letter starts again with zero attempts. Its old log still exists if a process has crashed
+        // between storing the dead letter and clearing the log.
+        if attempt.message.is_replayed() {
+            let clear = || self.store.clear(consumer, id, None);
+            self.until_database_works(clear).await?;
+        }
+        Some(AttemptLog::default())
+    }
+
     /// Opens the attempts of a group, if it needs that. Settles and removes the messages that cannot start.
     pub(super) async fn open_attempts(
         &self,
@@ -109,18 +137,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         OpenOutcome::Refused(Settlement::blocked(attempt.in_flight))
     }
 
-    /// Removes the open attempt of a handled message from the attempt log.
-    ///
-    /// The DELETE runs after the handler's commit, and not in the handler's transaction. If the database had rolled
-    /// that transaction back early, a DELETE in it would commit alone, and erase the attempts of a message that has not
-    /// succeeded.
-    pub(super) async fn clear_attempt(&self, in_flight: &InFlightDelivery) {
-        let own = in_flight.own_attempt.lock().await.take();
-        if let Some(own) = own {
-            Box::pin(self.clear_log(own.id, Some(own.open.attempt_id))).await;
-        }
-    }
-
     /// Records the end of an attempt whose `Context::run_blocking` work still runs when the runtime stops. Without an
     /// end, the exit of the process would count as a crash.
     ///
@@ -145,6 +161,70 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             .await
         {
             tracing::debug!(%consumer, error = %Chain(&error), "a stop could not be recorded, and counts as a crash");
+        }
+    }
+
+    /// Records the end of an attempt, and returns the new log. Returns `None` if the runtime stops first.
+    pub(super) async fn record_end(
+        &self,
+        attempt: &Attempt<'_>,
+        failure: &AttemptFailure,
+    ) -> Option<AttemptLog> {
+        let open = attempt
+            .in_flight
+            .own_attempt
+            .lock()
+            .await
+            .take()
+            .map(|own| own.open);
+        let charge = charge(failure.class, &attempt.log, failure.progress(&attempt.log));
+        if open.is_none() && charge == Charge::Nothing {
+            return Some(attempt.log.clone());
+        }
+        let end = AttemptEnd {
+            attempt_id: open.map_or_else(Uuid::now_v7, |open| open.attempt_id),
+            opened: open.is_some(),
+            isolated: open.is_some_and(|open| open.isolated),
+            charge,
+            error: (charge != Charge::Nothing).then(|| failure.text.clone()),
+        };
+        let without_text = AttemptEnd {
+            error: end.error.as_ref().map(|_| REFUSED_TEXT.to_owned()),
+            ..end.clone()
+        };
+        let consumer = &self.settings.name;
+        let id = attempt.log_id();
+        let record = || async {
+            match self.store.finish_attempt(consumer, id, &end).await {
+                // The error's text is the only free-form value, so it is the likely cause of a refusal. The database
+                // would refuse the same text again, and the message would never be settled.
+                Err(error) if error.kind() == StoreErrorKind::Other => {
+                    self.store.finish_attempt(consumer, id, &without_text).await
+                }
+                recorded => recorded,
+            }
+        };
+        self.until_database_works(record).await
+    }
+
+    /// Removes the open attempt of a handled message from the attempt log.
+    ///
+    /// The DELETE runs after the handler's commit, and not in the handler's transaction. If the database had rolled
+    /// that transaction back early, a DELETE in it would commit alone, and erase the attempts of a message that has not
+    /// succeeded.
+    pub(super) async fn clear_attempt(&self, in_flight: &InFlightDelivery) {
+        let own = in_flight.own_attempt.lock().await.take();
+        if let Some(own) = own {
+            Box::pin(self.clear_log(own.id, Some(own.open.attempt_id))).await;
+        }
+    }
+
+    /// Removes the row `id` of the attempt log, unless another delivery has locked it with an exclusive attempt.
+    /// `own_attempt` is the id of the caller's attempt, whose lock does not prevent the removal.
+    pub(super) async fn clear_log(&self, id: Uuid, own_attempt: Option<Uuid>) {
+        let consumer = &self.settings.name;
+        if let Err(error) = self.store.clear(consumer, id, own_attempt).await {
+            tracing::debug!(%consumer, error = %Chain(&error), "a row of the attempt log stays until it is pruned");
         }
     }
 }
