@@ -1,5 +1,5 @@
 //! A [`RunningConsumer`] is the state that the fetchers and all executor tasks of one consumer share. The executor's
-//! steps are its methods, and each step has its own file.
+//! steps are its methods, and `execute.rs` lists their files.
 
 use std::{sync::Arc, time::Duration};
 

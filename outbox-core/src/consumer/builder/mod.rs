@@ -455,8 +455,8 @@ impl Consumer {
         self
     }
 
-    /// Composes the consumer's service from the router of its handlers. A stack without [`InboxLayer`] does not
-    /// compile.
+    /// Composes the consumer's service from the router of its handlers. A stack without
+    /// [`InboxLayer`](crate::middleware::InboxLayer) does not compile.
     ///
     /// ```
     /// # use outbox_core::{BoxError, Bus, Consumer, HandledDelivery, InboxLayer, TransactionalDelivery};
