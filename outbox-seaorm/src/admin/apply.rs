@@ -15,7 +15,7 @@ use super::{
     action::Action,
     error::AdminError,
     handle::{Admin, current},
-    plan::{MessagePlace, Outcome, Plan, PlannedMessage},
+    plan::{MessageLocation, Outcome, Plan, PlannedMessage},
     selection::{MessageRef, Selection},
     sql::{self, changes::HeldChange, retrying::RequestOutcome},
     summary::LoadedMessage,
@@ -298,19 +298,19 @@ impl Admin {
         let MessageRef::Stored(id) = planned.id else {
             return Ok(None);
         };
-        if planned.place == MessagePlace::Discarded {
+        if planned.location == MessageLocation::Discarded {
             return self.load_discarded(id).await;
         }
         let is_unchanged = |stored: &LoadedMessage| {
             let summary = stored.summary();
             summary.message_id == planned.message_id
-                && match (stored, &planned.place) {
-                    (LoadedMessage::Event(row), MessagePlace::Pending(_)) => {
+                && match (stored, &planned.location) {
+                    (LoadedMessage::Event(row), MessageLocation::Pending(_)) => {
                         row.reason == HeldReason::Scheduled
                     }
                     (LoadedMessage::Event(row), _) => row.reason == HeldReason::Dead,
-                    (LoadedMessage::Letter(..), place) => {
-                        *place == MessagePlace::Dead(summary.dead_at)
+                    (LoadedMessage::Letter(..), location) => {
+                        *location == MessageLocation::Dead(summary.dead_at)
                     }
                 }
         };
@@ -326,8 +326,8 @@ impl Admin {
         entry: i64,
     ) -> Result<bool, AdminError> {
         let store = self.store();
-        if let (MessageRef::Stored(DeadLetterId::Outbox(id)), MessagePlace::Pending(target)) =
-            (&message.id, &message.place)
+        if let (MessageRef::Stored(DeadLetterId::Outbox(id)), MessageLocation::Pending(target)) =
+            (&message.id, &message.location)
         {
             let change = match request {
                 OperatorRequest::Retry => {

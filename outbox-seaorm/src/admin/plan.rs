@@ -143,14 +143,14 @@ pub struct PlannedMessage {
     #[serde(skip)]
     pub(super) attempt_id: Option<Uuid>,
     #[serde(skip)]
-    pub(super) place: MessagePlace,
+    pub(super) location: MessageLocation,
     #[serde(skip)]
     pub(super) saga: Option<Box<SagaAddress>>,
 }
 
 /// The state of a message when the plan was made. The action skips a message whose state has changed since then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum MessagePlace {
+pub(super) enum MessageLocation {
     /// The message is a dead letter since this time. A failed replay changes the time.
     Dead(SystemTime),
     Discarded,
@@ -160,7 +160,7 @@ pub(super) enum MessagePlace {
 }
 
 impl PlannedMessage {
-    pub(super) fn of_dead(letter: DeadLetterSummary, place: MessagePlace) -> Self {
+    pub(super) fn of_dead(letter: DeadLetterSummary, location: MessageLocation) -> Self {
         Self {
             id: letter.id.into(),
             message_id: letter.message_id,
@@ -168,7 +168,7 @@ impl PlannedMessage {
             event_type: letter.event_type,
             key: letter.key,
             attempt_id: letter.attempt_id,
-            place,
+            location,
             saga: letter.saga,
         }
     }
@@ -181,7 +181,7 @@ impl PlannedMessage {
             event_type: Some(message.event_type),
             key: message.key,
             attempt_id: message.attempt_id,
-            place: MessagePlace::Pending(message.target),
+            location: MessageLocation::Pending(message.target),
             saga: message.saga,
         }
     }

@@ -20,7 +20,7 @@ use super::{
     handle::{Admin, ConsumerHalt},
     messages::{MessageState, PendingMessage, SEARCHED},
     names::check_name,
-    plan::{MessagePlace, Plan, PlannedLoss, PlannedMessage},
+    plan::{MessageLocation, Plan, PlannedLoss, PlannedMessage},
     selection::{MessageFilter, MessageRef, Selection},
     sql::{self, replays::ReplayState},
     summary::DeadLetterSummary,
@@ -38,16 +38,17 @@ struct SelectedMessages {
 }
 
 impl SelectedMessages {
-    fn add(&mut self, letter: DeadLetterSummary, place: MessagePlace, at: SystemTime) {
+    fn add(&mut self, letter: DeadLetterSummary, location: MessageLocation, at: SystemTime) {
         self.causes.add(&letter);
         self.announced += u64::from(letter.announcement.is_some());
         self.latest = self.latest.max(Some(at));
-        self.messages.push(PlannedMessage::of_dead(letter, place));
+        self.messages
+            .push(PlannedMessage::of_dead(letter, location));
     }
 
     fn add_dead(&mut self, letter: DeadLetterSummary) {
         let at = letter.dead_at;
-        self.add(letter, MessagePlace::Dead(at), at);
+        self.add(letter, MessageLocation::Dead(at), at);
     }
 
     fn ids(&self) -> impl Iterator<Item = MessageRef> {
@@ -255,7 +256,7 @@ impl Admin {
         for message in self.find_discarded(usize::MAX, is_wanted).await? {
             selected.add(
                 message.dead_letter,
-                MessagePlace::Discarded,
+                MessageLocation::Discarded,
                 message.discarded_at,
             );
         }

@@ -20,7 +20,7 @@ use super::{
     action::ReplayOptions,
     error::AdminError,
     handle::Admin,
-    plan::{MessagePlace, Outcome, Plan, PlannedMessage},
+    plan::{MessageLocation, Outcome, Plan, PlannedMessage},
     selection::MessageRef,
     sql::{
         self,
@@ -232,7 +232,8 @@ impl Admin {
         entry: i64,
         delay: Option<Duration>,
     ) -> Option<Statement> {
-        let (MessageRef::Stored(id), MessagePlace::Dead(since)) = (&message.id, &message.place)
+        let (MessageRef::Stored(id), MessageLocation::Dead(since)) =
+            (&message.id, &message.location)
         else {
             return None;
         };

@@ -12,7 +12,7 @@ use super::{
     action::Action,
     error::AdminError,
     handle::Admin,
-    plan::{MessagePlace, Plan, PlannedMessage},
+    plan::{MessageLocation, Plan, PlannedMessage},
     sql::retrying,
 };
 use crate::saga::steps;
@@ -86,7 +86,7 @@ impl Admin {
         let services = BTreeSet::from_iter(processes.iter().map(|process| &process.service));
         let retries = messages
             .iter_mut()
-            .filter(|message| message.place == MessagePlace::Pending(None));
+            .filter(|message| message.location == MessageLocation::Pending(None));
         for message in retries.take(LOOKED_UP) {
             let mut saga = None;
             if let Some((consumer, id)) = message.consumer.as_ref().zip(message.attempt_id)

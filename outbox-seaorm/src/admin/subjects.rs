@@ -14,7 +14,7 @@ use super::{
     error::AdminError,
     handle::{Admin, current},
     names::check_name,
-    plan::{MessagePlace, Plan, PlannedMessage},
+    plan::{MessageLocation, Plan, PlannedMessage},
     selection::MessageFilter,
 };
 use crate::{ingest::source, queue::consumers};
@@ -158,8 +158,8 @@ impl Admin {
         let scan = self.scan(&filter, usize::MAX, |letter| {
             let reason = DeadReason::from_name(&letter.reason);
             if reason.is_some_and(DeadReason::is_missing_handler) && is_removed(&letter.subject) {
-                let place = MessagePlace::Dead(letter.dead_at);
-                letters.push(PlannedMessage::of_dead(letter, place));
+                let location = MessageLocation::Dead(letter.dead_at);
+                letters.push(PlannedMessage::of_dead(letter, location));
             }
         });
         scan.await?;

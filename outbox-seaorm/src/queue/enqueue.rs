@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{
     claims::{self, Claim},
     consumer_queue::Queue,
-    insert::{NewMessageRow, STORE, insert_rows},
+    insert::{ENQUEUE, NewMessageRow, insert_rows},
     message::STREAM,
     queue_row::{self, QueuePosition, QueueRow},
     stream::counter::{self, LockedStream, StreamCounter},
@@ -108,7 +108,7 @@ pub(super) async fn store_messages(
     store: &SeaOrm,
     messages: &[&WireMessage],
 ) -> Result<i64, StoreError> {
-    let LockedStream { tx, counter } = counter::lock(store, STORE).await?;
+    let LockedStream { tx, counter } = counter::lock(store, ENQUEUE).await?;
     let enqueued = enqueue(store, &tx, counter, messages).await?;
     tx.commit().await?;
     enqueued.announce(store);
@@ -121,7 +121,7 @@ pub(super) async fn move_rows(
     outbox: &Table,
     rows: &[&EncodedRow],
 ) -> Result<WriteOutcome, StoreError> {
-    let LockedStream { tx, counter } = counter::lock(store, STORE).await?;
+    let LockedStream { tx, counter } = counter::lock(store, ENQUEUE).await?;
     let keys: Vec<_> = rows
         .iter()
         .map(|row| OutboxKey {
@@ -296,11 +296,11 @@ pub(crate) async fn append_transferred(
     lease: &Lease,
     renewal: Renewal,
 ) -> Result<(), StoreError> {
-    let tx = SystemTransaction::fenced_with(store, STORE, lease, renewal).await?;
+    let tx = SystemTransaction::fenced_with(store, ENQUEUE, lease, renewal).await?;
     let Some(locked) = queue_row::lock(&tx, queue).await? else {
         tx.rollback().await;
         let message = format!("the queue `{queue}` was deleted, and is created again");
-        return Err(refused(StoreErrorKind::Other, STORE, message));
+        return Err(refused(StoreErrorKind::Other, ENQUEUE, message));
     };
     let rows: Vec<_> = (locked.last_seq + 1..)
         .zip(messages)

@@ -15,7 +15,7 @@ use crate::db::{
     system_transaction::SystemTransaction,
 };
 
-pub(super) const STORE: &str = "store messages in the queues";
+pub(super) const ENQUEUE: &str = "store messages in the queues";
 /// An estimate for the bytes that a row adds to a statement, apart from its texts and its payload.
 const ROW_OVERHEAD: usize = 200;
 
@@ -54,7 +54,7 @@ pub(super) async fn insert_rows(
     let store = tx.db;
     let total_bytes = rows.iter().map(NewMessageRow::size).sum();
     let read_limit = PacketLimit::read(store, tx.connection()?, total_bytes);
-    let max_bytes = store.bounded(STORE, read_limit).await?.per_statement();
+    let max_bytes = store.bounded(ENQUEUE, read_limit).await?.per_statement();
     let mut unsent = Vec::new();
     while !rows.is_empty() {
         tx.execute_all(unsent).await?;
@@ -122,5 +122,5 @@ pub(crate) async fn check_insert(store: &Db) -> Result<(), StoreError> {
         "INSERT INTO {store.tables().queue_message} ({columns}) SELECT {columns} FROM {store.tables().queue_message} \
          WHERE 1 = 0"
     );
-    store.execute(STORE, store.statement(sql)).await.map(drop)
+    store.execute(ENQUEUE, store.statement(sql)).await.map(drop)
 }

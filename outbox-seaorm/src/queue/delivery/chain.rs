@@ -179,7 +179,7 @@ pub(super) async fn scan(
                     .filter(|handler| handler.can_start);
                 return start.map(|handler| saga_mark(handler.saga));
             }
-            // Each other consumer with chains stores the job's hash, so that a later deploy with `latest_per_key` finds it.
+            // Each other consumer with chains stores the series' hash, so that a later deploy with `latest_per_key` finds it.
             (!is_replay).then(|| job_hash(&message))
         };
         let link = queue.chain_of(&message).map(|chain| ChainLink {

@@ -20,7 +20,7 @@ impl QueueSql for Postgres {
     }
 
     /// The UPDATE changes no value, but unlike `SELECT .. FOR UPDATE`, it writes a new version of the row. The single
-    /// statement that stores messages (`short_path/store.rs`) checks that version. A version newer than its snapshot
+    /// statement that stores messages (`short_path/enqueue.rs`) checks that version. A version newer than its snapshot
     /// tells the statement that the queues may have changed.
     fn lock_stream(&self, stream: &Table, columns: &str) -> String {
         format!("UPDATE {stream} SET last_seq = last_seq WHERE singleton = 1 RETURNING {columns}")

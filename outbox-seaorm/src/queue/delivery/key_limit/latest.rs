@@ -1,4 +1,4 @@
-//! With `latest_per_key`, the newest message of a job runs instead of its older messages. A *job* is the messages
+//! With `latest_per_key`, the newest message of a series runs instead of its older messages. A *series* is the messages
 //! with one key, type, version and subject. Their claims have the same `job_hash`.
 //!
 //! The newest message is chosen in the transaction that delivers it, so steady publishing cannot postpone its run. The
@@ -27,29 +27,29 @@ const READ_OLDER: &str = "read the messages that a newer one replaces";
 /// The number of older messages that one call reads, with their payloads.
 pub(crate) const OLDER_PAGE: usize = 128;
 
-/// An admitted message that belongs to a job.
-struct JobMessage {
+/// An admitted message that belongs to a series.
+struct SeriesMessage {
     seq: i64,
     chain: i64,
     job_hash: i64,
 }
 
-/// The extent of the job of an admitted message.
-struct JobExtent {
-    /// The highest number in the job's chain.
+/// The extent of the series of an admitted message.
+struct SeriesExtent {
+    /// The highest number in the series' chain.
     newest: i64,
-    /// The lowest number in the job's chain and side chain.
+    /// The lowest number in the series' chain and side chain.
     oldest: i64,
 }
 
-/// Returns the SQL after `FROM` that selects the claims of a job in `chain`, as `claim`. Both arguments are SQL expressions.
+/// Returns the SQL after `FROM` that selects the claims of a series in `chain`, as `claim`. Both arguments are SQL expressions.
 /// A dead claim stems from an ordered consumer, and belongs to its dead letter.
-fn claims_of_job(queue: &Queue, chain: &Fragment, job_hash: &Fragment) -> Fragment {
+fn claims_of_series(queue: &Queue, chain: &Fragment, job_hash: &Fragment) -> Fragment {
     let condition = sql!("claim.job_hash = {job_hash} AND claim.state <> 'dead'");
     chain::members_where(queue, chain, &condition)
 }
 
-/// Exchanges each admitted message for the newest message of its job. Returns the numbers of those resulting messages
+/// Exchanges each admitted message for the newest message of its series. Returns the numbers of those resulting messages
 /// that have older ones to replace.
 pub(super) async fn choose_newest(
     queue: &Queue,
@@ -98,17 +98,17 @@ pub(super) async fn choose_newest(
     Ok(replacing)
 }
 
-/// Reads the extents of the jobs of `admitted`, by the numbers of the admitted messages. A replay has no job.
+/// Reads the extents of the series of `admitted`, by the numbers of the admitted messages. A replay has no series.
 async fn read_extents(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     admitted: &[AdmittedMessage],
-) -> Result<HashMap<i64, JobExtent>, StoreError> {
+) -> Result<HashMap<i64, SeriesExtent>, StoreError> {
     let rows: Vec<_> = admitted
         .iter()
         .filter_map(|message| {
             let link = message.link?;
-            Some(JobMessage {
+            Some(SeriesMessage {
                 seq: message.seq,
                 chain: link.chain,
                 job_hash: link.job_hash?,
@@ -118,7 +118,8 @@ async fn read_extents(
     if rows.is_empty() {
         return Ok(HashMap::new());
     }
-    let column = |value: fn(&JobMessage) -> i64| Items::Numbers(rows.iter().map(value).collect());
+    let column =
+        |value: fn(&SeriesMessage) -> i64| Items::Numbers(rows.iter().map(value).collect());
     let admitted = queue.store.dialect().parameter_rows(
         "admitted",
         &[
@@ -129,8 +130,8 @@ async fn read_extents(
         ],
     );
     let job_hash = sql!("admitted.job_hash");
-    let in_chain = claims_of_job(queue, &sql!("admitted.chain"), &job_hash);
-    let in_side_chain = claims_of_job(queue, &sql!("admitted.side_chain"), &job_hash);
+    let in_chain = claims_of_series(queue, &sql!("admitted.chain"), &job_hash);
+    let in_side_chain = claims_of_series(queue, &sql!("admitted.side_chain"), &job_hash);
     let sql = sql!(
         "SELECT admitted.seq, \
            (SELECT claim.seq FROM {in_chain} ORDER BY claim.chain DESC, claim.seq DESC LIMIT 1) AS newest, \
@@ -142,7 +143,7 @@ async fn read_extents(
         let seq = row.get("seq")?;
         let or_own =
             |column| Ok::<_, sea_orm::DbErr>(row.get::<Option<i64>>(column)?.unwrap_or(seq));
-        let extent = JobExtent {
+        let extent = SeriesExtent {
             newest: or_own("newest")?,
             oldest: or_own("oldest")?.min(or_own("oldest_aside")?),
         };
@@ -151,7 +152,7 @@ async fn read_extents(
     Ok(extents.await?.into_iter().collect())
 }
 
-/// Reads a page of the older messages of the job of the message `newest` in `chain`. The page begins after `after_seq`.
+/// Reads a page of the older messages of the series of the message `newest` in `chain`. The page begins after `after_seq`.
 pub(crate) async fn older_than(
     queue: &Queue,
     chain: i64,
@@ -163,10 +164,10 @@ pub(crate) async fn older_than(
         "(SELECT job_hash FROM {store.tables().queue_claim} WHERE queue = ${queue.name} AND seq = ${newest})"
     );
     let page_of = |chain: i64| {
-        let of_job = claims_of_job(queue, &sql!("${chain}"), &job_hash);
+        let of_series = claims_of_series(queue, &sql!("${chain}"), &job_hash);
         sql!(
             "SELECT * FROM (\
-               SELECT claim.seq, claim.deliveries FROM {of_job} AND claim.seq > ${after_seq} AND claim.seq < ${newest} \
+               SELECT claim.seq, claim.deliveries FROM {of_series} AND claim.seq > ${after_seq} AND claim.seq < ${newest} \
                ORDER BY claim.chain, claim.seq LIMIT {OLDER_PAGE}\
              ) AS older"
         )

@@ -18,7 +18,7 @@
 //! |---|---|
 //! | A fetch reads the backlog, and claims messages | `fetch`, `admit` |
 //! | Each message runs, is ready, or is blocked | `gate` |
-//! | The newest message of a job runs instead of an older one | `latest` |
+//! | The newest message of a series runs instead of an older one | `latest` |
 //! | A settled or failed message passes its slot on | `release` |
 
 mod admit;

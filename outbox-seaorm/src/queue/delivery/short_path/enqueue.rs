@@ -35,7 +35,7 @@ use crate::{
     },
     queue::{
         enqueue::{Enqueued, HandOver, claimed_message},
-        insert::STORE,
+        insert::ENQUEUE,
         message::{CONTENT, STREAM, lines},
     },
     state::subscriptions::WaitingPull,
@@ -54,7 +54,7 @@ const ROW_WAS_DELETED: &str =
     "current_setting('outbox: another relay has deleted a row meanwhile')";
 
 /// A row of the statement's result.
-struct StoreResult {
+struct EnqueueResult {
     /// The stream's `last_seq` before the statement. The new messages have the numbers after it.
     stream_seq: i64,
     stored_at: SystemTime,
@@ -72,7 +72,7 @@ struct QueueShare {
     has_unclaimed: bool,
 }
 
-impl StoreResult {
+impl EnqueueResult {
     fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
         let queue = |name| {
             let claimed = row
@@ -112,7 +112,7 @@ pub(crate) async fn move_rows(
     let pulls = store.inner.subscriptions.plain_waiting_pulls();
     let mut enqueued = Enqueued::new(Instant::now());
     let statement = move_statement(store, outbox, rows, &pulls);
-    let results = store.fetch(STORE, statement, StoreResult::read).await?;
+    let results = store.fetch(ENQUEUE, statement, EnqueueResult::read).await?;
     if results.is_empty() {
         return Ok(None);
     }
