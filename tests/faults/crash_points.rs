@@ -5,13 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use outbox_tests::{
-    Child, Database, eventually,
+    Child, Database, PgBouncer, eventually,
     history::{
         Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, SQLX, STOP_AT, Settings,
         Transport, World,
     },
     rotation, test_on,
 };
+use url::Url;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_outbox-history-node");
 const EVERYTHING: &str = "orders,relay,consumer,operator";
@@ -87,6 +88,8 @@ enum Broker {
 enum Library {
     SeaOrm,
     Sqlx,
+    /// The nodes reach PostgreSQL through the PgBouncer on this port.
+    SqlxBehindPooler(u16),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -151,8 +154,14 @@ fn direct(world: &World) -> Vec<(&str, &str)> {
 
 /// A node that does everything.
 fn node(world: &World, library: Library, more: Option<(&str, &str)>) -> Child {
+    let mut pooled_url;
     let mut envs = direct(world);
-    if library == Library::Sqlx {
+    if let Library::SqlxBehindPooler(port) = library {
+        pooled_url = Url::parse(&world.db.url).unwrap();
+        pooled_url.set_port(Some(port)).unwrap();
+        envs.push(("DATABASE_URL", pooled_url.as_str()));
+    }
+    if library != Library::SeaOrm {
         envs.push((SQLX, "1"));
     }
     // One of the relays keeps what is confirmed.
@@ -295,7 +304,7 @@ async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
             "nothing passes `{landmark}`; points: {points:#?}"
         );
     }
-    if library == Library::Sqlx {
+    if library != Library::SeaOrm {
         points.retain(|point, _| OF_HANDLERS.iter().any(|part| point.contains(part)));
     }
     let step = match end {
@@ -344,6 +353,18 @@ async fn killed_with_sqlx(kind: Database) {
 }
 
 test_on!(killed_with_sqlx: postgres, mariadb, mysql, sqlite);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_with_sqlx_behind_pgbouncer() {
+    let port = |url: &str| Url::parse(url).unwrap().port().unwrap();
+    let pooler = PgBouncer::start(port(outbox_tests::shared_postgres().await.url())).await;
+    let library = Library::SqlxBehindPooler(port(pooler.server().url()));
+    walk(Database::Postgres, Broker::Nats, library, End::Killed).await;
+    assert!(
+        pooler.log().contains("login attempt"),
+        "no node has used the pooler"
+    );
+}
 
 async fn frozen_with_sqlx(kind: Database) {
     walk(kind, Broker::Nats, Library::Sqlx, End::Frozen).await;
