@@ -241,7 +241,8 @@ on_every_database! {
         let store = SeaOrm::new(db.connection.clone());
         let tx = store.begin(PoolKind::User).await.expect("begin");
         SeaOrm::builder(sea_orm::DatabaseConnection::default()).migrate_with(&tx).await.expect("migrate");
-        store.commit(tx).await.expect("commit");
+        // MySQL commits at each change of a table, so outbox's checked commit would fail.
+        tx.into_sea_orm().unwrap().commit().await.expect("commit");
         store.check_schema().await.expect("it is up to date");
         use_all(&store).await;
     }
