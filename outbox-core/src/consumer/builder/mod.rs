@@ -461,9 +461,11 @@ impl Consumer {
     /// ```
     /// # use outbox_core::{BoxError, Bus, Consumer, HandledDelivery, InboxLayer, TransactionalDelivery};
     /// # use outbox_core::{middleware::{self, Next}, store::InboxStore};
-    /// # async fn audit(delivery: TransactionalDelivery, next: Next<TransactionalDelivery>) -> Result<HandledDelivery,
-    /// BoxError> { #     next.run(delivery).await # } # fn example<S: InboxStore>(consumer: Consumer, bus: Bus<S>) ->
-    /// Consumer { consumer.stack(|router| {
+    /// # async fn audit(delivery: TransactionalDelivery, next: Next<TransactionalDelivery>) -> Result<HandledDelivery, BoxError> {
+    /// #     next.run(delivery).await
+    /// # }
+    /// # fn example<S: InboxStore>(consumer: Consumer, bus: Bus<S>) -> Consumer {
+    /// consumer.stack(|router| {
     ///     tower::ServiceBuilder::new()
     ///         .load_shed()
     ///         .layer(InboxLayer::new(&bus))
