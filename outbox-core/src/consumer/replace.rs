@@ -1,7 +1,8 @@
 //! With `latest_per_key`, this step drops the older messages that a delivered message replaces.
 //!
 //! The queue delivers the newest waiting message of a key and type, and keeps the older ones. They are dropped only
-//! here, when it is known that the newest message is no copy. The inbox would drop a copy, and no run would follow.
+//! here, when it is known that the newest message is no copy. If a copy replaced them, the inbox would drop that copy
+//! too, and nothing would run.
 //!
 //! A replaced message gets an inbox row, which its history shows. A later copy of it then counts as a duplicate.
 
@@ -61,18 +62,21 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         page: &[InFlightDelivery],
     ) -> Result<PageOutcome, Settlement> {
         let consumer = &self.settings.name;
-        let own_key = newest.message.key;
+        let newest_inbox_key = newest.message.key;
         // A message that cannot be decoded stays in the queue, and later becomes a dead letter.
         let older: Vec<_> = page
             .iter()
             .filter_map(|in_flight| decode(&self.settings, in_flight).ok())
             .collect();
-        if older.iter().any(|attempt| attempt.message.key == own_key) {
+        if older
+            .iter()
+            .any(|attempt| attempt.message.key == newest_inbox_key)
+        {
             return Err(Settlement::SkipCopy);
         }
 
         let mut keys: Vec<_> = older.iter().map(|attempt| attempt.message.key).collect();
-        keys.push(own_key);
+        keys.push(newest_inbox_key);
         let look_up = || self.store.look_up(consumer, &keys);
         let recorded = self.until_database_works(look_up).await;
         let mut recorded = recorded.ok_or(Settlement::REDELIVER_NOW)?;
@@ -85,7 +89,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let unhandled: Vec<_> = keys
             .into_iter()
             .zip(recorded)
-            .filter(|(key, recorded)| *recorded == Recorded::New && key.id() != own_key.id())
+            .filter(|(key, recorded)| {
+                *recorded == Recorded::New && key.id() != newest_inbox_key.id()
+            })
             .map(|(key, _)| key)
             .collect();
         let record = || self.store.record_replaced(consumer, &unhandled);

@@ -191,11 +191,16 @@ pub(crate) fn extend(queue: &Queue, seqs: &[i64]) -> Statement {
     update(queue, seqs, &for_ack_wait(queue), "state = 'active'")
 }
 
-/// Returns the statement that blocks active claims, and takes back `undelivered` of their deliveries.
-pub(crate) fn block(queue: &Queue, seqs: &[i64], undelivered: u8) -> Statement {
-    let changes = format!(
-        "state = 'blocked', due_at = NULL, running_until = NULL, deliveries = deliveries - {undelivered}"
-    );
+const BLOCK: &str = "state = 'blocked', due_at = NULL, running_until = NULL";
+
+/// Returns the statement that blocks active claims.
+pub(crate) fn block(queue: &Queue, seqs: &[i64]) -> Statement {
+    update(queue, seqs, BLOCK, "state = 'active'")
+}
+
+/// Works like [`block`] for claims whose delivery was counted, and does not happen after all.
+pub(crate) fn block_undelivered(queue: &Queue, seqs: &[i64]) -> Statement {
+    let changes = format!("{BLOCK}, deliveries = deliveries - 1");
     update(queue, seqs, &changes, "state = 'active'")
 }
 

@@ -155,7 +155,7 @@ impl Admitter<'_> {
         }
         let mut statements = Vec::new();
         if !changes.blocked.is_empty() {
-            statements.push(claims::block(queue, &changes.blocked, 0));
+            statements.push(claims::block(queue, &changes.blocked));
         }
         if !changes.delivered.is_empty() {
             statements.push(claims::deliver(queue, &changes.delivered));

@@ -25,7 +25,7 @@ use crate::{
 
 /// The longest time for which one fetch reads the backlog before it delivers messages.
 const READ_AHEAD: Duration = Duration::from_millis(250);
-/// The same time with `latest_per_key`. It is long, because each delivery before the backlog's end is a needless run.
+/// The longest read ahead with `latest_per_key`. Each delivery before the backlog's end is a needless run.
 const READ_AHEAD_FOR_LATEST: Duration = Duration::from_secs(10);
 
 /// Claims and reads the messages for `request`.
@@ -52,10 +52,11 @@ pub(crate) async fn fetch(
     };
     let mut admitter = admitter(queue, &tx, limit, room);
     // While this fetch has waited for the lock, another process can have turned the unread messages into ready ones.
-    let was_overtaken = row
+    let has_other_fetch_advanced = row
         .as_ref()
         .is_some_and(|row| row.delivered_seq != status.row.delivered_seq);
-    let mut has_more = (status.has_due_claim() || was_overtaken) && admitter.admit_due().await?;
+    let mut has_more =
+        (status.has_due_claim() || has_other_fetch_advanced) && admitter.admit_due().await?;
     if let Some(mut row) = row {
         if row.state != QueueState::Rewinding {
             admitter.admit_unread(&mut row).await?;
@@ -84,7 +85,7 @@ pub(crate) async fn fetch(
         has_more,
         starved_new: false,
         // The status lacks the other process's claims, so the queue is read again soon.
-        due_in: if was_overtaken {
+        due_in: if has_other_fetch_advanced {
             Some(Duration::ZERO)
         } else {
             status.due_in

@@ -36,9 +36,9 @@ struct SeriesMessage {
 
 /// The extent of the series of an admitted message.
 struct SeriesExtent {
-    /// The highest number in the series' chain.
+    /// The highest number of the series, without the side chain.
     newest: i64,
-    /// The lowest number in the series' chain and side chain.
+    /// The lowest number of the series, with the side chain.
     oldest: i64,
 }
 
@@ -78,7 +78,7 @@ pub(super) async fn choose_newest(
     }
 
     let statements = vec![
-        claims::block(queue, &overtaken, 1),
+        claims::block_undelivered(queue, &overtaken),
         claims::deliver(queue, &newest),
     ];
     tx.execute_all(statements).await?;
