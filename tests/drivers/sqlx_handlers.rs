@@ -1,14 +1,17 @@
 //! A service with sqlx publishes and handles without SeaORM. The matrix has the guarantees of its consumers.
 
-use outbox_tests::{TestDatabase, of_database, on_every_database};
+use std::time::Duration;
 
-use super::sqlx_handlers;
+use outbox::Bus;
+use outbox_tests::{TestDatabase, eventually, of_database, on_every_database};
+
+use super::{sqlx_handlers, support::Placed};
 
 outbox_tests::per_database! {
     use std::time::Duration;
 
     use outbox::{Bus, Context, PublishOptions, State, handler, handlers, testing::Test};
-    use outbox_tests::{TestDatabase, chain, eventually, set_periods};
+    use outbox_tests::{TestDatabase, chain};
     use sqlx::{Executor, Pool, Transaction};
 
     use crate::drivers::support::{CREATE_EFFECTS, Placed, Shipped, effect, effects, open, place, shipped, start};
@@ -38,26 +41,6 @@ outbox_tests::per_database! {
         test.settle().await.unwrap();
         assert_eq!(effects(&db.connection).await, [1, 2, 3]);
         assert_eq!(shipped(&test).await, [1, 2, 3]);
-        running.stop().await.unwrap();
-    }
-
-    pub(super) async fn wakes(db: TestDatabase) {
-        set_periods(|periods| *periods = outbox_tests::Periods::DEFAULT);
-        let pool = pool(&db);
-        pool.execute(CREATE_EFFECTS).await.unwrap();
-        let bus = Bus::new("shop", pool);
-        bus.migrate().await.unwrap();
-        let relay = outbox::RelayOptions::default().idle_poll(Duration::from_mins(1));
-        let runtime = bus.runtime().relay(relay).state(bus.clone());
-        let running = runtime.consumer(handlers![ship_on_connection]).start().await.unwrap();
-        for number in 1..=5 {
-            let mut tx = bus.begin_sqlx::<Db>().await.unwrap();
-            bus.publish(&mut tx, &Placed { number }).await.unwrap();
-            tx.commit().await.unwrap();
-            let has_effect = async || effects(&db.connection).await.contains(&number);
-            // The wait ends before the relay's next poll.
-            eventually("the effect", Duration::from_secs(30), has_effect).await;
-        }
         running.stop().await.unwrap();
     }
 
@@ -95,11 +78,31 @@ on_every_database! {
         of_database!(db.kind, sqlx_handlers, connection(db).await);
     }
 
-    async fn the_commit_of_sqlx_wakes_the_relay(db: TestDatabase) {
-        of_database!(db.kind, sqlx_handlers, wakes(db).await);
-    }
-
     async fn a_handler_sets_timers_for_a_time_of_the_tests_clock(db: TestDatabase) {
         of_database!(db.kind, sqlx_handlers, times(db).await);
     }
+}
+
+/// The relay is on another bus, because a relay also polls for the uncommitted rows of its own bus.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commit_of_sqlx_wakes_the_relay() {
+    let db = outbox_tests::Database::Postgres.fresh().await;
+    let leader = Bus::new("shop", db.connection.clone());
+    leader.migrate().await.unwrap();
+    let relay = outbox::RelayOptions::default().idle_poll(Duration::from_mins(1));
+    let running = leader.runtime().relay(relay).start().await.unwrap();
+    let bus = Bus::new("shop", db.connection.clone());
+    let pool = bus.sqlx_pool::<sqlx::Postgres>().unwrap();
+    for number in 1..=5 {
+        let mut tx = bus.begin_sqlx::<sqlx::Postgres>().await.unwrap();
+        bus.publish(&mut tx, &Placed { number }).await.unwrap();
+        tx.commit().await.unwrap();
+        // The wait ends before the relay's next poll.
+        eventually("an empty outbox", Duration::from_secs(30), async || {
+            let waiting = sqlx::query("SELECT 1 FROM outbox_event").fetch_optional(pool);
+            waiting.await.unwrap().is_none()
+        })
+        .await;
+    }
+    running.stop().await.unwrap();
 }
