@@ -75,15 +75,25 @@ async fn new_events_are_received() {
     let relay = replicated.relay();
     shop.await_messages(10).await;
     replicated.await_stream().await;
-    // The next read of the table finds nothing, and the stream takes over.
-    let snapshots = "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_statements WHERE query LIKE '%pg_current_snapshot()%'";
-    eventually("the first snapshot", DEADLINE, async || {
-        replicated.number(snapshots).await > 0
-    })
-    .await;
+    // The stream takes over only after a read has found the table empty, and the stream has reached that read's position.
     let reads = "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_statements WHERE query LIKE 'SELECT seq%attempts FROM%'";
+    let last = AtomicI64::new(10);
+    eventually(
+        "an event without a read of the table",
+        DEADLINE,
+        async || {
+            let before = replicated.number(reads).await;
+            let number = last.fetch_add(1, Ordering::Relaxed) + 1;
+            shop.order_for(number, Some("ann")).await;
+            shop.await_messages(number).await;
+            replicated.number(reads).await == before
+        },
+    )
+    .await;
+    let first = last.into_inner() + 1;
+    let last = first + 199;
     let before = replicated.number(reads).await;
-    for number in 11..=210 {
+    for number in first..=last {
         shop.order_for(number, Some("ann")).await;
         if number % 10 == 0 {
             shop.await_messages(number).await;
@@ -93,9 +103,9 @@ async fn new_events_are_received() {
     shop.await_empty("outbox_event").await;
     relay.stop().await;
     assert!(reads <= 20, "the table was read {reads} times");
-    let numbers: Vec<i64> = (1..=210).collect();
+    let numbers: Vec<i64> = (1..=last).collect();
     assert_eq!(shop.published().await, numbers);
-    assert_eq!(shop.stream().await.len(), 210, "each once");
+    assert_eq!(shop.stream().await.len(), numbers.len(), "each once");
 }
 
 /// The stream ends again and again, and the events go out in order.
