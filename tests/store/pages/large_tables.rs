@@ -124,7 +124,9 @@ async fn pages_per_call(db: &TestDatabase, bus: &Bus) -> BTreeMap<i64, Cost> {
     use_service(bus).await;
     let select = Statement::from_string(
         DbBackend::Postgres,
-        "SELECT queryid, query, (shared_blks_hit + shared_blks_read) / calls FROM pg_stat_statements WHERE calls > 0",
+        // The checks of rights read only the catalog. Their pages depend on how much of it their connection has cached.
+        "SELECT queryid, query, (shared_blks_hit + shared_blks_read) / calls FROM pg_stat_statements \
+         WHERE calls > 0 AND query LIKE '%outbox\\_%'",
     );
     eventually("the search for letters to replay", DEADLINE, async || {
         let rows = db.connection.query_all_raw(select.clone()).await.unwrap();
