@@ -98,6 +98,16 @@ impl DeadReason {
         )
     }
 
+    /// Returns whether the reason is the build that has got the message, so that a deploy can remove it.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn awaits_build(self) -> bool {
+        matches!(
+            self,
+            Self::UnknownType | Self::NewerVersion | Self::UnreadableState | Self::HandlerRemoved
+        )
+    }
+
     const ALL: [Self; 14] = [
         Self::HandlerMoved,
         Self::SubjectExcluded,

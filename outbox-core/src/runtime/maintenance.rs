@@ -20,7 +20,9 @@ use crate::{
     pauses::Pauses,
     periods::Periods,
     problem::Problem,
-    store::{ConsumerDescription, InboxStore, PruneProgress, RuntimeStore, SagaRows},
+    store::{
+        ConsumerDescription, HandlerDescription, InboxStore, PruneProgress, RuntimeStore, SagaRows,
+    },
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -252,8 +254,40 @@ impl<S: RuntimeStore> Maintenance<S> {
                 sleep(PRUNE_PAUSE).await;
             }
         }
+        let waited = waited.max(self.oldest_for_sagas_elsewhere().await?);
         let age = self.retention.saturating_add(waited.unwrap_or_default());
         Ok(store.prune_sagas(&self.sagas, age).await?)
+    }
+
+    /// Returns the age of the oldest message that waits for one of this runtime's sagas, in a consumer that only other
+    /// runtimes of the service have.
+    async fn oldest_for_sagas_elsewhere(&self) -> Result<Option<Duration>, BoxError> {
+        if self.sagas.sagas.is_empty() {
+            return Ok(None);
+        }
+        let store = self.bus.store();
+        let processes = store.processes().await?;
+        let takes_saga = |handler: &HandlerDescription| {
+            let saga = handler.saga.as_deref();
+            saga.is_some_and(|saga| self.sagas.sagas.contains_key(saga))
+        };
+        let others: Vec<_> = processes
+            .iter()
+            .filter(|process| process.service == self.bus.service())
+            .flat_map(|process| &process.description.consumers)
+            .filter(|consumer| consumer.handlers.iter().any(takes_saga))
+            .map(|consumer| &consumer.name)
+            .filter(|name| !self.sagas.consumers.contains(name))
+            .collect();
+        if others.is_empty() {
+            return Ok(None);
+        }
+        let backlogs = within_timeout(store.consumers(&self.broker)).await?;
+        let ages = backlogs
+            .iter()
+            .filter(|backlog| others.contains(&&backlog.name))
+            .filter_map(|backlog| backlog.oldest);
+        Ok(ages.max().map(|age| age + CLOCK_SKEW))
     }
 
     /// Sets the gauges of this runtime's sagas.

@@ -167,8 +167,7 @@ impl InboxStore for SeaOrm {
         message: MessageKey,
     ) -> Result<bool, StoreError> {
         let tx = tx.map(|tx| tx as &dyn Query);
-        let letter = letter::find(self, tx, consumer, message.fingerprint()).await?;
-        Ok(letter.is_some_and(|letter| letter.is_announced))
+        letter::is_announced(self, tx, consumer, message.fingerprint()).await
     }
 
     async fn look_up(

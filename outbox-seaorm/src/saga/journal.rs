@@ -3,7 +3,7 @@
 //! Each part has a bound, or one entry per type of event. So a message costs an old saga no more than a new one.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     time::{Duration, SystemTime},
 };
 
@@ -75,14 +75,6 @@ impl Journal {
     }
 
     /// Returns the consumers of the listed messages.
-    pub(super) fn consumers(&self) -> BTreeSet<&str> {
-        BTreeSet::from_iter(
-            self.messages
-                .iter()
-                .map(|message| message.consumer.as_str()),
-        )
-    }
-
     pub(super) fn first_due_at(&self) -> Option<SystemTime> {
         self.deadlines.iter().map(|deadline| deadline.due_at).min()
     }

@@ -1,11 +1,11 @@
 //! Connects the dead letters of a saga's consumers with their sagas, by the header `outbox-saga`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use outbox_core::{
     broker::{DeadReason, WireMessage},
     error::StoreError,
-    internal::SagaAddress,
+    internal::{SagaAddress, SagaCall},
     store::SagaRows,
     wire,
 };
@@ -14,7 +14,10 @@ use uuid::Uuid;
 use super::read;
 use crate::{
     SeaOrm,
-    db::dialect::sql,
+    db::{
+        dialect::{Fragment, sql},
+        index_scan::unindexed,
+    },
     dead_letter::replay::{schedule, unhandled::make_due},
     inbox::letter,
     outbox::{caller_transaction::CallerTransaction, requests::own_request_id},
@@ -27,52 +30,65 @@ const PAGE: usize = 512;
 /// A dead letter without its payload.
 struct LetterHeaders {
     number: i64,
+    reason: Option<DeadReason>,
     message: WireMessage,
 }
 
-/// Reads the next page of a consumer's letters that meet `condition`, after the number `after`.
+impl LetterHeaders {
+    /// Returns the key of the saga that a replay of the letter would need.
+    fn saga_key(&self) -> Option<String> {
+        let saga = SagaAddress::of_letter(&self.message)
+            .or_else(|| SagaAddress::of_recipient(&self.message));
+        match saga {
+            Some(saga) => Some(saga.key),
+            // A build without the message's handler could not name the saga.
+            None if self.reason.is_none_or(is_due_to_build) => {
+                wire::ordering_key(&self.message).ok().flatten()
+            }
+            None => None,
+        }
+    }
+}
+
+/// Returns whether no handler has refused the message, because its build could not take the message.
+const fn is_due_to_build(reason: DeadReason) -> bool {
+    reason.awaits_build() || reason.is_missing_handler()
+}
+
+/// Reads the next page of the letters that meet `condition`, after the number `after`.
 async fn next_page(
     store: &SeaOrm,
-    consumer: &str,
-    condition: &str,
+    condition: &Fragment,
     after: i64,
 ) -> Result<Vec<LetterHeaders>, StoreError> {
     let select = sql!(
-        "SELECT number, subject, headers FROM {store.tables().dead_letter} \
-         WHERE consumer = ${store.service.qualify(consumer)} AND {condition} AND number > ${after} \
-         ORDER BY number LIMIT {PAGE}"
+        "SELECT number, reason, subject, headers FROM {store.tables().dead_letter} \
+         WHERE {condition} AND number > ${after} ORDER BY number LIMIT {PAGE}"
     );
     let page = store.fetch(READ, store.statement(select), |row| {
-        let message = WireMessage {
-            subject: row.get("subject")?,
-            headers: message::headers(&row.get::<String>("headers")?),
-            ..WireMessage::default()
-        };
-        let number = row.get("number")?;
-        Ok(LetterHeaders { number, message })
+        Ok(LetterHeaders {
+            number: row.get("number")?,
+            reason: DeadReason::from_name(&row.get::<String>("reason")?),
+            message: WireMessage {
+                subject: row.get("subject")?,
+                headers: message::headers(&row.get::<String>("headers")?),
+                ..WireMessage::default()
+            },
+        })
     });
     page.await
 }
 
-/// Returns the keys of the sagas that a replay of a dead letter in one of `consumers` would need.
-pub(super) async fn needed_keys(
-    store: &SeaOrm,
-    consumers: &[String],
-) -> Result<HashSet<String>, StoreError> {
+/// Returns the keys of the sagas that a replay of one of the service's dead letters would need. The letter's consumer can
+/// be in another runtime.
+pub(super) async fn needed_keys(store: &SeaOrm) -> Result<HashSet<String>, StoreError> {
+    let is_own = store.service.owns("service");
+    let can_return = sql!("{is_own} AND state IN ('dead', 'replaying', 'discarded')");
     let mut keys = HashSet::new();
-    for consumer in consumers {
-        let can_return = "state IN ('dead', 'replaying', 'discarded')";
-        let mut page = next_page(store, consumer, can_return, 0).await?;
-        while let Some(last) = page.last() {
-            keys.extend(page.iter().filter_map(|letter| {
-                // A build without the message's handler could not name the saga.
-                let ordering_key = || wire::ordering_key(&letter.message).ok().flatten();
-                let saga = SagaAddress::of_letter(&letter.message)
-                    .or_else(|| SagaAddress::of_recipient(&letter.message));
-                saga.map(|saga| saga.key).or_else(ordering_key)
-            }));
-            page = next_page(store, consumer, can_return, last.number).await?;
-        }
+    let mut page = next_page(store, &can_return, 0).await?;
+    while let Some(last) = page.last() {
+        keys.extend(page.iter().filter_map(LetterHeaders::saga_key));
+        page = next_page(store, &can_return, last.number).await?;
     }
     Ok(keys)
 }
@@ -91,24 +107,32 @@ pub(super) async fn needed_requests(store: &SeaOrm) -> Result<HashSet<Uuid>, Sto
     Ok(HashSet::from_iter(rows.await?))
 }
 
-/// Returns whether one of `consumers` has given up the message with this fingerprint. A letter that only waits for
-/// another build does not count.
-pub(super) async fn is_given_up(
+/// Returns whether another consumer has taken the call's message for `saga`, and has given the message up. A letter that
+/// only waits for another build does not count.
+pub(super) async fn is_given_up_elsewhere(
     tx: CallerTransaction<'_>,
-    consumers: BTreeSet<&str>,
-    fingerprint: Uuid,
+    call: SagaCall<'_>,
+    saga: &SagaAddress,
 ) -> Result<bool, StoreError> {
     let store = tx.store;
-    for consumer in consumers {
-        let letter = letter::find(store, Some(tx.tx), consumer, fingerprint).await?;
-        let waits_for_build = |reason: DeadReason| {
-            reason.is_missing_handler() || reason == DeadReason::UnreadableState
+    let id = call.0.envelope().id;
+    let consumer = store.service.qualify(call.0.context().consumer());
+    let is_copy = sql!("fingerprint = ${call.fingerprint()} AND consumer <> ${consumer}");
+    // The table is usually empty. With a plain `=`, PostgreSQL then prefers a plan that reads all letters.
+    let select = sql!(
+        "SELECT reason, headers FROM {store.tables().dead_letter} \
+         WHERE message_id BETWEEN ${id} AND ${id} AND {unindexed(&is_copy)} ORDER BY message_id"
+    );
+    let letters = letter::read_beside(store, Some(tx.tx), select, |row| {
+        let letter = WireMessage {
+            headers: message::headers(&row.get::<String>("headers")?),
+            ..WireMessage::default()
         };
-        if letter.is_some_and(|letter| !letter.reason.is_some_and(waits_for_build)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+        let reason = DeadReason::from_name(&row.get::<String>("reason")?);
+        let is_final = !reason.is_some_and(is_due_to_build);
+        Ok(is_final && SagaAddress::of_letter(&letter).as_ref() == Some(saga))
+    });
+    Ok(letters.await?.contains(&true))
 }
 
 /// Replays the letters that died because a build could not read their saga, if this build can. Returns their number.
@@ -119,7 +143,8 @@ pub(crate) async fn replay_readable(store: &SeaOrm, rows: &SagaRows) -> Result<u
     );
     let mut replayed = 0;
     for consumer in &rows.consumers {
-        let mut page = next_page(store, consumer, &is_unreadable, 0).await?;
+        let condition = sql!("consumer = ${store.service.qualify(consumer)} AND {is_unreadable}");
+        let mut page = next_page(store, &condition, 0).await?;
         while let Some(last) = page.last() {
             let mut numbers = Vec::new();
             for letter in &page {
@@ -131,7 +156,7 @@ pub(crate) async fn replay_readable(store: &SeaOrm, rows: &SagaRows) -> Result<u
                 replayed += make_due(store, &numbers, &is_unreadable).await?;
                 schedule::notify(store, consumer);
             }
-            page = next_page(store, consumer, &is_unreadable, last.number).await?;
+            page = next_page(store, &condition, last.number).await?;
         }
     }
     Ok(replayed)

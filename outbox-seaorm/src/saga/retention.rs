@@ -56,7 +56,7 @@ pub(crate) async fn prune(
         let condition = sql!(
             "status IN ('{ENDED}', '{UNAWAITED}', '{CLOSED}', '{SEEN}') AND name IN ({names}) AND {is_old}"
         );
-        delete_all(store, condition, Spared::SagasWithLetters(&rows.consumers)).await?;
+        delete_all(store, condition, Spared::SagasWithLetters).await?;
     }
     if rows.has_requests {
         let mut types = row::names(store, REPLIED).await?;
@@ -86,10 +86,10 @@ pub(crate) async fn forget_requests(store: &SeaOrm, event_type: &str) -> Result<
 
 /// The rows that a deletion leaves, because a dead letter needs them.
 #[derive(Clone, Copy)]
-enum Spared<'a> {
+enum Spared {
     Nothing,
-    /// All rows of the sagas with a dead letter in one of these consumers.
-    SagasWithLetters(&'a [String]),
+    /// All rows of the sagas with a dead letter.
+    SagasWithLetters,
     DeadRequests,
 }
 
@@ -99,14 +99,12 @@ struct NeededRows {
     ids: HashSet<Uuid>,
 }
 
-impl Spared<'_> {
+impl Spared {
     async fn find(self, store: &SeaOrm) -> Result<NeededRows, StoreError> {
         let mut needed = NeededRows::default();
         match self {
             Self::Nothing => {}
-            Self::SagasWithLetters(consumers) => {
-                needed.saga_keys = letters::needed_keys(store, consumers).await?
-            }
+            Self::SagasWithLetters => needed.saga_keys = letters::needed_keys(store).await?,
             Self::DeadRequests => needed.ids = letters::needed_requests(store).await?,
         }
         Ok(needed)
@@ -116,11 +114,7 @@ impl Spared<'_> {
 /// Deletes the service's rows that meet `condition`, except the `spared` ones.
 ///
 /// The rows are read without locks, and then deleted by their keys. A DELETE by time would also lock open sagas on MySQL.
-async fn delete_all(
-    store: &SeaOrm,
-    condition: Fragment,
-    spared: Spared<'_>,
-) -> Result<(), StoreError> {
+async fn delete_all(store: &SeaOrm, condition: Fragment, spared: Spared) -> Result<(), StoreError> {
     let table = &store.tables().saga;
     let own = store.service.owns("service");
     let mut needed: Option<NeededRows> = None;

@@ -111,7 +111,10 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             _ => session.admit_by_key(starts).await?,
         };
         match admission {
-            SagaAdmission::Call(phase) => return session.begin_call(phase).await.map(Some),
+            SagaAdmission::Call(phase) => {
+                session.check_backfill().await?;
+                return session.begin_call(phase).await.map(Some);
+            }
             SagaAdmission::Skip => session.release().await?,
             SagaAdmission::Drop => session.record_only(SagaEffect::Dropped).await?,
         }
@@ -222,26 +225,24 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
                 }
             }
         }
-        self.check_backfill().await?;
         Ok(SagaAdmission::Call(phase))
     }
 
     /// Fails if the saga must not get an old message without an operator's replay. A handler that is added, or that moves
     /// to another consumer, gets all messages that the stream still has.
     async fn check_backfill(&self) -> Result<(), HandlerError> {
-        let Some(row) = self.stored.as_ref().filter(|_| !self.call.is_replayed()) else {
+        if self.call.is_replayed() {
             return Ok(());
-        };
-        let context = self.call.0.context();
-        if context
-            .origin()
-            .is_some_and(|position| row.journal.is_before_restart(position))
+        }
+        // An outcome or a deadline of an earlier run is recognised by its id.
+        if !self.arrival.has_address()
+            && let Some(row) = &self.stored
+            && let Some(position) = self.call.0.context().origin()
+            && row.journal.is_before_restart(position)
         {
             return Err(of_earlier_run::<S>());
         }
-        let mut others = row.journal.consumers();
-        others.remove(context.consumer());
-        if letters::is_given_up(self.tx, others, self.call.fingerprint()).await? {
+        if letters::is_given_up_elsewhere(self.tx, self.call, self.address()).await? {
             return Err(given_up::<S>());
         }
         Ok(())
@@ -269,7 +270,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             if let Some(first) = journal.fields.get(&field).filter(|first| **first != value) {
                 return Err(HandlerError::reject(format!(
                     "the message has `{}` as its `{field}`, and its key finds a saga `{}` that was started with `{}`: put \
-                     `{field}` into the key, for example with `saga_key`. If both belong to one saga, add \
+                     `{field}` into the `key` of each `#[event(..)]` of the saga. If both belong to one saga, add \
                      `ignore_subject_fields = true` to `#[saga(..)]`",
                     one_line(&value, 100),
                     S::NAME,

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     batch::{
-        Batch, BatchCancelled, DELAY, PATIENCE, SLOW, batches, fork, give_up, join, ordered,
-        workshop,
+        Batch, BatchCancelled, DELAY, PATIENCE, PartMade, SLOW, batches, fork, give_up, join,
+        ordered, workshop,
     },
     stage::{Stage, on_direct_brokers},
     tally::{Change, Opened, Tally, changed, opened, tallies},
@@ -25,6 +25,8 @@ on_direct_brokers!(
     a_key_starts_again_and_gets_nothing_of_its_earlier_run,
     an_added_handler_gives_a_run_no_event_of_an_earlier_run,
     a_moved_handler_runs_no_discarded_message,
+    a_moved_handler_runs_no_discarded_reply,
+    a_moved_handler_runs_no_dead_message_of_a_consumer_that_the_saga_does_not_know,
 );
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -99,7 +101,7 @@ async fn a_message_of_another_tenant_is_a_dead_letter_that_names_the_fix(cell: C
     assert_eq!(stage.saga::<Visits>("7").await.0.count, 2);
     let letters = stage.letters("shop").await;
     let names_fix = |error: &str| {
-        error.contains("has `b` as its `tenant`") && error.contains("put `tenant` into the key")
+        error.contains("has `b` as its `tenant`") && error.contains("put `tenant` into the `key`")
     };
     assert!(
         letters.len() == 2 && letters.iter().all(|letter| names_fix(&letter.error)),
@@ -216,4 +218,59 @@ async fn a_moved_handler_runs_no_discarded_message(cell: Cell) {
     stage.replay_all("shop").await;
     assert_eq!(stage.saga("7").await, (Batch::with(&[2]), true));
     stage.close([factory, newer]).await;
+}
+
+#[handler(consumer = "batches")]
+async fn refuse_reply(_: PartMade, _: Saga<Batch>) -> Result<(), HandlerError> {
+    Err(HandlerError::reject("the part is wrong"))
+}
+
+async fn a_moved_handler_runs_no_discarded_reply(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let factory = stage.start("factory", [workshop()]).await;
+    let older = stage
+        .start("shop", [handlers![fork, refuse_reply, give_up]])
+        .await;
+    stage.send(&ordered("7", &[2])).await;
+    let admin = stage.admin("shop");
+    assert!(admin.discard(MessageFilter::default()).await.unwrap());
+    older.stop().await.unwrap();
+
+    let newer = stage
+        .start(
+            "shop",
+            [handlers![fork, give_up], handlers![join].named("moved")],
+        )
+        .await;
+    until_dead(&stage, "discarded in another consumer").await;
+    assert_eq!(stage.saga("7").await, (Batch::default(), false));
+    stage.replay_all("shop").await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), true));
+    stage.close([factory, newer]).await;
+}
+
+#[handler(consumer = "cancellations")]
+async fn refuse_cancellation(_: BatchCancelled, _: Saga<Batch>) -> Result<(), HandlerError> {
+    Err(HandlerError::reject("it is too late"))
+}
+
+async fn a_moved_handler_runs_no_dead_message_of_a_consumer_that_the_saga_does_not_know(
+    cell: Cell,
+) {
+    let stage = Stage::open(cell).await;
+    let older_build = [
+        handlers![fork, join, give_up],
+        handlers![refuse_cancellation],
+    ];
+    let older = stage.start("shop", older_build).await;
+    stage.send(&ordered("7", &[])).await;
+    stage.send(&BatchCancelled { key: "7".into() }).await;
+    let admin = stage.admin("shop");
+    assert!(admin.discard(MessageFilter::default()).await.unwrap());
+    older.stop().await.unwrap();
+
+    let newer = stage.start("shop", [batches()]).await;
+    until_dead(&stage, "discarded in another consumer").await;
+    assert_eq!(stage.saga("7").await, (Batch::default(), false));
+    stage.close([newer]).await;
 }

@@ -18,7 +18,7 @@ use super::{
         batches, fork, give_up, join, make, ordered, workshop,
     },
     stage::{Stage, on_direct_brokers},
-    tally::{Change, Desk, changed, opened, publish, tallies, tally},
+    tally::{Change, Desk, Tally, changed, opened, publish, tallies, tally},
 };
 use crate::{
     consume::cell::{Broker, Cell},
@@ -27,6 +27,7 @@ use crate::{
 
 /// This is more than the time after which a deadline or a request counts as late.
 const LATER: Duration = Duration::from_mins(2);
+const DAY: Duration = Duration::from_hours(24);
 
 on_direct_brokers!(
     a_deadline_that_nothing_handles_is_refused,
@@ -230,7 +231,6 @@ async fn a_request_that_nothing_will_answer_is_stalled(cell: Cell) {
 
 on_every_database! {
     async fn pruning_keeps_what_a_letter_a_waiting_message_or_an_open_step_needs(db: TestDatabase) {
-        const DAY: Duration = Duration::from_hours(24);
         let consumers = || [tallies(), handlers![fork, join, ignore_deadline], handlers![order_spare, miss_spare]];
         let desk = Desk::open(&db, consumers()).await;
         desk.send(&ordered("open", &[1])).await;
@@ -267,6 +267,43 @@ on_every_database! {
         .await;
         desk.stop().await;
     }
+
+    async fn pruning_keeps_what_a_consumer_of_another_runtime_needs(db: TestDatabase) {
+        let desk = Desk::open(&db, [tallies(), handlers![audit]]).await;
+        for key in ["old", "dead"] {
+            desk.send(&opened(key)).await;
+            desk.send(&changed(key, Change::Close)).await;
+        }
+        desk.send(&Audited { key: "dead".to_owned() }).await;
+        let test = desk.stop().await;
+        test.clock().advance(5 * DAY);
+        let desk = Desk::start(test, [tallies(), handlers![audit]]).await;
+        desk.send(&opened("waiting")).await;
+        desk.send(&changed("waiting", Change::Close)).await;
+        let test = desk.stop().await;
+        test.clock().advance(6 * DAY);
+        publish(test.bus(), &Audited { key: "waiting".to_owned() }).await;
+        outbox::relay::Relay::new(test.bus(), test.bus().broker()).dispatch_batch().await.unwrap();
+        test.clock().advance(3 * DAY);
+
+        let desk = Desk::start(test, [tallies()]).await;
+        let bus = desk.test.bus();
+        eventually("the pruning", DEADLINE, async || tally(bus, "old").await.is_none()).await;
+        assert!(tally(bus, "dead").await.is_some());
+        assert!(tally(bus, "waiting").await.is_some());
+        desk.stop().await;
+    }
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.audits.requested", key = key)]
+struct Audited {
+    key: String,
+}
+
+#[handler(consumer = "audits")]
+async fn audit(_: Audited, _: Saga<Tally>) -> Result<(), HandlerError> {
+    Ok(())
 }
 
 #[handler(consumer = "batches")]

@@ -26,6 +26,7 @@ const EXEMPT: &[&str] = &[
     // A handler's transaction has the application's settings, so it can scan a table until the next `ANALYZE`.
     "AS locked_at",
     "SET journal",
+    "SELECT reason, headers FROM",
 ];
 
 /// Adds one row of each kind per number.
