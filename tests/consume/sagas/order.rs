@@ -21,6 +21,7 @@ on_direct_brokers!(
     the_start_of_another_saga_does_not_pass_a_waiting_message,
     replies_that_came_before_the_deadline_are_handled_first,
     a_state_that_a_build_cannot_read_waits_for_a_build_that_can,
+    no_command_passes_a_command_of_a_newer_version,
 );
 
 #[derive(Debug, Default, Serialize, Deserialize, SagaState)]
@@ -238,4 +239,36 @@ async fn a_state_that_a_build_cannot_read_waits_for_a_build_that_can(cell: Cell)
     .await;
     assert_eq!(prices(&stage, 1).await, [1, 2, 3]);
     stage.close([newer]).await;
+}
+
+/// A price from a newer build.
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.plans.priced", key = key, version = 2)]
+struct NewerPriceSet {
+    key: u32,
+    price: u32,
+}
+
+async fn no_command_passes_a_command_of_a_newer_version(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let shop = stage.start("shop", [plans()]).await;
+    stage.send(&PlanOpened { key: 1 }).await;
+    stage.send(&NewerPriceSet { key: 1, price: 1 }).await;
+    stage.send(&PriceSet { key: 1, price: 2 }).await;
+    for _ in 0..20 {
+        stage.pass(Duration::from_mins(1)).await;
+    }
+    let [letter] = &stage.letters("shop").await[..] else {
+        panic!("one letter")
+    };
+    assert_eq!(letter.reason, "newer-version");
+    assert_eq!(prices(&stage, 1).await, [0_u32; 0]);
+    let problems = stage.admin("shop").overview().await.problems;
+    assert!(
+        problems
+            .iter()
+            .any(|problem| problem.to_string().contains("blocks 1 ordering key")),
+        "{problems:#?}"
+    );
+    stage.close([shop]).await;
 }

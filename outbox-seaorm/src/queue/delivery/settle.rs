@@ -176,12 +176,9 @@ impl QueueDelivery {
     /// message is a dead letter for `reason`. Returns `None` if they may continue.
     async fn chain_to_block(&self, reason: &str) -> Result<Option<i64>, StoreError> {
         let reason = DeadReason::from_name(reason);
-        // A later build replays such a letter. The saga's other messages must not pass it meanwhile.
-        let awaits_build = self.queue.orders_sagas()
-            && matches!(
-                reason,
-                Some(DeadReason::UnreadableState | DeadReason::HandlerRemoved)
-            );
+        // Another build can handle such a letter. The saga's other messages must not pass it meanwhile.
+        let awaits_build =
+            self.queue.orders_sagas() && reason.is_some_and(DeadReason::awaits_build);
         let blocks = awaits_build || self.queue.order == Some(DeadKeyPolicy::Block);
         if self.entry.chain.is_none() || !blocks {
             return Ok(None);
