@@ -123,7 +123,7 @@ impl Admin {
         };
         plan.warnings.push(format!(
             "This deletes the record of {}. Their callers then read that the request is not known.",
-            read::capped_count(requests.count, "request")
+            read::capped_count(requests.count(), "request")
         ));
         plan.warnings.push(
             "The requests are not cancelled. A consumer that is deployed later can still handle them.".to_owned(),

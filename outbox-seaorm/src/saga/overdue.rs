@@ -10,24 +10,22 @@ use outbox_core::{
     error::StoreError,
     internal::{SagaAddress, answered_request},
 };
+use uuid::Uuid;
 
-use super::{
-    read,
-    row::{self, AWAITED, OPEN, REQUESTED},
-    steps,
-};
+use super::row::{self, AWAITED, OPEN, REQUESTED};
 use crate::{
     SeaOrm,
     db::{
-        dialect::sql,
-        index_scan::{count_limit, distinct},
+        dialect::{Fragment, padded, sql},
+        index_scan::{count_limit, distinct, unindexed},
     },
+    outbox::requests::own_request_id,
     queue::message,
 };
 
 const FIND: &str = "look for overdue deadlines and requests";
-/// The number of the latest discarded letters, and of the latest cancelled events, whose sagas are looked up.
-const LOOKED_UP: usize = 50;
+/// The most steps that one statement looks up.
+const PAGE: usize = 512;
 
 /// The open sagas of one name that have an overdue deadline.
 pub(crate) struct OverdueSagas {
@@ -39,11 +37,24 @@ pub(crate) struct OverdueSagas {
 }
 
 /// The requests of one type and one kind of asker that have no outcome.
+#[derive(Clone)]
 pub(crate) struct UnansweredRequests {
     /// The name of the sagas whose steps these requests are. This is `None` for the requests of callers.
     pub(crate) saga: Option<String>,
     pub(crate) event_type: String,
-    /// The subject of one of the requests.
+    /// The requests per subject, the subject with the oldest request first.
+    pub(crate) subjects: Vec<SubjectRequests>,
+}
+
+impl UnansweredRequests {
+    pub(crate) fn count(&self) -> u64 {
+        self.subjects.iter().map(|requests| requests.count).sum()
+    }
+}
+
+/// The [`UnansweredRequests`] with one subject.
+#[derive(Clone)]
+pub(crate) struct SubjectRequests {
     pub(crate) subject: String,
     pub(crate) count: u64,
     /// The time since the oldest request was sent.
@@ -108,69 +119,102 @@ async fn unanswered(
         let sent = sql!("{with_status} AND name = ${name} AND due_at IS NOT NULL");
         for event_type in distinct(store, FIND, "event_type", &sent).await? {
             let select = sql!(
-                "SELECT event_type, MIN(subject) AS one_subject, COUNT(*) AS requests, {age} AS age FROM (\
-                   SELECT event_type, subject, due_at FROM {sent} AND event_type = ${event_type} \
+                "SELECT subject, COUNT(*) AS requests, {age} AS age FROM (\
+                   SELECT subject, due_at FROM {sent} AND event_type = ${event_type} \
                    AND due_at < {store.ago(min_age)} ORDER BY due_at {count_limit(store)}\
-                 ) AS oldest GROUP BY event_type"
+                 ) AS oldest GROUP BY subject ORDER BY age DESC, subject"
             );
-            let found = store.fetch_one(FIND, store.statement(select), |row| {
-                Ok(UnansweredRequests {
-                    saga: (status == AWAITED).then(|| name.clone()),
-                    event_type: row.get("event_type")?,
-                    subject: row.get("one_subject")?,
+            let subjects = store.fetch(FIND, store.statement(select), |row| {
+                Ok(SubjectRequests {
+                    subject: row.get("subject")?,
                     count: row.get("requests")?,
                     age: row.get("age")?,
                 })
             });
-            unanswered.extend(found.await?);
+            let subjects = subjects.await?;
+            if !subjects.is_empty() {
+                unanswered.push(UnansweredRequests {
+                    saga: (status == AWAITED).then(|| name.clone()),
+                    event_type,
+                    subjects,
+                });
+            }
         }
     }
     Ok(unanswered)
 }
 
 /// Finds the sagas without a deadline that wait for a step, although an operator has discarded or cancelled the request or
-/// its outcome. Only the messages in this database that can still be restored are seen.
+/// its outcome.
 pub(crate) async fn abandoned_sagas(store: &SeaOrm) -> Result<BTreeSet<SagaAddress>, StoreError> {
+    let table = &store.tables().saga;
+    let mut waiting = BTreeSet::new();
+    for page in discarded_steps(store).await?.chunks(PAGE) {
+        let is_awaited = unindexed(&sql!("status = '{AWAITED}'"));
+        let select = sql!(
+            "SELECT name, saga_key FROM {table} WHERE id IN ({Fragment::list(padded(page))}) AND {is_awaited}"
+        );
+        waiting.extend(read_addresses(store, select).await?);
+    }
+    let mut abandoned = BTreeSet::new();
+    for page in Vec::from_iter(waiting.iter().map(row::saga_id)).chunks(PAGE) {
+        let has_no_deadline = unindexed(&sql!("due_at IS NULL"));
+        let select = sql!(
+            "SELECT name, saga_key FROM {table} WHERE id IN ({Fragment::list(padded(page))}) AND {has_no_deadline}"
+        );
+        abandoned.extend(read_addresses(store, select).await?);
+    }
+    Ok(abandoned)
+}
+
+async fn read_addresses(store: &SeaOrm, select: Fragment) -> Result<Vec<SagaAddress>, StoreError> {
+    let sagas = store.fetch(FIND, store.statement(select), |found| {
+        let name: String = found.get("name")?;
+        let key: String = found.get("saga_key")?;
+        Ok(row::address(store, &name, &key))
+    });
+    sagas.await
+}
+
+/// Returns the ids of the rows of the service's steps whose request or outcome was discarded or cancelled.
+///
+/// Only the messages in this database that can still be restored are seen, up to `Backlog::COUNT_LIMIT` per service and
+/// per target.
+async fn discarded_steps(store: &SeaOrm) -> Result<Vec<Uuid>, StoreError> {
     let tables = store.tables();
     let service = store.service.name().unwrap_or_default();
-    // This matches `ce-inreplyto` too.
-    let names_service = format!("headers LIKE '%replyto: {service}%'");
     // The indexes begin with the service or the target, so each one gets a query.
-    let mut queries = Vec::new();
+    let mut latest = Vec::new();
     let letters = sql!("{tables.dead_letter} WHERE service IS NOT NULL");
     for owner in distinct(store, FIND, "service", &letters).await? {
-        queries.push(sql!(
-            "SELECT message_id, headers FROM {tables.dead_letter} WHERE service = ${owner} AND state = 'discarded' \
-             AND {names_service} ORDER BY number DESC LIMIT {LOOKED_UP}"
+        latest.push(sql!(
+            "{tables.dead_letter} WHERE service = ${owner} AND state = 'discarded' ORDER BY number DESC"
         ));
     }
     let events = sql!("{tables.held} WHERE target IS NOT NULL");
     for target in distinct(store, FIND, "target", &events).await? {
-        queries.push(sql!(
-            "SELECT message_id, headers FROM {tables.held} WHERE target = ${target} AND reason = 'discarded' \
-             AND {names_service} ORDER BY due_at DESC LIMIT {LOOKED_UP}"
+        latest.push(sql!(
+            "{tables.held} WHERE target = ${target} AND reason = 'discarded' ORDER BY due_at DESC"
         ));
     }
-    let mut abandoned = BTreeSet::new();
-    for select in queries {
+    let mut steps = Vec::new();
+    for rows in latest {
+        // The pattern matches `ce-inreplyto` too.
+        let select = sql!(
+            "SELECT message_id, headers FROM (SELECT message_id, headers FROM {rows} {count_limit(store)}) AS latest \
+             WHERE headers LIKE '%replyto: {service}%'"
+        );
         let requests = store.fetch(FIND, store.statement(select), |row| {
-            let headers = message::headers(&row.get::<String>("headers")?);
             let discarded = WireMessage {
-                headers,
+                headers: message::headers(&row.get::<String>("headers")?),
                 ..WireMessage::default()
             };
             Ok(answered_request(&discarded).or(row.get("message_id")?))
         });
-        for request in requests.await?.into_iter().flatten() {
-            if let Some(saga) = steps::asker(store, service, request).await?
-                && let Some(stored) = read::find(store, &saga.name, &saga.key).await?
-                && stored.details.summary.deadlines.is_empty()
-            {
-                abandoned.insert(saga);
-            }
-        }
+        let requests = requests.await?.into_iter().flatten();
+        steps.extend(requests.map(|request| own_request_id(store, request)));
     }
-    Ok(abandoned)
+    Ok(steps)
 }
 
 /// Returns whether a saga of the service waits for a step.

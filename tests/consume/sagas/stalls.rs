@@ -35,6 +35,8 @@ on_direct_brokers!(
     an_overdue_deadline_names_the_message_that_it_waits_for,
     a_request_that_nothing_will_answer_is_stalled,
     a_saga_without_a_deadline_is_stalled_when_its_step_is_discarded,
+    later_discards_hide_no_stalled_saga,
+    a_slow_request_of_one_tenant_hides_no_unread_request_of_another,
 );
 
 async fn a_deadline_that_nothing_handles_is_refused(cell: Cell) {
@@ -179,6 +181,62 @@ async fn a_saga_without_a_deadline_is_stalled_when_its_step_is_discarded(cell: C
         .unwrap();
     stage.replay_all("factory").await;
     assert_eq!(stage.saga("7").await, (Batch::with(&[-1]), true));
+    stage.close(runtimes).await;
+}
+
+async fn later_discards_hide_no_stalled_saga(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let shop = handlers![fork, join, ignore_deadline];
+    let runtimes = [
+        stage.start("shop", [shop]).await,
+        stage.start("factory", [workshop()]).await,
+    ];
+    stage.send(&ordered("first", &[-1])).await;
+    stage.send(&ordered("later", &[-1; 60])).await;
+    let factory = stage.admin("factory");
+    assert!(factory.discard(MessageFilter::default()).await.unwrap());
+    stage.pass(PATIENCE).await;
+    let erase = Action::EraseSaga(SagaRef::new("batch", "later"));
+    stage.admin("shop").act(erase).await.unwrap();
+    let stalls = format!("{:?}", stage.stalls().await);
+    assert!(stalls.contains("`first` has no deadline"), "{stalls}");
+    stage.close(runtimes).await;
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.quotes.{tenant}", reply = PartMade)]
+struct Quote {
+    tenant: String,
+}
+
+#[handler(consumer = "quotes")]
+async fn quote_slowly(_: Quote) -> Result<PartMade, HandlerError> {
+    Err(HandlerError::unavailable_for("not yet", PATIENCE))
+}
+
+async fn a_slow_request_of_one_tenant_hides_no_unread_request_of_another(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let quotes = handlers![quote_slowly].subjects(["shop.quotes.a"]);
+    let runtimes = [
+        stage.start("shop", [replies![Quote]]).await,
+        stage.start("factory", [quotes.global_concurrency(1)]).await,
+    ];
+    let bus = &stage.world.bus;
+    let tx = bus.begin().await.unwrap();
+    for tenant in ["a", "b", "c"].map(str::to_owned) {
+        let _pending = bus.request(&tx, &Quote { tenant }).await.unwrap();
+    }
+    tx.commit().await.unwrap();
+    stage.settle().await;
+    stage.pass(LATER).await;
+    let [stall] = &stage.stalls().await[..] else {
+        panic!("one problem")
+    };
+    let text = stall.to_string();
+    assert!(
+        text.contains("2 requests") && text.contains("no consumer reads `shop.quotes.b`"),
+        "{text}"
+    );
     stage.close(runtimes).await;
 }
 

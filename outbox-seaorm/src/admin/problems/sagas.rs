@@ -22,6 +22,11 @@ use crate::{
     },
 };
 
+/// The most subjects per type of request whose consumers are looked up. JetStream needs a request for each subject.
+///
+/// A request that nothing reads becomes the oldest one, so its subject is checked in the end.
+const CHECKED_SUBJECTS: usize = 20;
+
 impl Admin {
     pub(super) async fn stalled_sagas(
         &self,
@@ -127,8 +132,11 @@ impl Admin {
         let mut unread = Vec::new();
         let mut all_processes = Vec::new();
         if sees_broker {
-            let subjects =
-                BTreeSet::from_iter(unanswered.iter().map(|requests| requests.subject.clone()));
+            let subjects = unanswered
+                .iter()
+                .flat_map(|requests| requests.subjects.iter().take(CHECKED_SUBJECTS))
+                .map(|requests| requests.subject.clone());
+            let subjects = BTreeSet::from_iter(subjects);
             // The broker's user may lack the permission to list consumers. An outage is reported elsewhere.
             unread = self
                 .unread_subjects(own, subjects)
@@ -137,9 +145,13 @@ impl Admin {
             all_processes = self.store().processes().await?;
         }
         let problems = unanswered.iter().filter_map(|requests| {
-            let cause = if unread.contains(&requests.subject) {
-                format!("no consumer reads `{}`: deploy a handler that returns the reply", requests.subject)
-            } else if is_only_observed(requests, own, &all_processes) {
+            let mut without_reader = requests.clone();
+            without_reader.subjects.retain(|requests| unread.contains(&requests.subject));
+            if let Some(first) = without_reader.subjects.first() {
+                let cause = format!("no consumer reads `{}`: deploy a handler that returns the reply", first.subject);
+                return Some(stalled_requests(&without_reader, &cause));
+            }
+            let cause = if is_only_observed(requests, own, &all_processes) {
                 "no handler of the request returns its reply: let one handler return the reply".to_owned()
             } else if requests.saga.is_none() && !stores_outcomes(own, &requests.event_type) {
                 "no runtime of this service stores the reply: add the request to `.consumer(replies![..])`".to_owned()
@@ -195,7 +207,9 @@ fn stores_outcomes(own: &[Process], request_type: &str) -> bool {
 
 fn stalled_requests(requests: &UnansweredRequests, cause: &str) -> Problem {
     let event_type = &requests.event_type;
-    let count = capped_count(requests.count, "request");
+    let total = requests.count();
+    let oldest = requests.subjects.first().map(|requests| requests.age);
+    let count = capped_count(total, "request");
     let mut summary = format!("no outcome will come for {count} of type `{event_type}`");
     let mut error = cause.to_owned();
     match &requests.saga {
@@ -210,6 +224,6 @@ fn stalled_requests(requests: &UnansweredRequests, cause: &str) -> Problem {
     Problem::new(ProblemKind::Stalled, summary)
         .about(&format!("requests {event_type} of {asker}"))
         .with_error(error.as_str())
-        .with_count(requests.count)
-        .lasting(requests.age)
+        .with_count(total)
+        .lasting(oldest.unwrap_or_default())
 }
