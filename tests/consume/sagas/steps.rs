@@ -27,6 +27,7 @@ on_direct_brokers!(
     the_outcome_of_a_request_that_was_only_published_reaches_no_saga,
     an_outcome_reaches_only_its_asker,
     a_step_has_one_outcome_and_a_later_reply_is_late,
+    a_late_reply_is_a_dead_letter_if_its_handler_takes_only_an_open_saga,
     a_saga_sees_each_message_once_when_its_handlers_move,
     a_reply_that_is_only_published_is_a_dead_letter_that_names_the_fix,
     a_build_with_the_reply_handler_counts_the_steps_of_a_build_without_it,
@@ -138,6 +139,27 @@ async fn the_outcome_of_a_request_that_was_only_published_reaches_no_saga(cell: 
         assert_eq!(stage.saga(key).await, (Batch::default(), false));
     }
     stage.assert_dead(&[]).await;
+    stage.close(runtimes).await;
+}
+
+#[handler(consumer = "batches")]
+async fn join_open(made: PartMade, mut batch: Saga<Batch>) -> Result<(), HandlerError> {
+    batch.done.push(made.part);
+    Ok(())
+}
+
+async fn a_late_reply_is_a_dead_letter_if_its_handler_takes_only_an_open_saga(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let shop = handlers![fork, join_open, count_failure, give_up];
+    let runtimes = [
+        stage.start("shop", [shop]).await,
+        stage.start("factory", [workshop()]).await,
+    ];
+    stage.send(&ordered("7", &[-1, SLOW])).await;
+    stage.repair();
+    stage.replay_all("factory").await;
+    stage.assert_dead(&["MaybeEnded"]).await;
+    assert!(stage.saga::<Batch>("7").await.0.done.is_empty());
     stage.close(runtimes).await;
 }
 
