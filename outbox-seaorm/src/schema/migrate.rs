@@ -65,8 +65,9 @@ impl SeaOrm {
     ///
     /// # Errors
     ///
-    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. Or the
-    /// database refused a statement, or a locked table or another migration was in the way for a minute.
+    /// A table of the application, or of another schema on the `search_path`, has one of outbox's names. Or outbox cannot
+    /// work with the server or its pooler. Or the database refused a statement, or a locked table or another migration was
+    /// in the way for a minute.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn migrate(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.migrate_to(UPGRADES))
@@ -74,6 +75,7 @@ impl SeaOrm {
 
     pub(crate) async fn migrate_to(&self, upgrades: &[Upgrade]) -> Result<(), StoreError> {
         self.check_connection(MIGRATE)?;
+        self.while_busy(|| check_server(self, MIGRATE)).await?;
         let steps = self.while_busy(|| pending(self, MIGRATE, upgrades)).await?;
         if steps.is_empty() {
             return Ok(());
@@ -302,11 +304,23 @@ async fn pending<'a>(
     steps.map_err(|conflict| refused(StoreErrorKind::Configuration, operation, conflict))
 }
 
+/// Refuses a server or a pooler that cannot work. This comes first, because other statements can fail there with errors
+/// that do not name the cause.
+async fn check_server(store: &SeaOrm, operation: &'static str) -> Result<(), StoreError> {
+    let system = store.connections.acquire(PoolRole::System).await;
+    let system = system.map_err(|error| failed(operation, &error))?;
+    pooler::check(store, &system, operation).await?;
+    let product = store.dialect().check_product(&system).await;
+    let product = product.map_err(|error| failed(operation, &error))?;
+    product.map_err(|message| refused(StoreErrorKind::Configuration, operation, message))
+}
+
 /// Checks that the tables are up to date, and that the server has the version and the settings that outbox needs.
 pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
     store.check_connection(CHECK)?;
+    check_server(store, CHECK).await?;
     let tables = store.tables();
-    // Row-level security is checked first, because it can hide the recorded versions. The tables would then seem outdated.
+    // Row-level security is checked before the tables, because it can hide the recorded versions. The tables would then seem outdated.
     if let Some(message) = row_security::check(store).await? {
         return Err(refused(StoreErrorKind::Configuration, CHECK, message));
     }
@@ -333,7 +347,6 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         .acquire(PoolRole::System)
         .await
         .map_err(|error| failed(CHECK, &error))?;
-    pooler::check(store, &system, CHECK).await?;
     store.check_libraries(&system, CHECK).await?;
     let requirements = store
         .dialect()

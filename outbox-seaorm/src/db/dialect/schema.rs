@@ -105,6 +105,11 @@ pub(crate) trait SchemaSql {
         Box::pin(async { Ok(()) })
     }
 
+    /// Checks that the server is no distributed database that only speaks this protocol. The inner error names the product.
+    fn check_product<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Result<(), String>> {
+        Box::pin(async { Ok(Ok(())) })
+    }
+
     /// Checks the server's version and settings. The inner error tells the user what to change.
     fn check_requirements<'a>(
         &'a self,

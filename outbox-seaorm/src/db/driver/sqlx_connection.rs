@@ -60,6 +60,6 @@ impl<D: SqlxDatabase, C: DerefMut<Target = D::Connection> + Send> ConnectionTrai
 }
 
 /// Wraps the driver's error as SeaORM does, so that the store classifies it in the same way.
-pub(super) fn db_error(error: sqlx::Error) -> DbErr {
+pub(crate) fn db_error(error: sqlx::Error) -> DbErr {
     DbErr::Exec(RuntimeErr::SqlxError(error.into()))
 }

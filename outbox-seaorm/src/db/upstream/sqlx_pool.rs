@@ -112,9 +112,8 @@ pub(crate) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOpti
     /// The number of prepared statements that sqlx keeps per connection by default.
     const CACHED_STATEMENTS: usize = 100;
     let mut options = PgConnectOptions::clone(&user.connect_options());
-    // Without a cache, sqlx uses the session's unnamed statement, which a pooler lets other clients replace. sqlx has no
-    // method that returns the capacity.
-    if format!("{options:?}").contains("statement_cache_capacity: 0,") {
+    // Without a cache, sqlx uses the session's unnamed statement, which a pooler lets other clients replace.
+    if !caches_statements(&options) {
         options = options.statement_cache_capacity(CACHED_STATEMENTS);
     }
     let name = format!(
@@ -124,6 +123,13 @@ pub(crate) fn postgres_options(user: &sqlx::PgPool, role: &str) -> PgConnectOpti
     options
         .application_name(name.trim_end())
         .disable_statement_logging()
+}
+
+/// Returns whether connections with these options keep their prepared statements. sqlx has no method that returns the
+/// capacity of the cache.
+#[cfg(feature = "postgres")]
+pub(crate) fn caches_statements(options: &PgConnectOptions) -> bool {
+    !format!("{options:?}").contains("statement_cache_capacity: 0,")
 }
 
 /// Closes the idle connections of a pool, and leaves the pool open.

@@ -133,6 +133,10 @@ impl SchemaSql for MySql {
         Box::pin(server::unlock(connection, tables))
     }
 
+    fn check_product<'a>(&'a self, connection: &'a dyn Query) -> Task<'a, Result<(), String>> {
+        Box::pin(server::product(connection))
+    }
+
     fn check_requirements<'a>(
         &'a self,
         connection: &'a dyn Query,

@@ -49,6 +49,19 @@ pub(super) async fn unlock(connection: &DatabaseTransaction, tables: &Tables) ->
         .map(drop)
 }
 
+pub(super) async fn product(connection: &dyn Query) -> Result<Result<(), String>, DbErr> {
+    let query = statement("SELECT CAST(VERSION() AS CHAR) AS version", vec![]);
+    let row = connection.row(query).await?;
+    let version: Option<String> = row.map(|row| row.try_get("", "version")).transpose()?;
+    let Some(product) = version.as_deref().and_then(distributed_product) else {
+        return Ok(Ok(()));
+    };
+    Ok(Err(format!(
+        "the server is {product}, whose locks and counters differ from those of MySQL. Two processes could take one \
+         message, and messages could lose their order: use MySQL, MariaDB or PostgreSQL"
+    )))
+}
+
 pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), String>, DbErr> {
     let sql = "SELECT CAST(VERSION() AS CHAR) AS version, CAST(@@autocommit AS SIGNED) AS commits, \
                CAST(@@auto_increment_increment AS SIGNED) AS step";
@@ -56,12 +69,6 @@ pub(super) async fn requirements(connection: &dyn Query) -> Result<Result<(), St
         return Ok(Ok(()));
     };
     let version: String = row.try_get("", "version")?;
-    if let Some(product) = distributed_product(&version) {
-        return Ok(Err(format!(
-            "the server is {product}, whose locks and counters differ from those of MySQL. Two processes could take one \
-             message, and messages could lose their order: use MySQL, MariaDB or PostgreSQL"
-        )));
-    }
     if !new_enough(&version) {
         return Ok(Err(
             "MySQL 8.0 or MariaDB 10.6, or newer, is needed".to_owned()

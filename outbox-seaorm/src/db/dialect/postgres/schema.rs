@@ -141,6 +141,10 @@ impl SchemaSql for Postgres {
         Box::pin(server::lock(connection, tables))
     }
 
+    fn check_product<'a>(&'a self, connection: &'a dyn Query) -> Task<'a, Result<(), String>> {
+        Box::pin(server::product(connection))
+    }
+
     fn check_requirements<'a>(
         &'a self,
         connection: &'a dyn Query,

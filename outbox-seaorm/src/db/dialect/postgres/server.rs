@@ -25,23 +25,25 @@ pub(super) async fn lock(connection: &DatabaseTransaction, tables: &Tables) -> R
         .map(drop)
 }
 
+pub(super) async fn product(connection: &dyn Query) -> Result<Result<(), String>, DbErr> {
+    let query = statement("SELECT version() AS description", vec![]);
+    let row = connection.row(query).await?;
+    let description: Option<String> = row.map(|row| row.try_get("", "description")).transpose()?;
+    let Some(product) = description.as_deref().and_then(distributed_product) else {
+        return Ok(Ok(()));
+    };
+    Ok(Err(format!(
+        "the server is {product}, whose snapshots and sequences differ from those of PostgreSQL. The relay could miss an \
+         event: use PostgreSQL, MySQL or MariaDB"
+    )))
+}
+
 pub(super) async fn requirements(
     connection: &dyn Query,
     tables: &Tables,
 ) -> Result<Result<(), String>, DbErr> {
-    let sql =
-        "SELECT current_setting('server_version_num')::int AS version, version() AS description";
+    let sql = "SELECT current_setting('server_version_num')::int AS version";
     let row = connection.row(statement(sql, vec![])).await?;
-    let description: Option<String> = row
-        .as_ref()
-        .map(|row| row.try_get("", "description"))
-        .transpose()?;
-    if let Some(product) = description.as_deref().and_then(distributed_product) {
-        return Ok(Err(format!(
-            "the server is {product}, whose snapshots and sequences differ from those of PostgreSQL. The relay could \
-             miss an event: use PostgreSQL, MySQL or MariaDB"
-        )));
-    }
     let version: Option<i32> = row.map(|row| row.try_get("", "version")).transpose()?;
     if version.is_some_and(|version| version < MIN_VERSION) {
         return Ok(Err("PostgreSQL 14 or newer is needed".to_owned()));
