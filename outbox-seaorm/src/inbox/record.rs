@@ -506,7 +506,11 @@ async fn guard_and_insert(
     // it. The tag occurs twice, because PostgreSQL lists the whole text, and MySQL lists only the INSERT.
     let tag = store.connections.tag();
     let sql = format!("{tag}{opening}; {tag}{insert} {skip_duplicates}");
-    has_inserted(tx.execute_unprepared(&sql).await)
+    match tx.execute_unprepared(&sql).await {
+        // A copy fails on such a database. The sum of the statements' rows is not used, because nothing probes it there.
+        Ok(_) if dialect.skip_duplicates().is_none() => Ok(true),
+        result => has_inserted(result),
+    }
 }
 
 /// Returns a plain INSERT of `row` without parameters.

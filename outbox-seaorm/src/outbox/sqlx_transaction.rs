@@ -72,6 +72,9 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
                 );
                 return Err(refused(StoreErrorKind::Configuration, BEGIN, message));
             }
+            store
+                .check_libraries(store.connections.user(), BEGIN)
+                .await?;
             let tx = store.begin_for_application(SqlLibrary::Sqlx).await?;
             tx.into_sqlx().map_err(|error| failed(BEGIN, &error))
         };

@@ -10,7 +10,7 @@
 //!
 //! | assumption | used by | a change would | test |
 //! |---|---|---|---|
-//! | `execute_unprepared` runs all statements of a text, and adds up their rows | `inbox::record`, `guard` | take a new message for a duplicate | server: `the_rows_of_all_statements_are_added_up` |
+//! | `execute_unprepared` runs all statements of a text. On PostgreSQL, it adds up their rows | `inbox::record`, `guard` | take a new message for a duplicate | server: `the_rows_of_all_statements_are_added_up` |
 //! | While a nested transaction is open, `commit` only releases its savepoint | `guard` | commit half of the nested work | server: `a_commit_releases_the_innermost_savepoint` |
 //! | On PostgreSQL, `query_one_raw` reports an error that follows the first row | `unguarded`, `outbox::transaction` | report success for a transaction that rolls back | server: `a_query_for_one_row_reports_a_later_error` |
 //!
@@ -20,6 +20,8 @@
 //!
 //! | assumption | used by | a change would | test |
 //! |---|---|---|---|
+//! | sqlx's `get_transaction_depth` counts nested transactions | `guard` | commit half of the nested work | `tests/publish/sqlx_traps.rs` |
+//! | sqlx rolls a dropped transaction back before it reuses the connection | `guard`, after `COMMIT AND CHAIN` | leave a connection inside a transaction | `tests/drivers/combined.rs` |
 //! | A clone of a pool's options keeps the hooks | [`sqlx_pool::derive`] | run without the user's role or search path | unit: `a_derived_pool_keeps_the_hooks` |
 //! | A connection becomes idle only after its statement has ended | [`sqlx_pool::returned`] | leave abandoned statements running | server: `a_connection_is_idle_only_after_its_statement` |
 //! | A returning connection wakes a queued `acquire` | [`sqlx_pool::returned`] | close each connection after a wait | unit: `a_returning_connection_wakes_its_waiter`, `a_closing_connection_wakes_its_waiter` |
