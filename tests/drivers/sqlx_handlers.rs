@@ -10,7 +10,11 @@ use super::{sqlx_handlers, support::Placed};
 outbox_tests::per_database! {
     use std::time::Duration;
 
-    use outbox::{Bus, Context, PublishOptions, State, handler, handlers, testing::Test};
+    use outbox::{
+        BoxError, Bus, Context, HandlerError, PublishOptions, State, handler, handlers,
+        middleware::{HandledDelivery, Next, TransactionalDelivery, from_fn},
+        testing::Test,
+    };
     use outbox_tests::{TestDatabase, chain};
     use sqlx::{Executor, Pool, Transaction};
 
@@ -42,6 +46,38 @@ outbox_tests::per_database! {
         assert_eq!(effects(&db.connection).await, [1, 2, 3]);
         assert_eq!(shipped(&test).await, [1, 2, 3]);
         running.stop().await.unwrap();
+    }
+
+    async fn audit(delivery: TransactionalDelivery, next: Next<TransactionalDelivery>) -> Result<HandledDelivery, BoxError> {
+        delivery.context().begin_sqlx::<Db>().await?.execute(effect(0)).await?;
+        next.run(delivery).await
+    }
+
+    #[handler(consumer = "shipping")]
+    async fn ship_later(order: Placed, cx: Context) -> Result<(), HandlerError> {
+        cx.begin_sqlx::<Db>().await?.execute(effect(order.number)).await?;
+        if order.number < 0 {
+            return Err(HandlerError::reject("no such order"));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn layer(db: TestDatabase) {
+        let test = open(&db).await;
+        let running = start(&test, [handlers![ship_later].layer_in_transaction(from_fn(audit))]).await;
+        place(test.bus(), [-1, 1]).await;
+        test.settle().await.unwrap();
+        assert_eq!(effects(&db.connection).await, [0, 1]);
+        running.stop().await.unwrap();
+    }
+
+    pub(super) async fn unit_test(db: TestDatabase) {
+        let pool = pool(&db);
+        pool.execute(CREATE_EFFECTS).await.unwrap();
+        let cx = Context::test().with_sqlx_transaction(pool.begin().await.unwrap());
+        ship_later(Placed { number: 7 }, cx.clone()).await.unwrap();
+        let mut tx = cx.begin_sqlx::<Db>().await.unwrap();
+        assert_eq!(tx.fetch_all("SELECT number FROM effects").await.unwrap().len(), 1);
     }
 
     const MONTH: Duration = Duration::from_hours(30 * 24);
@@ -76,6 +112,14 @@ outbox_tests::per_database! {
 on_every_database! {
     async fn a_connection_publishes_only_inside_a_transaction(db: TestDatabase) {
         of_database!(db.kind, sqlx_handlers, connection(db).await);
+    }
+
+    async fn a_layer_writes_in_the_transaction_of_a_handler_with_sqlx(db: TestDatabase) {
+        of_database!(db.kind, sqlx_handlers, layer(db).await);
+    }
+
+    async fn a_unit_test_gives_a_handler_its_transaction_of_sqlx(db: TestDatabase) {
+        of_database!(db.kind, sqlx_handlers, unit_test(db).await);
     }
 
     async fn a_handler_sets_timers_for_a_time_of_the_tests_clock(db: TestDatabase) {

@@ -72,6 +72,19 @@ async fn ship(
     Ok(())
 }
 
+#[handler(consumer = "shipping", timeout = Duration::from_secs(2))]
+async fn ship_and_hang(
+    order: Placed,
+    row: InboxRow,
+    db: State<DatabaseConnection>,
+) -> Result<(), DbErr> {
+    let tx = db.begin().await?;
+    run(&tx, [row.statement()]).await?;
+    tx.execute_unprepared(&effect(order.number).0).await?;
+    tx.commit().await?;
+    std::future::pending().await
+}
+
 /// The statements of the inbox rows, and the correlation ids of the events [`Shipped`].
 #[derive(Default)]
 struct Seen {
@@ -158,6 +171,17 @@ on_every_database! {
         let letters = test.dead_letters().await.unwrap();
         let has_error = |text| letters.iter().any(|letter| letter.error.contains(text));
         assert!(letters.len() == 2 && has_error("commit the transaction") && has_error("has its own transaction"), "{letters:#?}");
+        running.stop().await.unwrap();
+    }
+
+    async fn a_time_out_after_the_handlers_own_commit_repeats_no_effect(db: TestDatabase) {
+        let test = open(&db).await;
+        let runtime = test.bus().runtime().state(db.connection.clone());
+        let running = runtime.consumer(handlers![ship_and_hang]).start().await.unwrap();
+        place(test.bus(), [1]).await;
+        test.settle().await.unwrap();
+        assert_eq!(effects(&db.connection).await, [1]);
+        assert!(test.dead_letters().await.unwrap().is_empty());
         running.stop().await.unwrap();
     }
 
