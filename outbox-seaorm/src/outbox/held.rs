@@ -163,6 +163,18 @@ pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, Stor
     store.fetch_one(LIST, statement, rows::held).await
 }
 
+/// Returns the ids of up to `limit` dead events of the service that block their keys, the oldest first. The query can
+/// read all dead events.
+pub(crate) async fn dead_blockers(store: &SeaOrm, limit: u32) -> Result<Vec<i64>, StoreError> {
+    let select = sql!(
+        "SELECT id FROM {store.tables().held} WHERE {own(store)} AND reason = 'dead' AND blocks_key = 1 \
+         AND ordering_key IS NOT NULL ORDER BY seq, id LIMIT ${limit}"
+    );
+    store
+        .fetch(LIST, store.statement(select), |row| row.get("id"))
+        .await
+}
+
 /// The held row for which the later events of an ordering key wait.
 #[derive(Clone, Copy)]
 pub(crate) struct BlockingRow {

@@ -207,4 +207,12 @@ async fn more_letters_and_sagas_cost_a_running_service_no_more_pages() {
     let letters = admin.dead_letters_of(&oldest.into()).await.unwrap();
     assert_eq!(letters.len(), 2, "the event and the consumer's letter");
     running.stop().await.unwrap();
+
+    // The many dead events do not hide a later one that blocks its key.
+    let block = "UPDATE outbox_held SET blocks_key = 1, ordering_key = 'ann', seq = id, \
+                 reason = CASE WHEN id = last THEN 'blocked' ELSE reason END \
+                 FROM (SELECT MAX(id) AS last FROM outbox_held) AS ids WHERE id >= last - 1";
+    run(&db.connection, block).await;
+    let problems = format!("{:?}", admin.overview().await.problems);
+    assert!(problems.contains("blocks 1 ordering key"), "{problems}");
 }

@@ -141,14 +141,15 @@ impl Admin {
             }
         }
         if let total @ 1.. = count(HeldReason::Dead) {
-            // The query returns the rows that block their keys first, so a small page finds them.
-            let mut rows = held::held(self.store(), &filter(HeldReason::Dead, SEARCHED)).await?;
+            let rows = held::held(self.store(), &filter(HeldReason::Dead, 1)).await?;
             let error = rows.first().and_then(|row| row.last_error.as_deref());
             problems.push(dead_letters(total, "event", "published").with_error(error));
-            rows.retain(|row| row.blocks_key && row.row.key.is_some());
-            let letter = rows.first().map(|row| DeadLetterId::Outbox(row.id));
-            if letter.is_some() && count(HeldReason::Blocked) > 0 {
-                problems.push(Problem::blocked_keys(None, rows.len() as u64, letter));
+            if count(HeldReason::Blocked) > 0 {
+                let ids = held::dead_blockers(self.store(), SEARCHED).await?;
+                if let Some(first) = ids.first() {
+                    let letter = Some(DeadLetterId::Outbox(*first));
+                    problems.push(Problem::blocked_keys(None, ids.len() as u64, letter));
+                }
             }
         }
         Ok(problems)
