@@ -9,8 +9,10 @@ use outbox_core::{
     broker::{ConsumerSpec, KeyLimit, PublishingBroker, Subscription, WireMessage},
     store::{EncodedRow, QueueStore, RelayStore},
 };
-use outbox_tests::{Database, Postgres, PostgresConfig, TestDatabase, eventually, set_periods};
-use sea_orm::{ConnectionTrait, DbBackend, Statement};
+use outbox_tests::{
+    Database, Postgres, PostgresConfig, TestDatabase, connect, eventually, set_periods,
+};
+use sea_orm::{ConnectionTrait, DbBackend, IsolationLevel, Statement, TransactionTrait};
 
 use super::open_snapshot;
 use crate::{nats::spec, store::support::*};
@@ -21,7 +23,7 @@ struct Traffic {
     store: SeaOrm,
     subscription: Box<dyn Subscription>,
     db: TestDatabase,
-    _server: Postgres,
+    server: Postgres,
 }
 
 impl Traffic {
@@ -48,7 +50,7 @@ impl Traffic {
             store,
             subscription,
             db,
-            _server: server,
+            server,
         }
     }
 
@@ -180,6 +182,33 @@ async fn an_old_snapshot_costs_one_look_up_per_counter_and_is_reported() {
     assert_eq!(problem.severity(), Severity::Notice);
     backup.rollback().await.unwrap();
     assert!(notice().await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_snapshot_on_a_standby_is_reported() {
+    let traffic = Traffic::start(|_| {}).await;
+    let db = &traffic.db.connection;
+    // The standby copies this setting.
+    run(db, "ALTER SYSTEM SET hot_standby_feedback = on").await;
+    let standby = traffic.server.standby().await;
+    let replica = connect(standby.server().url(), 1).await.unwrap();
+    let repeatable = Some(IsolationLevel::RepeatableRead);
+    let backup = replica.begin_with_config(repeatable, None).await.unwrap();
+    run(&backup, "SELECT 1").await;
+    let updates = "DO $$ BEGIN FOR n IN 1..11000 LOOP \
+                   IF n <= 1500 THEN UPDATE outbox_queue SET low_seq = low_seq; ELSE PERFORM pg_current_xact_id(); END IF; \
+                   COMMIT; END LOOP; END $$";
+    run(db, updates).await;
+
+    let admin = Bus::new("shop", SeaOrm::new(db.clone())).admin();
+    eventually("the notice", MINUTE, async || {
+        let problems = format!("{:?}", admin.overview().await.problems);
+        problems
+            .contains("until standby")
+            .then_some(())
+            .ok_or(problems)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

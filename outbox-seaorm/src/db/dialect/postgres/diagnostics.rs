@@ -44,20 +44,26 @@ impl DiagnosticSql for Postgres {
         Some(obstacles(tables))
     }
 
-    /// Only a privileged user sees when another user's transaction began. Without that time, the query asks for more
-    /// transactions since the snapshot. A write in another database also holds the snapshots of this one back.
+    /// Only a privileged user sees when another user's transaction began, and a standby does not report that time. Without
+    /// it, the query asks for more transactions since the snapshot. A write in another database also holds the snapshots of
+    /// this one back.
     fn old_snapshot_query(&self, tables: &Tables, min_age: Duration) -> Option<Statement> {
         const MANY: u32 = 1000;
         let query = sql!(
-            "SELECT concat('session ', pid, ' (', \
-               concat_ws(', ', NULLIF(application_name, ''), 'user ' || usename, state), ')') AS session \
-             FROM pg_stat_activity, GREATEST(age(backend_xmin), age(backend_xid)) AS later_transactions \
-             WHERE usename IS NOT NULL AND pid <> pg_backend_pid() \
-               AND (datname = current_database() OR backend_xid IS NOT NULL) AND later_transactions >= {MANY} \
-               AND COALESCE(xact_start < now() - ${duration_micros(min_age)} * INTERVAL '1 microsecond', \
+            "SELECT session FROM (\
+               SELECT concat(CASE WHEN datname IS NULL THEN 'standby ' ELSE 'session ' END, pid, ' (', \
+                   concat_ws(', ', NULLIF(application_name, ''), 'user ' || usename, state), ')'), \
+                 backend_xmin, backend_xid, xact_start \
+               FROM pg_stat_activity WHERE usename IS NOT NULL AND pid <> pg_backend_pid() \
+                 AND (datname IS NULL OR datname = current_database() OR backend_xid IS NOT NULL) \
+               UNION ALL SELECT 'replication slot ' || slot_name, xmin, NULL, NULL FROM pg_replication_slots \
+               UNION ALL SELECT 'prepared transaction ' || gid, NULL, transaction, prepared FROM pg_prepared_xacts\
+             ) AS holders (session, oldest_seen, own_id, began), GREATEST(age(oldest_seen), age(own_id)) AS later_transactions \
+             WHERE later_transactions >= {MANY} \
+               AND COALESCE(began < now() - ${duration_micros(min_age)} * INTERVAL '1 microsecond', \
                  later_transactions >= {10 * MANY}) \
                AND pg_stat_get_dead_tuples(to_regclass(${tables.queue.to_string()})) >= {MANY} \
-             ORDER BY later_transactions DESC, age(backend_xid) DESC NULLS LAST, xact_start LIMIT 1"
+             ORDER BY later_transactions DESC, age(own_id) DESC NULLS LAST, began LIMIT 1"
         );
         Some(portable(DbBackend::Postgres, &query.sql, query.values))
     }
