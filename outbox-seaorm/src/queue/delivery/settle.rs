@@ -237,6 +237,8 @@ impl QueueDelivery {
             );
             tx.execute(store.statement(mark_dead)).await?;
         }
+        // A claim from before the consumer was ordered joins its chain only here, and can be below the chain's watermark.
+        self.queue.chain_watermarks.lock().check(chain, seq);
         tx.commit().await?;
         Ok(has_letter)
     }
