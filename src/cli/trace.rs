@@ -88,7 +88,7 @@ fn show_lineage(lineage: &Lineage, out: &Output) {
         out.line("");
     }
     out.table(
-        ["CAUSE", "TIME", "TYPE", "PLACE"],
+        ["CAUSE", "TIME", "TYPE", "LOCATION"],
         lineage.causes.iter().map(row),
     );
     if let Some(id) = lineage.earlier_cause {
@@ -98,10 +98,10 @@ fn show_lineage(lineage: &Lineage, out: &Output) {
         out.line("");
     }
     let effects = lineage.effects.iter().map(|effect| {
-        let [id, time, kind, place] = row(&effect.message);
-        [id, time, kind, plain(effect.caused_by), place]
+        let [id, time, kind, location] = row(&effect.message);
+        [id, time, kind, plain(effect.caused_by), location]
     });
-    out.table(["EFFECT", "TIME", "TYPE", "CAUSED BY", "PLACE"], effects);
+    out.table(["EFFECT", "TIME", "TYPE", "CAUSED BY", "LOCATION"], effects);
 }
 
 pub(crate) async fn by_key(
@@ -120,7 +120,7 @@ pub(crate) async fn by_key(
     limit.show(&found.messages, "messages", |messages| {
         session
             .out
-            .list(messages, ["ID", "TIME", "TYPE", "PLACE"], row);
+            .list(messages, ["ID", "TIME", "TYPE", "LOCATION"], row);
     });
     note(dim(extent));
     Ok(())
@@ -131,7 +131,7 @@ fn row(message: &LocatedMessage) -> [Text; 4] {
         plain(message.id),
         plain(format::time(message.at)),
         plain(&message.event_type),
-        plain(&message.place),
+        plain(&message.location),
     ]
 }
 

@@ -267,7 +267,7 @@ on_every_database! {
         relay.stop().await;
         let id = shop.order_for(1, Some("ann")).await;
         let keyed = admin.with_key("ann").await.unwrap().messages;
-        assert_eq!((keyed[0].id, keyed[0].place.as_str()), (id, "waits in the outbox"));
+        assert_eq!((keyed[0].id, keyed[0].location.as_str()), (id, "waits in the outbox"));
         let relay = shop.relay();
         shop.await_published([0, 1]).await;
         let story = admin.history(&id.into()).await.unwrap().entries;
@@ -276,7 +276,7 @@ on_every_database! {
         assert!(texts.contains(&"published, and waits for consumer `shipping`; no process runs the consumer"), "{texts:?}");
         let keyed = admin.with_key("ann").await.unwrap().messages;
         let last = keyed.last().unwrap();
-        assert_eq!((last.id, last.place.as_str()), (id, "waits for shipping"));
+        assert_eq!((last.id, last.location.as_str()), (id, "waits for shipping"));
         let consumer = shop.consumer(&Script::always_ship(), shipping());
         shop.await_effects([0, 1]).await;
         relay.stop().await;

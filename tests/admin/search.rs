@@ -58,7 +58,7 @@ async fn ask_later(
 fn places<'a>(messages: impl IntoIterator<Item = &'a LocatedMessage>) -> Vec<&'a str> {
     messages
         .into_iter()
-        .map(|message| &*message.place)
+        .map(|message| &*message.location)
         .collect()
 }
 

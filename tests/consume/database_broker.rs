@@ -49,7 +49,7 @@ on_every_database! {
         shop.await_empty("outbox_event").await;
         let letters = shop.bus.admin();
         let found = letters.with_key("ann").await.unwrap().messages;
-        let found: Vec<_> = found.iter().map(|message| (message.id, message.place.as_str())).collect();
+        let found: Vec<_> = found.iter().map(|message| (message.id, message.location.as_str())).collect();
         assert_eq!(found, [(handled, "was handled by shipping"), (waits, "waits for shipping")]);
         relay.stop().await;
     }

@@ -46,7 +46,7 @@ const LANDMARKS: [&str; 24] = [
     "return held rows to the outbox: COMMIT",
     "look for earlier rows that are held: SELECT",
     "record a message in the inbox: INSERT",
-    "record an attempt's start: ",
+    "open an attempt: ",
     "record an attempt's end: ",
     "forget the attempts at a message: ",
     "take a lease: ",

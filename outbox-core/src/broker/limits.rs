@@ -35,7 +35,7 @@ pub enum DeliveryMode {
 /// A limit for the messages that share an ordering key or a tenant. It promises no order.
 #[derive(Debug, Clone)]
 pub enum KeyLimit {
-    /// One message of a key runs at a time, and reslots the older messages of its key and type.
+    /// One message of a key runs at a time, and replaces the older messages of its key and type.
     Latest,
     /// This many messages of a key run at a time.
     PerKey(u32),

@@ -102,7 +102,9 @@ fn merge_places(found: Vec<LocatedMessage>) -> Vec<LocatedMessage> {
     for message in found {
         by_id
             .entry(message.id)
-            .and_modify(|first| first.place = format!("{}; {}", first.place, message.place))
+            .and_modify(|first| {
+                first.location = format!("{}; {}", first.location, message.location)
+            })
             .or_insert(message);
     }
     let mut merged: Vec<_> = by_id.into_values().collect();

@@ -337,7 +337,7 @@ impl Admin {
         }
     }
 
-    /// Stops a rate-limited replay. The letters that still wait for their turn become ordinary dead letters again. The
+    /// Stops a rate-limited replay. The letters that still wait for their release become ordinary dead letters again. The
     /// audit entry changes first, so that the process that has started the replay schedules no further letter.
     pub(super) async fn stop_replay(&self, id: i64, operator: &str) -> Result<(), StoreError> {
         self.store()

@@ -28,12 +28,12 @@ pub struct LocatedMessage {
     pub id: Uuid,
     /// The event's stable name.
     pub event_type: String,
-    /// The time at which the event was written to the outbox, stored by the broker, or dead-lettered. `place` says
+    /// The time at which the event was written to the outbox, stored by the broker, or dead-lettered. `location` says
     /// which applies.
     #[serde(with = "outbox_core::serde_time")]
     pub at: SystemTime,
     /// A description of where the message is, such as "waits in the outbox".
-    pub place: String,
+    pub location: String,
     #[serde(skip)]
     pub(super) causality: Causality,
 }
@@ -44,7 +44,7 @@ impl LocatedMessage {
             id: message.id,
             event_type: one_line(&message.event_type, 200),
             at: message.since,
-            place: match message.held {
+            location: match message.held {
                 None => "waits in the outbox".to_owned(),
                 Some(HeldReason::Dead) => "could not be published, and is a dead letter".to_owned(),
                 Some(reason) => format!("is held in the outbox: {reason}"),
@@ -56,7 +56,7 @@ impl LocatedMessage {
     fn of_published(message: FoundMessage, settlements: &Settlements) -> Self {
         let handled_by = settlements.handled_by(message.id).join(", ");
         let waits_for = message.waits_for.join(", ");
-        let place = match (&*handled_by, &*waits_for) {
+        let location = match (&*handled_by, &*waits_for) {
             ("", "") => format!("was published to `{}`", message.origin.stream),
             ("", _) => format!("waits for {waits_for}"),
             (_, "") => format!("was handled by {handled_by}"),
@@ -66,7 +66,7 @@ impl LocatedMessage {
             id: message.id,
             event_type: one_line(&message.event_type, 200),
             at: message.origin.stored_at,
-            place,
+            location,
             causality: message.causality,
         }
     }
@@ -140,7 +140,7 @@ impl Admin {
                     id: message.id,
                     event_type: one_line(&message.event_type, 200),
                     at: letter.dead_at,
-                    place: format!("is dead letter {}", DeadLetterId::Consumer(number)),
+                    location: format!("is dead letter {}", DeadLetterId::Consumer(number)),
                     causality: message.causality,
                 });
             }

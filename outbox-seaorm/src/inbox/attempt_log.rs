@@ -1,4 +1,4 @@
-//! Reads and writes the attempt log, which has one row per message with the starts and ends of its attempts.
+//! Reads and writes the attempt log, which has one row per message with its open and ended attempts.
 //!
 //! The answer to a write can get lost, and the write is then repeated. So each attempt has an id, and the row keeps the ids
 //! of the last attempts that have started and ended. A repeated write finds its own id there, and counts nothing twice.
@@ -23,7 +23,7 @@ use crate::{
 };
 
 const LOG: &str = "read the attempts at a message";
-const OPEN: &str = "record an attempt's start";
+const OPEN: &str = "open an attempt";
 const END: &str = "record an attempt's end";
 const NOTE: &str = "record when a message is retried";
 const CLEAR: &str = "forget the attempts at a message";

@@ -67,13 +67,11 @@ use crate::{
 /// # Round trips
 ///
 /// A transaction of `SELECT`, `INSERT`, `UPDATE`, `DELETE` and `WITH` statements takes as many round trips as one of
-/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint. So does each transaction after the
-/// first one that was used as a `&DatabaseTransaction`. Take `&impl InTransaction` or `&impl ConnectionTrait` in your
-/// functions to avoid that.
+/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint.
 ///
-/// A transaction that began before the first use of a `&DatabaseTransaction` can lack the savepoint. If code then sends
-/// `ROLLBACK` and `BEGIN` through its `&DatabaseTransaction`, `commit` reports success although the earlier work is
-/// lost.
+/// A transaction that is used as a `&DatabaseTransaction` can lack that savepoint. If code then sends `ROLLBACK` and `BEGIN`
+/// through the `&DatabaseTransaction`, `commit` reports success although the earlier work is lost. Take
+/// `&impl InTransaction` or `&impl ConnectionTrait` in your functions to avoid that.
 pub struct Transaction {
     /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
     open: Option<LazyGuard>,

@@ -1,4 +1,4 @@
-//! Renders the results of searches: the causes and effects of a message, and the places that a search has left out.
+//! Renders the results of searches: the causes and effects of a message, and the locations that a search has left out.
 
 use maud::{Markup, html};
 
@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// Renders one paragraph per place that a search has not covered.
+/// Renders one paragraph per location that a search has not covered.
 pub(in crate::dashboard) fn gaps(gaps: &[String]) -> Markup {
     html! { @for gap in gaps { p.soft { (prose(&capitalized(gap))) "." } } }
 }
@@ -79,6 +79,6 @@ fn cells(urls: &Urls, message: &LocatedMessage) -> Markup {
     html! {
         td { (ago(message.at)) }
         (links::message_cell(urls, &message.id.into(), Some(&message.event_type)))
-        td.text { (prose(&message.place)) }
+        td.text { (prose(&message.location)) }
     }
 }

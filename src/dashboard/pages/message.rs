@@ -136,7 +136,7 @@ fn facts(frame: &Frame, history: &MessageHistory) -> Markup {
 /// Returns the state of a message in a few words. A message can have another state in each consumer, so the state
 /// that needs an operator most is chosen.
 fn state(history: &MessageHistory) -> StateLabel {
-    let places = |kind| {
+    let locations = |kind| {
         let entries = history.entries.iter().filter(|entry| entry.kind == kind);
         let mut names: Vec<_> = entries
             .map(|entry| entry.consumer.as_deref().unwrap_or("the outbox"))
@@ -144,17 +144,17 @@ fn state(history: &MessageHistory) -> StateLabel {
         names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     };
-    if let Some(places) = places(EntryKind::Dead) {
-        StateLabel::new(Mark::Dead, format!("is dead in {places}"))
-    } else if let Some(places) = places(EntryKind::Stuck) {
-        StateLabel::new(Mark::Stuck, format!("is stuck in {places}"))
-    } else if let Some(places) = places(EntryKind::Waiting) {
-        StateLabel::new(Mark::Late, format!("waits in {places}"))
+    if let Some(locations) = locations(EntryKind::Dead) {
+        StateLabel::new(Mark::Dead, format!("is dead in {locations}"))
+    } else if let Some(locations) = locations(EntryKind::Stuck) {
+        StateLabel::new(Mark::Stuck, format!("is stuck in {locations}"))
+    } else if let Some(locations) = locations(EntryKind::Waiting) {
+        StateLabel::new(Mark::Late, format!("waits in {locations}"))
     } else if !history.discarded.is_empty() {
         StateLabel::new(Mark::Manual, "was discarded")
-    } else if places(EntryKind::Handled).is_some() {
+    } else if locations(EntryKind::Handled).is_some() {
         StateLabel::new(Mark::Healthy, "was handled")
-    } else if places(EntryKind::Replaced).is_some() {
+    } else if locations(EntryKind::Replaced).is_some() {
         StateLabel::new(Mark::Healthy, "was replaced by a newer message")
     } else {
         StateLabel::new(Mark::Neutral, "has no record of being handled")
@@ -181,7 +181,7 @@ fn obstacle<'a>(frame: &'a Frame, consumer: Option<&str>) -> Option<&'a Problem>
         })
 }
 
-/// Renders the box "What happens next", with one paragraph per place in which the message waits or is dead.
+/// Renders the box "What happens next", with one paragraph per location in which the message waits or is dead.
 fn next_steps(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
     let waiting: Vec<_> = history
         .entries
@@ -218,7 +218,7 @@ fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry
                     "it "
                     @match pending {
                         Some(message) => { "is " (message.state) }
-                        None => "waits for its turn",
+                        None => "waits for its release",
                     }
                     "."
                 }

@@ -1,5 +1,5 @@
 //! Records and reads the progress of rate-limited replays. The progress follows from a replay's entry in the audit log,
-//! and from the rows that still wait for their turn.
+//! and from the rows that still wait for their release.
 
 use std::time::{Duration, SystemTime};
 
@@ -65,10 +65,10 @@ impl Replay {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReplayState {
-    /// The first few dead letters are being replayed as a test, or dead letters wait for their turn under the rate
+    /// The first few dead letters are being replayed as a test, or dead letters wait for their release under the rate
     /// limit.
     Running,
-    /// All dead letters have had their turn.
+    /// All dead letters have been released.
     Done,
     /// The replay has stopped for this reason. The remaining dead letters are unchanged.
     Stopped(String),
@@ -117,12 +117,12 @@ pub(crate) fn count_scheduled(store: &SeaOrm, entry: i64, scheduled: usize) -> S
     store.sql(&sql, vec![signed(scheduled as u64), entry.into()])
 }
 
-/// Returns the condition for the consumers' dead letters that wait for their turn in the replay `entry`.
+/// Returns the condition for the consumers' dead letters that wait for their release in the replay `entry`.
 fn waiting_letters(entry: &str) -> String {
     format!("paced_by = {entry}")
 }
 
-/// Returns the condition for the held events that wait for their turn in the replay `entry`.
+/// Returns the condition for the held events that wait for their release in the replay `entry`.
 fn waiting_events(store: &SeaOrm, entry: &str) -> String {
     format!(
         "{} AND reason = 'retrying' AND due_at > {} AND entry = {entry}",
@@ -179,7 +179,7 @@ fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
         },
         state: match entry.state {
             // The audit entry is already `Done` when all letters have due times. The replay still counts as running
-            // while a letter waits for its turn.
+            // while a letter waits for its release.
             _ if waiting > 0 => ReplayState::Running,
             AuditState::Done => ReplayState::Done,
             AuditState::Failed => ReplayState::Stopped(entry.result),
@@ -192,7 +192,7 @@ fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
     })
 }
 
-/// The rows of one table that wait for their turn in a replay, and the way to make them dead letters again.
+/// The rows of one table that wait for their release in a replay, and the way to make them dead letters again.
 struct Withdrawal<'a> {
     table: &'a Table,
     /// The column that has the row's id.
@@ -204,7 +204,7 @@ struct Withdrawal<'a> {
     prefix: &'static str,
 }
 
-/// Makes dead letters again of the rows that wait for their turn in the replay `entry`.
+/// Makes dead letters again of the rows that wait for their release in the replay `entry`.
 pub(crate) async fn withdraw(store: &SeaOrm, entry: i64) -> Result<(), StoreError> {
     let tables = store.tables();
     let letters = Withdrawal {
@@ -225,7 +225,7 @@ pub(crate) async fn withdraw(store: &SeaOrm, entry: i64) -> Result<(), StoreErro
     withdraw_rows(store, entry, events).await
 }
 
-/// Turns the rows of one table that wait for their turn back into dead letters. Each transaction changes one page of
+/// Turns the rows of one table that wait for their release back into dead letters. Each transaction changes one page of
 /// rows, and also records its rows as skipped in the audit log.
 async fn withdraw_rows(
     store: &SeaOrm,

@@ -102,6 +102,7 @@ impl DeliveryHandle for QueueDelivery {
         let page = page.map_err(broker_error)?;
         let is_full = page.len() == key_limit::OLDER_PAGE;
         *self.older_after.lock() = page.last().filter(|_| is_full).map(|last| last.seq);
+        // An older message has no slot, so its settlement must release no message of the chain.
         let deliver = |older| delivery(&self.queue, &self.deletions, older, None);
         Ok(page.into_iter().map(deliver).collect())
     }
