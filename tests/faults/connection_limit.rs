@@ -224,7 +224,7 @@ async fn the_server_ends_lock_waits_that_fill_pgbouncer() {
         .unwrap();
     let (_lock, writer) = (lock(&db, "outbox_held").await, InboxWriter::new("waiting"));
     let open = join_all((0..7).map(|_| store.begin_recorded(&writer, &[]))).await;
-    let waits = open.into_iter().map(async |tx| {
+    let waits = open.into_iter().map(|tx| async {
         tx.unwrap()
             .0
             .execute_unprepared("SELECT 1 FROM outbox_held")
