@@ -186,9 +186,13 @@ pub(crate) fn deliver_blocked(queue: &Queue, seqs: &[i64]) -> Statement {
     update(queue, seqs, &changes, "state = 'blocked'")
 }
 
-/// Returns the statement of a heartbeat, which starts the ack wait of claims again.
-pub(crate) fn extend(queue: &Queue, seqs: &[i64]) -> Statement {
-    update(queue, seqs, &for_ack_wait(queue), "state = 'active'")
+/// Returns the statement of a heartbeat, which starts the ack wait of a claim again. It skips a claim that has another
+/// number of `deliveries`.
+pub(crate) fn extend(queue: &Queue, seq: i64, deliveries: u64) -> Statement {
+    queue.store.statement(sql!(
+        "UPDATE {queue.store.tables().queue_claim} SET {for_ack_wait(queue)} \
+         WHERE {queue.has_seq(&[seq])} AND state = 'active' AND deliveries = ${deliveries}"
+    ))
 }
 
 const BLOCK: &str = "state = 'blocked', due_at = NULL, running_until = NULL";

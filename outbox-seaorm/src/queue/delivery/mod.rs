@@ -19,6 +19,7 @@ mod deletion;
 mod fetch;
 mod idle;
 mod key_limit;
+mod lease;
 mod ordering;
 pub(super) mod path;
 mod redelivery;

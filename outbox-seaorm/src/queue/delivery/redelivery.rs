@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use outbox_core::error::StoreError;
 
-use crate::{
-    db::dialect::sql,
-    queue::{claims, consumer_queue::Queue},
-};
+use crate::{db::dialect::sql, queue::consumer_queue::Queue};
 
 const SET_DUE: &str = "change when a message is delivered again";
 
@@ -29,14 +26,6 @@ impl Queue {
             .await?;
         self.notify();
         Ok(())
-    }
-
-    /// Starts the ack wait of a claimed message again.
-    pub(super) async fn extend(&self, seq: i64) -> Result<(), StoreError> {
-        self.store
-            .execute(SET_DUE, claims::extend(self, &[seq]))
-            .await
-            .map(drop)
     }
 
     /// Returns messages to the queue that were claimed but have not reached a handler. A new task runs the statement.

@@ -8,6 +8,8 @@
 //! | `next_older` | reads the messages that this one replaces |
 //! | `in_progress` | extends the claim by the ack wait |
 //! | `terminate` | keeps the dead message so that it blocks its key, or deletes the message as `ack` does |
+//!
+//! A delivery that has lost its [lease](super::lease) changes nothing. The process with the later delivery settles the message.
 
 use std::time::Duration;
 
@@ -23,7 +25,9 @@ use parking_lot::Mutex;
 
 use super::{
     deletion::{Deletions, QueueEntry},
-    key_limit, saga_start,
+    key_limit,
+    lease::ClaimLease,
+    saga_start,
 };
 use crate::{
     SeaOrm,
@@ -43,6 +47,7 @@ struct QueueDelivery {
     queue: Queue,
     deletions: Deletions,
     entry: QueueEntry,
+    lease: ClaimLease,
     /// The name of the saga that the message finds by its key, if the consumer keeps that saga's order.
     saga: Option<&'static str>,
     replay: Option<Replayed>,
@@ -72,6 +77,7 @@ pub(super) fn delivery(
                 chain,
                 can_start: saga.is_some_and(|handler| handler.can_start),
             },
+            lease: ClaimLease::new(claimed.seq, claimed.deliveries),
             saga: saga.map(|handler| handler.saga),
             replay: stored.replay,
             older_after: Mutex::new(claimed.has_older.then_some(0)),
@@ -110,6 +116,10 @@ impl DeliveryHandle for QueueDelivery {
     async fn ack(&self) -> Result<(), BrokerError> {
         #[cfg(feature = "testing")]
         self.check_lost_acknowledgement()?;
+        // Without a key or a slot to free, a stale acknowledgement only saves a redelivery.
+        if self.queue.mode != DeliveryMode::Plain && self.is_stale().await? {
+            return Ok(());
+        }
         // The dead letter is deleted before the message. After a crash in between, the message is redelivered, and the
         // inbox drops the copy.
         if let Some(replay) = self.replay
@@ -121,6 +131,9 @@ impl DeliveryHandle for QueueDelivery {
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {
+        if self.is_stale().await? {
+            return Ok(());
+        }
         let QueueEntry { seq, chain, .. } = self.entry;
         let redelivered = match chain {
             Some(chain) if self.queue.mode == DeliveryMode::KeyLimit && !delay.is_zero() => {
@@ -135,18 +148,22 @@ impl DeliveryHandle for QueueDelivery {
         let Some((chain, saga)) = self.entry.chain.zip(self.saga) else {
             return self.nak(delay).await;
         };
+        if self.is_stale().await? {
+            return Ok(());
+        }
         let waiting = saga_start::wait(&self.queue, self.entry.seq, chain, saga, delay);
         waiting.await.map_err(broker_error)
     }
 
     async fn in_progress(&self) -> Result<(), BrokerError> {
-        self.queue
-            .extend(self.entry.seq)
-            .await
-            .map_err(broker_error)
+        let renewed = self.lease.renew(&self.queue).await;
+        renewed.map(drop).map_err(broker_error)
     }
 
     async fn terminate(&self, reason: &str) -> Result<(), BrokerError> {
+        if self.is_stale().await? {
+            return Ok(());
+        }
         if let Some(chain) = self.chain_to_block(reason).await.map_err(broker_error)?
             && self.try_block(chain).await.map_err(broker_error)?
         {
@@ -161,6 +178,11 @@ impl DeliveryHandle for QueueDelivery {
 }
 
 impl QueueDelivery {
+    async fn is_stale(&self) -> Result<bool, BrokerError> {
+        let is_held = self.lease.is_held(&self.queue).await;
+        Ok(!is_held.map_err(broker_error)?)
+    }
+
     /// Deletes the message with the next batch, which also releases the next message of its key.
     async fn delete(&self) -> Result<(), BrokerError> {
         if self.deletions.ask(self.entry).await == Some(true) {
