@@ -149,11 +149,15 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         };
         let report = (access == LockAccess::Isolated)
             .then(|| self.status.isolating(attempt.message.envelope.id));
-        match self
-            .stop
-            .run_until_cancelled(self.isolation.enter(access))
-            .await
-        {
+        // Only this process gets the message of a consumer on every instance.
+        let can_return = access == LockAccess::Shared && self.settings.mode.is_durable();
+        let entered = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => None,
+            entered = self.isolation.enter(access) => Some(entered),
+            () = self.isolation.until_blocking(), if can_return => None,
+        };
+        match entered {
             Some(Ok(guard)) => Admission::Run(ReadyCall {
                 handler,
                 began,

@@ -3,7 +3,7 @@
 //!
 //! | state | what the fetcher does | next state |
 //! |---|---|---|
-//! | paused | waits for the database or an operator | opening, or fetching if it has a subscription |
+//! | paused | waits for the database, an operator, or the end of a long isolation | opening, or fetching if it has a subscription |
 //! | opening | subscribes | fetching, or failing |
 //! | fetching | pulls messages | paused, or failing |
 //! | failing | waits for a backoff | opening |
@@ -46,6 +46,9 @@ const REOPEN: Backoff = Backoff::exponential(Duration::from_millis(200), Duratio
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first fetch waits for the check for lost messages.
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a fetcher checks whether a long isolation has ended.
+const ISOLATION_CHECK: Duration = Duration::from_millis(50);
 
 /// The most replayed dead letters in flight. Each replay takes several statements on the connections outside the
 /// handlers' pool.
@@ -139,6 +142,7 @@ impl<S: RuntimeStore> Fetcher<S> {
         let permits = Permits::new(fetches, &self.consumer.run_permits);
         self.consumer.status.mark_active();
         while !stop.is_cancelled() {
+            self.wait_while_isolating().await;
             self.wait_while_paused(stop).await;
             let opened = match subscription.take() {
                 Some(subscription) => Ok(subscription),
@@ -230,6 +234,7 @@ impl<S: RuntimeStore> Fetcher<S> {
         let mut backlog = BacklogReport::new(consumer.started.into());
         let mut stopped = pin!(consumer.stop.cancelled());
         let mut paused = pin!(consumer.until_paused());
+        let mut isolating = pin!(consumer.isolation.until_blocking());
         let limiter = consumer.rate_limiter.as_deref().filter(|_| is_from_broker);
         let end = loop {
             let demand = limiter.map_or(usize::MAX, RateLimiter::demand);
@@ -241,6 +246,7 @@ impl<S: RuntimeStore> Fetcher<S> {
                     break FetchEnd::Stopped;
                 }
                 () = &mut paused => break FetchEnd::Paused,
+                () = &mut isolating, if self.feed != FeedKind::Instance => break FetchEnd::Paused,
                 () = backlog.due(), if is_from_broker => {
                     // While slow handlers hold all permits, the consumer fetches nothing. The health report must not
                     // take that for a consumer that has stalled.
@@ -316,6 +322,19 @@ impl<S: RuntimeStore> Fetcher<S> {
         }
     }
 
+    /// Waits while an isolated message keeps all other handlers of the runtime from running.
+    async fn wait_while_isolating(&self) {
+        let consumer = &self.consumer;
+        while self.feed != FeedKind::Instance
+            && consumer.isolation.is_blocking()
+            && !consumer.stop.is_cancelled()
+        {
+            // The health report names the isolated message, and must not also report a stalled consumer.
+            consumer.status.mark_active();
+            sleep(ISOLATION_CHECK).await;
+        }
+    }
+
     /// Waits while the database is unavailable or an operator has paused the consumer, or until `stop` is cancelled.
     async fn wait_while_paused(&self, stop: &CancellationToken) {
         if !self.consumer.is_paused() {
@@ -338,7 +357,7 @@ impl<S: RuntimeStore> Fetcher<S> {
 /// The reason why a fetcher has stopped pulling from its subscription.
 enum FetchEnd {
     Stopped,
-    /// The database is unavailable, or an operator has paused the consumer.
+    /// The database is unavailable, an operator has paused the consumer, or a long isolation has begun.
     Paused,
     Failed(BrokerError),
 }

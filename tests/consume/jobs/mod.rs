@@ -2,6 +2,7 @@
 
 mod deploys;
 mod health;
+mod isolation;
 mod latest;
 mod limits;
 mod rate;
