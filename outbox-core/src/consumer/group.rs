@@ -1,9 +1,12 @@
 //! A group is the messages that run in one call: a batch, or a shared transaction. This module forms and splits groups.
 //!
-//! A redelivered or replayed message usually runs alone. It may have failed before, and a failure of several messages
-//! does not show which one is the cause.
+//! A message that has failed or is replayed runs alone, because a failure of several messages does not show which one is
+//! the cause.
 
-use super::{in_flight::Attempt, running_consumer::RunningConsumer, settings::ConsumerSettings};
+use super::{
+    decide::is_isolated, in_flight::Attempt, running_consumer::RunningConsumer,
+    settings::ConsumerSettings,
+};
 use crate::{
     handler::ReceivedMessage,
     message::route::Route,
@@ -70,28 +73,33 @@ pub(super) fn bisect<'a>(
 
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Lets a redelivered message join a batch again, if the message itself has not failed. Such a message was
-    /// redelivered because of a stop, or because the handler has asked to delay its whole batch.
+    /// redelivered because of a stop or a first crash, or because the handler has asked to delay its whole batch.
     ///
-    /// This costs a read of the attempt log, so it is done only under a rate limit. A rate limit counts calls, so each
-    /// message that ran alone would use as much of the limit as a whole batch.
+    /// This costs a read of the attempt log. A shared transaction calls its handler once per message anyway, so its
+    /// messages rejoin only under a rate limit, which counts the transaction as one call.
     pub(super) async fn check_rejoining(&self, attempt: &mut Attempt<'_>) {
-        if self.rate_limiter.is_some()
-            && self.settings.grouping.size > 1
+        let settings = &self.settings;
+        if settings.grouping.size > 1
+            && settings.mode.is_durable()
+            && (!settings.shares_transactions || self.rate_limiter.is_some())
             && (2..=MOST_GROUPED_DELIVERIES).contains(&attempt.message.deliveries)
             && let Some(log) = self.read_log(attempt).await
         {
-            attempt.rejoins_batch = has_no_history(&log);
-            attempt.log = log;
+            attempt.rejoins_batch = has_no_history(&log) && !attempt.message.is_replayed();
+            attempt.adopt_log(log);
         }
     }
 }
 
-/// Returns whether the log has no failure of the message itself, no attempt that has started and not ended, and no
-/// request of an operator.
+/// Returns whether the log has no failure of the message itself, no running attempt, and no request of an operator.
+///
+/// A killed process leaves one open attempt for each message of a handler without a transaction. After a second crash,
+/// the message is isolated.
 const fn has_no_history(log: &AttemptLog) -> bool {
     log.attempts == 0
         && log.waits == 0
         && log.uncounted == 0
-        && log.open_attempts == 0
+        && !log.running
+        && !is_isolated(log)
         && log.request.is_none()
 }

@@ -55,9 +55,10 @@ impl Settlement {
     /// Returns the message without a delay when the runtime stops, so that another process can take it.
     pub(super) const REDELIVER_NOW: Self = Self::Redeliver(Duration::ZERO);
 
-    /// Redelivers a message that has to wait for another handler.
+    /// Redelivers a message that has to wait for another handler. The delay has no jitter, so that the messages of a
+    /// batch return together.
     pub(super) fn blocked(in_flight: &InFlightDelivery) -> Self {
-        Self::Redeliver(BLOCKED.delay(in_flight.deliveries()))
+        Self::Redeliver(BLOCKED.base(in_flight.deliveries()))
     }
 }
 
