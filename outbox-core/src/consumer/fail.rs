@@ -11,7 +11,7 @@ use super::{
     classify::AttemptFailure,
     decide::{Decision, FailureClass, decide},
     in_flight::Attempt,
-    pacing::Retry,
+    pacing::{Party, Retry},
     running_consumer::RunningConsumer,
     settlement::{LetterCause, Settlement},
 };
@@ -158,6 +158,17 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
     }
 
+    fn party_of(&self, attempt: &Attempt<'_>) -> Party {
+        let key = attempt.message.envelope.key.as_deref();
+        match &self.settings.consumer_limits.key_limit {
+            Some(KeyLimit::PerTenant(_, reader)) => {
+                Party::named(reader.read(&attempt.in_flight.delivered.message))
+            }
+            Some(KeyLimit::PerKey(_)) => Party::named(key.unwrap_or_default()),
+            _ => Party::default(),
+        }
+    }
+
     /// Gives a retry to the pacer. Returns `delay`, or a longer delay while many messages wait for a retry.
     fn track_retry(
         &self,
@@ -167,13 +178,16 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         cost: Duration,
         delay: Duration,
     ) -> Duration {
+        let party = self.party_of(attempt);
         let mut retries = self.retries();
-        let paced = retries
-            .pacer
-            .paced_delay(class, &self.settings, self.rate_limiter.as_deref());
+        let paced =
+            retries
+                .pacer
+                .paced_delay(class, party, &self.settings, self.rate_limiter.as_deref());
         let mut retry = Retry {
             failures: reported_failures(class, log, attempt.in_flight.deliveries()),
             age: failing_for(class, log),
+            party,
             cost,
             paced,
             replayed: attempt.message.is_replayed(),

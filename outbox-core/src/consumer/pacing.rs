@@ -2,8 +2,15 @@
 //!
 //! `decide.rs` chooses the delay of one message. The rules here add a lower bound, from all retries that wait. The
 //! *cost* of a retry is the time that its failed attempt took.
+//!
+//! With a limit per tenant or key, each such *party* gets an equal share of the retries. So one party's many failures do not
+//! delay the few retries of another.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -22,17 +29,37 @@ const CAPACITY: usize = 200_000;
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
     waiting: HashMap<Uuid, Retry>,
-    /// The sum of the costs of all retries in `waiting`.
-    cost: Duration,
+    /// The load of all retries in `waiting`.
+    total: RetryLoad,
+    /// The load per party that has retries in `waiting`.
+    parties: HashMap<Party, RetryLoad>,
     /// A retry has succeeded since the last failure. The cause of the failures is then probably over, and paced delays
     /// end.
     retries_succeed: bool,
+}
+
+/// The hash of a message's tenant or key. All messages of a consumer without such a limit have the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct Party(u64);
+
+impl Party {
+    pub(super) fn named(name: &str) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
+    }
+}
+
+/// The number of some retries, and the sum of their costs.
+#[derive(Debug, Clone, Copy, Default)]
+struct RetryLoad {
+    count: usize,
+    cost: Duration,
 }
 
 /// A message that waits for a retry.
 #[derive(Debug)]
 pub(super) struct Retry {
     pub(super) failed_at: Instant,
+    pub(super) party: Party,
     /// The time from `failed_at` until the broker redelivers the message.
     pub(super) delay: Duration,
     /// The whole delay that pacing asks for, from [`Pacer::paced_delay`].
@@ -52,6 +79,7 @@ impl Retry {
     pub(super) fn after(delay: Duration) -> Self {
         Self {
             failed_at: Instant::now(),
+            party: Party::default(),
             delay,
             paced: Duration::ZERO,
             cost: Duration::ZERO,
@@ -62,33 +90,12 @@ impl Retry {
     }
 }
 
-impl Pacer {
-    /// Returns the least delay after a failure of this class, with which retries leave time and tokens for new messages.
-    pub(super) fn paced_delay(
-        &self,
-        class: FailureClass,
-        settings: &ConsumerSettings,
-        limiter: Option<&RateLimiter>,
-    ) -> Duration {
-        let for_tokens = |group_size| match limiter {
-            Some(limiter) => self.least_delay_between_tokens(limiter.period(), group_size),
-            None => Duration::ZERO,
-        };
-        match class {
-            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable(_) => {
-                self.least_delay(settings.concurrency).max(for_tokens(1))
-            }
-            FailureClass::Early(_) => for_tokens(1),
-            FailureClass::GroupDelayed(_) => for_tokens(settings.grouping.size),
-            _ => Duration::ZERO,
-        }
-    }
-
+impl RetryLoad {
     /// Returns the least delay with which retries use under two thirds of the consumer's time.
     ///
     /// Brokers deliver due retries before new messages. Without this delay, many retries would stop all new messages.
-    fn least_delay(&self, concurrency: usize) -> Duration {
-        if self.waiting.len() <= concurrency {
+    fn least_delay(self, concurrency: usize) -> Duration {
+        if self.count <= concurrency {
             return Duration::ZERO;
         }
         let one_round = self.cost / u32::try_from(concurrency).unwrap_or(u32::MAX);
@@ -97,10 +104,58 @@ impl Pacer {
 
     /// Returns the least delay with which retries use under two thirds of the tokens of a rate limit. `period` is the
     /// time between two tokens, and one call takes `group_size` messages.
-    fn least_delay_between_tokens(&self, period: Duration, group_size: usize) -> Duration {
-        let calls = self.waiting.len().div_ceil(group_size).max(1);
+    fn least_delay_between_tokens(self, period: Duration, group_size: usize) -> Duration {
+        let calls = self.count.div_ceil(group_size).max(1);
         let one_round = period.saturating_mul(calls.try_into().unwrap_or(u32::MAX));
         one_round.saturating_add(one_round / 2)
+    }
+}
+
+impl Pacer {
+    /// Returns the least delay after a failure of this class, with which retries leave time and tokens for new messages.
+    pub(super) fn paced_delay(
+        &self,
+        class: FailureClass,
+        party: Party,
+        settings: &ConsumerSettings,
+        limiter: Option<&RateLimiter>,
+    ) -> Duration {
+        let load = self.load_of(party);
+        let for_tokens = |group_size| match limiter {
+            Some(limiter) => load.least_delay_between_tokens(limiter.period(), group_size),
+            None => Duration::ZERO,
+        };
+        match class {
+            FailureClass::Failed(_) | FailureClass::TimedOut | FailureClass::Unavailable(_) => {
+                load.least_delay(settings.concurrency).max(for_tokens(1))
+            }
+            FailureClass::Early(_) => for_tokens(1),
+            FailureClass::GroupDelayed(_) => for_tokens(settings.grouping.size),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Returns the load that paces the retries of `party`: the load if each party had as many retries, and at most the real one.
+    fn load_of(&self, party: Party) -> RetryLoad {
+        let own = self.parties.get(&party).copied().unwrap_or_default();
+        let parties = self.parties.len();
+        let cost = own
+            .cost
+            .saturating_mul(parties.try_into().unwrap_or(u32::MAX));
+        RetryLoad {
+            count: own.count.saturating_mul(parties).min(self.total.count),
+            cost: cost.min(self.total.cost),
+        }
+    }
+
+    /// Applies `change` to the total load and to that of `party`.
+    fn change_load(&mut self, party: Party, change: impl Fn(&mut RetryLoad)) {
+        change(&mut self.total);
+        let own = self.parties.entry(party).or_default();
+        change(own);
+        if own.count == 0 {
+            self.parties.remove(&party);
+        }
     }
 
     /// Tracks a retry. Returns the delay for the broker, which is at least the first part of `retry.paced` (see
@@ -111,7 +166,10 @@ impl Pacer {
         retry.delay = retry.delay.max(retry.paced.min(PACING_STEP));
         let delay = retry.delay;
         if self.waiting.len() < CAPACITY {
-            self.cost += retry.cost;
+            self.change_load(retry.party, |load| {
+                load.count += 1;
+                load.cost += retry.cost;
+            });
             self.waiting.insert(id, retry);
         }
         delay
@@ -120,7 +178,8 @@ impl Pacer {
     pub(super) fn add_cost(&mut self, id: Uuid, cost: Duration) {
         if let Some(retry) = self.waiting.get_mut(&id) {
             retry.cost += cost;
-            self.cost += cost;
+            let party = retry.party;
+            self.change_load(party, |load| load.cost += cost);
         }
     }
 
@@ -137,7 +196,10 @@ impl Pacer {
 
     pub(super) fn remove(&mut self, id: Uuid) {
         if let Some(retry) = self.waiting.remove(&id) {
-            self.cost -= retry.cost;
+            self.change_load(retry.party, |load| {
+                load.count -= 1;
+                load.cost -= retry.cost;
+            });
         }
     }
 
@@ -146,13 +208,17 @@ impl Pacer {
     /// `empty_at` is a time at which the broker had no unsettled message, so each message that had failed before is
     /// settled.
     pub(super) fn expire(&mut self, empty_at: Option<Instant>) {
-        self.waiting.retain(|_, retry| {
+        let is_expected = |retry: &Retry| {
             let expected = retry.delay.saturating_add(retry.cost + OVERDUE);
             retry.failed_at.elapsed() < expected
                 && empty_at.is_none_or(|at| retry.replayed || at < retry.failed_at)
-        });
+        };
+        let expired = self.waiting.iter().filter(|(_, retry)| !is_expected(retry));
+        for id in Vec::from_iter(expired.map(|(id, _)| *id)) {
+            self.remove(id);
+        }
         self.waiting.shrink_to(self.waiting.len() * 2);
-        self.cost = self.waiting.values().map(|retry| retry.cost).sum();
+        self.parties.shrink_to(self.parties.len() * 2);
     }
 
     pub(super) fn succeeded(&mut self, id: Uuid) {
@@ -175,7 +241,10 @@ mod tests {
     fn many_retries_leave_time_for_new_messages() {
         let mut retries = Pacer::default();
         for id in 0..10_000 {
-            assert_eq!(retries.least_delay(10).is_zero(), id <= 10);
+            assert_eq!(
+                retries.load_of(Party::default()).least_delay(10).is_zero(),
+                id <= 10
+            );
             retries.insert(
                 Uuid::from_u128(id),
                 Retry {
@@ -185,7 +254,7 @@ mod tests {
             );
         }
         let id = Uuid::max();
-        let paced = retries.least_delay(10);
+        let paced = retries.load_of(Party::default()).least_delay(10);
         assert!((1500..=3000).contains(&paced.as_secs()));
         assert_eq!(
             retries.insert(
