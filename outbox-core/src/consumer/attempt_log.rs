@@ -58,7 +58,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if attempt.rejoins_batch {
             return Some(attempt.log.clone());
         }
-        if attempt.message.deliveries > 1 {
+        if attempt.may_have_log() {
             let read = || self.store.attempt_log(consumer, id);
             return self.until_database_works(read).await;
         }
@@ -77,7 +77,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         group: &mut AttemptGroup<'_>,
         handler: &HandlerSettings,
     ) {
-        let has_redelivery = group.iter().any(|attempt| attempt.message.deliveries > 1);
+        let has_redelivery = group.iter().any(Attempt::may_have_log);
         let exclusive_for = match self.settings.mode.open_policy(handler.inbox_mode) {
             OpenPolicy::Exclusive => self.settings.ack_wait,
             OpenPolicy::AfterRedelivery if has_redelivery => Duration::ZERO,

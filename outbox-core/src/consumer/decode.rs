@@ -44,6 +44,7 @@ pub(super) fn decode<'a>(
         message,
         log: AttemptLog::default(),
         rejoins_batch: false,
+        has_inherited_log: false,
     })
 }
 

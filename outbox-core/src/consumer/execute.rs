@@ -118,7 +118,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let mut groups = Vec::new();
         for in_flight in deliveries {
             match decode(&self.settings, in_flight) {
-                Ok(mut attempt) => match self.replace_older(&attempt).await {
+                Ok(mut attempt) => match self.replace_older(&mut attempt).await {
                     Ok(()) => {
                         self.check_rejoining(&mut attempt).await;
                         join_group(&self.settings, &mut groups, attempt);

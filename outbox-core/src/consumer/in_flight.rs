@@ -52,6 +52,8 @@ pub(super) struct Attempt<'a> {
     pub(super) log: AttemptLog,
     /// The message was redelivered without having failed, and can join a batch again. `log` then has its attempt log.
     pub(super) rejoins_batch: bool,
+    /// The message has taken over the attempt log of a message that it replaces.
+    pub(super) has_inherited_log: bool,
 }
 
 impl Attempt<'_> {
@@ -68,9 +70,14 @@ impl Attempt<'_> {
         self.message.key.id_in_source()
     }
 
-    /// Returns whether this is the message's first delivery, and not a replay.
+    /// Returns whether the attempt log can have earlier attempts that count for the message.
+    pub(super) const fn may_have_log(&self) -> bool {
+        self.message.deliveries > 1 || self.has_inherited_log
+    }
+
+    /// Returns whether this is the message's first attempt, and not a replay.
     pub(super) const fn is_first(&self) -> bool {
-        self.message.deliveries == 1 && !self.message.is_replayed()
+        self.message.deliveries == 1 && !self.has_inherited_log && !self.message.is_replayed()
     }
 }
 

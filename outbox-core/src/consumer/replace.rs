@@ -5,10 +5,14 @@
 //! too, and nothing would run.
 //!
 //! A replaced message gets an inbox row, which its history shows. A later copy of it then counts as a duplicate.
+//!
+//! The newest message takes over the failures of a message that it replaces. Otherwise a job that always fails, and is
+//! published again before its last attempt, would never be reported.
 
 use futures_util::future::join_all;
 
 use super::{
+    decide::exhausted,
     decode::decode,
     in_flight::{Attempt, InFlightDelivery},
     running_consumer::RunningConsumer,
@@ -29,7 +33,7 @@ enum PageOutcome {
 
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Drops the older messages that `newest` replaces. An error means that `newest` does not run now.
-    pub(super) async fn replace_older(&self, newest: &Attempt<'_>) -> Result<(), Settlement> {
+    pub(super) async fn replace_older(&self, newest: &mut Attempt<'_>) -> Result<(), Settlement> {
         let handle = &newest.in_flight.delivered.handle;
         if self.settings.handler(&newest.message.envelope).is_none() {
             return Ok(());
@@ -58,7 +62,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     async fn replace_page(
         &self,
-        newest: &Attempt<'_>,
+        newest: &mut Attempt<'_>,
         page: &[InFlightDelivery],
     ) -> Result<PageOutcome, Settlement> {
         let consumer = &self.settings.name;
@@ -99,8 +103,29 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         is_recorded.ok_or(Settlement::REDELIVER_NOW)?;
         self.report_replaced(newest, unhandled.len());
 
+        for attempt in older.iter().filter(|older| older.message.deliveries > 0) {
+            self.inherit_log(newest, attempt)
+                .await
+                .ok_or(Settlement::REDELIVER_NOW)?;
+        }
         join_all(older.iter().map(|attempt| self.drop_replaced(attempt))).await;
         Ok(PageOutcome::Replaced)
+    }
+
+    /// Gives the failures of `older` to `newest`. Returns `None` if the runtime stops first.
+    async fn inherit_log(&self, newest: &mut Attempt<'_>, older: &Attempt<'_>) -> Option<()> {
+        let consumer = &self.settings.name;
+        let read = || self.store.attempt_log(consumer, older.log_id());
+        let log = self.until_database_works(read).await?;
+        let limits = self.settings.limits(&newest.message.envelope);
+        // The newest message must get at least one attempt.
+        if log.attempts + log.waits > 0 && exhausted(&log, &limits.options).is_none() {
+            let heir = newest.log_id();
+            let inherit = || self.store.copy_attempt_log(consumer, older.log_id(), heir);
+            self.until_database_works(inherit).await?;
+            newest.has_inherited_log = true;
+        }
+        Some(())
     }
 
     async fn drop_replaced(&self, attempt: &Attempt<'_>) {

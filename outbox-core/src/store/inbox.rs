@@ -308,6 +308,20 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn attempt_log(&self, consumer: &str, id: Uuid) -> Result<AttemptLog, StoreError>;
 
+    /// Gives the failures and waits of the message `id` to the message `heir`, unless the log has `heir`. Open attempts
+    /// and an operator's request are not passed on.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call is harmless.
+    #[doc(hidden)]
+    async fn copy_attempt_log(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        heir: Uuid,
+    ) -> Result<(), StoreError>;
+
     /// Records that the handler is about to run: adds one to `open_attempts`, and also to `isolated_attempts` if
     /// `attempt.isolated` is set. Returns `false` and records nothing while the `exclusive_for` of another attempt at
     /// the message lasts.

@@ -26,6 +26,7 @@ const LOG: &str = "read the attempts at a message";
 const OPEN: &str = "open an attempt";
 const END: &str = "record an attempt's end";
 const NOTE: &str = "record when a message is retried";
+const COPY: &str = "pass the attempts at a replaced message on";
 const CLEAR: &str = "forget the attempts at a message";
 
 /// The primary key of the table.
@@ -121,6 +122,27 @@ pub(super) async fn note_retry(
          WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
     );
     store.execute(NOTE, store.statement(update)).await.map(drop)
+}
+
+/// Copies the failures and waits of the message `id` into a new row for `heir`. The caller deletes the old row.
+pub(super) async fn copy_log(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    heir: Uuid,
+) -> Result<(), StoreError> {
+    const KEPT: &str = "consumer, attempts, uncounted, waits, first_error, last_error, waiting_since, first_failed_at, \
+                        last_failed_at";
+    let table = &store.tables().attempt;
+    let insert = sql!(
+        "INSERT INTO {table} (message_id, open_starts, isolated_starts, changed_at, {KEPT}) \
+         SELECT ${heir}, 0, 0, {store.now()}, {KEPT} FROM {table} \
+         WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
+    );
+    store
+        .insert_new(COPY, store.statement(insert), KEY)
+        .await
+        .map(drop)
 }
 
 /// Deletes a message's row from the attempt log. The row stays if another attempt is still running and excludes others.

@@ -283,6 +283,15 @@ impl InboxStore for SeaOrm {
         attempt_log::attempt_log(self, consumer, id).await
     }
 
+    async fn copy_attempt_log(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        heir: Uuid,
+    ) -> Result<(), StoreError> {
+        attempt_log::copy_log(self, consumer, id, heir).await
+    }
+
     async fn open_attempt(
         &self,
         consumer: &str,

@@ -21,6 +21,7 @@ on_each_broker!(
     only_the_newest_of_a_key_and_type_runs,
     a_copy_replaces_nothing,
     a_newer_message_replaces_one_that_waits_for_its_retry,
+    a_job_that_always_fails_becomes_a_dead_letter_although_it_is_replaced,
     a_replay_runs_and_replaces_nothing,
     steady_publishing_postpones_no_run,
     messages_are_replaced_behind_a_global_limit_and_a_pause,
@@ -132,6 +133,36 @@ async fn a_newer_message_replaces_one_that_waits_for_its_retry(cell: Cell) {
     workers.settle().await;
     assert_eq!(workers.calls.started(), [1, 2, 3]);
     workers.until_rows("outbox_attempt", 0).await;
+    workers.stop().await;
+}
+
+async fn a_job_that_always_fails_becomes_a_dead_letter_although_it_is_replaced(cell: Cell) {
+    let mut workers = Workers::open(cell).await;
+    workers
+        .start(2, || latest().options(|options| options.max_attempts(3)))
+        .await;
+    let world = &workers.world;
+    for number in 1..=2 {
+        world
+            .publish(&[job(number, "one", &[Step::RetryAfter])])
+            .await;
+        let has_failed =
+            format!("outbox_attempt WHERE attempts = {number} AND next_attempt_at IS NOT NULL");
+        workers.until_rows(&has_failed, 1).await;
+    }
+    world.publish(&[job(3, "one", &[Step::RetryAfter])]).await;
+    let letter = eventually("a dead letter", DEADLINE, async || {
+        world.dead_letters().await.pop()
+    })
+    .await;
+    assert_eq!((&*letter.reason, letter.attempts), ("out-of-attempts", 3));
+
+    // The next job starts with its first attempt.
+    world.publish(&[job(4, "one", &[Step::RetryAfter])]).await;
+    workers
+        .until_rows("outbox_attempt WHERE attempts = 1", 1)
+        .await;
+    assert_eq!(workers.calls.started(), [1, 2, 3, 4]);
     workers.stop().await;
 }
 
