@@ -261,6 +261,7 @@ impl ConsumerSettings {
                 _ => None,
             },
             global_concurrency: self.consumer_limits.global_concurrency,
+            call_interval: self.call_interval,
             ack_wait: self.ack_wait,
         }
     }

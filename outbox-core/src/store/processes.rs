@@ -141,6 +141,9 @@ pub struct ConsumerDescription {
     pub concurrency_per_tenant: Option<u32>,
     /// How many messages all runtimes handle at the same time, if the consumer has such a limit.
     pub global_concurrency: Option<u32>,
+    /// The least time between two calls of all runtimes, if the consumer has a rate limit.
+    #[serde(with = "serde_time")]
+    pub call_interval: Option<Duration>,
     /// How long the broker waits for an acknowledgement or a heartbeat.
     #[serde(with = "serde_time")]
     pub ack_wait: Duration,

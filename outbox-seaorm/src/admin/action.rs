@@ -220,8 +220,8 @@ impl SubjectRemoval {
 #[non_exhaustive]
 pub struct ReplayOptions {
     /// The number of dead letters to replay first, as a test. The replay stops if one of them fails again, or has no
-    /// result after 30 seconds. The 30 seconds start again while the consumer makes progress through earlier messages
-    /// of its queue. With 0, all dead letters are replayed without a test. Default 3.
+    /// result after 30 seconds. The 30 seconds start again while the consumer runs a long job, or makes progress through
+    /// earlier messages of its queue. The wait for a token of a rate limit is added. With 0, all dead letters are replayed without a test. Default 3.
     pub canary: u32,
     /// The most dead letters to replay per second. Default 200.
     pub per_second: u32,

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use outbox_core::{
     broker::DeadLetterId,
     error::StoreError,
-    store::{Backlog, HeldReason, RuntimeStore, Store},
+    store::{Backlog, HeldReason, Process, RuntimeStore, Store},
 };
 use sea_orm::Statement;
 use serde::Serialize;
@@ -299,25 +299,34 @@ impl Admin {
     async fn await_canary(&self, entry: i64, size: u32) -> Result<Option<String>, AdminError> {
         let mut began = Instant::now();
         let mut backlog = None;
+        let mut fewest_open_letters = size;
         loop {
             let mut unknown = None;
+            let mut open_letters = 0;
             for message in self.replayed(entry, 0, size).await? {
                 match message.outcome {
                     ReplayOutcome::Failed(error) => {
                         return Ok(Some(format!("{} failed again: {error}", message.id)));
                     }
-                    ReplayOutcome::Unknown => unknown = Some((message.id, message.consumer)),
+                    ReplayOutcome::Unknown => {
+                        open_letters += 1;
+                        unknown = Some((message.id, message.consumer));
+                    }
                     ReplayOutcome::Done => {}
                 }
             }
             let Some((id, consumer)) = unknown else {
                 return Ok(None);
             };
+            if open_letters < fewest_open_letters {
+                fewest_open_letters = open_letters;
+                began = Instant::now();
+            }
             // With an ordered consumer, the replayed test letters wait behind the messages that were already in the
             // queue. The time-out starts again as long as the consumer makes progress through these messages.
-            if let Some(consumer) = consumer
+            if let Some(consumer) = &consumer
                 && let Some(queue) =
-                    queue_row::get(self.store(), &self.store().service.qualify(&consumer)).await?
+                    queue_row::get(self.store(), &self.store().service.qualify(consumer)).await?
             {
                 let ahead = backlog.get_or_insert(queue.delivered_seq..queue.last_seq);
                 if !ahead.is_empty() && queue.delivered_seq > ahead.start {
@@ -325,8 +334,18 @@ impl Admin {
                     began = Instant::now();
                 }
             }
-            if began.elapsed() > CANARY_TIMEOUT {
-                let seconds = CANARY_TIMEOUT.as_secs();
+            let mut timeout = CANARY_TIMEOUT;
+            if let Some(consumer) = &consumer
+                && began.elapsed() > CANARY_TIMEOUT / 2
+            {
+                let processes = self.own_processes().await?;
+                if has_long_call(&processes, consumer) {
+                    began = Instant::now();
+                }
+                timeout = timeout.saturating_add(wait_for_token(&processes, consumer));
+            }
+            if began.elapsed() > timeout {
+                let seconds = timeout.as_secs();
                 let reason = format!(
                     "{id} has no result after {seconds} s. Check that its relay or consumer runs, \
                      and that its key is not blocked"
@@ -349,4 +368,23 @@ impl Admin {
             .await?;
         sql::replays::withdraw(self.store(), id).await
     }
+}
+
+/// Returns whether a handler of `consumer` has been running for some seconds. The call is that of a canary, or can have the
+/// slot that a canary waits for.
+fn has_long_call(processes: &[Process], consumer: &str) -> bool {
+    let live = processes.iter().filter(|process| process.is_live());
+    live.flat_map(|process| &process.status.running)
+        .any(|call| call.consumer == consumer)
+}
+
+/// Returns how long a replay can wait for a token of the consumer's rate limit.
+///
+/// The tokens go round-robin to the processes, and a new message can take the first token of the replay's process. Each
+/// token has a margin of a tenth, so three rounds are enough.
+fn wait_for_token(processes: &[Process], consumer: &str) -> Duration {
+    let live = processes.iter().filter(|process| process.is_live());
+    let intervals = live.filter_map(|process| process.consumer(consumer)?.call_interval);
+    let round = intervals.fold(Duration::ZERO, Duration::saturating_add);
+    round.saturating_mul(3)
 }

@@ -6,5 +6,6 @@ mod isolation;
 mod latest;
 mod limits;
 mod rate;
+mod replays;
 pub(super) mod support;
 mod tenants;
