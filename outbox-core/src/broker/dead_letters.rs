@@ -108,7 +108,19 @@ impl DeadReason {
         )
     }
 
-    const ALL: [Self; 14] = [
+    /// Returns whether the reason is the failure of a handler, which [`tolerate_failures`](crate::Consumer::tolerate_failures)
+    /// declares as normal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn can_be_tolerated(self) -> bool {
+        matches!(
+            self,
+            Self::Rejected | Self::OutOfAttempts | Self::Unavailable | Self::Operator
+        )
+    }
+
+    #[doc(hidden)]
+    pub const ALL: [Self; 14] = [
         Self::HandlerMoved,
         Self::SubjectExcluded,
         Self::HandlerRemoved,

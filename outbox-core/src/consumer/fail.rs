@@ -19,7 +19,7 @@ use crate::{
     broker::KeyLimit,
     periods::Periods,
     policy::Backoff,
-    problem::{FailedMessage, retries::REPEATED},
+    problem::{FailedMessage, retries::REPEATED, tolerance::SampledOutcome},
     store::{AttemptLog, RuntimeStore},
 };
 
@@ -55,9 +55,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 // handlers, and pausing the consumer would not help.
                 FailureClass::PartialOutage => self.retries().waits(&failure.text),
                 class if class.is_wait() => self.retries().waits(&failure.text),
-                _ => self
-                    .retries()
-                    .failed(self.failed_message(attempt), cost, &failure.text),
+                _ => {
+                    let mut retries = self.retries();
+                    retries.failed(self.failed_message(attempt), cost, &failure.text);
+                    if attempt.log.last_error.is_none() {
+                        retries.sample(SampledOutcome::FirstFailure);
+                    }
+                }
             }
             self.settle_failure(attempt, failure, cost).await;
         })

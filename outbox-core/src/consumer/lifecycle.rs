@@ -21,6 +21,7 @@ use super::{
     rate_limit::RateLimiter,
     running_consumer::RunningConsumer,
     settings::ConsumerSettings,
+    settings::ExpectedFailures,
     status::SharedConsumerStatus,
     unhandled_state::UnhandledState,
 };
@@ -106,6 +107,9 @@ impl ConsumerSet {
         };
         let mut fetchers = Vec::new();
         for (built, status) in consumers {
+            if built.settings.failures == ExpectedFailures::Some {
+                status.retries().tolerate_failures();
+            }
             let consumer = Arc::new(set.running_consumer(&environment, built, status));
             fetchers.extend(consumer.settings.mode.feeds().iter().map(|&feed| Fetcher {
                 consumer: Arc::clone(&consumer),

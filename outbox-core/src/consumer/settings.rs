@@ -54,6 +54,14 @@ pub(super) enum ConsumerMode {
     EveryInstance,
 }
 
+/// How many messages of a consumer fail in normal operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExpectedFailures {
+    None,
+    /// The consumer has `tolerate_failures`.
+    Some,
+}
+
 /// What the [announcement](crate::Dead) of a dead letter has besides the kind of reason.
 ///
 /// Each service that can read the announcement's subject sees these details. Erasing the dead letter does not erase
@@ -107,6 +115,7 @@ pub(crate) struct ConsumerSettings {
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
     pub(super) mode: ConsumerMode,
+    pub(super) failures: ExpectedFailures,
     pub(crate) grouping: Grouping,
     pub(crate) shares_transactions: bool,
     pub(crate) start_at: StartAt,
@@ -250,6 +259,7 @@ impl ConsumerSettings {
             handlers: self.handlers.values().map(handler).collect(),
             ordered: self.order.is_some(),
             without_inbox: !self.mode.has_inbox(),
+            tolerates_failures: self.failures == ExpectedFailures::Some,
             concurrency: self.concurrency,
             latest_per_key: matches!(key_limit, Some(KeyLimit::Latest)),
             concurrency_per_key: match key_limit {

@@ -10,6 +10,7 @@ pub mod retries;
 mod scope;
 pub mod stage;
 pub mod subjects;
+pub(crate) mod tolerance;
 
 use std::{
     fmt,

@@ -131,6 +131,8 @@ pub struct ConsumerDescription {
     pub ordered: bool,
     /// Whether the consumer runs [without an inbox](crate::Consumer::without_inbox).
     pub without_inbox: bool,
+    /// Whether single messages [fail in normal operation](crate::Consumer::tolerate_failures).
+    pub tolerates_failures: bool,
     /// How many messages or batches the runtime handles at the same time.
     pub concurrency: usize,
     /// Whether the consumer runs only the newest of the waiting messages of a key and type.

@@ -90,6 +90,11 @@ pub struct ConsumerOverview {
 }
 
 impl ConsumerOverview {
+    pub(super) fn tolerates_failures(&self) -> bool {
+        let description = self.description.as_ref();
+        description.is_some_and(|description| description.tolerates_failures)
+    }
+
     /// Returns whether the consumer's handled messages leave inbox rows. [`Admin::activity`] counts only such messages.
     /// Returns `true` if no process has described the consumer.
     #[must_use]

@@ -1,8 +1,6 @@
 //! Reads large tables through one index, also while their statistics are out of date.
 
-#[cfg(feature = "sagas")]
-use outbox_core::error::StoreError;
-use outbox_core::store::Backlog;
+use outbox_core::{error::StoreError, store::Backlog};
 
 use super::{
     dialect::{Fragment, sql},
@@ -23,7 +21,6 @@ pub(crate) fn unindexed(condition: &Fragment) -> Fragment {
 /// all rows.
 ///
 /// `rows` is the SQL after `FROM`. Its condition must fix the columns that come before `column` in an index.
-#[cfg(feature = "sagas")]
 pub(crate) async fn distinct(
     db: &Db,
     operation: &'static str,

@@ -26,4 +26,5 @@ pub(crate) mod read;
 pub(crate) mod replay;
 pub(crate) mod resolve;
 pub(crate) mod retention;
+pub(crate) mod tolerated;
 pub(crate) mod write;

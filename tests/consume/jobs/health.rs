@@ -1,9 +1,11 @@
-//! Waiting for a slot or a token is no stall. A slot that nobody frees is one.
+//! Waiting for a slot or a token is no stall. A slot that nobody frees is one. Tolerated failures are notices.
 
 use std::time::Duration;
 
 use outbox::{
+    Backoff, HandlerError,
     admin::Advice,
+    handler, handlers,
     health::{Problem, ProblemKind},
 };
 use outbox_tests::{Database, eventually, set_periods, test_on};
@@ -12,7 +14,7 @@ use super::support::{Workers, job, worker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
-        service::{Step, of_one_key},
+        service::{Job, Step, jobs, of_one_key},
     },
     support::shop::DEADLINE,
 };
@@ -99,6 +101,79 @@ async fn a_slot_that_nobody_frees_is_a_stall(database: Database) {
     workers.stop().await;
 }
 
+#[handler(consumer = "worker", max_attempts = 1000, backoff = Backoff::fixed(Duration::from_millis(500)))]
+async fn deliver(job: Job) -> Result<(), HandlerError> {
+    match job.steps.first() {
+        Some(Step::Fail) => Err(HandlerError::retry("503")),
+        Some(Step::Reject) => Err(HandlerError::reject("410")),
+        _ => Ok(()),
+    }
+}
+
+#[handler(consumer = "audit")]
+async fn audit(job: Job) -> Result<(), HandlerError> {
+    if job.number == 0 {
+        return Err(HandlerError::reject("the audit has a bug"));
+    }
+    Ok(())
+}
+
+async fn tolerated_failures_are_notices_until_nearly_nothing_succeeds(database: Database) {
+    let mut workers = open(database).await;
+    workers
+        .start(1, || handlers![deliver].tolerate_failures())
+        .await;
+    workers.start(1, || handlers![audit]).await;
+    let world = &workers.world;
+    let admin = world.real_clock_bus().admin();
+    let errors = async || {
+        let mut problems = admin.overview().await.problems;
+        problems.retain(|problem| !problem.is_notice());
+        problems
+    };
+    let steps = |number| match number {
+        1 => vec![Step::Fail],
+        2 => vec![Step::Reject],
+        _ => Vec::new(),
+    };
+    world.publish(&jobs(30, steps)).await;
+    // These attempts take longer than each period after which a problem becomes an error.
+    workers
+        .until_rows("outbox_attempt WHERE attempts > 35", 1)
+        .await;
+    assert_eq!(errors().await, []);
+    for kind in [ProblemKind::Retrying, ProblemKind::DeadLetters] {
+        assert!(verdict(&workers, &[kind]).await.is_notice());
+    }
+
+    world.publish(&[job(0, "bug", &[])]).await;
+    workers.until_rows("outbox_dead_letter", 2).await;
+    let errors_of_audit = format!("{:?}", errors().await);
+    assert!(
+        errors_of_audit.contains("1 message could not") && errors_of_audit.contains("has a bug"),
+        "{errors_of_audit}"
+    );
+    world
+        .run("UPDATE outbox_dead_letter SET reason = 'undecodable'")
+        .await;
+    assert!(format!("{:?}", errors().await).contains("2 messages could not"));
+
+    world
+        .publish(&Vec::from_iter(
+            (100..120).map(|number| job(number, "any", &[Step::Fail])),
+        ))
+        .await;
+    eventually("the error", DEADLINE, async || {
+        errors()
+            .await
+            .iter()
+            .any(|problem| problem.kind() == ProblemKind::HandlersFailing)
+    })
+    .await;
+    workers.stop().await;
+}
+
+test_on!(tolerated_failures_are_notices_until_nearly_nothing_succeeds: postgres, mariadb, mysql, sqlite);
 test_on!(waiting_for_a_slot_is_no_stall: postgres, mariadb, sqlite);
 test_on!(waiting_for_a_token_is_no_stall: postgres, mariadb, sqlite);
 test_on!(a_slot_that_nobody_frees_is_a_stall: postgres, mariadb, sqlite);

@@ -163,6 +163,7 @@ impl Consumer {
                 .unsupported_retry_delay
                 .unwrap_or(UNSUPPORTED_RETRY_DELAY),
             mode: self.mode,
+            failures: self.failures,
             grouping: self.grouping(),
             shares_transactions: self.shares_transactions(),
             start_at: self.mode.start_at(self.start_at),

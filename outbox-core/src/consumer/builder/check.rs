@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{Consumer, RegisteredHandler};
 use crate::{
     broker::StartAt,
+    consumer::settings::ExpectedFailures,
     error::check_settings,
     handler::{HandlerInfo, HandlerOptions, StateMap},
     store::InboxStore,
@@ -21,6 +22,7 @@ impl Consumer {
         let default = HandlerOptions::new();
         let options = [
             ("ordered", self.ordered),
+            ("tolerate_failures", self.failures == ExpectedFailures::Some),
             ("announce_dead_letters", self.announcements.is_on),
             ("rate_limit", !self.call_intervals.is_empty()),
             (

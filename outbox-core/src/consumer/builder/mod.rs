@@ -13,7 +13,7 @@ use tower::service_fn;
 pub(crate) use self::build::BuiltConsumer;
 use super::{
     limit_options::LimitOptions,
-    settings::{AnnouncementOptions, ConsumerMode, DeadDetails},
+    settings::{AnnouncementOptions, ConsumerMode, DeadDetails, ExpectedFailures},
     tenant::Tenant,
 };
 use crate::{
@@ -86,6 +86,7 @@ pub struct Consumer {
     ordered: bool,
     on_dead_event: Option<DeadKeyPolicy>,
     announcements: AnnouncementOptions,
+    failures: ExpectedFailures,
     outer: Vec<Box<dyn DeliveryLayer>>,
     inner: Vec<Box<dyn TransactionLayer>>,
     /// The stacks that the user has composed with `stack`. `build` refuses a consumer with more than one.
@@ -120,6 +121,7 @@ impl Consumer {
             ordered: false,
             on_dead_event: None,
             announcements: AnnouncementOptions::default(),
+            failures: ExpectedFailures::None,
             outer: Vec::new(),
             inner: Vec::new(),
             stacks: Vec::new(),
@@ -392,6 +394,19 @@ impl Consumer {
     /// later events are handled. Only for an [`ordered`](Self::ordered) consumer.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = Some(policy);
+        self
+    }
+
+    /// Declares that single messages of this consumer fail in normal operation, as deliveries to remote servers do.
+    /// Default: each message that keeps failing is a problem.
+    ///
+    /// Retries are then notices, and so are the dead letters that a handler has caused. The health report still has an
+    /// error if nine of ten new messages fail, if a dead letter blocks a key, and for all other dead letters. The option
+    /// changes no retry and no dead letter.
+    ///
+    /// The runtime refuses it with [`on_every_instance`](Self::on_every_instance).
+    pub const fn tolerate_failures(mut self) -> Self {
+        self.failures = ExpectedFailures::Some;
         self
     }
 

@@ -10,6 +10,7 @@ use crate::{
     problem::{
         FailedMessage, FailureRate, NextCall, Problem, ProblemKind, ScopeTracker,
         retries::{self, Retried},
+        tolerance::{FailureTolerance, SampledOutcome},
     },
 };
 
@@ -18,6 +19,8 @@ pub(crate) struct Retries {
     pub(crate) pacer: Pacer,
     rate: FailureRate,
     scope: ScopeTracker,
+    /// This is `None` unless the consumer tolerates failures.
+    tolerance: Option<FailureTolerance>,
     last_error: Option<String>,
     pub(crate) totals: Totals,
 }
@@ -30,7 +33,18 @@ pub(crate) struct Totals {
 }
 
 impl Retries {
+    pub(crate) fn tolerate_failures(&mut self) {
+        self.tolerance = Some(FailureTolerance::default());
+    }
+
+    pub(crate) fn sample(&mut self, outcome: SampledOutcome) {
+        if let Some(tolerance) = &mut self.tolerance {
+            tolerance.record(outcome);
+        }
+    }
+
     pub(crate) fn succeeded(&mut self, id: Uuid) {
+        self.sample(SampledOutcome::Success);
         self.rate.succeeded();
         self.pacer.succeeded(id);
     }
@@ -73,11 +87,16 @@ impl Retries {
         );
         let retrying = retries::problem(consumer, messages, self.last_error.as_deref());
         let scope = self.scope.scope(self.rate.failures(now));
-        failing
-            .map(|problem| problem.of_consumer(consumer).with_scope(scope))
-            .into_iter()
-            .chain(retrying)
-            .collect()
+        let failing = failing.map(|problem| problem.of_consumer(consumer).with_scope(scope));
+        let mut problems = Vec::from_iter(failing.into_iter().chain(retrying));
+        if let Some(tolerance) = &self.tolerance {
+            let tolerate = |problem: Problem| match problem.kind() {
+                ProblemKind::HandlersFailing if tolerance.is_exceeded() => problem,
+                _ => problem.notice_if(true),
+            };
+            problems = problems.into_iter().map(tolerate).collect();
+        }
+        problems
     }
 }
 

@@ -24,7 +24,11 @@ use super::{
     sql::{obstacles::explain_silence, retrying::RetryingMessage},
 };
 use crate::{
-    dead_letter::{read, replay::schedule},
+    dead_letter::{
+        read,
+        replay::schedule,
+        tolerated::{self, UnexpectedLetters},
+    },
     outbox::held,
     queue::blocked,
 };
@@ -87,9 +91,7 @@ impl Admin {
     async fn dead_messages(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
         let mut problems = Vec::new();
         if let Some(count @ 1..) = overview.dead_messages {
-            let latest = read::latest(self.store(), 1).await?.pop();
-            let error = latest.as_ref().map(|(_, letter)| &*letter.error);
-            problems.push(dead_letters(count, "message", "handled").with_error(error));
+            problems.push(self.letters_problem(overview, count).await?);
         }
         for progress in overview
             .consumers
@@ -106,6 +108,32 @@ impl Admin {
             }
         }
         Ok(problems)
+    }
+
+    /// Reports the `count` dead letters of the consumers. They are a notice if their consumers tolerate all of them.
+    /// Otherwise the problem has only the others.
+    async fn letters_problem(
+        &self,
+        overview: &Overview,
+        count: u64,
+    ) -> Result<Problem, StoreError> {
+        let tolerant = overview
+            .consumers
+            .iter()
+            .filter(|consumer| consumer.tolerates_failures());
+        let tolerant = Vec::from_iter(tolerant.map(|consumer| consumer.name.as_str()));
+        if !tolerant.is_empty() {
+            let unexpected = tolerated::unexpected(self.store(), &tolerant).await?;
+            if let Some(UnexpectedLetters { count, last_error }) = unexpected {
+                return Ok(
+                    dead_letters(count, "message", "handled").with_error(last_error.as_deref())
+                );
+            }
+        }
+        let latest = read::latest(self.store(), 1).await?.pop();
+        let error = latest.as_ref().map(|(_, letter)| &*letter.error);
+        let problem = dead_letters(count, "message", "handled").with_error(error);
+        Ok(problem.notice_if(!tolerant.is_empty()))
     }
 
     /// Reports the events that the relay retries or has given up, and the ordering keys that dead events block.

@@ -105,7 +105,10 @@ pub(super) fn of_consumer(
         age: message.failing_for,
         delay: message.due_in.unwrap_or_default(),
     });
-    let retries = retries::problem(name, retried, error);
+    let mut retries = retries::problem(name, retried, error);
+    if consumer.tolerates_failures() {
+        retries = retries.map(|problem| problem.notice_if(true));
+    }
     problems.extend(retries.map(|problem| problem.with_scope(scope)));
 
     let Some(flow) = consumer_flow(consumer, &progress, processes) else {
