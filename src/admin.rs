@@ -37,7 +37,7 @@ pub use outbox_seaorm::admin::{
     InvalidMessageRef, LastHandled, LastMessage, Lineage, LocatedMessage, MessageContent,
     MessageFilter, MessageHistory, MessageRef, MessageState, Outcome, Overview, PendingMessage,
     Plan, PlannedMessage, RESTORABLE_FOR, Replay, ReplayOptions, ReplayOutcome, ReplayState,
-    ReplayedMessage, Selection, Step, SubjectRemoval, TargetOverview, View,
+    ReplayedMessage, ScheduleSummary, Selection, Step, SubjectRemoval, TargetOverview, View,
 };
 #[cfg(feature = "sagas")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]

@@ -72,6 +72,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         change: MessageChange,
     },
+    /// List recurring events, and run one now
+    #[command(subcommand)]
+    Schedules(Schedules),
     /// Discard scheduled events
     Cancel(MessageChange),
     /// List, replay, edit and discard dead letters
@@ -159,6 +162,7 @@ impl Command {
                 | Self::Audit { .. }
                 | Self::Dead(_)
                 | Self::Replays(_)
+                | Self::Schedules(Schedules::List)
                 | Self::Show { .. }
         )
     }
@@ -197,6 +201,19 @@ pub(crate) enum DeadCommand {
     Restore(MessageChange),
     /// Delete discarded messages at once. An id can also name a dead letter. This cannot be undone
     Erase(MessageChange),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Schedules {
+    /// List the schedules, with their last and next run
+    List,
+    /// Publish the event of a schedule now. Its next period stays as it is
+    Run {
+        /// The schedule's name
+        name: String,
+        #[command(flatten)]
+        options: ChangeFlags,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -11,13 +11,13 @@ use outbox_seaorm::admin::{Action, Selection};
 #[cfg(feature = "sagas")]
 use super::{arguments::Sagas, sagas};
 use super::{
-    arguments::{Command, DeadCommand, Listing, MessageChange, Replays},
+    arguments::{Command, DeadCommand, Listing, MessageChange, Replays, Schedules},
     audit,
     change::{self, ChangeFlags},
     check, consumers, dead,
     error::CommandError,
     exit::CommandOutcome,
-    messages, migrate, processes, replays,
+    messages, migrate, processes, replays, schedules,
     session::CommandSession,
     show::{self, Detail},
     status, trace,
@@ -40,7 +40,7 @@ pub(crate) async fn dispatch(
         return Err(error);
     }
     let session = &session;
-    if let Some(RequestedChange { action, options }) = requested_change(command)? {
+    if let Some(RequestedChange { action, options }) = requested_change(session, command).await? {
         let outcome = change::run(session, action, options).await?;
         if let Some(id) = outcome.and_then(|outcome| outcome.replay)
             && let Command::Dead(DeadCommand::Replay { pace, .. }) = command
@@ -86,6 +86,7 @@ async fn run_without_plan(
         Command::Dead(DeadCommand::Discarded(Listing { filter, limit })) => {
             dead::discarded(session, filter, limit).await?
         }
+        Command::Schedules(Schedules::List) => schedules::list(session).await?,
         Command::Replays(Replays::List(limit)) => replays::list(session, limit).await?,
         Command::Replays(Replays::Show { id, limit }) => replays::show(session, *id, limit).await?,
         #[cfg(feature = "sagas")]
@@ -139,13 +140,19 @@ impl<'a> RequestedChange<'a> {
 }
 
 /// Translates a command into its action. Returns `None` for a command that applies no [`Action`], such as a listing.
-fn requested_change(command: &Command) -> Result<Option<RequestedChange<'_>>, CommandError> {
+async fn requested_change<'a>(
+    session: &CommandSession<'_>,
+    command: &'a Command,
+) -> Result<Option<RequestedChange<'a>>, CommandError> {
     use RequestedChange as R;
     Ok(Some(match command {
         Command::Retry(change) => R::of_messages(change, Action::RetryNow),
         Command::DeadLetter(change) => R::of_messages(change, Action::DeadLetterNow),
         Command::Reschedule { delay, change } => {
             R::of_messages(change, |selection| Action::Reschedule(selection, *delay))
+        }
+        Command::Schedules(Schedules::Run { name, options }) => {
+            R::new(schedules::run_now(session, name).await?, options)
         }
         Command::Cancel(change) => R::of_messages(change, Action::Cancel),
         // Dead letters that the operator names are replayed at once. A filter can match many, so a few of its dead

@@ -50,6 +50,7 @@ mod processes;
 mod replays;
 #[cfg(feature = "sagas")]
 mod sagas;
+mod schedules;
 mod selection;
 mod session;
 mod show;

@@ -310,29 +310,36 @@ async fn a_schedule_is_right_at_both_changes_of_daylight_saving_time() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_operator_runs_or_skips_one_period_of_a_schedule() {
-    let service = Service::open(Database::Sqlite.fresh().await, "06-01T12:00").await;
-    let old = service.start(Some(nightly("0 3 * * *")), 0).await;
-    let (admin, all) = (service.bus.admin(), MessageFilter::default());
-    assert!(
-        admin
-            .act(Action::Reschedule(all.clone().into(), Duration::ZERO))
-            .await
-            .unwrap()
-    );
-    assert_eq!(service.published().await, ["06-02T03:00"]);
-    service.run_until("06-02T12:00").await;
-    assert!(admin.act(Action::Cancel(all.into())).await.unwrap());
-    // Deploys before the period's time do not bring it back.
-    let mut processes = vec![old];
-    for payload in [1, 2] {
-        processes.push(service.start(Some(nightly("0 3 * * *")), payload).await);
-    }
-    service.run_until("06-04T12:00").await;
-    assert_eq!(service.published().await, ["06-02T03:00", "06-04T03:00 2"]);
-    for process in processes {
-        process.stop().await.unwrap();
+on_every_database! {
+    async fn an_operator_adds_a_run_to_a_schedule_or_skips_one_period(db: TestDatabase) {
+        let service = Service::open(db, "06-01T12:00").await;
+        let old = service.start(Some(nightly("0 3 * * *")), 0).await;
+        let admin = service.bus.admin();
+        let schedule = async || admin.schedules().await.unwrap().remove(0);
+        assert_eq!(schedule().await.last_run_at, None);
+        let plan = admin.plan(schedule().await.run_now()).await.unwrap();
+        assert!(plan.warnings().concat().contains("`nightly` gets an extra run"), "{plan:?}");
+        admin.apply(&plan, "ann", "").await.unwrap();
+        assert_eq!(service.published().await, ["06-01T12:00"]);
+        assert_eq!(schedule().await.last_run_at, Some(at("06-01T12:00")));
+        service.run_until("06-02T12:00").await;
+        assert_eq!(schedule().await.last_run_at, Some(at("06-02T03:00")));
+        assert_eq!(service.published().await, ["06-01T12:00", "06-02T03:00"]);
+
+        assert!(admin.act(Action::Cancel(MessageFilter::default().into())).await.unwrap());
+        assert_eq!(schedule().await.next_run_at, None);
+        // Deploys before the period's time do not bring it back.
+        let mut processes = vec![old];
+        for payload in [1, 2] {
+            processes.push(service.start(Some(nightly("0 3 * * *")), payload).await);
+        }
+        service.run_until("06-03T12:00").await;
+        assert_eq!(schedule().await.last_run_at, Some(at("06-02T03:00")));
+        service.run_until("06-04T12:00").await;
+        assert_eq!(service.published().await, ["06-01T12:00", "06-02T03:00", "06-04T03:00 2"]);
+        for process in processes {
+            process.stop().await.unwrap();
+        }
     }
 }
 

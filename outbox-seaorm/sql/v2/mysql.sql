@@ -1,3 +1,7 @@
+ALTER TABLE `outbox_schedule` ADD COLUMN last_run_at DATETIME(6), LOCK = NONE;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_schedule', 2, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_schedule' AND version = 2);
+
 ALTER TABLE `outbox_queue_claim` ADD COLUMN job_hash BIGINT, LOCK = NONE;
 
 ALTER TABLE `outbox_queue_claim` ADD COLUMN running_until DATETIME(6), LOCK = NONE;

@@ -1,3 +1,7 @@
+ALTER TABLE "outbox_schedule" ADD COLUMN last_run_at INTEGER;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_schedule', 2, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_schedule' AND version = 2);
+
 ALTER TABLE "outbox_queue_claim" ADD COLUMN job_hash INTEGER;
 
 ALTER TABLE "outbox_queue_claim" ADD COLUMN running_until INTEGER;

@@ -56,6 +56,9 @@ pub enum Action {
     /// consumer has to run. If an attempt is running and succeeds, the message is handled.
     DeadLetterNow(Selection),
     /// Changes the due time of scheduled events. The duration is the new delay, counted from now.
+    ///
+    /// The next period of a schedule can only be postponed. An earlier time gives the schedule an extra run, with a new id
+    /// and that time as its `occurred_at`.
     Reschedule(Selection, #[serde(with = "serde_time")] Duration),
     /// Discards scheduled events. They can be restored as dead letters.
     Cancel(Selection),

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     audit::entry::{AuditKey, AuditedMessage, ChangeState},
     dead_letter::{copies, replay::delivery, resolve},
+    outbox::schedules,
     queue::delivery::settle,
 };
 
@@ -278,6 +279,12 @@ impl Admin {
                 row.blocks_key && change_held(row.id, HeldChange::ReleaseKey).await?
             }
             (Action::Cancel(_), Event(row)) => sql::changes::cancel(store, row, entry).await?,
+            // An earlier time would take the period away from its schedule.
+            (Action::Reschedule(_, delay), Event(row))
+                if schedules::of_timer(row).is_some() && *delay < row.due_in =>
+            {
+                schedules::add_run(store, row, *delay, entry).await?
+            }
             (Action::Reschedule(_, delay), Event(row)) => {
                 change_held(
                     row.id,

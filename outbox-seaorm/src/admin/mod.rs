@@ -32,6 +32,7 @@ mod saga_ref;
 mod saga_warnings;
 #[cfg(feature = "sagas")]
 mod sagas;
+mod schedules;
 mod search;
 mod selection;
 pub(crate) mod sql;
@@ -54,6 +55,7 @@ pub use self::{
     overview::{ConsumerOverview, Overview, TargetOverview},
     plan::{Outcome, Plan, PlannedMessage},
     replays::{ReplayOutcome, ReplayedMessage},
+    schedules::ScheduleSummary,
     search::LocatedMessage,
     selection::{InvalidMessageRef, MessageFilter, MessageRef, Selection},
     sql::replays::{Replay, ReplayState},

@@ -139,6 +139,7 @@ impl Admin {
         #[cfg(feature = "sagas")]
         self.warn_of_sagas(&mut plan).await?;
         warn_of_waiting_sagas(&mut plan);
+        self.warn_of_extra_runs(&mut plan).await?;
         Ok(plan)
     }
 
@@ -353,6 +354,29 @@ impl Admin {
             return Ok(());
         }
         check_name("cause", cause, causes.into_iter().map(|cause| cause.id))
+    }
+
+    /// Names the schedules that get an extra run, because the plan moves their next period to an earlier time.
+    async fn warn_of_extra_runs(&self, plan: &mut Plan) -> Result<(), AdminError> {
+        let Action::Reschedule(_, delay) = plan.action else {
+            return Ok(());
+        };
+        for schedule in self.schedules().await? {
+            let is_planned = plan
+                .messages
+                .iter()
+                .any(|message| schedule.timers.contains(&message.id));
+            let due_in = schedule
+                .next_run_at
+                .and_then(|at| at.duration_since(SystemTime::now()).ok());
+            if is_planned && due_in.is_some_and(|due_in| delay < due_in) {
+                let name = schedule.name;
+                plan.warnings.push(format!(
+                    "Schedule `{name}` gets an extra run. Its next period stays as it is."
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Warns if a replay or a retry will not help: the consumer is paused or has no process, or the same error has made

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::BoxFuture;
 use outbox_core::{
     error::StoreError,
-    store::{OutboxRecord, PeriodState, SCHEDULE_PREFIX, StoredSchedule},
+    store::{HeldRow, OutboxRecord, PeriodState, SCHEDULE_PREFIX, StoredSchedule},
 };
 use sea_orm::{Statement, Value};
 use uuid::Uuid;
@@ -18,7 +18,9 @@ use super::timers::{EarlierEvent, Timers};
 use crate::{
     SeaOrm,
     db::{
-        clock::time_micros, dialect::Fragment, error::overdue,
+        clock::time_micros,
+        dialect::{Fragment, MESSAGE, sql},
+        error::overdue,
         system_transaction::SystemTransaction,
     },
 };
@@ -81,6 +83,11 @@ pub(crate) async fn set_period(
     let Some(tx) = begin_change(store, old, &new).await? else {
         return Ok(false);
     };
+    // A timer that is set gets a successor only after its time.
+    if old.state == PeriodState::Set {
+        tx.execute(record_run(store, &old.name, &store.timestamp(old.period)))
+            .await?;
+    }
     let timers = Timers::new(store, tx.connection()?);
     let set_timer = Box::pin(timers.set(targets, record, EarlierEvent::Keep));
     let ids = bounded(store, set_timer).await?;
@@ -119,6 +126,66 @@ pub(crate) async fn withdraw_period(
         tx.execute(update(store, &spent, &withdrawn)).await?;
     }
     tx.commit().await.map(|()| true)
+}
+
+/// Returns the name of the schedule whose next period `timer` is. Returns `None` for any other event.
+pub(crate) fn of_timer(timer: &HeldRow) -> Option<&str> {
+    timer.name.as_deref()?.strip_prefix(SCHEDULE_PREFIX)
+}
+
+/// Publishes the event of a schedule's `timer` once more after `delay`, and leaves the timer as it is. Returns `false` if
+/// the timer is no longer scheduled.
+///
+/// `entry` is the operator's action in the audit log. It determines the event's id, which is so equal in all targets.
+pub(crate) async fn add_run(
+    store: &SeaOrm,
+    timer: &HeldRow,
+    delay: Duration,
+    entry: i64,
+) -> Result<bool, StoreError> {
+    let held = &store.tables().held;
+    let id = Uuid::new_v5(&timer.row.id, &entry.to_be_bytes());
+    let now = store.now();
+    let due_at = store.after(delay);
+    let content = MESSAGE.replace("message_id, ", "");
+    let kept = format!("{content}, service, target, reason, blocks_key, attempts, copies");
+    let copy = sql!(
+        "INSERT INTO {held} (message_id, occurred_at, due_at, held_at, changed_at, {kept}) \
+         SELECT ${id}, {due_at}, {due_at}, {now}, {now}, {kept} FROM {held} WHERE id = ${timer.id} AND reason = 'scheduled'"
+    );
+    let tx = SystemTransaction::begin(store, CHANGE).await?;
+    // The schedule's row is locked before the timer's, as in `set_period`.
+    if let Some(name) = of_timer(timer).filter(|_| delay.is_zero()) {
+        tx.execute(record_run(store, name, &sql!("{now}"))).await?;
+    }
+    if tx.execute(store.statement(copy)).await? == 0 {
+        tx.rollback().await;
+        return Ok(false);
+    }
+    tx.commit().await.map(|()| true)
+}
+
+/// Records that an operator has cancelled the period of `timer`, so that the period does not count as a run.
+pub(crate) async fn skip_period(store: &SeaOrm, timer: &HeldRow) -> Result<(), StoreError> {
+    let Some(name) = of_timer(timer) else {
+        return Ok(());
+    };
+    let is_own = store.service.owns("service");
+    let update = sql!(
+        "UPDATE {store.tables().schedule} SET state = '{state(PeriodState::Spent)}' \
+         WHERE {is_own} AND name = ${name} AND period_at = {store.timestamp(timer.row.occurred_at)}"
+    );
+    store
+        .execute(CHANGE, store.statement(update))
+        .await
+        .map(drop)
+}
+
+fn record_run(store: &SeaOrm, name: &str, at: &Fragment) -> Statement {
+    let is_own = store.service.owns("service");
+    store.statement(sql!(
+        "UPDATE {store.tables().schedule} SET last_run_at = {at} WHERE {is_own} AND name = ${name}"
+    ))
 }
 
 pub(crate) async fn delete_schedule(

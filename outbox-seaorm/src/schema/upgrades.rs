@@ -16,7 +16,7 @@ use crate::db::{
 };
 
 /// The upgrades of this release, in the order of their versions.
-pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS, LETTER_SEARCH];
+pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS, LETTER_SEARCH, LAST_RUN];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
 const LIMITS: Upgrade = Upgrade {
@@ -59,6 +59,18 @@ const LETTER_SEARCH: Upgrade = Upgrade {
             condition: None,
         },
     ],
+};
+
+/// The time at which a schedule has last run, for operators.
+const LAST_RUN: Upgrade = Upgrade {
+    table: "outbox_schedule",
+    version: 2,
+    changes: &[Change::AddColumn {
+        name: "last_run_at",
+        postgres: "TIMESTAMPTZ(6)",
+        mysql: "DATETIME(6)",
+        sqlite: "INTEGER",
+    }],
 };
 
 /// The changes that bring one table to one version.

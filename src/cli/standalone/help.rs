@@ -29,6 +29,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "dead-letter",
             "dead",
             "replays",
+            "schedules",
             "reschedule",
             "cancel",
         ],

@@ -7,11 +7,13 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use maud::{Markup, html};
-use outbox_core::store::SCHEDULE_PREFIX;
 use serde::Deserialize;
 
 use crate::{
-    admin::{Action, HeldReason, MessageState, Overview, PendingMessage, SearchResult, Selection},
+    admin::{
+        Action, HeldReason, MessageState, Overview, PendingMessage, ScheduleSummary, SearchResult,
+        Selection,
+    },
     dashboard::{
         components::{
             buttons::{LabelledAction, SelectableRow, TICKED, button, selectable},
@@ -57,7 +59,11 @@ pub(in crate::dashboard) async fn get(
     };
     let load = async {
         let found = app.admin.search_messages(state, &filter.to_admin()).await?;
-        Ok(page(&frame, state, &filter, &found))
+        let schedules = match state {
+            MessageState::Scheduled if filter.is_empty() => app.admin.schedules().await?,
+            _ => Vec::new(),
+        };
+        Ok(page(&frame, state, &filter, &found, &schedules))
     };
     frame.show(load).await
 }
@@ -105,6 +111,7 @@ fn page(
     state: MessageState,
     filter: &Filter,
     found: &SearchResult<PendingMessage>,
+    schedules: &[ScheduleSummary],
 ) -> Page {
     let SearchResult { messages, gaps, .. } = found;
     let urls = frame.urls();
@@ -133,15 +140,13 @@ fn page(
                 (explanation(state))
                 @if !filter.is_empty() {
                     " This list is filtered. " a href=(links::to_messages(urls, state, "")) { "Show all" }
-                } @else if state == MessageState::Scheduled {
-                    @let schedules = filter.link(urls, "/messages", &[("state", &state_name), ("text", SCHEDULE_PREFIX)]);
-                    " " a href=(schedules) { "Show only schedules" }
                 }
             }
             (search::gaps(gaps))
             (filter.form(&frame.overview, events, Some(state_field)))
             (links::tabs(&tabs))
         }
+        @if !schedules.is_empty() { section #schedules { (schedules_table(frame, schedules)) } }
         @if !messages.is_empty() { section #list { (table(frame, state, messages)) } }
         @if is_full && let Some(last) = messages.last() { (full_page_footer(frame, state, filter, last)) }
     };
@@ -193,6 +198,32 @@ fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Mar
         cells: cells(frame.urls(), message),
     });
     selectable(&frame.user, &actions(state, TICKED), &head, rows)
+}
+
+fn schedules_table(frame: &Frame, schedules: &[ScheduleSummary]) -> Markup {
+    html! {
+        h2 { "Schedules" }
+        table.list {
+            thead {
+                tr {
+                    th scope="col" { "Schedule" }
+                    th scope="col" { "Last run" }
+                    th scope="col" { "Next run" }
+                    td {}
+                }
+            }
+            tbody {
+                @for schedule in schedules {
+                    tr {
+                        td { code { (schedule.name) } }
+                        td { @match schedule.last_run_at { Some(at) => (ago(at)), None => "never" } }
+                        td { @match schedule.next_run_at { Some(at) => (due(at)), None => "not set" } }
+                        td { @if !schedule.timers.is_empty() { (button(&frame.user, &schedule.run_now(), "Run now")) } }
+                    }
+                }
+            }
+        }
+    }
 }
 
 /// Renders the ways to reach the messages that do not fit on the page: the next page, and actions for all matches.

@@ -107,3 +107,33 @@ on_every_database! {
         cli.says(&format!("trace {} --service shop", uuid::Uuid::nil()), 1, "was not found: all messages").await;
     }
 }
+
+#[cfg(feature = "all")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_is_listed_and_run_now() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let yearly = outbox::Schedule::cron("yearly", "0 3 29 2 *");
+    let event = OrderPlaced {
+        number: 1,
+        customer: None,
+    };
+    let runtime = shop.bus.runtime().without_relay().schedule(yearly, event);
+    let running = runtime.start().await.unwrap();
+    let cli = Cli::new(&shop.db.url);
+    let before = cli.await_list("schedules list", 1).await.remove(0);
+    assert!(before["last_run_at"].is_null(), "{before}");
+
+    cli.says("schedules run yaerly", 1, "no schedule `yaerly`")
+        .await;
+    cli.says("schedules run yearly --yes", 0, "extra run").await;
+    let relay = shop.relay();
+    shop.await_published([1]).await;
+    let after = cli.json("schedules list", 0).await.remove(0);
+    assert!(after["last_run_at"].is_string(), "{after}");
+    assert!(
+        after["next_run_at"].to_string().contains("-02-29T"),
+        "{after}"
+    );
+    relay.stop().await;
+    running.stop().await.unwrap();
+}

@@ -12,7 +12,7 @@ use sea_orm::Statement;
 use crate::{
     SeaOrm,
     db::{clock::duration_micros, dialect::MESSAGE},
-    outbox::timer_names,
+    outbox::{schedules, timer_names},
 };
 
 const CHANGE: &str = "change a held event";
@@ -105,6 +105,9 @@ pub(crate) async fn cancel(
     entry: i64,
 ) -> Result<bool, StoreError> {
     let is_cancelled = change(store, timer.id, HeldChange::Cancel, entry).await?;
+    if is_cancelled {
+        schedules::skip_period(store, timer).await?;
+    }
     if let Some(name) = &timer.name {
         // The two statements need no transaction. If a crash leaves the name behind, the name leads to no scheduled
         // row, and its next use replaces it.
