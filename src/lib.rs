@@ -232,6 +232,7 @@ pub mod __private {
 #[doc = include_str!("../docs/guide/job-recipes.md")]
 #[doc = include_str!("../docs/guide/jobs.md")]
 #[doc = include_str!("../docs/guide/layers.md")]
+#[doc = include_str!("../docs/guide/long-jobs.md")]
 #[doc = include_str!("../docs/guide/order.md")]
 #[doc = include_str!("../docs/guide/other-drivers.md")]
 #[doc = include_str!("../docs/guide/other-writers.md")]
