@@ -67,7 +67,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> Admission<ReadyCall<'_>> {
         let began = Instant::now();
         let Some(first) = group.first_mut() else {
-            return Admission::CANCELLED;
+            return Admission::STOPPED;
         };
         match self.admit(first).await {
             Admission::Run(handler) => self.wait_until_ready(group, handler, began).await,
@@ -134,12 +134,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         mut began: Instant,
     ) -> Admission<ReadyCall<'a>> {
         let Some(attempt) = group.first() else {
-            return Admission::CANCELLED;
+            return Admission::STOPPED;
         };
         if let Some(limiter) = &self.rate_limiter {
             match Box::pin(self.wait_for_token(limiter, group)).await {
                 TokenWait::Granted => began = Instant::now(),
-                TokenWait::Interrupted => return Admission::CANCELLED,
+                TokenWait::Interrupted => return Admission::STOPPED,
             }
         }
         let access = if is_isolated(&attempt.log) {
@@ -166,7 +166,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 _report: report,
             }),
             Some(Err(_elapsed)) => Admission::Settle(Settlement::blocked(attempt.in_flight)),
-            None => Admission::CANCELLED,
+            None => Admission::STOPPED,
         }
     }
 

@@ -45,13 +45,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             Some(Err(error)) => {
                 return Err(classify(&self.store, UNKNOWN_EPOCH, Phase::NotStarted, &error).await);
             }
-            None => return Err(AttemptFailure::CANCELLED),
+            None => return Err(AttemptFailure::STOPPED),
         };
         let paused = call_state.timer.pause();
         self.open_attempts(group, handler).await;
         drop(paused);
 
-        let first = &group.first().ok_or(AttemptFailure::CANCELLED)?.message;
+        let first = &group.first().ok_or(AttemptFailure::STOPPED)?.message;
         let consumer = &self.settings.name;
         let event_type = handler.info.route.label();
         let delivery = Delivery {
@@ -85,7 +85,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             self.wait_for_blocking_work(group, call_state).await;
         }
 
-        let result = finished.ok_or(AttemptFailure::CANCELLED)?;
+        let result = finished.ok_or(AttemptFailure::STOPPED)?;
         self.bus
             .metrics()
             .handler_duration(consumer, event_type, began.elapsed());

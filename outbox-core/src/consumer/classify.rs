@@ -28,8 +28,8 @@ pub(super) struct AttemptFailure {
 }
 
 impl AttemptFailure {
-    pub(super) const CANCELLED: Self = Self {
-        class: FailureClass::Cancelled,
+    pub(super) const STOPPED: Self = Self {
+        class: FailureClass::Stopped,
         text: String::new(),
     };
 

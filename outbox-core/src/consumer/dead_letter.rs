@@ -43,7 +43,7 @@ enum InboxCheck {
     /// A copy of the message has succeeded in the meantime.
     Handled,
     /// The runtime has stopped before the database answered.
-    Cancelled,
+    Stopped,
 }
 
 impl<S: RuntimeStore> RunningConsumer<S> {
@@ -79,7 +79,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                         .await;
                 }
                 InboxCheck::Handled => self.ack(in_flight).await,
-                InboxCheck::Cancelled => self.nak(in_flight, Duration::ZERO).await,
+                InboxCheck::Stopped => self.nak(in_flight, Duration::ZERO).await,
             }
         })
     }
@@ -113,7 +113,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let keys = [key];
         let look_up = || self.store.look_up(&self.settings.name, &keys);
         let Some(recorded) = self.until_database_works(look_up).await else {
-            return InboxCheck::Cancelled;
+            return InboxCheck::Stopped;
         };
         match recorded.as_slice() {
             // The handler has ended its transaction, and may have committed a part of its work. If a copy of the

@@ -38,7 +38,7 @@ const LONGEST_VERSION_WAIT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureClass {
     /// The runtime stops.
-    Cancelled,
+    Stopped,
     /// The database is unavailable.
     Outage,
     /// The database was unavailable during the attempt, and is back.
@@ -109,7 +109,7 @@ pub(super) enum Decision {
 pub(super) fn charge(failure: FailureClass, log: &AttemptLog, progress: Progress) -> Charge {
     use FailureClass as F;
     match failure {
-        F::Cancelled | F::Outage => Charge::Nothing,
+        F::Stopped | F::Outage => Charge::Nothing,
         F::Busy | F::Interrupted if log.uncounted + 1 >= CONFLICTS_PER_ATTEMPT => Charge::Attempt,
         F::Busy | F::Interrupted | F::Unsupported(_) => Charge::Uncounted,
         // The count of waits starts again, so that `max_wait` applies to each missing version separately.
@@ -133,7 +133,7 @@ pub(super) fn decide(
     use FailureClass as F;
     let options = &limits.options;
     match failure {
-        F::Cancelled => Decision::Nak(Duration::ZERO),
+        F::Stopped => Decision::Nak(Duration::ZERO),
         F::Outage => Decision::Backoff(AFTER_OUTAGE.base(deliveries)),
         // These failures can take long. Halving the group again and again would repeat that wait for each half, so each
         // message runs alone at once.
@@ -232,7 +232,7 @@ mod tests {
         #[rustfmt::skip]
         let table = [
             // failure, [attempts, uncounted, waits, hours], alone, in a group
-            (F::Cancelled,                     [20, 0, 0, 0],  Nak(ms(0)),                   Nak(ms(0))),
+            (F::Stopped,                     [20, 0, 0, 0],  Nak(ms(0)),                   Nak(ms(0))),
             (F::Outage,                        [20, 0, 0, 99], Backoff(ms(400)),             Backoff(ms(400))),
             (F::NotStarted,                    [0, 0, 99, 99], Backoff(ms(100)),             Separate),
             (F::Interrupted,                   [0, 3, 0, 0],   Backoff(ms(800)),             Bisect),
@@ -269,7 +269,7 @@ mod tests {
     fn charges() {
         #[rustfmt::skip]
         let table = [
-            (F::Cancelled,                   19, Unchanged, Charge::Nothing),
+            (F::Stopped,                   19, Unchanged, Charge::Nothing),
             (F::Outage,                      19, Unchanged, Charge::Nothing),
             (F::Busy,                        18, Unchanged, Charge::Uncounted),
             (F::Busy,                        19, Unchanged, Charge::Attempt),

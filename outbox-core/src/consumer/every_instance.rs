@@ -37,7 +37,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         attempt: &Attempt<'_>,
         failure: &AttemptFailure,
     ) -> Settlement {
-        if failure.class == FailureClass::Cancelled {
+        if failure.class == FailureClass::Stopped {
             return Settlement::REDELIVER_NOW;
         }
         let options = self.settings.limits(&attempt.message.envelope).options;

@@ -153,7 +153,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let run_permit = permits.run().await;
         let admission = match run_permit {
             Some(_) => self.admit_and_wait(&mut group).await,
-            None => Admission::CANCELLED,
+            None => Admission::STOPPED,
         };
         match admission {
             Admission::Run(ready) => {
@@ -222,7 +222,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         handler: &HandlerSettings,
         call_state: &Arc<CallState>,
     ) -> Result<DeliveryOutcome, AttemptFailure> {
-        let first = &group.first().ok_or(AttemptFailure::CANCELLED)?.message;
+        let first = &group.first().ok_or(AttemptFailure::STOPPED)?.message;
         let listed =
             self.status
                 .running()
@@ -230,7 +230,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let result = self.call(group, handler, call_state).await;
         drop(listed);
         let wait = match result.as_ref().map_err(|failure| failure.class) {
-            Err(FailureClass::Outage | FailureClass::Cancelled) => SHORT_ROLLBACK_WAIT,
+            Err(FailureClass::Outage | FailureClass::Stopped) => SHORT_ROLLBACK_WAIT,
             _ => ROLLBACK_WAIT,
         };
         call_state.until_rolled_back(wait).await;

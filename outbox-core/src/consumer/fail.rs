@@ -50,7 +50,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match failure.class {
-                FailureClass::Cancelled | FailureClass::Outage => {}
+                FailureClass::Stopped | FailureClass::Outage => {}
                 // The database is at fault, so this counts as a wait. Failures would make the health report blame the
                 // handlers, and pausing the consumer would not help.
                 FailureClass::PartialOutage => self.retries().waits(&failure.text),
@@ -98,7 +98,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             self.database.mark_down(&failure.text);
         }
         let log = match self.record_end(attempt, failure).await {
-            Some(log) if failure.class != FailureClass::Cancelled => log,
+            Some(log) if failure.class != FailureClass::Stopped => log,
             _ => return self.settle(attempt, Settlement::REDELIVER_NOW).await,
         };
         let settlement = self.retry_or_dead_letter(attempt, failure, &log, cost);

@@ -129,7 +129,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 pub(super) const fn metric_result(class: FailureClass) -> &'static str {
     use FailureClass as F;
     match class {
-        F::Cancelled | F::Outage | F::Interrupted => "outage",
+        F::Stopped | F::Outage | F::Interrupted => "outage",
         F::Busy | F::NotStarted | F::PartialOutage => "busy",
         F::Unavailable(_) | F::GroupDelayed(_) | F::Early(_) => "unavailable",
         F::Unsupported(_) | F::Failed(_) | F::TimedOut => "retry",
@@ -141,7 +141,7 @@ pub(super) const fn metric_result(class: FailureClass) -> &'static str {
 const fn description(class: FailureClass) -> &'static str {
     use FailureClass as F;
     match class {
-        F::Cancelled | F::Outage | F::Interrupted => "the database could not be reached",
+        F::Stopped | F::Outage | F::Interrupted => "the database could not be reached",
         F::Busy | F::NotStarted | F::PartialOutage => "the database or a layer was busy",
         F::Unavailable(_) | F::GroupDelayed(_) => "the handler waits for another service",
         F::Early(_) => "the message waits for an earlier message",

@@ -29,7 +29,7 @@ pub(super) enum Admission<T> {
 
 impl<T> Admission<T> {
     /// The consumer stops or pauses, so the broker gets the message back.
-    pub(super) const CANCELLED: Self = Self::Fail(AttemptFailure::CANCELLED);
+    pub(super) const STOPPED: Self = Self::Fail(AttemptFailure::STOPPED);
 }
 
 /// The answer to the broker for a message whose handler has failed, or has not run.
