@@ -23,6 +23,7 @@ mod dead_letter;
 pub mod fuzzing;
 mod inbox;
 mod ingest;
+pub mod job;
 mod new_runtime;
 mod notify;
 mod outbox;

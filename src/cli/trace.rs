@@ -66,7 +66,7 @@ fn show_history(session: &CommandSession<'_>, history: &MessageHistory) {
     );
     for entry in &history.entries {
         let text = match entry.kind {
-            EntryKind::Handled | EntryKind::Replaced => good(&entry.text),
+            EntryKind::Handled | EntryKind::Replaced | EntryKind::Cancelled => good(&entry.text),
             EntryKind::Dead => bad(&entry.text),
             EntryKind::Stuck => warning(&entry.text),
             _ => plain(&entry.text),

@@ -254,7 +254,7 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
         "prune the stream": store.prune_messages(),
         "prune the inbox": store.prune_some(7 * 24 * 60 * MINUTE, 1000),
         "throughput": admin.activity(),
-        "pauses": store.pauses(),
+        "pauses": store.operator_state(),
         "prune the audit log": store.prune_history(),
         "replays": async {
             let mut replays = store.subscribe_replays(&spec);

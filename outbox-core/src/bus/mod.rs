@@ -303,7 +303,7 @@ impl<S: Store> Bus<S> {
                 return Ok(Cancellation::TooLate);
             }
             let call = self.calls().cancel.start();
-            call.end(self.cancel_timer(&bus_tx?, &timer).await)
+            call.end(self.cancel_or_request(&bus_tx?, &timer).await)
         }
         .boxed()
     }
@@ -369,6 +369,27 @@ impl<S: Store> Bus<S> {
             cancelled.map_err(failed)?;
         }
         self.insert(bus_tx, std::slice::from_ref(record)).await
+    }
+
+    /// Cancels a timer. For an id that no timer has, requests the cancellation from the service's consumers.
+    async fn cancel_or_request(
+        &self,
+        bus_tx: &BusTx<'_, S>,
+        timer: &TimerRef,
+    ) -> Result<Cancellation, StoreError> {
+        let result = self.cancel_timer(bus_tx, timer).await?;
+        let TimerRef::Id(id) = *timer else {
+            return Ok(result);
+        };
+        let result = if result.is_cancelled() {
+            result
+        } else {
+            Cancellation::Requested
+        };
+        let record = self
+            .store()
+            .record_cancellation(bus_tx.writer.clone(), id, result);
+        bus_tx.watch(record).await.map(|()| result)
     }
 
     async fn cancel_timer(

@@ -193,7 +193,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
         let keys: Vec<_> = group.iter().map(|attempt| attempt.message.key).collect();
         let recorded = self.store.look_up(&self.settings.name, &keys).await;
-        !recorded.is_ok_and(|recorded| recorded.iter().all(|state| *state == Recorded::Duplicate))
+        let is_dropped =
+            |state: &Recorded| matches!(state, Recorded::Duplicate | Recorded::Cancelled);
+        !recorded.is_ok_and(|recorded| recorded.iter().all(is_dropped))
     }
 }
 

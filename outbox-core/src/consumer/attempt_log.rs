@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::{
     classify::AttemptFailure,
-    decide::{charge, is_isolated},
+    decide::{Progress, charge, is_isolated},
     group::AttemptGroup,
     in_flight::{Attempt, InFlightDelivery, OwnAttempt},
     running_consumer::RunningConsumer,
@@ -177,7 +177,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             .await
             .take()
             .map(|own| own.open);
-        let charge = charge(failure.class, &attempt.log, failure.progress(&attempt.log));
+        let progress = match attempt.progress {
+            Progress::Advanced => Progress::Advanced,
+            Progress::Unchanged => failure.progress(&attempt.log),
+        };
+        let charge = charge(failure.class, &attempt.log, progress);
         if open.is_none() && charge == Charge::Nothing {
             return Some(attempt.log.clone());
         }

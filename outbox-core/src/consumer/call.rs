@@ -65,6 +65,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             state: self.state.clone(),
             saga_events: Arc::clone(&self.settings.saga_events),
             is_answered: handler.info.replies(),
+            takes_groups: handler.takes_groups,
             call_state: Arc::clone(call_state),
         };
         let span = match group.len() {
@@ -79,7 +80,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if !call_state.threads.is_empty() {
             tracing::warn!(
                 %consumer, message_id = %first.envelope.id,
-                "the handler was cancelled by its `timeout` or a stop, and its blocking work still runs; the message \
+                "the handler was ended by its `timeout`, a cancellation or a stop, and its blocking work still runs; the message \
                  waits for that work"
             );
             self.wait_for_blocking_work(group, call_state).await;
@@ -142,6 +143,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let phase = call_state.phase();
         let is_overdue = call_state.timer.has_expired(IDLE_MARGIN);
         let failure = classify(&self.store, epoch, phase, error).await;
+        if let Some(reason) = call_state.job.interruption() {
+            return AttemptFailure::interrupted(reason);
+        }
         // A handler that blocks its thread cannot be cancelled, so the database server ends the handler's idle
         // transaction. The resulting error looks like a conflict with another transaction. The real cause is the
         // time-out, so the failure must count as one.

@@ -8,7 +8,7 @@ use crate::{
     error::{BoxError, StoreErrorKind, find},
     handler::{HandlerErrorKind, MissingVersions, TooEarly, UnreadableState, marked_kind},
     middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
-    store::{AttemptLog, InboxStore},
+    store::{AttemptLog, InboxStore, Interruption},
     telemetry::Chain,
     text::one_line,
 };
@@ -32,6 +32,16 @@ impl AttemptFailure {
         class: FailureClass::Stopped,
         text: String::new(),
     };
+
+    pub(super) fn interrupted(reason: Interruption) -> Self {
+        Self {
+            class: match reason {
+                Interruption::Cancelled => FailureClass::Cancelled,
+                Interruption::Superseded => FailureClass::Stopped,
+            },
+            text: reason.to_string(),
+        }
+    }
 
     /// Returns whether an early message has advanced since the last failure in `log`.
     ///

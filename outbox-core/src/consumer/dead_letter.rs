@@ -25,7 +25,7 @@ use crate::{
     handler::HandlerInfo,
     message::{
         dead::DeadMessage, foreign, percent, request::ReturnAddress, row::is_valid_key,
-        saga_address::SagaAddress, wire,
+        saga_address::SagaAddress, taken_request::RequestFailure, wire,
     },
     middleware::TransactionEnded,
     policy::Backoff,
@@ -42,6 +42,8 @@ enum InboxCheck {
     NotHandled(LetterCause),
     /// A copy of the message has succeeded in the meantime.
     Handled,
+    /// The message's cancellation was requested.
+    Cancelled,
     /// The runtime has stopped before the database answered.
     Stopped,
 }
@@ -79,6 +81,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                         .await;
                 }
                 InboxCheck::Handled => self.ack(in_flight).await,
+                InboxCheck::Cancelled => match attempt {
+                    Some(attempt) if self.try_cancel(attempt).await => {}
+                    _ => {
+                        self.nak(in_flight, STORE_RETRY.delay(in_flight.deliveries()))
+                            .await
+                    }
+                },
                 InboxCheck::Stopped => self.nak(in_flight, Duration::ZERO).await,
             }
         })
@@ -120,6 +129,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             // message has succeeded, that part can exist twice. So an operator must see the dead letter even then.
             _ if cause.reason == DeadReason::TransactionEnded => {}
             [Recorded::Duplicate] => return InboxCheck::Handled,
+            [Recorded::Cancelled] => return InboxCheck::Cancelled,
             [Recorded::Unfinished] => {
                 cause.reason = DeadReason::TransactionEnded;
                 cause.error = format!("{TransactionEnded}. Then: {}", cause.error);
@@ -238,7 +248,15 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             return None;
         }
         let handler = self.settings.handler(envelope)?;
-        let built = self.build_announcement(attempt, letter, &handler.info, handler.announcement?);
+        let settings = handler.announcement?;
+        let has_payload = settings.details == Some(DeadDetails::ErrorAndPayload);
+        let message = DeadMessage {
+            reason: letter.reason.as_str().to_owned(),
+            error: settings.details.map(|_| letter.error.clone()),
+            payload_base64: has_payload.then(|| BASE64_STANDARD.encode(&envelope.payload)),
+            ..DeadMessage::of(envelope, self.bus.service(), &letter.consumer)
+        };
+        let built = self.build_announcement(attempt, message, &handler.info, settings);
         let logged = built.inspect_err(|error| {
             tracing::error!(
                 consumer = %letter.consumer, message_id = %envelope.id, error = %Chain(error.as_ref()),
@@ -248,21 +266,36 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         logged.ok()
     }
 
+    /// Returns the outcome that the asker of a cancelled request gets, or `None` if this consumer does not answer the message.
+    pub(super) fn outcome_of_cancelled(&self, attempt: &Attempt<'_>) -> Option<Announcement> {
+        let envelope = &attempt.message.envelope;
+        let consumer = &self.settings.name;
+        let handler = self
+            .settings
+            .handler(envelope)
+            .filter(|handler| handler.info.replies())?;
+        let message = DeadMessage {
+            reason: RequestFailure::CANCELLED.to_owned(),
+            ..DeadMessage::of(envelope, self.bus.service(), consumer)
+        };
+        let built = self.build_announcement(attempt, message, &handler.info, handler.announcement?);
+        let logged = built.inspect_err(|error| {
+            tracing::error!(
+                %consumer, message_id = %envelope.id, error = %Chain(error.as_ref()),
+                "the asker of a cancelled request cannot be told"
+            );
+        });
+        logged.ok()
+    }
+
     fn build_announcement(
         &self,
         attempt: &Attempt<'_>,
-        letter: &DeadLetter,
+        mut message: DeadMessage,
         handler: &HandlerInfo,
         settings: AnnouncementSettings,
     ) -> Result<Announcement, BoxError> {
         let envelope = &attempt.message.envelope;
-        let has_payload = settings.details == Some(DeadDetails::ErrorAndPayload);
-        let mut message = DeadMessage {
-            reason: letter.reason.as_str().to_owned(),
-            error: settings.details.map(|_| letter.error.clone()),
-            payload_base64: has_payload.then(|| BASE64_STANDARD.encode(&envelope.payload)),
-            ..DeadMessage::of(envelope, self.bus.service(), &letter.consumer)
-        };
         // Other consumers of a request only observe it, so their dead letters are no answer.
         let is_outcome = handler.replies();
         let mut options = PublishOptions::new();

@@ -37,8 +37,10 @@ const LONGEST_VERSION_WAIT: Duration = Duration::from_secs(60);
 /// Why a delivery did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureClass {
-    /// The runtime stops.
+    /// The runtime stops, or another process has taken the message over.
     Stopped,
+    /// The cancellation of a message in the call was requested.
+    Cancelled,
     /// The database is unavailable.
     Outage,
     /// The database was unavailable during the attempt, and is back.
@@ -75,12 +77,12 @@ impl FailureClass {
     }
 }
 
-/// Whether the messages that an early message waits for are being handled.
+/// Whether a failed message has come closer to its success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// The message waits for another predecessor than at its last attempt, or waits for the first time.
+    /// The attempt has committed a new checkpoint. Or an early message waits for another predecessor than at its last
+    /// attempt, or waits for the first time.
     Advanced,
-    /// The message waits for the same predecessor, or is not early.
     Unchanged,
 }
 
@@ -109,7 +111,7 @@ pub(super) enum Decision {
 pub(super) fn charge(failure: FailureClass, log: &AttemptLog, progress: Progress) -> Charge {
     use FailureClass as F;
     match failure {
-        F::Stopped | F::Outage => Charge::Nothing,
+        F::Stopped | F::Cancelled | F::Outage => Charge::Nothing,
         F::Busy | F::Interrupted if log.uncounted + 1 >= CONFLICTS_PER_ATTEMPT => Charge::Attempt,
         F::Busy | F::Interrupted | F::Unsupported(_) => Charge::Uncounted,
         // The count of waits starts again, so that `max_wait` applies to each missing version separately.
@@ -117,6 +119,8 @@ pub(super) fn charge(failure: FailureClass, log: &AttemptLog, progress: Progress
         // `Charge::Wait` sets the count of waits. With the current count, only the error's text is recorded.
         F::NotStarted | F::PartialOutage | F::GroupDelayed(_) => Charge::Wait(log.waits),
         F::Unavailable(_) | F::Early(_) => Charge::Wait(log.waits + 1),
+        // A job that has committed a checkpoint will finish if it is tried often enough.
+        F::Failed(_) | F::TimedOut if progress == Progress::Advanced => Charge::Wait(log.waits),
         F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
         F::Failed(_) | F::TimedOut | F::Fatal(_) => Charge::Attempt,
     }
@@ -139,6 +143,8 @@ pub(super) fn decide(
         // message runs alone at once.
         F::TimedOut | F::NotStarted | F::PartialOutage if size > 1 => Decision::Separate,
         _ if size > 1 => Decision::Bisect,
+        // This is reached only if the cancellation was that of another message, or could not be recorded.
+        F::Cancelled => Decision::Backoff(DURING_PARTIAL_OUTAGE.base(deliveries)),
         F::Fatal(reason) => Decision::DeadLetter(reason),
         F::Unsupported(reason) if log.uncounted >= DEPLOY_TRIES => Decision::DeadLetter(reason),
         F::Unsupported(_) => Decision::Nak(limits.unsupported_retry_delay),

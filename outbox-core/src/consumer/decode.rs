@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::{
+    decide::Progress,
     in_flight::{Attempt, InFlightDelivery},
     settings::{ConsumerSettings, HandlerSettings},
 };
@@ -45,6 +46,7 @@ pub(super) fn decode<'a>(
         log: AttemptLog::default(),
         rejoins_batch: false,
         has_inherited_log: false,
+        progress: Progress::Unchanged,
     })
 }
 

@@ -18,7 +18,7 @@
 //! | classify an error | `classify.rs` | the cause: the message, the database or a layer |
 //! | evaluate the call | `outcome.rs` | acknowledge, fail or split |
 //! | record a failure | `fail.rs` with the rules of `decide.rs` and `pacing.rs`, or `every_instance.rs` | retry, or give up |
-//! | settle | `settle.rs`, `dead_letter.rs` | nothing: it answers the broker |
+//! | settle | `settle.rs`, `dead_letter.rs`, `cancel.rs` | nothing: it answers the broker |
 //!
 //! If several messages fail together, the failure usually counts for none of them. Their group is split, and the parts
 //! continue at the run permit.
@@ -222,11 +222,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         handler: &HandlerSettings,
         call_state: &Arc<CallState>,
     ) -> Result<DeliveryOutcome, AttemptFailure> {
-        let first = &group.first().ok_or(AttemptFailure::STOPPED)?.message;
+        let messages = group.iter().map(|attempt| &attempt.message);
         let listed =
             self.status
                 .running()
-                .enter(first, handler.options.timeout, Arc::clone(call_state));
+                .enter(messages, handler.options.timeout, Arc::clone(call_state));
+        let listed = listed.ok_or(AttemptFailure::STOPPED)?;
         let result = self.call(group, handler, call_state).await;
         drop(listed);
         let wait = match result.as_ref().map_err(|failure| failure.class) {
@@ -234,6 +235,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             _ => ROLLBACK_WAIT,
         };
         call_state.until_rolled_back(wait).await;
+        if let Some((checkpoint, attempt)) = call_state.job.used_checkpoint().zip(group.first_mut())
+        {
+            match result {
+                Ok(_) => Box::pin(self.delete_checkpoint(&checkpoint)).await,
+                Err(_) => attempt.progress = Box::pin(self.progress_since(&checkpoint)).await,
+            }
+        }
         result
     }
 

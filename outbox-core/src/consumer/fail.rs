@@ -50,7 +50,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match failure.class {
-                FailureClass::Stopped | FailureClass::Outage => {}
+                FailureClass::Cancelled if self.try_cancel(attempt).await => return,
+                FailureClass::Stopped | FailureClass::Cancelled | FailureClass::Outage => {}
                 // The database is at fault, so this counts as a wait. Failures would make the health report blame the
                 // handlers, and pausing the consumer would not help.
                 FailureClass::PartialOutage => self.retries().waits(&failure.text),

@@ -5,7 +5,7 @@ use std::{collections::HashSet, sync::Arc};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
-use super::rate_limit::Reservation;
+use super::{decide::Progress, rate_limit::Reservation};
 use crate::{
     broker::Delivered,
     handler::ReceivedMessage,
@@ -54,6 +54,8 @@ pub(super) struct Attempt<'a> {
     pub(super) rejoins_batch: bool,
     /// The message has taken over the attempt log of a message that it replaces.
     pub(super) has_inherited_log: bool,
+    /// Whether the last call has committed a new checkpoint.
+    pub(super) progress: Progress,
 }
 
 impl Attempt<'_> {

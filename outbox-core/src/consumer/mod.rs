@@ -8,6 +8,8 @@ mod admit;
 mod attempt_log;
 mod builder;
 mod call;
+mod cancel;
+mod checkpoint;
 mod classify;
 mod collect;
 mod database_watch;

@@ -94,7 +94,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             .into_iter()
             .zip(recorded)
             .filter(|(key, recorded)| {
-                *recorded == Recorded::New && key.id() != newest_inbox_key.id()
+                matches!(recorded, Recorded::New | Recorded::Cancelled)
+                    && key.id() != newest_inbox_key.id()
             })
             .map(|(key, _)| key)
             .collect();

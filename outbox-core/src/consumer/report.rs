@@ -53,6 +53,15 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         );
     }
 
+    pub(super) fn report_cancelled(&self, attempt: &Attempt<'_>) {
+        let consumer = &self.settings.name;
+        let event_type = self.type_label(attempt);
+        self.bus
+            .metrics()
+            .handled(consumer, event_type, "cancelled", 1);
+        tracing::info!(%consumer, message_id = %attempt.message.envelope.id, event_type, "the message is cancelled");
+    }
+
     fn type_label(&self, attempt: &Attempt<'_>) -> &'static str {
         let handler = self.settings.handler(&attempt.message.envelope);
         handler.map_or("", |handler| handler.info.route.label())
@@ -104,6 +113,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     /// Reports that a group has failed, and runs again in smaller groups.
     pub(super) fn report_split(&self, group: &[Attempt<'_>], failure: &AttemptFailure) {
+        if failure.class == FailureClass::Cancelled {
+            return;
+        }
         let event_type = group
             .first()
             .map(|first| &first.message.envelope.event_type);
@@ -134,6 +146,7 @@ pub(super) const fn metric_result(class: FailureClass) -> &'static str {
         F::Unavailable(_) | F::GroupDelayed(_) | F::Early(_) => "unavailable",
         F::Unsupported(_) | F::Failed(_) | F::TimedOut => "retry",
         F::Fatal(_) => "dead",
+        F::Cancelled => "cancelled",
     }
 }
 
@@ -144,6 +157,7 @@ const fn description(class: FailureClass) -> &'static str {
         F::Stopped | F::Outage | F::Interrupted => "the database could not be reached",
         F::Busy | F::NotStarted | F::PartialOutage => "the database or a layer was busy",
         F::Unavailable(_) | F::GroupDelayed(_) => "the handler waits for another service",
+        F::Cancelled => "the call was interrupted by a cancellation",
         F::Early(_) => "the message waits for an earlier message",
         F::Unsupported(_) => "this build cannot handle the message, which waits for a deploy",
         F::Failed(_) | F::TimedOut | F::Fatal(_) => "the handler failed",

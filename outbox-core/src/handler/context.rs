@@ -14,9 +14,9 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::{
+    job::JobControl,
     message::ReceivedMessage,
     sink::EventSink,
-    timer::Timer,
     transaction::{TransactionCell, cannot_begin},
 };
 use crate::{
@@ -61,7 +61,8 @@ struct Inner {
     origin: Option<Arc<StreamPosition>>,
     attempt: u32,
     deliveries: u64,
-    timer: Option<Timer>,
+    /// This is `None` in a unit test.
+    job: Option<Arc<JobControl>>,
     threads: TaskTracker,
     sink: EventSink,
     transaction: Weak<TransactionCell>,
@@ -80,7 +81,7 @@ impl Context {
         message: &ReceivedMessage,
         others: &[ReceivedMessage],
         consumer: &Arc<str>,
-        timer: &Timer,
+        job: &Arc<JobControl>,
         threads: &TaskTracker,
         sink: EventSink,
         transaction: &Arc<TransactionCell>,
@@ -95,7 +96,7 @@ impl Context {
             origin: Some(Arc::clone(&message.origin)),
             attempt: message.attempt,
             deliveries: message.deliveries,
-            timer: Some(timer.clone()),
+            job: Some(Arc::clone(job)),
             threads: threads.clone(),
             sink,
             transaction: Arc::downgrade(transaction),
@@ -122,7 +123,7 @@ impl Context {
             origin: None,
             attempt: 1,
             deliveries: 1,
-            timer: None,
+            job: None,
             threads: TaskTracker::new(),
             transaction: Arc::downgrade(&cell),
             _owned: Some(cell),
@@ -163,7 +164,8 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// - [`Busy`](crate::error::StoreErrorKind::Busy): another process has handled the message meanwhile.
+    /// - [`Busy`](crate::error::StoreErrorKind::Busy): another process has handled the message meanwhile, or the message
+    ///   is cancelled.
     /// - [`Configuration`](crate::error::StoreErrorKind::Configuration): the consumer has no inbox, the handler has
     ///   returned, or it has a transaction of another library.
     #[cfg(feature = "sea-orm")]
@@ -345,16 +347,34 @@ impl Context {
         self.inner.deliveries
     }
 
-    /// The time until the handler's time-out. `None` for [`Context::test`].
+    /// The time until the handler's time-out, or zero after a cancellation. `None` for [`Context::test`].
     #[must_use]
     pub fn time_remaining(&self) -> Option<Duration> {
-        self.inner.timer.as_ref().map(Timer::remaining)
+        self.job().map(|job| job.timer.remaining())
+    }
+
+    /// Returns whether the handler's time-out has passed, or its message is cancelled. The handler's result is then
+    /// dropped. Blocking work calls this between its steps, to return early.
+    #[must_use]
+    pub fn should_stop(&self) -> bool {
+        self.time_remaining() == Some(Duration::ZERO)
+    }
+
+    pub(super) fn job(&self) -> Option<&JobControl> {
+        self.inner.job.as_deref()
+    }
+
+    pub(super) fn has_open_transaction(&self) -> bool {
+        self.inner
+            .transaction
+            .upgrade()
+            .is_some_and(|cell| cell.is_open())
     }
 
     /// Runs blocking `work` in a new thread, and returns its result. A panic of `work` is a panic of the handler.
     ///
     /// A time-out cannot stop a thread. So the message is not retried until `work` has returned, unlike with tokio's
-    /// `spawn_blocking`. To return early, let `work` check [`time_remaining`](Self::time_remaining) on a clone of this
+    /// `spawn_blocking`. To return early, let `work` check [`should_stop`](Self::should_stop) on a clone of this
     /// context.
     ///
     /// # Errors

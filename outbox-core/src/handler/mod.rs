@@ -2,12 +2,14 @@
 
 mod argument;
 mod call;
+mod checkpoint;
 mod context;
 mod error;
 mod extract;
 mod function;
 mod inbox_row;
 mod info;
+mod job;
 mod macros;
 mod message;
 mod offered_row;
@@ -24,6 +26,7 @@ mod timer;
 mod transaction;
 mod versions;
 
+pub(crate) use self::job::{ClaimedCheckpoint, JobControl, UsedCheckpoint};
 pub use argument::{BeforeCommit, HandlerArgument, LoadedArgument};
 pub use call::{HandlerCall, HandlerFuture};
 pub use context::Context;

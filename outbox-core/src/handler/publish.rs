@@ -185,7 +185,7 @@ impl Context {
         })
     }
 
-    /// Cancels a delayed event of this service in the handler's transaction `tx`, as
+    /// Cancels a delayed event or a job of this service in the handler's transaction `tx`, as
     /// [`Bus::cancel`](struct.Bus.html#method.cancel) does.
     ///
     /// With [`Context::test`], this removes the event from [`published`](Self::published), and always returns

@@ -25,6 +25,8 @@ struct TimerState {
     /// The handler has started. Until then, `deadline` is the time by which the layers and the inbox must start the
     /// handler.
     started: bool,
+    /// The call was interrupted, so no later deadline applies.
+    is_ended: bool,
     paused_at: Option<Instant>,
     /// The number of pauses that have not ended. Pauses can be nested.
     pauses: usize,
@@ -36,6 +38,7 @@ impl Timer {
             timeout,
             deadline: Instant::now() + timeout.max(BEFORE_START),
             started: false,
+            is_ended: false,
             paused_at: None,
             pauses: 0,
         })))
@@ -44,7 +47,7 @@ impl Timer {
     /// Starts the handler's time-out. Only the first call has an effect, so a retry layer cannot extend the time-out.
     pub(crate) fn start(&self) {
         let mut state = self.0.lock();
-        if !state.started {
+        if !state.started && !state.is_ended {
             state.started = true;
             state.deadline = Instant::now() + state.timeout;
         }
@@ -61,7 +64,16 @@ impl Timer {
     /// Gives the next message of a shared transaction the whole time-out.
     pub(crate) fn restart(&self) {
         let mut state = self.0.lock();
-        state.deadline = Instant::now() + state.timeout;
+        if !state.is_ended {
+            state.deadline = Instant::now() + state.timeout;
+        }
+    }
+
+    /// Lets the timer expire now. Nothing can restart it.
+    pub(crate) fn end(&self) {
+        let mut state = self.0.lock();
+        state.is_ended = true;
+        state.deadline = state.deadline.min(Instant::now());
     }
 
     /// Pauses the timer until the returned guard is dropped.

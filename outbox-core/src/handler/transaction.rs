@@ -60,6 +60,10 @@ impl TransactionCell {
         self.offered_row.clone()
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        self.open.initialized()
+    }
+
     /// Fills an empty cell with the transaction of a unit test.
     pub(super) fn lend<T: Send + Sync + 'static>(&self, tx: Arc<T>) {
         let _ = self.open.set(Box::new(TestTransaction(tx)));

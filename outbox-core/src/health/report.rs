@@ -310,6 +310,10 @@ impl Health {
         state.backlogs.insert(target.to_owned(), measured);
     }
 
+    pub(crate) fn consumers(&self) -> Vec<SharedConsumerStatus> {
+        self.lock().consumers.clone()
+    }
+
     pub(crate) fn set_dead_letters(&self, count: Option<u64>) {
         self.lock().dead_letters = count;
     }

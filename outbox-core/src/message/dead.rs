@@ -70,7 +70,7 @@ pub struct DeadMessage {
     /// The consumer that could not handle the message.
     pub consumer: String,
     /// The kind of reason, such as `rejected`, `out-of-attempts` or `crashed`. The page "Problems and reasons" lists all.
-    /// A request that a later handler should answer can also fail without a dead letter, with `failed` or `saga-ended`.
+    /// A request can also fail without a dead letter, with `cancelled`, `failed` or `saga-ended`.
     pub reason: String,
     /// The text of the last error, if the consumer announces [details](crate::DeadDetails). With the reason
     /// `failed`, the text that the handler has given to [`ReplyTo::fail`](crate::ReplyTo::fail).

@@ -40,11 +40,13 @@ pub enum RequestFailure {
 impl RequestFailure {
     const ON_PURPOSE: &str = "failed";
     const SAGA_ENDED: &str = "saga-ended";
+    /// The reason of a request that was cancelled.
+    pub(crate) const CANCELLED: &str = "cancelled";
 
     /// Returns whether the `reason` of an announcement belongs to such a failure.
     #[must_use]
     pub fn has_reason(reason: &str) -> bool {
-        [Self::ON_PURPOSE, Self::SAGA_ENDED].contains(&reason)
+        [Self::ON_PURPOSE, Self::SAGA_ENDED, Self::CANCELLED].contains(&reason)
     }
 
     /// Returns the payload of the announcement.

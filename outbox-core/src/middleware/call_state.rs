@@ -18,7 +18,7 @@ use tokio::{runtime::Handle, time::timeout};
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    handler::{ReceivedMessage, Timer},
+    handler::{JobControl, ReceivedMessage, Timer},
     store::{Aborted, ConnectionPermit, ConnectionShare},
 };
 
@@ -32,6 +32,7 @@ pub(crate) const ROLLBACK_WAIT: Duration = Duration::from_secs(5);
 pub(crate) struct CallState {
     /// The handler's time-out. The inbox starts and pauses the timer while the executor watches it.
     pub(crate) timer: Timer,
+    pub(crate) job: Arc<JobControl>,
     /// The threads of `Context::run_blocking`, which continue after the handler's future is dropped.
     pub(crate) threads: TaskTracker,
     /// The consumer's share of the handlers' database connections. It is `None` in unit tests, and without an inbox.
@@ -94,8 +95,10 @@ impl CallState {
         let threads = TaskTracker::new();
         // `TaskTracker::wait` returns only if the tracker is closed. A closed tracker still tracks new threads.
         threads.close();
+        let timer = Timer::new(timeout);
         Arc::new(Self {
-            timer: Timer::new(timeout),
+            job: Arc::new(JobControl::new(timer.clone())),
+            timer,
             threads,
             connections,
             rollbacks: OnceLock::new(),

@@ -4,14 +4,17 @@ use std::{any::TypeId, sync::Arc};
 
 use bytes::Bytes;
 
+use super::DeliveryError;
 use super::{TransactionEnded, call_state::CallState};
 use crate::{
     broker::StreamPosition,
     bus::SagaEvents,
     bus::{EventEncoder, Provenance, PublishOptions},
+    error::BoxError,
     error::PublishError,
     handler::{HandlerOptions, ReceivedMessage, StateMap},
     message::{envelope::Envelope, event::IntegrationEvent},
+    store::Interruption,
     store::{MessageKey, Recorded},
 };
 
@@ -32,6 +35,8 @@ pub struct Delivery {
     pub(crate) saga_events: Arc<SagaEvents>,
     /// The handler replies, so a dead letter of its message is the outcome of a request.
     pub(crate) is_answered: bool,
+    /// The handler takes batches or shares transactions, also if this delivery has one message.
+    pub(crate) takes_groups: bool,
     pub(crate) call_state: Arc<CallState>,
 }
 
@@ -72,6 +77,7 @@ impl Delivery {
             state: StateMap::default(),
             saga_events: Arc::default(),
             is_answered: false,
+            takes_groups: false,
             call_state: CallState::new(HandlerOptions::new().timeout, None),
         })
     }
@@ -162,14 +168,24 @@ impl Delivery {
         }
     }
 
+    /// Interrupts the call if the inbox has found a cancellation. The executor then cancels the message, or splits the group.
+    pub(super) fn check_not_cancelled(&self, recorded: &[Recorded]) -> Result<(), DeliveryError> {
+        if !recorded.contains(&Recorded::Cancelled) {
+            return Ok(());
+        }
+        self.call_state.job.interrupt(Interruption::Cancelled);
+        Err(Interruption::Cancelled.into())
+    }
+
     /// Returns the delivery without its duplicates, or `None` if all messages are duplicates.
     ///
     /// Fails if an earlier attempt has ended its transaction with the handler's own COMMIT (`Recorded::Unfinished`). A
     /// part of that attempt's work is saved, and another call could repeat it.
-    pub(super) fn only_new(&self, recorded: &[Recorded]) -> Result<Option<Self>, TransactionEnded> {
+    pub(super) fn only_new(&self, recorded: &[Recorded]) -> Result<Option<Self>, BoxError> {
         if recorded.contains(&Recorded::Unfinished) {
-            return Err(TransactionEnded);
+            return Err(TransactionEnded.into());
         }
+        self.check_not_cancelled(recorded)?;
         let new: Arc<[_]> = self
             .messages
             .iter()

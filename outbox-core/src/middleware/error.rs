@@ -8,6 +8,7 @@ use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     handler::{HandlerError, HandlerErrorKind},
     message::envelope::Envelope,
+    store::Interruption,
     text::one_line,
 };
 
@@ -32,6 +33,8 @@ pub enum DeliveryErrorKind {
     Store(StoreErrorKind),
     /// The consumer has already handled a different event with the same source and id.
     ReusedId,
+    /// The message is cancelled, or another process has taken over its checkpoint. It uses no attempt.
+    Interrupted,
 }
 
 impl DeliveryError {
@@ -86,6 +89,13 @@ impl From<HandlerError> for DeliveryError {
     }
 }
 
+#[doc(hidden)]
+impl From<Interruption> for DeliveryError {
+    fn from(reason: Interruption) -> Self {
+        Self::new(DeliveryErrorKind::Interrupted, reason)
+    }
+}
+
 impl From<StoreError> for DeliveryError {
     fn from(error: StoreError) -> Self {
         Self::new(DeliveryErrorKind::Store(error.kind()), error)
@@ -107,6 +117,7 @@ impl fmt::Display for DeliveryError {
                 write!(f, "the handler took longer than {after:?}")
             }
             DeliveryErrorKind::Store(_) => f.write_str("the inbox could not use its database"),
+            DeliveryErrorKind::Interrupted => f.write_str("the call was interrupted"),
             DeliveryErrorKind::ReusedId => f.write_str("another event has the same id"),
         }
     }

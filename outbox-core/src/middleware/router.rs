@@ -53,14 +53,23 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
             return Err(timed_out());
         }
         call_state.enter_phase(Phase::Running);
+        let check_uninterrupted = || match call_state.job.interruption() {
+            Some(reason) => Err(DeliveryError::from(reason)),
+            None => Ok(()),
+        };
         let handling = AssertUnwindSafe(async { H::default().handle(call).await });
         let provenance = request.context.provenance();
         let result = tokio::select! {
             biased;
             result = provenance.scope(handling.catch_unwind()) => result,
-            () = call_state.timer.until_expired() => return Err(timed_out()),
+            () = call_state.timer.until_expired() => {
+                check_uninterrupted()?;
+                return Err(timed_out());
+            }
         };
         call_state.enter_phase(Phase::Returned);
+        // A handler that has returned early for `should_stop`, or has ignored an error, has not done its work.
+        check_uninterrupted()?;
         let returned = result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?;
         returned?;
         Ok(HandledDelivery(request))

@@ -34,7 +34,7 @@ impl TransactionalDelivery {
             delivery.first(),
             &delivery.messages[1..],
             &delivery.consumer,
-            &delivery.call_state.timer,
+            &delivery.call_state.job,
             &delivery.call_state.threads,
             sink,
             &transaction,

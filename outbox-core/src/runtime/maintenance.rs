@@ -1,12 +1,19 @@
 //! This module starts the periodic jobs of a runtime, which observe the database and the broker, and prune old rows.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::{FutureExt, TryFutureExt, future::join_all};
 use tokio::time::{sleep, timeout};
 
 use super::{
     backlog::BacklogWatch,
+    cancellations,
     consumer_watch::ConsumerWatch,
     dead_letters::DeadLetterWatch,
     periodic::{PeriodicJobs, is_outage},
@@ -44,6 +51,8 @@ pub(super) struct Maintenance<S: InboxStore> {
     pub(super) broker: Broker,
     pub(super) health: Health,
     pub(super) pauses: Pauses,
+    /// Whether the last poll has found cancellations or checkpoints.
+    pub(super) has_jobs: Arc<AtomicBool>,
     pub(super) read_service_state: ReadServiceState<S>,
     /// The consumers that have an inbox.
     pub(super) with_inbox: Vec<ConsumerSpec>,
@@ -97,7 +106,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             "looking for what is paused",
             periods.operator_requests,
             self.clone(),
-            |job| job.refresh_pauses().boxed(),
+            |job| job.poll_operator_state().boxed(),
         );
         let dead_letters = DeadLetterWatch {
             bus: self.bus.clone(),
@@ -193,8 +202,14 @@ impl<S: RuntimeStore> Maintenance<S> {
     }
 
     /// Reads which components the operators have paused, and wakes the components whose pause has changed.
-    async fn refresh_pauses(&self) -> Result<(), BoxError> {
-        self.pauses.replace(self.bus.store().pauses().await?);
+    async fn poll_operator_state(&self) -> Result<(), BoxError> {
+        let store = self.bus.store();
+        let state = store.operator_state().await?;
+        self.pauses.replace(state.pauses);
+        self.has_jobs.store(state.has_jobs, Ordering::Relaxed);
+        if state.has_jobs {
+            cancellations::carry_out(store, &self.broker, &self.health, &self.with_inbox).await?;
+        }
         Ok(())
     }
 
@@ -235,6 +250,10 @@ impl<S: RuntimeStore> Maintenance<S> {
     /// been handled at once.
     async fn prune_inbox(&self, pruned: &mut PruneProgress) -> Result<(), BoxError> {
         let store = self.bus.store();
+        // An inbox row shows that a checkpoint is no longer needed, so the checkpoints are pruned first.
+        if self.has_jobs.load(Ordering::Relaxed) {
+            store.prune_jobs(&self.broker, self.retention).await?;
+        }
         let specs = &self.with_inbox;
         let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
         let waited = match oldest_waiting(store, &self.broker, specs, self.retention).await {

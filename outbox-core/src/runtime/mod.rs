@@ -4,6 +4,7 @@
 //! (`start`). `running` has the user's handle, and `stop` ends the parts.
 
 mod backlog;
+mod cancellations;
 mod check;
 mod conflict;
 mod consumer_watch;

@@ -190,6 +190,7 @@ impl<S: RuntimeStore> Runtime<S> {
         description: &ProcessDescription,
     ) -> Maintenance<S> {
         Maintenance {
+            has_jobs: Default::default(),
             bus: self.bus.clone(),
             broker: self.broker.clone(),
             health: self.health.clone(),
@@ -233,7 +234,7 @@ async fn wait_for_database<S: RuntimeStore>(
         let checking = async {
             store.check_schema().await?;
             // The pauses are read before any part starts, so that a paused consumer or relay does not run for a moment.
-            pauses.replace(store.pauses().await?);
+            pauses.replace(store.operator_state().await?.pauses);
             registration.register(broker).await
         };
         let checked = tokio::select! {

@@ -7,7 +7,8 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    AttemptEnd, AttemptLog, OpenAttempt, RetryNote, Store,
+    Announcement, AttemptEnd, AttemptLog, CheckpointClaim, Interruption, OpenAttempt, RetryNote,
+    Store,
     inbox_writer::InboxWriter,
     message_key::{MessageKey, Recorded},
 };
@@ -224,6 +225,76 @@ pub trait InboxStore: Store {
         consumer: &str,
         messages: &[MessageKey],
     ) -> Result<(), StoreError>;
+
+    /// Returns those of `ids` whose cancellation was requested for `consumer`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn marked_for_cancellation(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Uuid>, StoreError>;
+
+    /// Writes the inbox row of a cancelled message, deletes its checkpoint, and publishes the `outcome` of a request, all in
+    /// one transaction. Returns `false`, and changes nothing, if the inbox already has the message.
+    ///
+    /// This waits for a transaction that has written the inbox row or the checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call is harmless.
+    #[doc(hidden)]
+    async fn record_cancelled(
+        &self,
+        consumer: &str,
+        message: MessageKey,
+        outcome: Option<&Announcement>,
+    ) -> Result<bool, StoreError>;
+
+    /// Takes the message's checkpoint away from earlier attempts, and returns its committed value. The inner error says
+    /// why this attempt must not continue.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn claim_checkpoint(
+        &self,
+        claim: &CheckpointClaim,
+    ) -> Result<Result<Option<Vec<u8>>, Interruption>, StoreError>;
+
+    /// Replaces a claimed checkpoint in the user's transaction. With the inner error, that transaction is rolled back.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn write_checkpoint(
+        &self,
+        tx: Self::Writer<'_>,
+        claim: &CheckpointClaim,
+        value: &[u8],
+    ) -> Result<Result<(), Interruption>, StoreError>;
+
+    /// Reads the committed value of a checkpoint. Returns `None` if there is none, or if another attempt has claimed it.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn read_checkpoint(&self, claim: &CheckpointClaim)
+    -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Deletes the checkpoint of a handled message.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn delete_checkpoint(&self, claim: &CheckpointClaim) -> Result<(), StoreError>;
 
     /// Runs one step of deleting the inbox rows and attempts of `consumers` that are older than `age`. A step reads up
     /// to `limit` rows of each table, the oldest first, and continues from `pruned`.

@@ -133,4 +133,6 @@ pub enum Recorded {
     /// The inbox row was saved by a COMMIT that the handler ran itself, before outbox had marked the row as finished. A
     /// part of the handler's work can be missing.
     Unfinished,
+    /// The message is not handled, and the cancellation of this message or of another one in its call was requested.
+    Cancelled,
 }

@@ -20,6 +20,7 @@ mod budget;
 mod held;
 mod inbox;
 mod inbox_writer;
+mod jobs;
 mod lease;
 mod loss;
 mod message_key;
@@ -64,6 +65,11 @@ pub use self::{
 pub(crate) use self::{
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
     publishing::{AnyTxGuard, TxGuard},
+};
+#[doc(hidden)]
+pub use self::{
+    jobs::{CheckpointClaim, Interruption},
+    runtime::OperatorState,
 };
 pub use crate::{
     component::Component,

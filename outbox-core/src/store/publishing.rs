@@ -10,6 +10,7 @@ use std::{
 
 use async_trait::async_trait;
 use tokio::runtime::Handle;
+use uuid::Uuid;
 
 use super::sagas::Tracked;
 use super::{
@@ -131,6 +132,20 @@ pub trait Store: Clone + Send + Sync + 'static {
         tx: Self::Writer<'_>,
         timer: &TimerRef,
     ) -> Result<Cancellation, StoreError>;
+
+    /// Records in the caller's transaction that the message `id` was [`Cancelled`](Cancellation::Cancelled) as a timer, or
+    /// that its cancellation is [`Requested`](Cancellation::Requested).
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn record_cancellation(
+        &self,
+        writer: Self::Writer<'_>,
+        id: Uuid,
+        result: Cancellation,
+    ) -> Result<(), StoreError>;
 
     /// Begins a *guarded* transaction on the connections of `pool`. The guard is a savepoint, by which `commit` detects
     /// that the transaction has failed or ended early.

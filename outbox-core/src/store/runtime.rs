@@ -12,7 +12,19 @@ use super::{
     Backlog, InboxStore, Loss, OpenSagas, OutboxRecord, Process, ProcessDescription, ProcessStatus,
     QueueStore, RelayStore, SagaRows, StoredSchedule,
 };
-use crate::error::StoreError;
+use crate::{
+    broker::{Broker, ConsumerSpec},
+    error::{BoxError, StoreError},
+};
+
+/// What each runtime polls for.
+#[derive(Debug, Clone, Default)]
+pub struct OperatorState {
+    /// The paused components, such as `consumer mails`, each with the operator and the reason.
+    pub pauses: BTreeMap<String, String>,
+    /// Whether the service has a cancellation or a checkpoint. Without one, the runtime needs no statement for them.
+    pub has_jobs: bool,
+}
 
 /// A store with all that a runtime needs.
 ///
@@ -102,8 +114,19 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Counts the dead letters of the service's consumers, up to [`Backlog::COUNT_LIMIT`].
     async fn dead_letter_count(&self) -> Result<u64, StoreError>;
 
-    /// Returns the paused components, such as `consumer mails`, each with the operator and the reason.
-    async fn pauses(&self) -> Result<BTreeMap<String, String>, StoreError>;
+    /// Returns the pauses, and whether the service has cancellations or checkpoints.
+    async fn operator_state(&self) -> Result<OperatorState, StoreError>;
+
+    /// Ends the delays of the retries whose cancellation was requested recently, so that `consumers` cancel them now.
+    async fn redeliver_cancelled(
+        &self,
+        broker: &Broker,
+        consumers: &[ConsumerSpec],
+    ) -> Result<(), BoxError>;
+
+    /// Deletes the checkpoints of finished messages. Also deletes the cancellations that are older than `age`, and older than
+    /// each message that waits for a consumer of the service.
+    async fn prune_jobs(&self, broker: &Broker, age: Duration) -> Result<(), BoxError>;
 
     /// Deletes the messages that the broker in the database has kept beyond their retention.
     async fn prune_messages(&self) -> Result<(), StoreError>;

@@ -78,6 +78,8 @@ pub enum EntryKind {
     Handled,
     /// A consumer with `latest_per_key` has dropped the message, and has run a newer one of its key instead.
     Replaced,
+    /// A consumer has cancelled the message.
+    Cancelled,
     /// The message is a dead letter.
     Dead,
     /// An operator has changed or read the message.
@@ -265,6 +267,9 @@ fn entries(
             entries.push(if consumer.is_replaced {
                 let text = format!("replaced in consumer `{name}` by a newer message of its key");
                 entry(at, EntryKind::Replaced, Some(&name), text)
+            } else if consumer.is_cancelled {
+                let text = format!("cancelled in consumer `{name}`");
+                entry(at, EntryKind::Cancelled, Some(&name), text)
             } else {
                 let text = format!("handled by consumer `{name}`");
                 entry(at, EntryKind::Handled, Some(&name), text)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::Component,
+    store::OperatorState,
 };
 use sea_orm::{DbErr, Statement, Value};
 use uuid::Uuid;
@@ -261,12 +262,41 @@ impl SeaOrm {
         let ids: Vec<i64> = self
             .fetch(PAUSED, self.statement(pauses), |row| row.get("entry"))
             .await?;
+        self.entries_of_pauses(&ids).await
+    }
+
+    /// Reads the pauses, and in the same statement whether the service has a row in `outbox_job`.
+    pub(crate) async fn read_operator_state(&self) -> Result<OperatorState, StoreError> {
+        let is_visible = self.service.sees("service");
+        let is_own = self.service.owns("service");
+        // The row without an entry stands for the jobs.
+        let select = sql!(
+            "SELECT entry FROM {self.tables().pause} WHERE {is_visible} UNION ALL \
+             SELECT NULL FROM (SELECT kind FROM {self.tables().job} WHERE {is_own} ORDER BY kind LIMIT 1) AS job"
+        );
+        let rows = self
+            .fetch(PAUSED, self.statement(select), |row| {
+                row.get::<Option<i64>>("entry")
+            })
+            .await?;
+        let ids = Vec::from_iter(rows.iter().copied().flatten());
+        let entries = self.entries_of_pauses(&ids).await?;
+        Ok(OperatorState {
+            pauses: entries
+                .iter()
+                .map(|entry| (entry.subject.clone(), entry.operator_and_reason()))
+                .collect(),
+            has_jobs: rows.contains(&None),
+        })
+    }
+
+    async fn entries_of_pauses(&self, ids: &[i64]) -> Result<Vec<AuditEntry>, StoreError> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
         let columns = entry_columns(self, "j.at");
         let entries = sql!(
-            "SELECT {columns} FROM {self.tables().audit_log} AS j WHERE j.id IN ({Fragment::list(padded(&ids))}) ORDER BY 1"
+            "SELECT {columns} FROM {self.tables().audit_log} AS j WHERE j.id IN ({Fragment::list(padded(ids))}) ORDER BY 1"
         );
         self.fetch(PAUSED, self.statement(entries), entry).await
     }

@@ -87,6 +87,12 @@ impl FromColumn for String {
     }
 }
 
+impl FromColumn for Vec<u8> {
+    fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
+        nullable(row, column)
+    }
+}
+
 impl FromColumn for Bytes {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(nullable::<Vec<u8>>(row, column)?.map(Self::from))

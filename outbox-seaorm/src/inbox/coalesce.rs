@@ -22,6 +22,7 @@ use crate::{
         rows,
         tables::Table,
     },
+    outbox::cancellation,
     store::{CoalescedRequest, CoalescedRow, CoalescingQueue, SeaOrm},
 };
 
@@ -37,7 +38,7 @@ const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) enum CoalescedStep {
     /// Records in the attempt log that the handler starts. For the given time, no copy of the message can start.
     OpenAttempt(Duration),
-    /// Checks that the inbox has no row for the message.
+    /// Checks that the inbox has no row for the message, and that its cancellation was not requested.
     CheckIsNew,
     /// Inserts the message's inbox row.
     Record,
@@ -237,16 +238,20 @@ fn insert(
     statement
 }
 
-/// Returns the query that counts those of `ids` that have no inbox row.
+/// Returns the query that counts those of `ids` that have no inbox row and no cancellation.
 fn count_new(store: &SeaOrm, consumer: &str, ids: Vec<Uuid>) -> Statement {
     let id_rows = store
         .dialect()
         .parameter_rows("wanted", &[("id", Items::Ids(ids))]);
+    let name = store.service.unqualify(consumer).unwrap_or(consumer);
     // Unlike a join, a subquery per row uses the index even in a plan that was made while the inbox was empty.
     let inbox_row = sql!(
         "SELECT 1 FROM {store.tables().inbox} WHERE message_id = wanted.id AND consumer = ${consumer}"
     );
-    let sql = sql!("SELECT COUNT(*) AS count FROM {id_rows} WHERE ({inbox_row}) IS NULL");
+    let marks = cancellation::marks(store, name, &sql!("wanted.id"));
+    let sql = sql!(
+        "SELECT COUNT(*) AS count FROM {id_rows} WHERE ({inbox_row}) IS NULL AND (SELECT 1 FROM {marks} LIMIT 1) IS NULL"
+    );
     store.statement(sql)
 }
 

@@ -1,9 +1,14 @@
-//! Writes the inbox rows of messages that an operator has discarded, so that a later copy counts as a duplicate.
+//! Writes the inbox rows of discarded and cancelled messages, so that a later copy counts as a duplicate.
 
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
 use crate::db::{Db, dialect::sql};
+
+/// The value of the column `discarded` for a message that an operator has discarded.
+pub(crate) const DISCARDED: i32 = 1;
+/// The value of the column `discarded` for a cancelled message.
+pub(crate) const CANCELLED: i32 = 3;
 
 /// Returns the statements that record a message as discarded. They must run in their order:
 ///
@@ -11,19 +16,29 @@ use crate::db::{Db, dialect::sql};
 /// 2. The second inserts a row under the message's id, unless that id is taken.
 /// 3. If another message has taken the id, the third inserts a row under [`MessageKey::id_in_source`].
 pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
+    with_reason(store, consumer, message, DISCARDED)
+}
+
+/// Works like [`statements`], with `reason` as the value of the column `discarded`.
+pub(super) fn with_reason(
+    store: &Db,
+    consumer: &str,
+    message: MessageKey,
+    reason: i32,
+) -> [Statement; 3] {
     let inbox = &store.tables().inbox;
     let now = store.now();
     let dual = store.dialect().dummy_table();
     let consumer = store.service.qualify(consumer);
     let fingerprint = message.fingerprint();
     let mark_unfinished = sql!(
-        "UPDATE {inbox} SET discarded = 1 WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
+        "UPDATE {inbox} SET discarded = {reason} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
          AND consumer = ${consumer} AND fingerprint = ${fingerprint} AND unfinished = 1"
     );
     let [by_id, by_source] = [message.id(), message.id_in_source()].map(|id| {
         sql!(
             "INSERT INTO {inbox} (message_id, consumer, fingerprint, discarded, processed_at) \
-             SELECT ${id}, ${consumer}, ${fingerprint}, 1, {now}{dual} WHERE NOT EXISTS (\
+             SELECT ${id}, ${consumer}, ${fingerprint}, {reason}, {now}{dual} WHERE NOT EXISTS (\
                SELECT 1 FROM {inbox} WHERE message_id IN (${message.id()}, ${id}) AND consumer = ${consumer} \
                AND (message_id = ${id} OR fingerprint = ${fingerprint})\
              )"

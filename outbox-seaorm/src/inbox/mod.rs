@@ -3,11 +3,14 @@
 //! `store.rs` implements the engine's `InboxStore`, and calls the other files. `record.rs` has the path of a usual message.
 
 mod attempt_log;
+mod cancel;
+pub(crate) mod checkpoint;
 mod coalesce;
 pub(crate) mod discard;
 mod handler_commit;
-pub(crate) mod letter;
+mod letter;
 pub(crate) mod prune;
+pub(crate) mod read_beside;
 mod record;
 pub(crate) mod replaced;
 mod shared_transaction;

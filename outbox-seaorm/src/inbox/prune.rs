@@ -117,7 +117,7 @@ pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, Store
     let tables = store.tables();
     let consumer = store.service.qualify(consumer);
     let mut deleted = 0;
-    for table in [&tables.inbox, &tables.attempt] {
+    for table in [&tables.inbox, &tables.attempt, &tables.job] {
         deleted += delete_in_pages(store, table, &consumer).await?;
     }
     for table in [&tables.version, &tables.loss] {

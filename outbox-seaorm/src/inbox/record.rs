@@ -27,12 +27,13 @@ use crate::{
         combined_begin,
         dialect::{Column, Fragment, Items, literal, sql},
         driver::SqlLibrary,
-        error::{failed, is_duplicate},
+        error::{DatabaseError, failed, is_duplicate},
         guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
         pools::SessionFilter,
         rows::read_all,
     },
+    outbox::cancellation,
 };
 
 pub(crate) const RECORD: &str = "record a message in the inbox";
@@ -129,27 +130,41 @@ async fn with_row_wait_limit<T>(
 }
 
 /// Begins a handler's transaction, sets its [guard savepoint](crate::db::guard), and records `messages` in the inbox.
+///
+/// `whole_call` has `messages`, and those that the transaction records later. If one of them has a cancellation, each new
+/// message is [`Recorded::Cancelled`].
 pub(crate) async fn begin(
     store: &SeaOrm,
     isolation: Option<IsolationLevel>,
     writer: &InboxWriter,
     messages: &[MessageKey],
+    whole_call: &[MessageKey],
 ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
     let backend = store.dialect().backend();
+    let ids = whole_call.iter().map(MessageKey::id);
+    let marks = (!whole_call.is_empty())
+        .then(|| cancellation::literal_query(store, writer.consumer(), ids));
     let driver = writer
         .borrowed()
         .and_then(|wanted| SqlLibrary::lending(wanted, backend));
     if let [message] = messages
         && driver == Some(SqlLibrary::Sqlx)
         && combined_begin::is_available(store)
-        && let Some(tx) = Box::pin(begin_with_row(store, writer, *message)).await?
+        && let Some(marks) = &marks
+        && let Some(tx) = Box::pin(begin_with_row(store, writer, *message, marks)).await?
     {
         return Ok((tx, vec![Recorded::New]));
     }
     let beginning = store.begin_handling(driver.unwrap_or(SqlLibrary::SeaOrm), isolation);
     let BegunTransaction { tx, session } = beginning.await?;
     let tx = ResetOnDrop::new(store, tx);
-    let opening = handler_commit::after_begin(store, writer);
+    let mut opening = handler_commit::after_begin(store, writer);
+    let count_marks = marks
+        .as_deref()
+        .and_then(|marks| store.dialect().count_marks(marks));
+    if let Some(count_marks) = &count_marks {
+        opening = format!("{count_marks}; {opening}");
+    }
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
         Box::pin(record_in_shared_session(
             store,
@@ -168,27 +183,54 @@ pub(crate) async fn begin(
             messages,
         ))
     };
-    let recorded = recording.await?;
+    let mut recorded = recording.await?;
+    if let (Some(marks), None) = (marks, count_marks) {
+        let found = tx
+            .get()?
+            .query_all_raw(Statement::from_string(backend, marks))
+            .await;
+        if !found.map_err(|error| failed(RECORD, &error))?.is_empty() {
+            cancel_new(&mut recorded);
+        }
+    }
     Ok((tx.into_inner()?, recorded))
+}
+
+fn cancel_new(recorded: &mut [Recorded]) {
+    for new in recorded
+        .iter_mut()
+        .filter(|recorded| **recorded == Recorded::New)
+    {
+        *new = Recorded::Cancelled;
+    }
 }
 
 /// Begins sqlx's transaction, sets its guard, and records a new message, all in one round trip.
 ///
-/// Returns `None` if the message's id is taken, or if the connection was dead. Nothing is open then, and separate
-/// statements handle both cases.
+/// Returns `None` if the message's id is taken, if the query `marks` has a row, or if the connection was dead. Nothing is
+/// open then, and separate statements handle these cases.
 async fn begin_with_row(
     store: &SeaOrm,
     writer: &InboxWriter,
     message: MessageKey,
+    marks: &str,
 ) -> Result<Option<AnyTransaction>, StoreError> {
+    const NOT_NULL_VIOLATION: &str = "23502";
     let connection = combined_begin::acquire(store).await?;
     // The statements depend on what the pool has learned from its first connection.
     let opening = handler_commit::after_begin(store, writer);
-    // sqlx's `begin_with` returns no number of rows, so a copy must cause an error.
-    let insert = literal_insert(store, writer, NewInboxRow::of(message));
+    // sqlx's `begin_with` returns no number of rows, so a copy and a cancellation must cause an error.
+    let unless_cancelled = format!("CASE WHEN NOT EXISTS ({marks}) THEN {} END", store.now());
+    let insert = literal_insert(store, writer, NewInboxRow::of(message), &unless_cancelled);
+    let is_cancelled =
+        |error: &DbErr| DatabaseError::from(error).code() == Some(NOT_NULL_VIOLATION);
     let statements = format!("{opening}; {insert}");
     match connection.begin(&statements, ROW_WAIT).await {
-        Err(error) if is_duplicate(&error) || guard::lost_its_connection(&error) => {
+        Err(error)
+            if is_duplicate(&error)
+                || is_cancelled(&error)
+                || guard::lost_its_connection(&error) =>
+        {
             store.connections.replace_if_stale(&error);
             Ok(None)
         }
@@ -231,8 +273,13 @@ async fn guard_and_record(
 ) -> Result<Vec<Recorded>, StoreError> {
     let [message] = messages else {
         let guarded = tx.execute_unprepared(opening).await;
-        guarded.map_err(|error| failed(guard::BEGIN, &error))?;
-        return store.record(tx, writer, messages).await;
+        let guarded = guarded.map_err(|error| failed(guard::BEGIN, &error))?;
+        let mut recorded = store.record(tx, writer, messages).await?;
+        // SQLite reports the rows of an earlier statement, and `begin` reads its marks separately.
+        if store.dialect().has_server() && guarded.rows_affected() > 0 {
+            cancel_new(&mut recorded);
+        }
+        return Ok(recorded);
     };
     let recorded = guard_and_record_one(store, tx, opening, writer, *message).await;
     Ok(vec![finish_recording(store, recorded)?])
@@ -473,17 +520,17 @@ pub(crate) async fn guard_and_record_one(
 ) -> Result<Recorded, DbErr> {
     let row = NewInboxRow::of(message);
     let inserting = guard_and_insert(store, tx, opening, writer, row);
-    let is_new = with_row_wait_limit(store, writer, inserting).await?;
-    if is_new {
+    let decision = with_row_wait_limit(store, writer, inserting).await?;
+    if let Some(recorded) = decision {
         note_inserted(store, writer, row.id);
-        return Ok(Recorded::New);
+        return Ok(recorded);
     }
     // The id is taken. `record` compares the fingerprints, and so finds out whether the message is a copy.
     let recorded = record(store, tx, writer, &[message]).await?;
     Ok(recorded.first().copied().unwrap_or(Recorded::Duplicate))
 }
 
-/// Runs the statements of `opening`, inserts `row`, and returns whether the row was new.
+/// Runs the statements of `opening`, and inserts `row`. Returns `None` if the row's id is taken.
 ///
 /// Except on SQLite, the guard and the INSERT take one round trip together. Only statements without parameters can be
 /// sent together, so the INSERT has literals.
@@ -493,38 +540,49 @@ async fn guard_and_insert(
     opening: &str,
     writer: &InboxWriter,
     row: NewInboxRow,
-) -> Result<bool, DbErr> {
+) -> Result<Option<Recorded>, DbErr> {
     let dialect = store.dialect();
     if !dialect.has_server() {
         tx.execute_unprepared(opening).await?;
         let inserted = insert(store, tx, writer, &[row]).await?;
-        return Ok(inserted.contains(&row.id));
+        return Ok(inserted.contains(&row.id).then_some(Recorded::New));
     }
-    let insert = literal_insert(store, writer, row);
+    let insert = literal_insert(store, writer, row, &store.now());
     let skip_duplicates = dialect.skip_duplicates().unwrap_or_default();
     // The tag is an SQL comment by which outbox finds this statement among the server's running statements, to cancel
     // it. The tag occurs twice, because PostgreSQL lists the whole text, and MySQL lists only the INSERT.
     let tag = store.connections.tag();
     let sql = format!("{tag}{opening}; {tag}{insert} {skip_duplicates}");
-    match tx.execute_unprepared(&sql).await {
-        // A copy fails on such a database. The sum of the statements' rows is not used, because nothing probes it there.
-        Ok(_) if dialect.skip_duplicates().is_none() => Ok(true),
-        result => has_inserted(result),
-    }
+    let rows = match tx.execute_unprepared(&sql).await {
+        Ok(done) => done.rows_affected(),
+        Err(error) if is_duplicate(&error) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    Ok(match rows {
+        // The further rows are those of `count_marks`.
+        2.. => Some(Recorded::Cancelled),
+        // Without the clause, a copy fails. The sum of rows is not probed on such a database, so no effect may depend on it.
+        0 if dialect.skip_duplicates().is_some() => None,
+        _ => Some(Recorded::New),
+    })
 }
 
-/// Returns a plain INSERT of `row` without parameters.
-fn literal_insert(store: &SeaOrm, writer: &InboxWriter, row: NewInboxRow) -> String {
+/// Returns a plain INSERT of `row` without parameters. `processed_at` is an SQL expression.
+fn literal_insert(
+    store: &SeaOrm,
+    writer: &InboxWriter,
+    row: NewInboxRow,
+    processed_at: &str,
+) -> String {
     let backend = store.dialect().backend();
     format!(
         "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
-         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now})",
+         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {processed_at})",
         inbox = store.tables().inbox,
         id = literal::id(backend, row.id),
         fingerprint = literal::id(backend, row.fingerprint),
         consumer = literal::text(backend, &store.service.qualify(writer.consumer())),
         unfinished = initial_unfinished(store),
-        now = store.now(),
     )
 }
 

@@ -42,9 +42,9 @@ pub(super) async fn begin_shared(
     match messages {
         [first, ..] if !handler_commit::is_prevented(store) => {
             let isolation = store.dialect().shared_transaction_isolation();
-            record::begin(store, isolation, writer, &[*first]).await
+            record::begin(store, isolation, writer, &[*first], messages).await
         }
-        _ => record::begin(store, None, writer, messages).await,
+        _ => record::begin(store, None, writer, messages, messages).await,
     }
 }
 
@@ -68,7 +68,11 @@ pub(super) async fn checkpoint(
     let checked = match next {
         Some(message) => Box::pin(guard_and_record_one(store, tx, &sql, writer, message))
             .await
-            .map(Some),
+            .map(|recorded| match recorded {
+                // `begin` has looked for cancellations. The further rows of this text are those of `finish_rows`.
+                Recorded::Cancelled => Some(Recorded::New),
+                other => Some(other),
+            }),
         None => tx.execute_unprepared(&sql).await.map(|_| None),
     };
     Failpoint::after(|| format!("{CHECK}: SAVEPOINT")).passed();

@@ -7,14 +7,15 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
-        Aborted, AttemptEnd, AttemptLog, CallFailure, HandledAges, InboxStore, InboxWriter,
-        MessageKey, OpenAttempt, PruneProgress, Recorded, RetryNote, SqlStatement,
+        Aborted, Announcement, AttemptEnd, AttemptLog, CallFailure, CheckpointClaim, HandledAges,
+        InboxStore, InboxWriter, Interruption, MessageKey, OpenAttempt, PruneProgress, Recorded,
+        RetryNote, SqlStatement,
     },
 };
 use uuid::Uuid;
 
 use super::{
-    attempt_log,
+    attempt_log, cancel, checkpoint,
     coalesce::CoalescedStep,
     handler_commit, letter, prune,
     record::{begin, by_id, finish_recording, record},
@@ -76,7 +77,7 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
-        begin(self, None, writer, messages).await
+        begin(self, None, writer, messages, messages).await
     }
 
     async fn commit_recorded(
@@ -201,7 +202,61 @@ impl InboxStore for SeaOrm {
                 .or_else(|| decide_under(message.id_in_source()))
                 .unwrap_or(Recorded::ReusedId)
         };
-        Ok(messages.iter().map(decide).collect())
+        let mut recorded = Vec::from_iter(messages.iter().map(decide));
+        if recorded.contains(&Recorded::New) {
+            let ids = Vec::from_iter(messages.iter().map(MessageKey::id));
+            let marked = cancel::marked(self, consumer, &ids).await?;
+            for (recorded, id) in recorded.iter_mut().zip(&ids) {
+                if *recorded == Recorded::New && marked.contains(id) {
+                    *recorded = Recorded::Cancelled;
+                }
+            }
+        }
+        Ok(recorded)
+    }
+
+    async fn marked_for_cancellation(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Uuid>, StoreError> {
+        cancel::marked(self, consumer, ids).await
+    }
+
+    async fn record_cancelled(
+        &self,
+        consumer: &str,
+        message: MessageKey,
+        outcome: Option<&Announcement>,
+    ) -> Result<bool, StoreError> {
+        cancel::record(self, consumer, message, outcome).await
+    }
+
+    async fn claim_checkpoint(
+        &self,
+        claim: &CheckpointClaim,
+    ) -> Result<Result<Option<Vec<u8>>, Interruption>, StoreError> {
+        checkpoint::claim(self, claim).await
+    }
+
+    async fn write_checkpoint(
+        &self,
+        tx: Writer<'_>,
+        claim: &CheckpointClaim,
+        value: &[u8],
+    ) -> Result<Result<(), Interruption>, StoreError> {
+        checkpoint::write(self, tx, claim, value).await
+    }
+
+    async fn read_checkpoint(
+        &self,
+        claim: &CheckpointClaim,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        checkpoint::read(self, claim).await
+    }
+
+    async fn delete_checkpoint(&self, claim: &CheckpointClaim) -> Result<(), StoreError> {
+        checkpoint::delete(self, claim).await
     }
 
     async fn record_replaced(

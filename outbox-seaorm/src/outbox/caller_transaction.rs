@@ -44,7 +44,6 @@ impl CallerTransaction<'_> {
     }
 
     /// Runs the INSERT of one row. Returns `false` if a row has its primary key.
-    #[cfg(feature = "sagas")]
     pub(crate) async fn insert_new(self, mut insert: Statement) -> Result<bool, StoreError> {
         if let Some(clause) = self.store.dialect().skip_duplicates() {
             insert.sql = format!("{} {clause}", insert.sql);

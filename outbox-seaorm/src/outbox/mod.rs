@@ -12,6 +12,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod caller_transaction;
+pub(crate) mod cancellation;
 mod confirmed;
 mod fencing;
 pub(crate) mod held;

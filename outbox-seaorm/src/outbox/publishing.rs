@@ -17,10 +17,11 @@ use outbox_core::{
     },
 };
 use sea_orm::DatabaseTransaction;
+use uuid::Uuid;
 
 use super::{
     caller_transaction::CallerTransaction,
-    insert, requests,
+    cancellation, insert, requests,
     timers::{EarlierEvent, Timers},
     writer::Writer,
 };
@@ -128,6 +129,24 @@ impl Store for SeaOrm {
             timers.cancel(timer).await
         });
         self.within_timeout(CANCEL, cancel).await
+    }
+
+    async fn record_cancellation(
+        &self,
+        writer: Writer<'_>,
+        id: Uuid,
+        result: Cancellation,
+    ) -> Result<(), StoreError> {
+        const OPERATION: &str = "cancel a message";
+        let record: BoxFuture<'_, _> = Box::pin(async {
+            let tx = CallerTransaction {
+                store: self,
+                tx: writer.transaction(self, OPERATION).await?,
+                operation: OPERATION,
+            };
+            cancellation::record(tx, id, result).await
+        });
+        self.within_timeout(OPERATION, record).await
     }
 
     async fn begin(&self, pool: PoolKind) -> Result<AnyTransaction, StoreError> {

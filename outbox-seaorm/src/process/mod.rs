@@ -3,14 +3,15 @@
 pub(crate) mod loss;
 pub(crate) mod registry;
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use outbox_core::{
+    Broker,
+    broker::ConsumerSpec,
+    error::BoxError,
     error::StoreError,
+    store::OperatorState,
     store::{
         Backlog, Loss, OpenSagas, OutboxRecord, Process, ProcessDescription, ProcessStatus,
         RuntimeStore, SagaRows, StoredSchedule,
@@ -21,6 +22,7 @@ use uuid::Uuid;
 use crate::{
     SeaOrm,
     dead_letter::{read, retention},
+    job,
     outbox::{backlog, schedules},
     queue,
 };
@@ -104,12 +106,20 @@ impl RuntimeStore for SeaOrm {
         read::count(self).await
     }
 
-    async fn pauses(&self) -> Result<BTreeMap<String, String>, StoreError> {
-        let entries = self.pause_entries().await?;
-        Ok(entries
-            .iter()
-            .map(|entry| (entry.subject.clone(), entry.operator_and_reason()))
-            .collect())
+    async fn operator_state(&self) -> Result<OperatorState, StoreError> {
+        self.read_operator_state().await
+    }
+
+    async fn redeliver_cancelled(
+        &self,
+        broker: &Broker,
+        consumers: &[ConsumerSpec],
+    ) -> Result<(), BoxError> {
+        job::retries::redeliver_cancelled(self, broker, consumers).await
+    }
+
+    async fn prune_jobs(&self, broker: &Broker, age: Duration) -> Result<(), BoxError> {
+        job::retention::prune(self, broker, age).await
     }
 
     async fn prune_messages(&self) -> Result<(), StoreError> {

@@ -19,7 +19,7 @@ use crate::{
         index_scan::unindexed,
     },
     dead_letter::replay::{schedule, unhandled::make_due},
-    inbox::letter,
+    inbox::read_beside::read_beside,
     outbox::{caller_transaction::CallerTransaction, requests::own_request_id},
     queue::message,
 };
@@ -123,7 +123,7 @@ pub(super) async fn is_given_up_elsewhere(
         "SELECT reason, headers FROM {store.tables().dead_letter} \
          WHERE message_id BETWEEN ${id} AND ${id} AND {unindexed(&is_copy)} ORDER BY message_id"
     );
-    let letters = letter::read_beside(store, Some(tx.tx), select, |row| {
+    let letters = read_beside(store, Some(tx.tx), READ, select, |row| {
         let letter = WireMessage {
             headers: message::headers(&row.get::<String>("headers")?),
             ..WireMessage::default()

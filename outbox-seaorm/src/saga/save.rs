@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, mem::take};
 
 use outbox_core::{
-    HandlerError, PublishOptions,
+    HandlerError, PublishOptions, Store,
     internal::{
         BeforeCommit, DEADLINE_OF, LoadedArgument, RequestFailure, SentEvents, SentSteps,
         announcement_type,
@@ -248,7 +248,12 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
     async fn cancel(&self, deadline: Uuid) -> Result<(), HandlerError> {
         let call = self.call.0;
         let tx = call.tx::<AnyTransaction>()?;
-        let _ = call.context().cancel(tx, deadline).await?;
+        // `Context::cancel` would also write a row for each deadline. The journal already makes a late deadline harmless.
+        let _ = self
+            .tx
+            .store
+            .cancel_timer(tx.into(), &deadline.into())
+            .await?;
         Ok(())
     }
 }

@@ -25,6 +25,9 @@ pub(super) fn of(table: &Table) -> String {
         }
         "outbox_attempt" => "failed and unfinished attempts to handle a message",
         "outbox_entity_version" => "the last version of each entity that a consumer has applied",
+        "outbox_job" => {
+            "the checkpoints of long jobs, and cancellations. Deleting a checkpoint repeats its chunks"
+        }
         "outbox_stream" => "the message counter of the broker in the database",
         "outbox_stream_message" => {
             "recent messages, for consumers that are added later or run on every instance"

@@ -126,6 +126,7 @@ pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definiti
         queues(dialect, tables),
         vec![dead_letters(types, tables)],
         administration(types, tables),
+        vec![jobs(types, tables)],
         Vec::from_iter(tables.has_sagas.then(|| sagas(types, tables))),
     ];
     groups.into_iter().flatten().collect()
@@ -395,6 +396,26 @@ fn queues<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definition<'a>> 
         .index("due", dialect.due_claims_index())
         .partial_index("chain", "chain, seq", "chain IS NOT NULL"),
     ]
+}
+
+/// Defines the table of checkpoints and cancellations, which the scripts of version 2 add. `outbox/cancellation.rs` and
+/// `inbox/checkpoint.rs` describe its rows.
+#[rustfmt::skip]
+fn jobs<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
+    let Types { number, count, id, time, name, long_name, state, bytes, .. } = types;
+    Definition::new(&tables.job, types.table, format!(
+   "message_id {id} NOT NULL,
+    consumer {long_name} NOT NULL,
+    kind {state} NOT NULL,
+    attempt_id {id} NOT NULL,
+    service {name},
+    changed_at {time} NOT NULL,
+    is_delivered {count} NOT NULL DEFAULT 0,
+    owner {id},
+    saves {number} NOT NULL DEFAULT 0,
+    progress {bytes}"))
+    .constraint("PRIMARY KEY (message_id, consumer, kind, attempt_id)")
+    .index("kind", "service, kind, is_delivered, changed_at")
 }
 
 /// Defines the table that only the feature `sagas` has. `saga/row.rs` describes its rows.

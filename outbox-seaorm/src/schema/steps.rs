@@ -156,7 +156,10 @@ mod tests {
                 ..TableNaming::default()
             };
             let tables = Tables::new(&naming, dialect.name_rules()).unwrap();
-            let script = script(dialect, &tables, &[]);
+            let setup = dialect.migration_setup().map(str::to_owned).into_iter();
+            let steps = all(dialect, &tables, &[]).into_iter();
+            let first = steps.filter(|step| *step.table != tables.job);
+            let script = join_statements(setup.chain(first.flat_map(|step| step.sql.statements)));
             assert!(script == frozen, "{backend:?}: {ADVICE}");
             assert_eq!(
                 Uuid::new_v5(&Uuid::nil(), frozen.as_bytes()).to_string(),
@@ -206,7 +209,7 @@ mod tests {
             let dialect = dialect::of(backend).unwrap();
             let tables = Tables::new(&TableNaming::default(), dialect.name_rules()).unwrap();
             let steps = all(dialect, &tables, UPGRADES).into_iter();
-            let upgrade = steps.filter(|step| step.version == 2);
+            let upgrade = steps.filter(|step| step.version == 2 || *step.table == tables.job);
             let script = join_statements(upgrade.flat_map(|step| step.sql.statements));
             assert!(
                 script == file,

@@ -16,7 +16,7 @@ use crate::db::{
 };
 
 /// The upgrades of this release, in the order of their versions.
-pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS, LETTER_SEARCH, LAST_RUN];
+pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS, LETTER_SEARCH, LAST_RUN, RETRY_SEARCH];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
 const LIMITS: Upgrade = Upgrade {
@@ -70,6 +70,17 @@ const LAST_RUN: Upgrade = Upgrade {
         postgres: "TIMESTAMPTZ(6)",
         mysql: "DATETIME(6)",
         sqlite: "INTEGER",
+    }],
+};
+
+/// The index that finds the retries of one message, for its status and its cancellation.
+const RETRY_SEARCH: Upgrade = Upgrade {
+    table: "outbox_attempt",
+    version: 2,
+    changes: &[Change::AddIndex {
+        suffix: "event",
+        columns: "event_id",
+        condition: Some("event_id IS NOT NULL"),
     }],
 };
 

@@ -280,6 +280,10 @@ fn past_row<'a>(urls: &Urls, history: &MessageHistory, entry: &'a HistoryEntry) 
             Mark::Healthy,
             html! { h3 { (links::consumer(urls, consumer)) " handled it" } },
         ),
+        (EntryKind::Cancelled, _) => (
+            Mark::Healthy,
+            html! { h3 { (links::consumer(urls, consumer)) " cancelled it" } },
+        ),
         (EntryKind::Replaced, _) => (
             Mark::Healthy,
             html! { h3 { (links::consumer(urls, consumer)) " replaced it with a newer message of its key" } },

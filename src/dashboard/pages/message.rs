@@ -154,6 +154,8 @@ fn state(history: &MessageHistory) -> StateLabel {
         StateLabel::new(Mark::Manual, "was discarded")
     } else if locations(EntryKind::Handled).is_some() {
         StateLabel::new(Mark::Healthy, "was handled")
+    } else if locations(EntryKind::Cancelled).is_some() {
+        StateLabel::new(Mark::Healthy, "was cancelled")
     } else if locations(EntryKind::Replaced).is_some() {
         StateLabel::new(Mark::Healthy, "was replaced by a newer message")
     } else {

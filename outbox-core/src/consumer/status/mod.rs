@@ -183,7 +183,11 @@ impl SharedConsumerStatus {
         self.retries().totals
     }
 
-    pub(super) fn running(&self) -> &RunningCalls {
+    pub(crate) fn name(&self) -> String {
+        self.status.lock().name.clone()
+    }
+
+    pub(crate) fn running(&self) -> &RunningCalls {
         &self.running
     }
 

@@ -8,13 +8,14 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 use crate::{
     handler::ReceivedMessage,
     middleware::CallState,
     periods::Periods,
     problem::{Problem, ProblemKind},
-    store::RunningMessage,
+    store::{Interruption, RunningMessage},
     text::one_line,
 };
 
@@ -36,12 +37,21 @@ struct NumberedCalls {
 struct ListedCall {
     /// The first message of the call.
     message: ReceivedMessage,
+    /// The ids of the other messages of a batch or a shared transaction.
+    other_ids: Vec<Uuid>,
     since: SystemTime,
     timeout: Duration,
     state: Arc<CallState>,
 }
 
 impl ListedCall {
+    fn ids(&self) -> impl Iterator<Item = Uuid> {
+        self.other_ids
+            .iter()
+            .copied()
+            .chain([self.message.envelope.id])
+    }
+
     fn is_long(&self) -> bool {
         self.since.elapsed().is_ok_and(|time| time > LONG)
     }
@@ -68,15 +78,16 @@ impl ListedCall {
 }
 
 impl RunningCalls {
-    /// Lists a call until the returned guard is dropped.
-    pub(crate) fn enter(
+    /// Lists a call until the returned guard is dropped. Returns `None` if there are no `messages`.
+    pub(crate) fn enter<'a>(
         &self,
-        message: &ReceivedMessage,
+        mut messages: impl Iterator<Item = &'a ReceivedMessage>,
         timeout: Duration,
         call_state: Arc<CallState>,
-    ) -> RunningCall<'_> {
+    ) -> Option<RunningCall<'_>> {
         let call = ListedCall {
-            message: message.clone(),
+            message: messages.next()?.clone(),
+            other_ids: messages.map(|message| message.envelope.id).collect(),
             since: SystemTime::now(),
             timeout,
             state: call_state,
@@ -85,7 +96,26 @@ impl RunningCalls {
         running.last_number += 1;
         let number = running.last_number;
         running.calls.insert(number, call);
-        RunningCall { all: self, number }
+        Some(RunningCall { all: self, number })
+    }
+
+    /// Returns the ids of all messages of the running calls.
+    pub(crate) fn ids(&self) -> Vec<Uuid> {
+        self.0
+            .lock()
+            .calls
+            .values()
+            .flat_map(ListedCall::ids)
+            .collect()
+    }
+
+    /// Interrupts each call that has one of the messages `cancelled`.
+    pub(crate) fn interrupt(&self, cancelled: &[Uuid]) {
+        for call in self.0.lock().calls.values() {
+            if call.ids().any(|id| cancelled.contains(&id)) {
+                call.state.job.interrupt(Interruption::Cancelled);
+            }
+        }
     }
 
     /// Returns the calls that have been running for more than [`LONG`], the oldest first.

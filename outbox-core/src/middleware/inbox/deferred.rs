@@ -6,19 +6,20 @@
 //! attempt log (an exclusive attempt, see `consumer/attempt_log.rs`) keeps copies of the message from running at the
 //! same time.
 
-use std::{any::TypeId, time::Duration};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::session::{FAILED_BEFORE, InboxSession, InboxTransaction, roll_back, with_second_key};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
-    handler::{HandlerError, OfferedRow, TransactionCell, cannot_begin},
+    handler::{ClaimedCheckpoint, HandlerError, OfferedRow, TransactionCell, cannot_begin},
     middleware::{
         Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionOwner, TransactionService,
     },
     policy::Backoff,
-    store::{AnyTxGuard, InboxStore, Recorded},
+    store::{AnyTxGuard, CheckpointClaim, InboxStore, Recorded},
     telemetry::Chain,
 };
 
@@ -47,6 +48,9 @@ pub(super) async fn handle<S: InboxStore>(
         call_with_own_transaction(&session, &mut inner, &new).await?;
         return Ok(DeliveryOutcome::of(&recorded));
     }
+    if !new.takes_groups {
+        offer_checkpoint(&session, &new);
+    }
     let cell = TransactionCell::lazy(Box::new({
         let session = session.clone();
         let new = new.clone();
@@ -59,6 +63,25 @@ pub(super) async fn handle<S: InboxStore>(
         None => until_done(&session, || record(&session, &new)).await,
     }
     Ok(DeliveryOutcome::of(&recorded))
+}
+
+/// Lets the handler claim the checkpoint of its message. A handler that does not ask for it pays no statement.
+fn offer_checkpoint<S: InboxStore>(session: &InboxSession<S>, delivery: &Delivery) {
+    let store = session.store().clone();
+    let consumer = Arc::clone(&delivery.consumer);
+    let message = delivery.first().key;
+    session.call_state.job.offer_checkpoint(Box::new(move || {
+        let store = store.clone();
+        let claim = CheckpointClaim {
+            consumer: Arc::clone(&consumer),
+            message,
+            owner: Uuid::now_v7(),
+        };
+        Box::pin(async move {
+            let value = store.claim_checkpoint(&claim).await?;
+            Ok(ClaimedCheckpoint { claim, value })
+        })
+    }));
 }
 
 /// Calls a handler that takes `InboxRow`. The inbox cannot see that handler's commit, so it looks for the rows afterwards.
@@ -138,6 +161,9 @@ async fn begin_for_handler<S: InboxStore>(
     let InboxTransaction { tx, recorded } =
         until_done(&session, || begin(&session, &delivery)).await;
     session.call_state.enter_phase(previous_phase);
+    delivery
+        .check_not_cancelled(&recorded)
+        .map_err(|error| StoreError::new(StoreErrorKind::Busy, RECORD, error))?;
     if recorded.iter().any(|recorded| *recorded != Recorded::New) {
         let reason = "another process has handled the message meanwhile";
         return Err(StoreError::new(StoreErrorKind::Busy, RECORD, reason));

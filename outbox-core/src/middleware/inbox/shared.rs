@@ -51,6 +51,7 @@ pub(super) async fn handle<S: InboxStore>(
         mut tx,
         mut recorded,
     } = begun.map_err(DeliveryError::from)?;
+    delivery.check_not_cancelled(&recorded)?;
     let mut done = 0;
     // One `Sleep` serves as the limit of all calls, because a reset is cheaper than a new `Sleep`.
     let mut limit = pin!(sleep(LONGEST_CALL));

@@ -179,6 +179,15 @@ impl Store for Fake {
     async fn set_timer(&self, _: &(), _: &[&str], _: &OutboxRecord) -> Result<(), StoreError> {
         Ok(())
     }
+    async fn record_cancellation(
+        &self,
+        _: &(),
+        _: Uuid,
+        _: Cancellation,
+    ) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     async fn cancel_timer(&self, _: &(), _: &TimerRef) -> Result<Cancellation, StoreError> {
         Ok(Cancellation::TooLate)
     }

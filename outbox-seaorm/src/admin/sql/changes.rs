@@ -12,7 +12,7 @@ use sea_orm::Statement;
 use crate::{
     SeaOrm,
     db::{clock::duration_micros, dialect::MESSAGE},
-    outbox::{schedules, timer_names},
+    outbox::{cancellation, schedules, timer_names},
 };
 
 const CHANGE: &str = "change a held event";
@@ -107,6 +107,13 @@ pub(crate) async fn cancel(
     let is_cancelled = change(store, timer.id, HeldChange::Cancel, entry).await?;
     if is_cancelled {
         schedules::skip_period(store, timer).await?;
+        let record = cancellation::insert(
+            store,
+            timer.row.id,
+            cancellation::ALL_CONSUMERS,
+            cancellation::TIMER,
+        );
+        store.insert_new(CHANGE, record, cancellation::KEY).await?;
     }
     if let Some(name) = &timer.name {
         // The two statements need no transaction. If a crash leaves the name behind, the name leads to no scheduled

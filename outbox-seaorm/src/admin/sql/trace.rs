@@ -21,7 +21,7 @@ use crate::{
         tables::Tables,
     },
     dead_letter::read,
-    inbox::replaced::REPLACED,
+    inbox::{discard::CANCELLED, replaced::REPLACED},
     outbox::held,
     queue::{message, prefilter},
 };
@@ -153,19 +153,22 @@ async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>
     let inbox = &store.tables().inbox;
 
     let sql = format!(
-        "SELECT consumer, {} AS handled_at, CASE WHEN discarded = 0 THEN 0 ELSE 1 END AS is_replaced FROM {inbox} \
-         WHERE message_id = ? AND discarded IN (0, {REPLACED}) ORDER BY consumer",
+        "SELECT consumer, {} AS handled_at, CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
+         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled FROM {inbox} \
+         WHERE message_id = ? AND discarded IN (0, {REPLACED}, {CANCELLED}) ORDER BY consumer",
         store.micros("processed_at")
     );
     let handled = store.fetch(TRACE, store.sql(&sql, vec![id.into()]), |row| {
         let consumer: String = row.get("consumer")?;
         let handled_at = row.get("handled_at")?;
         let is_replaced = row.get("is_replaced")?;
+        let is_cancelled = row.get("is_cancelled")?;
         let own = store.service.unqualify(&consumer).map(str::to_owned);
         Ok(own.map(|consumer| ConsumerTrace {
             consumer,
             handled_at,
             is_replaced,
+            is_cancelled,
         }))
     });
     Ok(handled.await?.into_iter().flatten().collect())
@@ -270,6 +273,7 @@ pub(crate) struct ConsumerTrace {
     pub(crate) handled_at: Option<SystemTime>,
     /// The consumer has dropped the message for a newer one, instead of calling the handler.
     pub(crate) is_replaced: bool,
+    pub(crate) is_cancelled: bool,
 }
 
 /// An event that is not published yet: a row of an outbox, or of `outbox_held`.

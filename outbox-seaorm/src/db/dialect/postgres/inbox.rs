@@ -23,6 +23,13 @@ impl InboxSql for Postgres {
         })
     }
 
+    /// The result has two rows, because the INSERT of a copy counts none.
+    fn count_marks(&self, marks: &str) -> Option<String> {
+        Some(format!(
+            "SELECT FROM (VALUES (1), (2)) AS twice WHERE EXISTS ({marks})"
+        ))
+    }
+
     fn local_lock_timeout(&self, limit: Duration) -> Option<String> {
         Some(format!("SET LOCAL lock_timeout = {}", limit.as_millis()))
     }

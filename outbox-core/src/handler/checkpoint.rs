@@ -1,0 +1,125 @@
+//! A long job saves a checkpoint with each chunk of its work, and continues there in its next attempt.
+
+use futures_util::future::BoxFuture;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    Context,
+    job::{ClaimedCheckpoint, JobControl, UsedCheckpoint},
+};
+use crate::{
+    error::{BoxError, StoreError, StoreErrorKind},
+    store::{InboxStore, Interruption, PublishTx},
+};
+
+const READ: &str = "read the job's checkpoint";
+const SAVE: &str = "save the job's checkpoint";
+/// The largest checkpoint, in bytes of JSON.
+const MAX_SIZE: usize = 64 << 10;
+
+impl Context {
+    /// Returns the last checkpoint that an attempt at this message has committed, or `None` if there is none.
+    ///
+    /// Call this before the first chunk, and outside a transaction. From then on, earlier attempts can save no checkpoint.
+    /// The guide's page "Long jobs" has an example. With [`Context::test`], the result is `None`.
+    ///
+    /// # Errors
+    ///
+    /// - [`Configuration`](StoreErrorKind::Configuration): the handler takes a transaction or a batch, or its consumer has
+    ///   no inbox.
+    /// - [`Busy`](StoreErrorKind::Busy): the message is cancelled, or another process has handled it. The call then ends.
+    /// - [`Other`](StoreErrorKind::Other): the stored JSON is no `T`.
+    pub async fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
+        let Some(job) = self.job() else {
+            return Ok(None);
+        };
+        let Some(claim_checkpoint) = job.claim_checkpoint.get() else {
+            let why = "only a handler of single messages can have a checkpoint, and only with an inbox and without the \
+                       argument `tx`: begin a transaction for each chunk";
+            return Err(misuse(READ, why));
+        };
+        let ClaimedCheckpoint { claim, value } = claim_checkpoint().await?;
+        let value = value.map_err(|reason| interrupt(job, READ, reason))?;
+        {
+            let mut used = job.checkpoint.lock();
+            let first_value = match used.take() {
+                Some(earlier) => earlier.first_value,
+                None => value.clone(),
+            };
+            *used = Some(UsedCheckpoint { claim, first_value });
+        }
+        let decoded = value.map(|json| serde_json::from_slice(&json)).transpose();
+        // The error of serde can quote the checkpoint, which is as confidential as a payload.
+        decoded.map_err(|_| {
+            let why = format!(
+                "it is no `{}`: keep the checkpoint's type readable while jobs run, or cancel the job",
+                std::any::type_name::<T>()
+            );
+            StoreError::new(StoreErrorKind::Other, READ, why)
+        })
+    }
+
+    /// Saves `value` as this message's checkpoint, in the transaction `tx` of one chunk. Its JSON can have 64 KiB.
+    ///
+    /// The checkpoint commits with the chunk, so no chunk commits twice. A failure or a time-out uses no attempt if the
+    /// attempt has committed another checkpoint than it has found. With [`Context::test`], this saves nothing.
+    ///
+    /// # Errors
+    ///
+    /// - [`Busy`](StoreErrorKind::Busy): the message is cancelled, or another attempt has taken it over. outbox has then
+    ///   rolled `tx` back, and the call ends.
+    /// - [`Configuration`](StoreErrorKind::Configuration): the handler has not called [`checkpoint`](Self::checkpoint),
+    ///   has begun the inbox's transaction, or `value` is too large or cannot be serialised. Do not commit `tx`.
+    pub fn save_checkpoint<'a, S: InboxStore>(
+        &'a self,
+        tx: impl PublishTx<'a, S>,
+        value: &impl Serialize,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        let json = encode(value);
+        let tx = tx.into_bus_tx();
+        Box::pin(async move {
+            let json = json?;
+            let Some((store, job)) = self.store::<S>()?.zip(self.job()) else {
+                return Ok(());
+            };
+            let Some(UsedCheckpoint { claim, .. }) = job.used_checkpoint() else {
+                return Err(misuse(
+                    SAVE,
+                    "call `cx.checkpoint()` before the first chunk",
+                ));
+            };
+            if self.has_open_transaction() {
+                let why = "the transaction of `cx.begin()` is open, and commits only at the end: begin a separate \
+                           transaction for each chunk, and call `cx.begin()` after the last one";
+                return Err(misuse(SAVE, why));
+            }
+            let tx = tx?;
+            let written = tx.watch(store.write_checkpoint(tx.writer.clone(), &claim, &json));
+            written
+                .await?
+                .map_err(|reason| interrupt(job, SAVE, reason))
+        })
+    }
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, StoreError> {
+    let json = serde_json::to_vec(value).map_err(|error| misuse(SAVE, error))?;
+    if json.len() > MAX_SIZE {
+        let why = format!(
+            "it has {} bytes, and can have {MAX_SIZE}: keep large data in your own table",
+            json.len()
+        );
+        return Err(misuse(SAVE, why));
+    }
+    Ok(json)
+}
+
+fn misuse(operation: &'static str, why: impl Into<BoxError>) -> StoreError {
+    StoreError::new(StoreErrorKind::Configuration, operation, why)
+}
+
+/// Ends the call, so that a handler which ignores the returned error does not succeed.
+fn interrupt(job: &JobControl, operation: &'static str, reason: Interruption) -> StoreError {
+    job.interrupt(reason);
+    StoreError::new(StoreErrorKind::Busy, operation, reason)
+}

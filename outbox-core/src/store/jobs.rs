@@ -1,0 +1,29 @@
+//! This module defines the checkpoint of a long job, as the store sees it.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::MessageKey;
+
+/// The right of one attempt to save the checkpoint of its message.
+#[derive(Debug, Clone)]
+pub struct CheckpointClaim {
+    /// The consumer's name.
+    pub consumer: Arc<str>,
+    /// The message that the checkpoint belongs to.
+    pub message: MessageKey,
+    /// The attempt's fencing token. Only the attempt that has claimed the checkpoint last can save it.
+    pub owner: Uuid,
+}
+
+/// Why an attempt must not continue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Interruption {
+    /// The cancellation of the message was requested.
+    #[error("the message is cancelled")]
+    Cancelled,
+    /// Another attempt has taken the message over, or has finished it.
+    #[error("another process has taken the message over")]
+    Superseded,
+}

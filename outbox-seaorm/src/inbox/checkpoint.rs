@@ -1,0 +1,137 @@
+//! Reads and writes the checkpoints of long jobs, which are the rows of `outbox_job` with the kind `checkpoint`.
+//!
+//! An attempt first *claims* the row, by writing its id into `owner`. A save is an UPDATE that names this owner. So it fails
+//! after another attempt has claimed the row, and after the row was deleted with the end of its message.
+//!
+//! `attempt_id` is the message's id in the attempt log, which tells apart two publishers with one message id. `progress` is
+//! the JSON of the checkpoint, and `saves` counts its changes.
+
+use outbox_core::{
+    error::StoreError,
+    store::{CheckpointClaim, InboxStore, Interruption, MessageKey, Recorded},
+};
+use sea_orm::Statement;
+
+use super::read_beside::read_beside;
+use crate::{
+    SeaOrm,
+    db::{
+        Upsert,
+        dialect::{Fragment, sql},
+        error::failed,
+    },
+    outbox::{
+        caller_transaction::CallerTransaction,
+        cancellation::{self, KEY},
+        writer::Writer,
+    },
+};
+
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+const READ: &str = "read a job's checkpoint";
+const SAVE: &str = "save a job's checkpoint";
+const DELETE: &str = "delete a job's checkpoint";
+
+/// Returns the condition for the checkpoint of a message.
+fn is_row_of(store: &SeaOrm, consumer: &str, message: MessageKey) -> Fragment {
+    sql!(
+        "message_id = ${message.id()} AND consumer = ${store.service.qualify(consumer)} AND kind = '{CHECKPOINT}' \
+         AND attempt_id = ${message.id_in_source()}"
+    )
+}
+
+fn is_owned_by(store: &SeaOrm, claim: &CheckpointClaim) -> Fragment {
+    sql!("{is_row_of(store, &claim.consumer, claim.message)} AND owner = ${claim.owner}")
+}
+
+pub(super) async fn claim(
+    store: &SeaOrm,
+    claim: &CheckpointClaim,
+) -> Result<Result<Option<Vec<u8>>, Interruption>, StoreError> {
+    let CheckpointClaim {
+        consumer,
+        message,
+        owner,
+    } = claim;
+    let table = &store.tables().job;
+    let take_over = Upsert {
+        // The UPDATE waits for a chunk of an earlier attempt that has saved the checkpoint, and has not committed.
+        update: store.statement(sql!("UPDATE {table} SET owner = ${owner} WHERE {is_row_of(store, consumer, *message)}")),
+        key: KEY,
+        insert: store.statement(sql!(
+            "INSERT INTO {table} ({KEY}, service, changed_at, owner) VALUES (${message.id()}, \
+             ${store.service.qualify(consumer)}, '{CHECKPOINT}', ${message.id_in_source()}, {store.service.literal()}, \
+             {store.now()}, ${owner})"
+        )),
+    };
+    store.upsert(READ, &take_over).await?;
+    let value = read(store, claim).await?;
+    // The end of a message writes the inbox row before it deletes the checkpoint. So if the row above is new because the
+    // message has ended, the inbox shows that. If another attempt has claimed the row since, each save fails.
+    Ok(match store.look_up(consumer, &[*message]).await?.first() {
+        Some(Recorded::New) => Ok(value),
+        Some(Recorded::Cancelled) => Err(Interruption::Cancelled),
+        _ => Err(Interruption::Superseded),
+    })
+}
+
+pub(super) async fn read(
+    store: &SeaOrm,
+    claim: &CheckpointClaim,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let select =
+        sql!("SELECT progress FROM {store.tables().job} WHERE {is_owned_by(store, claim)}");
+    let value = store.fetch_one(READ, store.statement(select), |row| row.get("progress"));
+    Ok(value.await?.flatten())
+}
+
+pub(super) async fn write(
+    store: &SeaOrm,
+    writer: Writer<'_>,
+    claim: &CheckpointClaim,
+    value: &[u8],
+) -> Result<Result<(), Interruption>, StoreError> {
+    let tx = CallerTransaction {
+        store,
+        tx: writer.transaction(store, SAVE).await?,
+        operation: SAVE,
+    };
+    tx.check_open().await?;
+    let marks = cancellation::marked_ids(store, &claim.consumer, &[claim.message.id()]);
+    let reason = if read_beside(store, Some(tx.tx), SAVE, marks, |_| Ok(()))
+        .await?
+        .is_empty()
+    {
+        // MariaDB has no other way to notice that the transaction has ended.
+        let one = store.dialect().fail_outside_transaction("1");
+        let update = sql!(
+            "UPDATE {store.tables().job} SET progress = ${value}, saves = saves + {one}, changed_at = {store.now()} \
+             WHERE {is_owned_by(store, claim)}"
+        );
+        if tx.change_rows(store.statement(update)).await? > 0 {
+            return Ok(Ok(()));
+        }
+        Interruption::Superseded
+    } else {
+        Interruption::Cancelled
+    };
+    // The chunk must not commit, also if the handler ignores the error. The driver still has a transaction to end.
+    let replace = format!("ROLLBACK; {}", store.dialect().begin_read_only());
+    tx.tx
+        .run_unprepared(&replace)
+        .await
+        .map_err(|error| failed(SAVE, &error))?;
+    Ok(Err(reason))
+}
+
+/// Returns the DELETE of a message's checkpoint.
+pub(super) fn deletion(store: &SeaOrm, consumer: &str, message: MessageKey) -> Statement {
+    store.statement(sql!(
+        "DELETE FROM {store.tables().job} WHERE {is_row_of(store, consumer, message)}"
+    ))
+}
+
+pub(super) async fn delete(store: &SeaOrm, claim: &CheckpointClaim) -> Result<(), StoreError> {
+    let delete = deletion(store, &claim.consumer, claim.message);
+    store.execute(DELETE, delete).await.map(drop)
+}

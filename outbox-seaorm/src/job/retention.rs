@@ -1,0 +1,94 @@
+//! Deletes the checkpoints and the cancellations that no message needs any more.
+
+use std::time::Duration;
+
+use outbox_core::{
+    Broker,
+    error::{BoxError, StoreError},
+    store::QueueStore,
+};
+use uuid::Uuid;
+
+use crate::{
+    SeaOrm,
+    db::{
+        dialect::{Fragment, padded, sql},
+        index_scan::unindexed,
+    },
+    inbox::checkpoint::CHECKPOINT,
+    outbox::cancellation::{MARK, TIMER},
+};
+
+const PRUNE: &str = "prune checkpoints and cancellations";
+const PAGE: usize = 512;
+/// The largest expected difference between the clocks of broker and database.
+const CLOCK_SKEW: Duration = Duration::from_mins(10);
+
+pub(crate) async fn prune(
+    store: &SeaOrm,
+    broker: &Broker,
+    retention: Duration,
+) -> Result<(), BoxError> {
+    let tables = store.tables();
+    let job = &tables.job;
+    // A discarded letter can be restored, and its job must then continue at its checkpoint. The inbox row can belong to
+    // another publisher's message with the same id, so a job that the attempt log has keeps its checkpoint, too.
+    let is_finished = sql!(
+        "kind = '{CHECKPOINT}' \
+         AND (SELECT 1 FROM {tables.inbox} AS handled \
+           WHERE handled.message_id = {job}.message_id AND handled.consumer = {job}.consumer) IS NOT NULL \
+         AND (SELECT 1 FROM {tables.attempt} AS unfinished \
+           WHERE unfinished.message_id = {job}.attempt_id AND unfinished.consumer = {job}.consumer) IS NULL \
+         AND (SELECT 1 FROM {tables.dead_letter} AS letter \
+           WHERE letter.message_id = {job}.message_id AND letter.consumer = {job}.consumer LIMIT 1) IS NULL"
+    );
+    delete_all(store, &is_finished).await?;
+
+    // A dead letter needs its mark when it is replayed.
+    let is_older_than = |age| {
+        sql!(
+            "kind IN ('{MARK}', '{TIMER}') AND is_delivered IN (0, 1) AND changed_at < {store.ago(age)} \
+             AND (SELECT 1 FROM {tables.dead_letter} AS letter WHERE letter.message_id = {job}.message_id LIMIT 1) IS NULL"
+        )
+    };
+    if first_page(store, &is_older_than(retention))
+        .await?
+        .is_empty()
+    {
+        return Ok(());
+    }
+    // A message that still waits needs its mark, also in a consumer of another runtime.
+    let backlogs = store.consumers(broker).await?;
+    let waited = backlogs.iter().filter_map(|backlog| backlog.oldest).max();
+    let age = retention.max(waited.unwrap_or_default() + CLOCK_SKEW);
+    Ok(delete_all(store, &is_older_than(age)).await?)
+}
+
+async fn first_page(store: &SeaOrm, condition: &Fragment) -> Result<Vec<Uuid>, StoreError> {
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT message_id FROM {store.tables().job} WHERE {is_own} AND {condition} LIMIT {PAGE}"
+    );
+    store
+        .fetch(PRUNE, store.statement(select), |row| row.get("message_id"))
+        .await
+}
+
+/// Deletes the service's rows that meet `condition`. They are read without locks, so that MySQL locks no running job.
+async fn delete_all(store: &SeaOrm, condition: &Fragment) -> Result<(), StoreError> {
+    let is_own = store.service.owns("service");
+    loop {
+        let ids = first_page(store, condition).await?;
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let still_applies = unindexed(&sql!("{is_own} AND {condition}"));
+        let delete = sql!(
+            "DELETE FROM {store.tables().job} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND {still_applies}"
+        );
+        store.execute(PRUNE, store.statement(delete)).await?;
+        if ids.len() < PAGE {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Ends the delays of retries whose cancellation was requested. Such a message would otherwise keep its key until its
+//! next attempt.
+
+use std::time::Duration;
+
+use outbox_core::{
+    Broker,
+    broker::ConsumerSpec,
+    error::{BoxError, StoreError},
+    store::QueueStore,
+};
+use uuid::Uuid;
+
+use crate::{
+    SeaOrm,
+    db::{
+        dialect::{Fragment, padded, sql},
+        index_scan::unindexed,
+    },
+    dead_letter::replay::delivery,
+    outbox::cancellation::{ALL_CONSUMERS, MARK},
+    queue::delivery::settle,
+};
+
+const REDELIVER: &str = "redeliver cancelled messages";
+const PAGE: usize = 512;
+/// A running attempt can still fail after its mark. By this time, each process has interrupted such an attempt.
+const FAILURES_END: Duration = Duration::from_secs(30);
+
+/// A cancellation whose message can be waiting for a retry.
+struct RecentMark {
+    message_id: Uuid,
+    consumer: String,
+    is_old: bool,
+}
+
+/// A row of the attempt log whose message waits for a retry.
+struct DelayedRetry {
+    attempt_id: Uuid,
+    message_id: Uuid,
+    consumer: String,
+    receipt: String,
+}
+
+/// Only the retries of `consumers` are redelivered. A consumer without an inbox would run such a message again.
+pub(crate) async fn redeliver_cancelled(
+    store: &SeaOrm,
+    broker: &Broker,
+    consumers: &[ConsumerSpec],
+) -> Result<(), BoxError> {
+    let table = &store.tables().job;
+    let is_own = store.service.owns("service");
+    let is_pending = sql!("{is_own} AND kind = '{MARK}' AND is_delivered = 0");
+    let is_old = sql!("changed_at < {store.ago(FAILURES_END)}");
+    let mut recent = 0_i64;
+    loop {
+        let select = sql!(
+            "SELECT message_id, consumer, CASE WHEN {is_old} THEN 1 ELSE 0 END AS is_old FROM {table} WHERE {is_pending} \
+             ORDER BY changed_at LIMIT {PAGE} OFFSET ${recent}"
+        );
+        let page = store.fetch(REDELIVER, store.statement(select), |row| {
+            Ok(RecentMark {
+                message_id: row.get("message_id")?,
+                consumer: row.get("consumer")?,
+                is_old: row.get("is_old")?,
+            })
+        });
+        let page = page.await?;
+        if page.is_empty() {
+            return Ok(());
+        }
+        for retry in delayed_retries(store, &page).await? {
+            let name = store.service.unqualify(&retry.consumer);
+            if consumers.iter().any(|spec| name == Some(&spec.name)) {
+                redeliver(store, broker, &retry).await?;
+            }
+        }
+        let old = Vec::from_iter(
+            page.iter()
+                .filter(|mark| mark.is_old)
+                .map(|mark| mark.message_id),
+        );
+        if !old.is_empty() {
+            let is_finished = unindexed(&sql!("{is_pending} AND {is_old}"));
+            let update = sql!(
+                "UPDATE {table} SET is_delivered = 1 WHERE message_id IN ({Fragment::list(padded(&old))}) AND {is_finished}"
+            );
+            store.execute(REDELIVER, store.statement(update)).await?;
+        }
+        if page.len() < PAGE {
+            return Ok(());
+        }
+        recent += (page.len() - old.len()) as i64;
+    }
+}
+
+async fn delayed_retries(
+    store: &SeaOrm,
+    marks: &[RecentMark],
+) -> Result<Vec<DelayedRetry>, StoreError> {
+    let ids = Vec::from_iter(marks.iter().map(|mark| mark.message_id));
+    let select = sql!(
+        "SELECT message_id, event_id, consumer, receipt FROM {store.tables().attempt} \
+         WHERE event_id IN ({Fragment::list(padded(&ids))}) AND receipt IS NOT NULL AND next_attempt_at > {store.now()}"
+    );
+    let retries = store.fetch(REDELIVER, store.statement(select), |row| {
+        Ok(DelayedRetry {
+            attempt_id: row.get("message_id")?,
+            message_id: row.get("event_id")?,
+            consumer: row.get("consumer")?,
+            receipt: row.get("receipt")?,
+        })
+    });
+    let mut retries = retries.await?;
+    let all_consumers = store.service.qualify(ALL_CONSUMERS);
+    retries.retain(|retry| {
+        let applies = |mark: &RecentMark| {
+            mark.message_id == retry.message_id
+                && [&retry.consumer, &all_consumers].contains(&&mark.consumer)
+        };
+        marks.iter().any(applies)
+    });
+    Ok(retries)
+}
+
+async fn redeliver(store: &SeaOrm, broker: &Broker, retry: &DelayedRetry) -> Result<(), BoxError> {
+    // Without the request, the pacing of retries could delay the message again.
+    let request = sql!(
+        "UPDATE {store.tables().attempt} SET request = 'retry' WHERE message_id = ${retry.attempt_id} AND consumer = ${retry.consumer}"
+    );
+    store.execute(REDELIVER, store.statement(request)).await?;
+    let receipt = &retry.receipt;
+    let is_in_database =
+        settle::redeliver(store, receipt).await? || delivery::redeliver(store, receipt).await?;
+    if !is_in_database && let Some(direct) = store.direct_broker(broker).await? {
+        direct.redeliver(receipt).await?;
+    }
+    Ok(())
+}
