@@ -66,6 +66,11 @@ pub use self::kafka::Kafka;
 
 pub mod admin;
 
+/// The status of a message, as [`Bus::status`] returns it.
+pub mod job {
+    pub use outbox_seaorm::job::{JobState, JobStatus, MessageStatus};
+}
+
 #[cfg(feature = "kafka")]
 #[cfg_attr(docsrs, doc(cfg(feature = "kafka")))]
 pub mod kafka;

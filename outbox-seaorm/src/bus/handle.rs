@@ -10,7 +10,10 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use crate::{MaybeTx, SeaOrm, SqlxDatabase, SqlxTransaction, Transaction};
+use crate::{
+    MaybeTx, SeaOrm, SqlxDatabase, SqlxTransaction, Transaction,
+    job::{self, MessageStatus},
+};
 
 /// Publishes events through the outbox, and starts relay and consumers.
 ///
@@ -235,13 +238,17 @@ impl Bus {
         self.0.statements(event, options)
     }
 
-    /// Cancels a delayed event of this service in the transaction `tx`, by its [name](PublishOptions::name) or by its id.
+    /// Cancels a delayed event by its [name](PublishOptions::name), or any message by its id, in the transaction `tx`.
     ///
     /// If the result [is cancelled](Cancellation::is_cancelled) and `tx` commits, the event is never published. If `tx`
     /// rolls back, the event is published at its time. An event can be cancelled until a relay takes it, even if it is
     /// due. An event with several targets is cancelled for all of them, or for none.
     ///
-    /// This waits for other transactions that cancel or replace the same event.
+    /// For an id that no delayed event has, the result is [`Requested`](Cancellation::Requested). After the commit, the
+    /// consumers of this service do not start the message, and end a running handler within ten seconds. Consumers of other
+    /// services, and consumers without an inbox, still handle it. [`status`](Self::status) shows whether it was in time.
+    ///
+    /// This waits for other transactions that cancel or replace the same event. It waits for no handler, except on SQLite.
     ///
     /// # Errors
     ///
@@ -256,6 +263,19 @@ impl Bus {
         timer: impl Into<TimerRef>,
     ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
         self.0.cancel(tx, timer)
+    }
+
+    /// Reads the status of the message `id` in each consumer of this service: whether it is scheduled, pending, running,
+    /// retrying, done, replaced, dead or cancelled.
+    ///
+    /// This takes five queries by index. The status of a finished message is kept for `inbox_retention`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[must_use = "futures do nothing unless you `.await` them"]
+    pub fn status(&self, id: Uuid) -> BoxFuture<'_, Result<MessageStatus, StoreError>> {
+        Box::pin(job::read_status(self.store(), self.0.source(), id))
     }
 
     /// Begins a transaction for your own statements and for [`publish`](Self::publish).

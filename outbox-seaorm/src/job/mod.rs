@@ -1,4 +1,8 @@
-//! The upkeep of cancellations and checkpoints.
+//! The status of a message in the consumers of its service.
 
 pub(crate) mod retention;
 pub(crate) mod retries;
+mod status;
+
+pub(crate) use status::read as read_status;
+pub use status::{JobState, JobStatus, MessageStatus};
