@@ -1,5 +1,6 @@
 //! Consumers: the matrix of their guarantees, and the tests of single features.
 
+mod cancel;
 mod cell;
 mod changes;
 mod child;

@@ -96,7 +96,7 @@ impl World {
     }
 }
 
-fn id(event: &impl Serialize) -> Uuid {
+pub(super) fn id(event: &impl Serialize) -> Uuid {
     Uuid::new_v5(&Uuid::NAMESPACE_OID, &serde_json::to_vec(event).unwrap())
 }
 

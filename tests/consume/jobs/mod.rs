@@ -1,5 +1,6 @@
 //! The limits of job consumers hold across processes, on each broker and database. The clock is the real one.
 
+mod checkpoints;
 mod deploys;
 mod health;
 mod isolation;
@@ -7,5 +8,6 @@ mod latest;
 mod limits;
 mod rate;
 mod replays;
+mod status;
 pub(super) mod support;
 mod tenants;

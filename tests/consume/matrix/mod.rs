@@ -2,6 +2,7 @@
 //!
 //! The consumers have their default settings, unless a test is about an option. `tests/run all matrix::` runs all cells.
 
+mod cancellations;
 #[cfg(feature = "all")]
 mod crashes;
 mod deploys;

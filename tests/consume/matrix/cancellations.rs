@@ -1,0 +1,97 @@
+//! A cancelled message has no effect, is no dead letter, and delays no other message.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use outbox::{Bus, job::JobState};
+use outbox_tests::eventually;
+
+use crate::{
+    consume::{
+        cell::{Cell, Mode, matrix, on_servers},
+        publish::id,
+        service::{Step, jobs, of_one_key},
+        world::World,
+    },
+    support::shop::DEADLINE,
+};
+
+matrix!(a_cancelled_message_has_no_effect);
+
+/// The second job waits in the broker when it is cancelled, and the fourth waits for a retry.
+async fn a_cancelled_message_has_no_effect(cell: Cell) {
+    let world = World::open(cell).await;
+    let mut jobs = of_one_key(1..=6);
+    jobs[3].steps = vec![Step::RetryAfter];
+    world.publish(&jobs).await;
+    world.cancel(&jobs[1]).await;
+    assert_eq!(world.status(&jobs[1]).await.state, JobState::Pending);
+
+    // Neither a rolled-back cancellation nor that of another service counts.
+    let tx = world.bus.begin().await.unwrap();
+    let _ = world.bus.cancel(&tx, id(&jobs[2])).await.unwrap();
+    tx.rollback().await.unwrap();
+    let other = Bus::new("other", world.db.connection.clone());
+    let tx = other.begin().await.unwrap();
+    let _ = other.cancel(&tx, id(&jobs[4])).await.unwrap();
+    tx.commit().await.unwrap();
+
+    let running = world.start().await;
+    world.await_state(&jobs[1], JobState::Cancelled).await;
+    assert_eq!(world.probe.attempts(2), [0; 0]);
+    let retrying = world.await_state(&jobs[3], JobState::Retrying).await;
+    assert!(retrying.last_error.unwrap().contains("the carrier is busy"));
+
+    // The clock stands still, so only the cancellation can end the delay.
+    world.cancel(&jobs[3]).await;
+    world.await_state(&jobs[3], JobState::Cancelled).await;
+    // The other messages of a batch have the same delay.
+    if cell.mode == Mode::Batch {
+        world.until_effects(4).await;
+    }
+    world.await_state(&jobs[5], JobState::Done).await;
+
+    // A late cancellation and a copy change nothing.
+    world.cancel(&jobs[0]).await;
+    world.publish(&jobs[..2]).await;
+    world.finish(running, [1, 3, 5, 6], &[]).await;
+    let done = world.status(&jobs[0]).await;
+    assert_eq!(done.state, JobState::Done);
+    assert!(done.is_cancellation_requested);
+}
+
+// On SQLite, a handler's transaction keeps each other writer waiting, also the one that cancels.
+on_servers!(a_cancellation_rolls_back_a_running_handler:
+    plain = Database Plain,
+    jetstream = JetStream Plain,
+    ordered = JetStream Ordered,
+    shared = Database Shared,
+    batch = JetStream Batch,
+    without_tx = Database WithoutTransaction,
+);
+
+async fn a_cancellation_rolls_back_a_running_handler(cell: Cell) {
+    let world = World::open(cell).await;
+    let jobs = jobs(5, |number| {
+        Vec::from_iter((number == 3).then_some(Step::Hang))
+    });
+    world.publish(&jobs).await;
+    let running = world.start().await;
+    eventually("the call", DEADLINE, async || {
+        world.probe.hangs.load(SeqCst)
+    })
+    .await;
+    world.cancel(&jobs[2]).await;
+    world.await_state(&jobs[2], JobState::Cancelled).await;
+    world.finish(running, [1, 2, 4, 5], &[]).await;
+    assert_eq!(world.probe.attempts(3), [1]);
+}
+
+on_servers!(a_shared_transaction_without_a_cancellation_runs_once: shared = Database Shared);
+
+/// The inbox detects a cancellation by the number of rows, which other statements of a shared transaction also raise.
+async fn a_shared_transaction_without_a_cancellation_runs_once(cell: Cell) {
+    let world = World::open(cell).await;
+    world.publish(&jobs(8, |_| Vec::new())).await;
+    world.finish(world.start().await, 1..=8, &[]).await;
+    assert_eq!(world.probe.calls(), 8);
+}
