@@ -169,6 +169,10 @@ async fn run(
         for consumer in jobs::consumers(seed, Build::of_roles(roles).job_limits) {
             runtime = runtime.consumer(consumer);
         }
+        // A chunk is the application's own transaction. Its locks stay if this node freezes for ever, which is a known limit.
+        if std::env::var_os(STOP_AT).is_none() {
+            runtime = runtime.consumer(jobs::importing());
+        }
     }
     let stop = cancelled_by_sigterm()?;
     let enough = cancelled_by_input(&stop);

@@ -36,7 +36,7 @@ pub(super) const ACK_WAIT: Duration = Duration::from_secs(15);
 pub(super) const TENANT_HEADER: &str = "tenant";
 
 const LONG_WORK: Duration = ACK_WAIT.saturating_add(Duration::from_secs(3));
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.jobs.text", key = document)]

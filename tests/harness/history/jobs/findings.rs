@@ -24,6 +24,8 @@ pub struct JobFindings {
     pub cut: usize,
     /// The calls that did not count towards a limit, because of a documented exception.
     pub excused: usize,
+    /// The imports that were cancelled in time.
+    pub cancelled: i64,
     /// How often each case has happened. A history that lacks one of them proves too little.
     pub cases: BTreeMap<String, usize>,
 }
@@ -42,6 +44,9 @@ pub(crate) async fn check(world: &World, violations: &mut Vec<String>) -> JobFin
     calls.retain(|call| !world.excuses.lock().cover(call));
     findings.excused = findings.calls - calls.len();
     findings.cases = check_calls(world, &calls, violations);
+
+    let cancelled = world.count(Service::Shop, "*", "imports WHERE state = 'cancelled'");
+    findings.cancelled = cancelled.await.expect("count the cancelled imports");
 
     let end = FIRST_NUMBER + SLOT;
     let repaired = format!("repaired WHERE number >= {FIRST_NUMBER} AND number < {end}");

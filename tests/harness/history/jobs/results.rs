@@ -6,12 +6,15 @@ use sea_orm::{DatabaseConnection, DbErr};
 
 use crate::history::shop::numbers;
 
-/// The publisher writes `edits` and `exports`. The handlers write `refreshes` and `exported`.
-pub(crate) const TABLES: [&str; 7] = [
+/// The publisher writes `edits`, `exports` and `imports`. The handlers write `refreshes`, `exported` and `chunks`.
+pub(crate) const TABLES: [&str; 10] = [
     "CREATE TABLE edits (number BIGINT NOT NULL PRIMARY KEY, part BIGINT NOT NULL, written_at BIGINT NOT NULL)",
     "CREATE TABLE refreshes (number BIGINT NOT NULL, part BIGINT NOT NULL, seen BIGINT NOT NULL, began_at BIGINT NOT NULL)",
     "CREATE TABLE exports (number BIGINT NOT NULL PRIMARY KEY)",
     "CREATE TABLE exported (number BIGINT NOT NULL)",
+    "CREATE TABLE imports (number BIGINT NOT NULL PRIMARY KEY, state VARCHAR(16) NOT NULL, last_chunk BIGINT)",
+    "CREATE TABLE chunks (number BIGINT NOT NULL, chunk BIGINT NOT NULL)",
+    "CREATE INDEX chunks_by_number ON chunks (number)",
     "CREATE INDEX edits_of_part ON edits (part)",
     "CREATE INDEX refreshes_of_part ON refreshes (part)",
     "CREATE INDEX exported_by_number ON exported (number)",
@@ -32,8 +35,13 @@ pub(super) const STALE_PARTS: Defect = Defect {
 };
 
 /// These defects are work that is left, until the history has come to rest.
-pub(crate) const UNFINISHED: [Defect; 3] = [
+pub(crate) const UNFINISHED: [Defect; 4] = [
     STALE_PARTS,
+    Defect {
+        name: "imports that are neither complete nor cancelled",
+        sql: "SELECT number FROM imports WHERE state <> 'cancelled' \
+              AND (SELECT COUNT(DISTINCT chunk) FROM chunks WHERE chunks.number = imports.number) < 6",
+    },
     Defect {
         name: "exports without an effect",
         sql: "SELECT number FROM exports WHERE NOT EXISTS (SELECT 1 FROM exported WHERE exported.number = exports.number)",
@@ -44,7 +52,15 @@ pub(crate) const UNFINISHED: [Defect; 3] = [
     },
 ];
 
-const SURPLUS: [Defect; 2] = [
+const SURPLUS: [Defect; 4] = [
+    Defect {
+        name: "imports with several effects of one chunk",
+        sql: "SELECT number FROM chunks GROUP BY number, chunk HAVING COUNT(*) > 1",
+    },
+    Defect {
+        name: "imports with a chunk after their cancellation",
+        sql: "SELECT imports.number FROM imports JOIN chunks ON chunks.number = imports.number WHERE chunk > last_chunk",
+    },
     Defect {
         name: "jobs with several effects",
         sql: "SELECT number FROM (SELECT number FROM exported UNION ALL SELECT number FROM refreshes) AS effect \

@@ -1,4 +1,4 @@
-//! The worker publishes bursts of jobs, and replays the rejected jobs while others run.
+//! The worker publishes bursts of jobs, replays the rejected jobs while others run, and cancels imports.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     consumers::{CONSUMERS, ExportRequested, TENANT_HEADER, TenantSource, TextEdited, TitleEdited},
+    imports,
     plan::{BURST, Behaviour, Burst, Edit, FIRST_NUMBER, Job, Part},
     results::{STALE_PARTS, now_in_micros},
 };
@@ -53,6 +54,8 @@ impl Worker<'_> {
     pub(crate) async fn replay_until(&self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
             let _ = timeout(TIMEOUT, self.replay()).await;
+            let cancel = Box::pin(imports::cancel_unwanted(self.bus, self.db));
+            let _ = timeout(TIMEOUT, cancel).await;
             stop.run_until_cancelled(sleep(PACE)).await;
         }
     }
@@ -95,6 +98,7 @@ impl Worker<'_> {
             self.bus.publish_with(&tx, &request, options).await?;
             insert(&tx, "exports", export.job.number).await?;
         }
+        Box::pin(imports::publish(self.bus, &tx, burst.exports[0].job.number)).await?;
         self.commit(tx, &burst.fast_edits).await
     }
 
