@@ -1,4 +1,4 @@
-//! Background jobs with limits: only the latest, one at a time, and two per tenant.
+//! Background jobs with limits: only the latest, one at a time, and two per tenant. Then an import that survives a kill.
 //!
 //! ```text
 //! cargo run --example jobs
@@ -14,10 +14,14 @@ use std::{
     time::Duration,
 };
 
-use outbox::{BoxError, Bus, HandlerError, IntegrationEvent, State, Tenant, handler, handlers};
+use outbox::{
+    BoxError, Bus, Context, HandlerError, IntegrationEvent, Runtime, State, Tenant, handler,
+    handlers, job::JobState,
+};
 use sea_orm::Database;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, time::sleep};
+use uuid::Uuid;
 
 /// The time that each job takes.
 const WORK: Duration = Duration::from_millis(300);
@@ -39,6 +43,12 @@ struct ConvertVideo {
 struct Export {
     tenant: String,
     invoice: u32,
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.jobs.import")]
+struct Import {
+    chunks: u32,
 }
 
 struct Shop {
@@ -75,6 +85,27 @@ async fn export(job: Export, shop: State<Arc<Shop>>) -> Result<(), HandlerError>
     sleep(WORK).await;
     shop.finished.add_permits(1);
     Ok(())
+}
+
+/// Each chunk commits with its checkpoint, which is the number of finished chunks.
+#[handler(consumer = "imports")]
+async fn import(job: Import, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
+    let finished: u32 = cx.checkpoint().await?.unwrap_or(0);
+    for chunk in finished + 1..=job.chunks {
+        sleep(WORK).await;
+        let tx = bus.begin().await?;
+        // A real import inserts the chunk's rows with `tx`.
+        cx.save_checkpoint(&tx, &chunk).await?;
+        tx.commit().await?;
+        println!("   imports: chunk {chunk} of {}", job.chunks);
+    }
+    Ok(())
+}
+
+fn importer(bus: &Bus) -> Runtime {
+    // Another process takes the job after this time. The default is 30 s.
+    let imports = handlers![import].ack_wait(Duration::from_secs(3));
+    bus.runtime().state(bus.clone()).consumer(imports)
 }
 
 #[tokio::main]
@@ -123,13 +154,29 @@ async fn main() -> Result<(), BoxError> {
     }
     shop.finished.acquire_many(9).await?.forget();
 
+    println!("\n4. An import is killed after three chunks, and continues at its checkpoint.");
+    let first_process = importer(&bus).start().await?;
+    let id = publish(&bus, &Import { chunks: 6 }).await?;
+    while bus.status(id).await?.of("imports").checkpoint()? < Some(3) {
+        sleep(Duration::from_millis(10)).await;
+    }
+    // A drop ends the runtime without a graceful stop, as a kill does.
+    drop(first_process);
+    println!("   the process is killed");
+    let second_process = importer(&bus).start().await?;
+    while bus.status(id).await?.of("imports").state != JobState::Done {
+        sleep(Duration::from_millis(10)).await;
+    }
+
+    second_process.stop().await?;
     running.stop().await?;
     Ok(())
 }
 
 /// Publishes a job. A real service does so in the transaction that makes the job necessary.
-async fn publish(bus: &Bus, job: &impl IntegrationEvent) -> Result<(), BoxError> {
+async fn publish(bus: &Bus, job: &impl IntegrationEvent) -> Result<Uuid, BoxError> {
     let tx = bus.begin().await?;
-    bus.publish(&tx, job).await?;
-    Ok(tx.commit().await?)
+    let id = bus.publish(&tx, job).await?;
+    tx.commit().await?;
+    Ok(id)
 }
