@@ -179,18 +179,21 @@ impl<S: RuntimeStore> Maintenance<S> {
             self.clone(),
             |job| job.bus.store().prune_history().err_into().boxed(),
         );
-        jobs.add(
-            "updating the DLQ",
-            Periods::current().dead_letter_count,
-            self.clone(),
-            |job| {
-                job.bus
-                    .store()
-                    .update_copies(&job.broker)
-                    .err_into()
-                    .boxed()
-            },
-        );
+        // A runtime without consumers needs no permission for the DLQ.
+        if !self.durable.is_empty() {
+            jobs.add(
+                "updating the DLQ",
+                Periods::current().dead_letter_count,
+                self.clone(),
+                |job| {
+                    job.bus
+                        .store()
+                        .update_copies(&job.broker)
+                        .err_into()
+                        .boxed()
+                },
+            );
+        }
         if !self.with_inbox.is_empty() || self.sagas.has_requests {
             jobs.add(
                 "pruning the inbox",

@@ -230,7 +230,7 @@ impl Admin {
         Ok(if is_done {
             ""
         } else {
-            "; a running process of the service updates the DLQ stream later"
+            "; a running consumer of the service updates the DLQ stream later"
         })
     }
 
