@@ -553,7 +553,7 @@ impl<'a> Storm<'a> {
         self.pause(service, Component::Consumer(notes::CONSUMER.to_owned()))
             .await;
         sleep(Periods::current().operator_requests).await;
-        notes::overflow(self.world).await;
+        notes::overflow(self.world, service).await;
         self.resume(true).await;
     }
 

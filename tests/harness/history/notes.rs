@@ -46,14 +46,15 @@ pub(super) fn stream() -> Config {
     }
 }
 
-/// Fills the stream, and then publishes slowly beyond its limit. So the backlog of a paused consumer never shrinks.
-pub(super) async fn overflow(world: &World) {
+/// Fills the stream, and then publishes slowly beyond its limit. So the backlog of the `paused` service never shrinks.
+pub(super) async fn overflow(world: &World, paused: Service) {
     let observation = Periods::current().consumer_watch;
     for _ in 0..LIMIT - 5 {
         publish(world).await;
     }
     await_relay(world).await;
     sleep(observation).await;
+    await_observation(world, paused).await;
     for _ in 0..20 {
         publish(world).await;
         sleep(observation / 20).await;
@@ -72,6 +73,26 @@ async fn await_relay(world: &World) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while Instant::now() < deadline {
         if let Ok(0) = world.count(Service::Shop, "*", &waiting).await {
+            return;
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Waits until `service` has recorded a backlog of notes. On a busy machine, that takes longer than one period.
+///
+/// The wait has a limit, because the consumer can have handled all notes before it noticed its pause.
+async fn await_observation(world: &World, service: Service) {
+    let has_backlog = |checkpoint: &str| {
+        let checkpoint: serde_json::Value = serde_json::from_str(checkpoint).unwrap_or_default();
+        checkpoint["windows"][0]["pending"].as_u64() > Some(0)
+    };
+    let bus = world.bus_of(service);
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while Instant::now() < deadline {
+        let records = bus.store().losses().await.unwrap_or_default();
+        let mut own = records.iter().filter(|record| record.consumer == CONSUMER);
+        if own.any(|record| has_backlog(&record.checkpoint)) {
             return;
         }
         sleep(Duration::from_millis(200)).await;
