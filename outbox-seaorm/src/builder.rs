@@ -22,7 +22,7 @@ use crate::{
         tables::{TableNaming, Tables},
         upstream::sqlx_pool::has_separate_databases,
     },
-    state::{notifier::Notifier, subscriptions::Subscriptions},
+    state::{job_usage::JobUsage, notifier::Notifier, subscriptions::Subscriptions},
     store::{Inner, SeaOrm},
 };
 
@@ -307,6 +307,7 @@ impl SeaOrmBuilder {
                 subscriptions: Subscriptions::default(),
                 notifier: Notifier::default(),
                 poll_rate: crate::state::poll_rate::PollRate::default(),
+                job_usage: JobUsage::default(),
                 #[cfg(feature = "sagas")]
                 reply_waiters: crate::state::reply_waiters::ReplyWaiters::default(),
                 coalesced: parking_lot::Mutex::default(),

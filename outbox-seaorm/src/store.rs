@@ -22,8 +22,8 @@ use uuid::Uuid;
 use crate::{
     db::{Db, batches::Batches, error::refused, guard, opaque::Opaque, service::ServiceScope},
     state::{
-        handled_counts::HandledCounts, in_flight::InFlightToken, notifier::Notifier,
-        poll_rate::PollRate, subscriptions::Subscriptions,
+        handled_counts::HandledCounts, in_flight::InFlightToken, job_usage::JobUsage,
+        notifier::Notifier, poll_rate::PollRate, subscriptions::Subscriptions,
     },
 };
 
@@ -120,6 +120,7 @@ pub(crate) struct Inner {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) notifier: Notifier,
     pub(crate) poll_rate: PollRate,
+    pub(crate) job_usage: JobUsage,
     #[cfg(feature = "sagas")]
     pub(crate) reply_waiters: crate::state::reply_waiters::ReplyWaiters,
     /// The rows of concurrent handlers that wait to be combined into one statement. There is one queue per consumer and

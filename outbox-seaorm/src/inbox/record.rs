@@ -142,16 +142,17 @@ pub(crate) async fn begin(
 ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
     let backend = store.dialect().backend();
     let ids = whole_call.iter().map(MessageKey::id);
-    let marks = (!whole_call.is_empty())
-        .then(|| cancellation::literal_query(store, writer.consumer(), ids));
+    let may_be_cancelled = !whole_call.is_empty() && store.inner.job_usage.may_have_cancellations();
+    let marks =
+        may_be_cancelled.then(|| cancellation::literal_query(store, writer.consumer(), ids));
     let driver = writer
         .borrowed()
         .and_then(|wanted| SqlLibrary::lending(wanted, backend));
     if let [message] = messages
         && driver == Some(SqlLibrary::Sqlx)
         && combined_begin::is_available(store)
-        && let Some(marks) = &marks
-        && let Some(tx) = Box::pin(begin_with_row(store, writer, *message, marks)).await?
+        && let Some(tx) =
+            Box::pin(begin_with_row(store, writer, *message, marks.as_deref())).await?
     {
         return Ok((tx, vec![Recorded::New]));
     }
@@ -213,15 +214,19 @@ async fn begin_with_row(
     store: &SeaOrm,
     writer: &InboxWriter,
     message: MessageKey,
-    marks: &str,
+    marks: Option<&str>,
 ) -> Result<Option<AnyTransaction>, StoreError> {
     const NOT_NULL_VIOLATION: &str = "23502";
     let connection = combined_begin::acquire(store).await?;
     // The statements depend on what the pool has learned from its first connection.
     let opening = handler_commit::after_begin(store, writer);
     // sqlx's `begin_with` returns no number of rows, so a copy and a cancellation must cause an error.
-    let unless_cancelled = format!("CASE WHEN NOT EXISTS ({marks}) THEN {} END", store.now());
-    let insert = literal_insert(store, writer, NewInboxRow::of(message), &unless_cancelled);
+    let now = store.now();
+    let processed_at = match marks {
+        Some(marks) => format!("CASE WHEN NOT EXISTS ({marks}) THEN {now} END"),
+        None => now,
+    };
+    let insert = literal_insert(store, writer, NewInboxRow::of(message), &processed_at);
     let is_cancelled =
         |error: &DbErr| DatabaseError::from(error).code() == Some(NOT_NULL_VIOLATION);
     let statements = format!("{opening}; {insert}");

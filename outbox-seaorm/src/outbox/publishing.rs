@@ -144,6 +144,7 @@ impl Store for SeaOrm {
                 tx: writer.transaction(self, OPERATION).await?,
                 operation: OPERATION,
             };
+            self.inner.job_usage.mark_used();
             cancellation::record(tx, id, result).await
         });
         self.within_timeout(OPERATION, record).await

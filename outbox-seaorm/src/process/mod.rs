@@ -107,7 +107,9 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn operator_state(&self) -> Result<OperatorState, StoreError> {
-        self.read_operator_state().await
+        let state = self.read_operator_state().await?;
+        self.inner.job_usage.observe(&state);
+        Ok(state)
     }
 
     async fn redeliver_cancelled(

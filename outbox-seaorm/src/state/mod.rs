@@ -5,6 +5,7 @@ pub(crate) mod broadcast;
 pub(crate) mod faults;
 pub(crate) mod handled_counts;
 pub(crate) mod in_flight;
+pub(crate) mod job_usage;
 pub(crate) mod notifier;
 pub(crate) mod poll_rate;
 pub(crate) mod prefetch;

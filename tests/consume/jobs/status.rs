@@ -154,6 +154,7 @@ async fn a_dead_letter_stays_cancelled_after_the_retention(database: Database) {
     let running = world.start().await;
     let letter = world.until_dead().await;
     world.await_state(&done, JobState::Done).await;
+    running.stop().await.unwrap();
     world.cancel(&dead).await;
     world.cancel(&done).await;
     world.advance(Duration::from_hours(8 * 24)).await;
@@ -164,6 +165,7 @@ async fn a_dead_letter_stays_cancelled_after_the_retention(database: Database) {
         .unwrap();
     assert_eq!(world.count("outbox_job").await, 1);
 
+    let running = world.start().await;
     world.replay(&letter).await;
     world.await_state(&dead, JobState::Cancelled).await;
     running.stop().await.unwrap();
