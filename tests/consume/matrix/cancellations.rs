@@ -83,7 +83,9 @@ async fn a_cancellation_rolls_back_a_running_handler(cell: Cell) {
     world.cancel(&jobs[2]).await;
     world.await_state(&jobs[2], JobState::Cancelled).await;
     world.finish(running, [1, 2, 4, 5], &[]).await;
-    assert_eq!(world.probe.attempts(3), [1]);
+    // A shared transaction runs a slow message again separately, which uses no attempt.
+    let attempts = world.probe.attempts(3);
+    assert!(attempts.iter().all(|attempt| *attempt == 1), "{attempts:?}");
 }
 
 on_servers!(a_shared_transaction_without_a_cancellation_runs_once: shared = Database Shared);
