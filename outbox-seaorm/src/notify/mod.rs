@@ -30,6 +30,17 @@ impl SeaOrm {
         }
     }
 
+    /// Makes the handlers of all processes look for cancellations. Call it before writing one, so that the notification
+    /// travels while the transaction commits.
+    pub(crate) fn announce_cancellation(&self) {
+        let usage = &self.inner.job_usage;
+        usage.announce();
+        if !usage.has_rows() {
+            let service = self.service.name().unwrap_or_default();
+            self.send_notification(Notification::Cancellations, &[service]);
+        }
+    }
+
     /// Notifies other processes of a commit, in the background. At most one notification of each kind is in flight, and one
     /// more waits.
     pub(crate) fn send_notification(&self, notification: Notification, queues: &[&str]) {

@@ -98,17 +98,29 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
         if !timeout(ANSWER_TIMEOUT, is_direct(connection, monitor.role())).await?? {
             return Ok(ListenerEnd::Pooled);
         }
-        let channels = [Notification::Events, Notification::Messages].map(Notification::channel);
+        let channels = [
+            Notification::Events,
+            Notification::Messages,
+            Notification::Cancellations,
+        ]
+        .map(Notification::channel);
         timeout(ANSWER_TIMEOUT, connection.listen_all(channels)).await??;
     }
+    // A cancellation from before the `LISTEN` is found only by a query.
+    let usage = &store.inner.job_usage;
+    let _watching = store.read_operator_state().await.ok().map(|state| {
+        usage.observe(&state);
+        usage.watch()
+    });
     loop {
         // A connection that the network has lost reports no error. So the listener tests the connection: it sends a
         // notification, and waits for it.
         send(store, Notification::Messages).await?;
-        let Ok(Some(_)) = timeout(ANSWER_TIMEOUT, listener.receive()).await else {
+        let Ok(Some(first)) = timeout(ANSWER_TIMEOUT, listener.receive()).await else {
             monitor.disconnect();
             return Ok(ListenerEnd::Disconnected);
         };
+        dispatch(store, &first);
         store.set_receiving(ListenerState::Receiving);
         // All waiting tasks are woken, because notifications may have been lost before the test above succeeded. The
         // test may also have received another process's notification instead of its own.
@@ -126,11 +138,17 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
 /// Wakes the tasks that a received notification concerns.
 fn dispatch(store: &SeaOrm, notification: &PgNotification) {
     let is_about_events = notification.channel() == Notification::Events.channel();
+    let is_about_cancellations = notification.channel() == Notification::Cancellations.channel();
     let lines: Vec<_> = notification.payload().lines().collect();
     match lines.as_slice() {
         // This process has woken its own tasks when it committed.
         [sender, ..] if *sender == store.inner.notifier.sender => {}
         _ if is_about_events => store.wake_for(Notification::Events),
+        [_sender, service] if is_about_cancellations => {
+            if store.service.name() == Some(service) {
+                store.wake_for(Notification::Cancellations);
+            }
+        }
         [] | [_] => store.wake_for(Notification::Messages),
         [_sender, queues @ ..] => store.inner.subscriptions.wake(queues),
     }

@@ -144,7 +144,9 @@ impl Store for SeaOrm {
                 tx: writer.transaction(self, OPERATION).await?,
                 operation: OPERATION,
             };
-            self.inner.job_usage.mark_used();
+            if !result.is_cancelled() {
+                self.announce_cancellation();
+            }
             cancellation::record(tx, id, result).await
         });
         self.within_timeout(OPERATION, record).await

@@ -1,7 +1,8 @@
 //! Remembers whether the service uses cancellations or checkpoints.
 //!
 //! The statement that begins a handler's transaction is not prepared. A search for cancellations in that statement costs
-//! PostgreSQL about as much as a further statement, so a service that never cancels leaves the search out.
+//! PostgreSQL about as much as a further statement, so a service that never cancels leaves the search out. That is safe only
+//! while a notification would report the service's first cancellation at once.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -9,25 +10,48 @@ use outbox_core::store::OperatorState;
 
 #[derive(Debug, Default)]
 pub(crate) struct JobUsage {
-    is_known: AtomicBool,
-    /// It is never reset, so a poll cannot undo what an open transaction of this process has written.
-    is_used: AtomicBool,
+    /// A query has found rows of the service in `outbox_job`.
+    has_rows: AtomicBool,
+    /// Some process has begun to write a cancellation. The flag is never reset, because that transaction can stay open.
+    is_announced: AtomicBool,
+    /// The listener has read `outbox_job` after its `LISTEN`, and has been connected since.
+    is_watched: AtomicBool,
 }
 
 impl JobUsage {
-    /// Records the result of a poll.
+    /// Records the result of a query.
     pub(crate) fn observe(&self, state: &OperatorState) {
-        self.is_used.fetch_or(state.has_jobs, Relaxed);
-        self.is_known.store(true, Relaxed);
+        self.has_rows.fetch_or(state.has_jobs, Relaxed);
     }
 
-    /// Records that this process writes a cancellation.
-    pub(crate) fn mark_used(&self) {
-        self.is_used.store(true, Relaxed);
+    /// Records that this process or another one writes a cancellation.
+    pub(crate) fn announce(&self) {
+        self.is_announced.store(true, Relaxed);
     }
 
-    /// Returns `false` only if each poll has found `outbox_job` without rows of the service.
+    /// Returns whether each process finds rows in `outbox_job`, and so needs no notification.
+    pub(crate) fn has_rows(&self) -> bool {
+        self.has_rows.load(Relaxed)
+    }
+
+    /// Records that notifications of cancellations arrive, until the returned guard is dropped.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn watch(&self) -> WatchGuard<'_> {
+        self.is_watched.store(true, Relaxed);
+        WatchGuard(self)
+    }
+
     pub(crate) fn may_have_cancellations(&self) -> bool {
-        self.is_used.load(Relaxed) || !self.is_known.load(Relaxed)
+        self.has_rows() || self.is_announced.load(Relaxed) || !self.is_watched.load(Relaxed)
+    }
+}
+
+#[cfg(feature = "postgres")]
+pub(crate) struct WatchGuard<'a>(&'a JobUsage);
+
+#[cfg(feature = "postgres")]
+impl Drop for WatchGuard<'_> {
+    fn drop(&mut self) {
+        self.0.is_watched.store(false, Relaxed);
     }
 }
