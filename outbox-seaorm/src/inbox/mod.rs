@@ -9,6 +9,7 @@ mod coalesce;
 pub(crate) mod discard;
 mod handler_commit;
 mod letter;
+mod look_up;
 pub(crate) mod prune;
 pub(crate) mod read_beside;
 mod record;

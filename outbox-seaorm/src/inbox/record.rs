@@ -31,7 +31,7 @@ use crate::{
         guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
         pools::SessionFilter,
-        rows::read_all,
+        rows::{SqlRow, read_all},
     },
     outbox::cancellation,
 };
@@ -59,12 +59,21 @@ impl SeaOrm {
         if ids.is_empty() {
             return None;
         }
-        Some(self.statement(sql!(
-            "SELECT message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished \
-             FROM {self.tables().inbox} \
-             WHERE consumer = ${self.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
-        )))
+        Some(self.statement(sql!("SELECT {existing_rows(self, consumer, ids)}")))
     }
+}
+
+/// Returns the SQL after `SELECT` for the inbox rows with these `ids`.
+pub(super) fn existing_rows(
+    store: &SeaOrm,
+    consumer: &str,
+    ids: impl IntoIterator<Item = Uuid>,
+) -> Fragment {
+    sql!(
+        "message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished \
+         FROM {store.tables().inbox} \
+         WHERE consumer = ${store.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
+    )
 }
 
 /// An inbox row that is to be inserted.
@@ -92,6 +101,14 @@ pub(super) struct ExistingInboxRow {
 }
 
 impl ExistingInboxRow {
+    /// Reads the columns of [`existing_rows`].
+    pub(super) fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
+        Ok(Self {
+            fingerprint: row.get("fingerprint")?,
+            unfinished: row.get("unfinished")?,
+        })
+    }
+
     /// Compares the row with a message that has the row's id. Returns `None` if the row belongs to another source.
     pub(super) fn compare(self, message: &MessageKey) -> Option<Recorded> {
         match message.compare(self.fingerprint) {
@@ -106,11 +123,7 @@ impl ExistingInboxRow {
 /// Reads the result of [`SeaOrm::existing_rows_query`] into a map by message id.
 pub(super) fn by_id(rows: &[QueryResult]) -> Result<HashMap<Uuid, ExistingInboxRow>, DbErr> {
     let entries = read_all(rows, |row| {
-        let existing = ExistingInboxRow {
-            fingerprint: row.get("fingerprint")?,
-            unfinished: row.get("unfinished")?,
-        };
-        Ok((row.get("message_id")?, existing))
+        Ok((row.get("message_id")?, ExistingInboxRow::read(row)?))
     })?;
     Ok(entries.into_iter().collect())
 }

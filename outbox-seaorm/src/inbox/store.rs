@@ -17,8 +17,10 @@ use uuid::Uuid;
 use super::{
     attempt_log, cancel, checkpoint,
     coalesce::CoalescedStep,
-    handler_commit, letter, prune,
-    record::{begin, by_id, finish_recording, record},
+    handler_commit, letter,
+    look_up::{self, LOOK_UP},
+    prune,
+    record::{begin, finish_recording, record},
     replaced, shared_transaction, statement, versions,
 };
 use crate::{
@@ -27,7 +29,7 @@ use crate::{
         connection_limit,
         dialect::{Query, sql},
         driver::SqlLibrary,
-        error::{DatabaseError, cause, failed, find_code},
+        error::{DatabaseError, cause, find_code},
         guard,
         pools::SessionFilter,
         rollback::StateAtRollback,
@@ -38,7 +40,6 @@ use crate::{
 };
 
 const RECORD_AFTER: &str = "record a handled message in the inbox";
-const LOOK_UP: &str = "look messages up in the inbox";
 const HANDLED: &str = "look for what a consumer has handled";
 
 #[async_trait]
@@ -183,36 +184,7 @@ impl InboxStore for SeaOrm {
         if all_are_new {
             return Ok(vec![Recorded::New; messages.len()]);
         }
-        let ids = messages
-            .iter()
-            .flat_map(|message| [message.id(), message.id_in_source()]);
-        let Some(statement) = self.existing_rows_query(consumer, ids) else {
-            return Ok(Vec::new());
-        };
-        let found = by_id(&self.query(LOOK_UP, statement).await?)
-            .map_err(|error| failed(LOOK_UP, &error))?;
-        // As in `record`, a message is looked up under its `id_in_source` if another source has used the message's own
-        // id.
-        let decide = |message: &MessageKey| {
-            let decide_under = |id| match found.get(&id) {
-                Some(row) => row.compare(message),
-                None => Some(Recorded::New),
-            };
-            decide_under(message.id())
-                .or_else(|| decide_under(message.id_in_source()))
-                .unwrap_or(Recorded::ReusedId)
-        };
-        let mut recorded = Vec::from_iter(messages.iter().map(decide));
-        if recorded.contains(&Recorded::New) {
-            let ids = Vec::from_iter(messages.iter().map(MessageKey::id));
-            let marked = cancel::marked(self, consumer, &ids).await?;
-            for (recorded, id) in recorded.iter_mut().zip(&ids) {
-                if *recorded == Recorded::New && marked.contains(id) {
-                    *recorded = Recorded::Cancelled;
-                }
-            }
-        }
-        Ok(recorded)
+        look_up::look_up(self, consumer, messages).await
     }
 
     async fn marked_for_cancellation(

@@ -1,0 +1,66 @@
+//! Reads whether messages are new, handled or to be cancelled, without a transaction.
+
+use std::collections::{HashMap, HashSet};
+
+use outbox_core::{
+    error::StoreError,
+    store::{MessageKey, Recorded},
+};
+use uuid::Uuid;
+
+use super::record::{ExistingInboxRow, existing_rows};
+use crate::{
+    SeaOrm,
+    db::dialect::{Fragment, padded, sql},
+    outbox::cancellation,
+};
+
+pub(super) const LOOK_UP: &str = "look messages up in the inbox";
+
+/// Returns the state of each of `messages`.
+///
+/// One statement reads the inbox and the marks. An operator's cancellation replaces a mark with an inbox row, and two
+/// statements could miss both.
+pub(super) async fn look_up(
+    store: &SeaOrm,
+    consumer: &str,
+    messages: &[MessageKey],
+) -> Result<Vec<Recorded>, StoreError> {
+    if messages.is_empty() {
+        return Ok(Vec::new());
+    }
+    let own_ids = Vec::from_iter(messages.iter().map(MessageKey::id));
+    let inbox_ids = messages
+        .iter()
+        .flat_map(|message| [message.id(), message.id_in_source()]);
+    let marks = cancellation::marks(store, consumer, &Fragment::list(padded(&own_ids)));
+    let select = sql!(
+        "SELECT 0 AS is_mark, {existing_rows(store, consumer, inbox_ids)} \
+         UNION ALL SELECT 1, message_id, attempt_id, 0 FROM {marks}"
+    );
+    let mut rows: HashMap<Uuid, ExistingInboxRow> = HashMap::new();
+    let mut marked = HashSet::new();
+    let read = store.fetch(LOOK_UP, store.statement(select), |row| {
+        let id = row.get("message_id")?;
+        if row.get("is_mark")? {
+            marked.insert(id);
+        } else {
+            rows.insert(id, ExistingInboxRow::read(row)?);
+        }
+        Ok(())
+    });
+    read.await?;
+
+    // As in `record`, a message is looked up under its `id_in_source` if another source has used the message's own id.
+    let decide = |message: &MessageKey| {
+        let decide_under = |id| match rows.get(&id) {
+            Some(row) => row.compare(message),
+            None if marked.contains(&message.id()) => Some(Recorded::Cancelled),
+            None => Some(Recorded::New),
+        };
+        decide_under(message.id())
+            .or_else(|| decide_under(message.id_in_source()))
+            .unwrap_or(Recorded::ReusedId)
+    };
+    Ok(messages.iter().map(decide).collect())
+}
