@@ -6,6 +6,8 @@
 //! `attempt_id` is the message's id in the attempt log, which tells apart two publishers with one message id. `progress` is
 //! the JSON of the checkpoint, and `saves` counts its changes.
 
+use std::time::Duration;
+
 use outbox_core::{
     error::StoreError,
     store::{CheckpointClaim, InboxStore, Interruption, MessageKey, Recorded},
@@ -31,6 +33,8 @@ pub(crate) const CHECKPOINT: &str = "checkpoint";
 const READ: &str = "read a job's checkpoint";
 const SAVE: &str = "save a job's checkpoint";
 const DELETE: &str = "delete a job's checkpoint";
+/// The longest pause of a chunk's transaction after its save.
+const COMMIT_WITHIN: Duration = Duration::from_secs(30);
 
 /// Returns the condition for the checkpoint of a message.
 fn is_row_of(store: &SeaOrm, consumer: &str, message: MessageKey) -> Fragment {
@@ -102,6 +106,7 @@ pub(super) async fn write(
         .await?
         .is_empty()
     {
+        limit_idle_time(tx).await?;
         // MariaDB has no other way to notice that the transaction has ended.
         let one = store.dialect().fail_outside_transaction("1");
         let update = sql!(
@@ -122,6 +127,19 @@ pub(super) async fn write(
         .await
         .map_err(|error| failed(SAVE, &error))?;
     Ok(Err(reason))
+}
+
+/// Makes the server end a chunk's transaction if its process freezes, or its host is lost, after the save. The job could
+/// otherwise not continue in another process. MySQL has only a limit that would outlast the application's transaction.
+async fn limit_idle_time(tx: CallerTransaction<'_>) -> Result<(), StoreError> {
+    let dialect = tx.store.dialect();
+    if dialect.reset_settings().is_none()
+        && let Some(limit) = dialect.limit_idle(COMMIT_WITHIN, None)
+    {
+        let limited = tx.tx.run_unprepared(&limit).await;
+        limited.map_err(|error| failed(SAVE, &error))?;
+    }
+    Ok(())
 }
 
 /// Returns the DELETE of a message's checkpoint.
