@@ -25,19 +25,20 @@ pub use outbox_core::{
         ConsumerProgress, DeadLetterId, InvalidDeadLetterId, SearchResult, ServerInfo, StreamWindow,
     },
     store::{
-        Backlog, Component, ConsumerDescription, HandlerDescription, HeldReason, LastReceived,
-        Leader, Process, ProcessDescription, ProcessStatus, Sample, TargetDescription,
-        UnknownHeldReason,
+        Backlog, Component, ConsumerDescription, HandlerDescription, HandlerSample, HeldReason,
+        LastReceived, Leader, Process, ProcessDescription, ProcessStatus, Sample,
+        TargetDescription, UnknownHeldReason,
     },
 };
 #[doc(inline)]
 pub use outbox_seaorm::admin::{
     Action, Activity, Admin, AdminError, Advice, AuditEntry, AuditState, Blocker, ConsumerOverview,
-    DeadLetterCause, DeadLetterSummary, DiscardedMessage, Effect, EntryKind, HistoryEntry,
-    InvalidMessageRef, LastHandled, LastMessage, Lineage, LocatedMessage, MessageContent,
-    MessageFilter, MessageHistory, MessageRef, MessageState, Outcome, Overview, PendingMessage,
-    Plan, PlannedMessage, RESTORABLE_FOR, Replay, ReplayOptions, ReplayOutcome, ReplayState,
-    ReplayedMessage, ScheduleSummary, Selection, Step, SubjectRemoval, TargetOverview, View,
+    DeadLetterCause, DeadLetterSummary, DiscardedMessage, Effect, EntryKind, HandlerStatistics,
+    HistoryEntry, InvalidMessageRef, LastHandled, LastMessage, Lineage, LocatedMessage,
+    MessageContent, MessageFilter, MessageHistory, MessageRef, MessageState, Outcome, Overview,
+    PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, Replay, ReplayOptions, ReplayOutcome,
+    ReplayState, ReplayedMessage, ScheduleSummary, Selection, Step, SubjectRemoval, TargetOverview,
+    View,
 };
 #[cfg(feature = "sagas")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]

@@ -1,7 +1,14 @@
 //! Implements `outbox consumers`, which lists the consumers or shows one consumer in detail.
 
-use outbox_core::{Problem, store::Component};
-use outbox_seaorm::admin::{ConsumerOverview, LastHandled, MessageFilter, MessageState, Overview};
+use std::collections::BTreeMap;
+
+use outbox_core::{
+    Problem,
+    store::{Component, HandlerDescription},
+};
+use outbox_seaorm::admin::{
+    ConsumerOverview, HandlerStatistics, LastHandled, MessageFilter, MessageState, Overview,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -57,7 +64,9 @@ pub(crate) async fn show(session: &CommandSession<'_>, name: &str) -> Result<(),
     };
     let last = session.admin.last_message(name).await?;
     let mut object = to_json(&overview, consumer, session.program);
+    let statistics = session.admin.handler_statistics(name).await?;
     object["last_message"] = json!(last);
+    object["last_hour"] = json!(statistics);
     out.json(&object);
     out.table(HEADER, [row(&overview, consumer)]);
     out.line("");
@@ -89,17 +98,7 @@ pub(crate) async fn show(session: &CommandSession<'_>, name: &str) -> Result<(),
             ("ack wait", plain(format::duration(description.ack_wait))),
         ]);
         out.line("");
-        let handlers = description.handlers.iter();
-        out.table(
-            ["HANDLER", "MAX ATTEMPTS", "TIME-OUT"],
-            handlers.map(|handler| {
-                [
-                    plain(handler.takes()),
-                    plain(handler.max_attempts),
-                    plain(format::duration(handler.timeout)),
-                ]
-            }),
-        );
+        show_handlers(&description.handlers, &statistics, out);
     }
     if !retrying.is_empty() {
         out.line("");
@@ -110,6 +109,37 @@ pub(crate) async fn show(session: &CommandSession<'_>, name: &str) -> Result<(),
         problems::show(session, &problem);
     }
     problems::check_known(&overview.problems)
+}
+
+fn show_handlers(
+    handlers: &[HandlerDescription],
+    statistics: &BTreeMap<String, HandlerStatistics>,
+    out: &Output,
+) {
+    let rows = handlers.iter().map(|handler| {
+        let last_hour = statistics.get(&handler.name);
+        [
+            plain(handler.takes()),
+            plain(handler.max_attempts),
+            plain(format::duration(handler.timeout)),
+            plain(last_hour.map_or(0, |hour| hour.calls)),
+            plain(last_hour.map_or(0, |hour| hour.failures)),
+            optional(last_hour.map(|hour| format::duration(hour.mean))),
+            optional(last_hour.map(|hour| format::duration(hour.longest))),
+        ]
+    });
+    out.table(
+        [
+            "HANDLER",
+            "MAX ATTEMPTS",
+            "TIME-OUT",
+            "CALLS IN 1 H",
+            "FAILURES",
+            "MEAN",
+            "LONGEST",
+        ],
+        rows,
+    );
 }
 
 fn describe(last_handled: LastHandled) -> Text {

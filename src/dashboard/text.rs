@@ -121,3 +121,12 @@ pub(super) fn capitalized(text: &str) -> String {
     let first = chars.next().into_iter().flat_map(char::to_uppercase);
     first.chain(chars).collect()
 }
+
+/// Works like [`rough`], and gives a duration below ten seconds in milliseconds.
+pub(super) fn short_duration(duration: Duration) -> String {
+    match duration.as_millis() {
+        0 => "< 1 ms".to_owned(),
+        millis @ ..10_000 => format!("{} ms", number(millis as u64)),
+        _ => rough(duration),
+    }
+}

@@ -14,12 +14,13 @@ use super::{
     report::metric_result,
     running_consumer::RunningConsumer,
     settings::HandlerSettings,
+    status::handler_samples::FinishedCalls,
 };
 use crate::{
     error::BoxError,
     middleware::{
         CallState, Delivery, DeliveryError, DeliveryOutcome, DeliveryService, IDLE_MARGIN,
-        InboxMode, NotReady, Phase,
+        InboxMode, MessageOutcome, NotReady, Phase,
     },
     store::RuntimeStore,
     telemetry,
@@ -87,16 +88,23 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
 
         let result = finished.ok_or(AttemptFailure::STOPPED)?;
+        let duration = began.elapsed();
         self.bus
             .metrics()
-            .handler_duration(consumer, event_type, began.elapsed());
-        let error = match result {
-            Ok(outcome) => return Ok(outcome),
-            Err(error) => error,
+            .handler_duration(consumer, event_type, duration);
+        let result = match result {
+            Ok(outcome) => Ok(outcome),
+            Err(error) => {
+                let failure = self.classify_call(call_state, epoch, &error).await;
+                telemetry::failed(&span, metric_result(failure.class), error.as_ref());
+                Err(failure)
+            }
         };
-        let failure = self.classify_call(call_state, epoch, &error).await;
-        telemetry::failed(&span, metric_result(failure.class), error.as_ref());
-        Err(failure)
+        if call_state.phase() != Phase::NotStarted {
+            let calls = count_calls(handler, &result, duration);
+            self.status.samples().record(handler.info.name, calls);
+        }
+        result
     }
 
     /// Waits until the layers are ready, and reserves a connection for a handler that takes a transaction.
@@ -185,6 +193,31 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             call_state.timer.tick().await;
             report.set(call_state.store_error());
         }
+    }
+}
+
+/// Counts how often the handler has run and failed in a call of the stack that has reached it.
+fn count_calls(
+    handler: &HandlerSettings,
+    result: &Result<DeliveryOutcome, AttemptFailure>,
+    duration: Duration,
+) -> FinishedCalls {
+    let count = match result {
+        Ok(outcome) if handler.inbox_mode == InboxMode::Shared => {
+            let messages = outcome.messages().iter();
+            messages
+                .filter(|message| **message == MessageOutcome::Handled)
+                .count() as u32
+        }
+        _ => 1,
+    };
+    let is_failure = |AttemptFailure { class, .. }: &AttemptFailure| {
+        !class.is_wait() && !matches!(class, FailureClass::Stopped | FailureClass::Cancelled)
+    };
+    FinishedCalls {
+        count,
+        failures: result.as_ref().is_err_and(is_failure).into(),
+        duration,
     }
 }
 

@@ -186,11 +186,13 @@ impl Health {
         let mut state = self.lock();
         let mut idle = BTreeSet::new();
         let mut last_received = Vec::new();
+        let mut handlers = Vec::new();
         for (consumer, shared) in report.consumers.iter().zip(state.consumers.clone()) {
             if shared.is_idle() {
                 idle.insert(consumer.name.clone());
             }
             last_received.extend(shared.last_received());
+            handlers.extend(shared.samples_of_last_hour());
             // A paused consumer does not count its backlog, so its last count is stale. The periodic job
             // `ConsumerWatch` records the backlog of such a consumer instead.
             let backlog = consumer.backlog.filter(|_| !consumer.paused);
@@ -211,6 +213,7 @@ impl Health {
             last_received,
             running: running.collect(),
             samples: state.samples.last_hour(),
+            handlers,
             subjects: report.relay.map(|relay| relay.subjects).unwrap_or_default(),
         }
     }

@@ -39,7 +39,7 @@ impl Samples {
 
     /// Forgets the samples that are older than an hour, and returns the others.
     pub(super) fn last_hour(&mut self) -> Vec<Sample> {
-        let first = Sample::current_minute().saturating_sub(59);
+        let first = Sample::first_minute_of_last_hour();
         self.by_minute.retain(|(minute, _), _| *minute >= first);
         self.by_minute.values().cloned().collect()
     }

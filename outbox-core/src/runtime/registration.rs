@@ -97,8 +97,18 @@ impl<S: RuntimeStore> Registration<S> {
         let _ = timeout(STOP_TIMEOUT * 5, self.bus.store().delete_process(self.id)).await;
     }
 
-    pub(super) async fn mark_stopped(&self) {
-        let _ = timeout(STOP_TIMEOUT, self.bus.store().mark_stopped(self.id)).await;
+    /// Marks the entry as stopped, and adds the samples since the last heartbeat.
+    pub(super) async fn mark_stopped(&self, health: &Health) {
+        // The only problem of a stopping runtime would be that it does not run.
+        let status = ProcessStatus {
+            problems: Vec::new(),
+            ..health.sample()
+        };
+        let _ = timeout(
+            STOP_TIMEOUT,
+            self.bus.store().mark_stopped(self.id, &status),
+        )
+        .await;
     }
 
     /// Sends heartbeats, and reports the problems that the other entries show.

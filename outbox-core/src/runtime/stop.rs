@@ -157,7 +157,7 @@ impl<S: RuntimeStore> StartedParts<S> {
         let mut relay_released = false;
         let last_steps = async {
             let releasing = async { relay_released = relays_done.await };
-            tokio::join!(releasing, self.registration.mark_stopped());
+            tokio::join!(releasing, self.registration.mark_stopped(&self.health));
         };
         tokio::select! {
             biased;

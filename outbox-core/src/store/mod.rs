@@ -46,7 +46,7 @@ pub use self::{
     lease::Lease,
     loss::Loss,
     message_key::{Identity, MessageKey, Recorded, in_source},
-    process_status::{LastReceived, ProcessStatus, RunningMessage, Sample},
+    process_status::{HandlerSample, LastReceived, ProcessStatus, RunningMessage, Sample},
     processes::{
         ConsumerDescription, HandlerDescription, Process, ProcessDescription, TargetDescription,
         this_host,

@@ -27,6 +27,8 @@ pub struct ProcessStatus {
     pub running: Vec<RunningMessage>,
     /// The statistics of the last hour, per minute. Minutes without a backlog or a failure are left out.
     pub samples: Vec<Sample>,
+    /// The calls of the handlers in the last hour.
+    pub handlers: Vec<HandlerSample>,
     /// The first 100 subjects that the relay of the bus's own target has published in this process.
     pub subjects: BTreeSet<String>,
 }
@@ -91,4 +93,33 @@ impl Sample {
             .as_secs()
             / 60
     }
+
+    /// Returns the first of the 60 minutes that end with the current one.
+    #[must_use]
+    pub fn first_minute_of_last_hour() -> u64 {
+        Self::current_minute().saturating_sub(59)
+    }
+}
+
+/// The calls of one handler that have ended in one process during ten minutes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HandlerSample {
+    /// The name of the handler's consumer.
+    pub consumer: String,
+    /// The name of the handler's function.
+    pub handler: String,
+    /// The first of the ten minutes, in minutes since 1970, by the process's clock.
+    pub minute: u64,
+    /// The number of calls. A batch is one call. A copy that the inbox has dropped is none.
+    pub calls: u64,
+    /// The number of calls that have failed. A requested delay, a cancellation and a stop are no failures.
+    pub failures: u64,
+    /// The sum of the calls' durations, including their transactions and layers.
+    #[serde(with = "serde_time")]
+    pub total: Duration,
+    /// The duration of the longest call. The calls of a shared transaction count with their mean.
+    #[serde(with = "serde_time")]
+    pub longest: Duration,
 }

@@ -45,8 +45,8 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
         status: &ProcessStatus,
     ) -> Result<(), StoreError>;
 
-    /// Records that a runtime has stopped.
-    async fn mark_stopped(&self, id: Uuid) -> Result<(), StoreError>;
+    /// Records that a runtime has stopped, with its last status.
+    async fn mark_stopped(&self, id: Uuid, status: &ProcessStatus) -> Result<(), StoreError>;
 
     /// Returns the runtimes of all services in the order of their starts, without their status.
     async fn processes(&self) -> Result<Vec<Process>, StoreError>;

@@ -15,6 +15,7 @@ mod discarded;
 mod edit;
 mod error;
 mod handle;
+mod handlers;
 mod history;
 mod last_message;
 mod lineage;
@@ -48,6 +49,7 @@ pub use self::{
     discarded::DiscardedMessage,
     error::AdminError,
     handle::Admin,
+    handlers::HandlerStatistics,
     history::{EntryKind, HistoryEntry, MessageHistory},
     last_message::{LastHandled, LastMessage},
     lineage::{Effect, Lineage},

@@ -39,8 +39,8 @@ impl RuntimeStore for SeaOrm {
         registry::heartbeat(self, id, description, status).await
     }
 
-    async fn mark_stopped(&self, id: Uuid) -> Result<(), StoreError> {
-        registry::mark_stopped(self, id).await
+    async fn mark_stopped(&self, id: Uuid, status: &ProcessStatus) -> Result<(), StoreError> {
+        registry::mark_stopped(self, id, status).await
     }
 
     async fn processes(&self) -> Result<Vec<Process>, StoreError> {

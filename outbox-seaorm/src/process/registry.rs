@@ -54,12 +54,18 @@ pub(super) async fn heartbeat(
     store.upsert(WRITE, &upsert).await.map(drop)
 }
 
-pub(super) async fn mark_stopped(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
+pub(super) async fn mark_stopped(
+    store: &SeaOrm,
+    id: Uuid,
+    status: &ProcessStatus,
+) -> Result<(), StoreError> {
     let table = &store.tables().process;
     let now = store.dialect().now(&Clock::Database);
-    let sql = format!("UPDATE {table} SET heartbeat_at = {now}, stopped_at = {now} WHERE id = ?");
+    let sql = format!(
+        "UPDATE {table} SET heartbeat_at = {now}, stopped_at = {now}, status = ? WHERE id = ?"
+    );
     store
-        .execute(WRITE, store.sql(&sql, vec![id.into()]))
+        .execute(WRITE, store.sql(&sql, vec![json(status)?, id.into()]))
         .await
         .map(drop)
 }

@@ -1,5 +1,7 @@
 //! Shows one consumer: its state, its handlers and its last failures.
 
+use std::collections::BTreeMap;
+
 use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -7,8 +9,8 @@ use serde::Deserialize;
 use crate::{
     admin::{
         Action, Admin, AdminError, Advice, Component, ConsumerDescription, ConsumerOverview,
-        DeadLetterCause, LastHandled, LastMessage, MessageFilter, MessageState, PendingMessage,
-        Step,
+        DeadLetterCause, HandlerDescription, HandlerStatistics, LastHandled, LastMessage,
+        MessageFilter, MessageState, PendingMessage, Step,
     },
     dashboard::{
         components::{
@@ -21,7 +23,7 @@ use crate::{
         },
         frame::{Frame, Page, Section},
         state::App,
-        text::{ago, counted, due, rough, short_id},
+        text::{ago, counted, due, number, short_duration, short_id},
         urls::Urls,
     },
     health::Problem,
@@ -57,6 +59,7 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
     let causes = consumers::causes(admin, &frame.overview).await;
     let activity = admin.activity().await?;
     let last = admin.last_message(name).await?;
+    let statistics = admin.handler_statistics(name).await?;
     let component = Component::Consumer(name.to_owned());
     let mut entries = admin.audit_log(None, SEARCHED_ENTRIES).await?;
     entries.retain(|entry| entry.subject.split([' ', ':']).any(|word| word == name));
@@ -73,7 +76,7 @@ async fn load(admin: &Admin, frame: &Frame, name: &str) -> Result<Page, AdminErr
             (controls(frame, consumer, &problems))
         }
         (curves::section(&activity, Some(consumer), totals::backlog(consumer), since))
-        @if let Some(description) = &consumer.description { (handlers(description)) }
+        @if let Some(description) = &consumer.description { (handlers(description, &statistics)) }
         (failures(frame.urls(), name, &retrying, causes.as_deref().unwrap_or_default()))
         (audit::table(&frame.user, "Changes by operators", &entries))
     };
@@ -151,12 +154,15 @@ fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -
     }
 }
 
-fn handlers(description: &ConsumerDescription) -> Markup {
+fn handlers(
+    description: &ConsumerDescription,
+    statistics: &BTreeMap<String, HandlerStatistics>,
+) -> Markup {
     html! {
         section #handlers {
             table {
                 caption {
-                    "Handlers"
+                    "Handlers in the last hour"
                     small {
                         (description.concurrency) " at once per process"
                         @if description.ordered { ", in the order of each key" }
@@ -166,30 +172,35 @@ fn handlers(description: &ConsumerDescription) -> Markup {
                 thead {
                     tr {
                         th scope="col" { "Name" }
-                        th.number scope="col" { "Attempts" }
-                        th.number.whole scope="col" { "Time-out" }
+                        th.number scope="col" { "Calls" }
+                        th.number scope="col" { "Failures" }
+                        th.number scope="col" { "Mean" }
+                        th.number.more scope="col" { "Longest" }
                     }
                 }
                 tbody {
-                    @for handler in &description.handlers {
-                        tr {
-                            th.text scope="row" {
-                                code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) }
-                                br;
-                                small { "takes " code { (handler.takes()) } }
-                            }
-                            td.number { (handler.max_attempts) }
-                            td.number {
-                                @if handler.timeout.as_secs() == 0 {
-                                    (handler.timeout.as_millis()) " ms"
-                                } @else {
-                                    (rough(handler.timeout))
-                                }
-                            }
-                        }
-                    }
+                    @for handler in &description.handlers { (handler_row(handler, statistics.get(&handler.name))) }
                 }
             }
+        }
+    }
+}
+
+fn handler_row(handler: &HandlerDescription, statistics: Option<&HandlerStatistics>) -> Markup {
+    html! {
+        tr {
+            th.text scope="row" {
+                code title=(handler.name) { (handler.name.rsplit("::").next().unwrap_or_default()) }
+                br;
+                small {
+                    "takes " code { (handler.takes()) } ", with " (counted(handler.max_attempts.into(), "attempt"))
+                    " of up to " (short_duration(handler.timeout))
+                }
+            }
+            td.number { (number(statistics.map_or(0, |statistics| statistics.calls))) }
+            td.number { (number(statistics.map_or(0, |statistics| statistics.failures))) }
+            td.number.whole { @if let Some(statistics) = statistics { (short_duration(statistics.mean)) } }
+            td.number.whole.more { @if let Some(statistics) = statistics { (short_duration(statistics.longest)) } }
         }
     }
 }

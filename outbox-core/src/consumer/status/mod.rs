@@ -1,5 +1,6 @@
 //! A consumer writes its status here, and the health report reads it.
 
+pub(super) mod handler_samples;
 mod instance;
 pub(super) mod retries;
 mod running;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::{
+    handler_samples::HandlerSamples,
     instance::InstanceProblems,
     retries::{Retries, Totals},
     running::RunningCalls,
@@ -23,7 +25,7 @@ use crate::{
     component::Component,
     periods::Periods,
     problem::{Problem, ProblemKind, stage::Flow},
-    store::{LastReceived, RunningMessage},
+    store::{HandlerSample, LastReceived, RunningMessage},
 };
 
 /// The status of one consumer in this process.
@@ -84,6 +86,7 @@ pub(crate) struct SharedConsumerStatus {
     retries: Arc<Mutex<Retries>>,
     instance: Arc<Mutex<InstanceProblems>>,
     running: Arc<RunningCalls>,
+    samples: Arc<Mutex<HandlerSamples>>,
     activity: Arc<Mutex<ConsumerActivity>>,
 }
 
@@ -103,6 +106,7 @@ impl SharedConsumerStatus {
             retries: Arc::default(),
             instance: Arc::default(),
             running: Arc::default(),
+            samples: Arc::default(),
             activity: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
                 name: name.to_owned(),
@@ -197,6 +201,15 @@ impl SharedConsumerStatus {
 
     pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
         self.retries.lock()
+    }
+
+    pub(super) fn samples(&self) -> MutexGuard<'_, HandlerSamples> {
+        self.samples.lock()
+    }
+
+    pub(crate) fn samples_of_last_hour(&self) -> Vec<HandlerSample> {
+        let name = self.name();
+        self.samples().last_hour(&name)
     }
 
     pub(super) fn instance(&self) -> MutexGuard<'_, InstanceProblems> {
