@@ -7,7 +7,7 @@ use outbox_core::broker::{
     Broker, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
     DeliveryHandle, FoundMessage, History, Inspect, Instance, IntoBroker, MessageQuery, Owner,
     Publisher, PublishingBroker, SearchResult, ServerInfo, StartAt, StreamChange, StreamPosition,
-    StreamWindow, SubscribingBroker, Subscription, async_trait,
+    StreamWindow, SubscribingBroker, Subscription, WireMessage, async_trait,
 };
 use serde_json::Value;
 
@@ -18,12 +18,12 @@ use crate::{
     dlq::{DeadLetterOptions, Dlq},
     durable::position::{DurablePositions, oldest_unsettled},
     inspect::{
-        permissions,
+        found, permissions,
         progress::{merge, of_durable, progress},
         search::find,
         stream_change::stream_change,
         streams::{event_streams, has_consumer},
-        waiting::waiting,
+        waiting::visit_waiting,
         warnings::losses,
     },
     ownership,
@@ -367,19 +367,18 @@ impl Inspect for JetStream {
         find(&self.inner.api, &self.scope, &self.dlq.stream, wanted).await
     }
 
-    async fn waiting(
+    async fn visit_waiting(
         &self,
         consumer: Option<&str>,
         limit: usize,
-    ) -> Result<SearchResult<FoundMessage>, BrokerError> {
-        waiting(
-            &self.inner.api,
-            &self.scope,
-            &self.dlq.stream,
-            consumer,
-            limit,
-        )
-        .await
+        visit: &mut (dyn FnMut(FoundMessage) + Send),
+    ) -> Result<Vec<String>, BrokerError> {
+        let api = &self.inner.api;
+        visit_waiting(api, &self.scope, &self.dlq.stream, consumer, limit, visit).await
+    }
+
+    async fn read(&self, position: &StreamPosition) -> Result<Option<WireMessage>, BrokerError> {
+        found::read(&self.inner.api, &self.scope.namespace, position).await
     }
 
     async fn server(&self) -> Result<ServerInfo, BrokerError> {

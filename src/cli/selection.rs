@@ -13,7 +13,16 @@ use outbox_seaorm::admin::{MessageFilter, MessageRef, Selection};
 
 use super::output::{note, text::dim};
 
-const CONDITIONS: [&str; 5] = ["consumer", "cause", "event_type", "contains", "since"];
+const CONDITIONS: [&str; 8] = [
+    "consumer",
+    "cause",
+    "event_type",
+    "key",
+    "subject",
+    "tenant",
+    "contains",
+    "since",
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct FilterFlags {
@@ -26,6 +35,15 @@ pub(crate) struct FilterFlags {
     /// Only events with this stable name
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
+    /// Only messages with exactly this ordering key
+    #[arg(long)]
+    key: Option<String>,
+    /// Only messages on this subject, which can have the wildcards * and >
+    #[arg(long)]
+    subject: Option<String>,
+    /// Only messages of this tenant: that of `concurrency_per_tenant`, or else the subject's field or the header `tenant`
+    #[arg(long)]
+    tenant: Option<String>,
     /// Only messages whose error, ordering key or timer name contains this text
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     contains: Option<String>,
@@ -40,6 +58,9 @@ impl FilterFlags {
         filter.consumer = self.consumer.clone();
         filter.cause = self.cause.clone();
         filter.event_type = self.event_type.clone();
+        filter.key = self.key.clone();
+        filter.subject = self.subject.clone();
+        filter.tenant = self.tenant.clone();
         filter.text = self.contains.clone();
         filter.since = self
             .since

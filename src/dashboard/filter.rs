@@ -23,6 +23,9 @@ const PERIODS: [(&str, &str); 3] = [
 #[serde(default)]
 pub(super) struct Filter {
     pub(super) text: String,
+    pub(super) key: String,
+    pub(super) subject: String,
+    pub(super) tenant: String,
     pub(super) consumer: String,
     pub(super) event: String,
     pub(super) minutes: String,
@@ -44,6 +47,9 @@ impl Filter {
         let period = minutes.map(|minutes| Duration::from_mins(minutes.into()));
         let mut filter = MessageFilter::default();
         filter.text = given(self.text.trim());
+        filter.key = given(&self.key);
+        filter.subject = given(self.subject.trim());
+        filter.tenant = given(self.tenant.trim());
         filter.consumer = given(&self.consumer);
         filter.event_type = given(&self.event);
         filter.cause = given(&self.cause);
@@ -69,9 +75,12 @@ impl Filter {
     }
 
     /// Returns the conditions as query parameters. `after` is left out, so that a link leads to the first page.
-    fn pairs(&self) -> [(&str, &str); 5] {
+    fn pairs(&self) -> [(&str, &str); 8] {
         [
             ("text", &self.text),
+            ("key", &self.key),
+            ("subject", &self.subject),
+            ("tenant", &self.tenant),
             ("consumer", &self.consumer),
             ("event", &self.event),
             ("minutes", &self.minutes),
@@ -97,7 +106,10 @@ impl Filter {
         html! {
             form.filter role="search" aria-label="Filter the messages" {
                 @if let Some(field) = hidden { input type="hidden" name=(field.name) value=(field.value); }
-                label.long { "Error text, or key" input name="text" type="search" value=(self.text); }
+                label.long { "Part of the error or key" input name="text" type="search" value=(self.text); }
+                label { "Exact key" input name="key" type="search" value=(self.key); }
+                label { "Tenant" input name="tenant" type="search" value=(self.tenant); }
+                label { "Subject" input name="subject" type="search" value=(self.subject); }
                 label { "Consumer" (select("consumer", &self.consumer, consumers.collect())) }
                 label { "Event" (select("event", &self.event, handled.chain(events).collect())) }
                 label {

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::{
     BrokerError, ConsumerProgress, FoundMessage, MessageQuery, SearchResult, StreamChange,
-    StreamWindow,
+    StreamPosition, StreamWindow, WireMessage,
 };
 
 /// A database or broker server.
@@ -94,17 +94,29 @@ pub trait Inspect: Send + Sync {
     /// The broker is unavailable, or refuses the request.
     async fn find(&self, wanted: &MessageQuery) -> Result<SearchResult<FoundMessage>, BrokerError>;
 
-    /// Lists the oldest messages that one consumer, or each of the owner's consumers, may not have settled. The result
-    /// has a gap if a consumer has more than `limit` such messages, and not all were read.
+    /// Calls `visit` with the messages that one consumer, or each of the owner's consumers, may not have settled. Each
+    /// message has one consumer in `waits_for`. The messages come in any order.
+    ///
+    /// If a consumer has more than `limit` such messages, only the oldest ones are read. The result then has a sentence
+    /// about that gap.
     ///
     /// # Errors
     ///
     /// The broker is unavailable, or refuses the request.
-    async fn waiting(
+    async fn visit_waiting(
         &self,
         consumer: Option<&str>,
         limit: usize,
-    ) -> Result<SearchResult<FoundMessage>, BrokerError>;
+        visit: &mut (dyn FnMut(FoundMessage) + Send),
+    ) -> Result<Vec<String>, BrokerError>;
+
+    /// Reads a message that a search has found, in the form in which a consumer gets it. Returns `None` if the stream no
+    /// longer has the message.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or refuses the request.
+    async fn read(&self, position: &StreamPosition) -> Result<Option<WireMessage>, BrokerError>;
 
     /// Describes the server: its version, and dangerous settings.
     ///

@@ -5,15 +5,16 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
 use serde::Serialize;
 use uuid::Uuid;
 
 use crate::{
-    Envelope, Headers,
+    Headers,
     message::{
         percent,
-        wire::{CAUSATION_ID, CORRELATION_ID},
-        wire_message::{ORDERING_KEY, StreamPosition},
+        wire::{self, CAUSATION_ID, CORRELATION_ID},
+        wire_message::{ORDERING_KEY, StreamPosition, WireMessage},
     },
 };
 
@@ -88,15 +89,18 @@ pub struct FoundMessage {
     pub causality: Causality,
     /// The position of the message in its stream.
     pub origin: StreamPosition,
+    /// The message's subject and headers. The payload is empty.
+    pub head: WireMessage,
     /// The consumers that may not have handled the message yet.
     pub waits_for: Vec<String>,
 }
 
 impl FoundMessage {
-    /// Describes a message that waits for no consumer.
+    /// Describes a message that waits for no consumer. Returns `None` if its headers cannot be read.
     #[must_use]
-    pub fn new<T>(envelope: Envelope<T>, origin: StreamPosition) -> Self {
-        Self {
+    pub fn new(message: WireMessage, origin: StreamPosition) -> Option<Self> {
+        let envelope = wire::incoming(&message, origin.stored_at).ok()?;
+        Some(Self {
             id: envelope.id,
             source: envelope.source,
             event_type: envelope.event_type,
@@ -106,8 +110,12 @@ impl FoundMessage {
                 causation_id: envelope.causation_id.and_then(|id| id.parse().ok()),
             },
             origin,
+            head: WireMessage {
+                payload: Bytes::new(),
+                ..message
+            },
             waits_for: Vec::new(),
-        }
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{any::TypeId, sync::Arc, time::Duration};
 
-use super::decide::RetryLimits;
+use super::{decide::RetryLimits, tenant};
 use crate::{
     broker::{ConsumerLimits, ConsumerSpec, History, KeyLimit, StartAt},
     bus::SagaEvents,
@@ -243,6 +243,7 @@ impl ConsumerSettings {
 
     /// Describes the consumer for the table of processes.
     pub(crate) fn describe(&self) -> ConsumerDescription {
+        let key_limit = self.consumer_limits.key_limit.as_ref();
         let handler = |handler: &HandlerSettings| HandlerDescription {
             name: handler.info.name.to_owned(),
             event_type: handler.info.route.event_type.map(str::to_owned),
@@ -251,8 +252,10 @@ impl ConsumerSettings {
             timeout: handler.options.timeout,
             saga: handler.info.saga().map(|saga| saga.name.to_owned()),
             only_observes: handler.info.only_observes(),
+            replies: handler.info.replies(),
+            computes_ids: handler.info.id.is_some(),
+            tenant_token: tenant::described_token(key_limit, &handler.info),
         };
-        let key_limit = self.consumer_limits.key_limit.as_ref();
         ConsumerDescription {
             name: self.name.to_string(),
             subjects: self.subjects.clone(),
@@ -270,6 +273,7 @@ impl ConsumerSettings {
                 Some(KeyLimit::PerTenant(slots, _)) => Some(*slots),
                 _ => None,
             },
+            tenant_header: tenant::described_header(key_limit),
             global_concurrency: self.consumer_limits.global_concurrency,
             call_interval: self.call_interval,
             ack_wait: self.ack_wait,

@@ -1,8 +1,9 @@
 //! A [`Tenant`] says where the messages of a consumer name their tenant.
 
 use crate::{
-    broker::{TenantLocation, TenantReader},
+    broker::{KeyLimit, TenantLocation, TenantReader},
     handler::HandlerInfo,
+    store::DEFAULT_TENANT,
 };
 
 /// The location in a message that names its tenant. Pass it to
@@ -48,6 +49,27 @@ impl Tenant {
             }
         };
         Ok(TenantReader(location))
+    }
+}
+
+/// Returns the header in which operators find the tenant, if the consumer's limit names one.
+pub(super) fn described_header(limit: Option<&KeyLimit>) -> Option<String> {
+    match limit {
+        Some(KeyLimit::PerTenant(_, TenantReader(TenantLocation::Header(name)))) => {
+            Some(name.clone())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the index of the subject's token in which operators find the tenant of a handler's messages.
+pub(super) fn described_token(limit: Option<&KeyLimit>, handler: &HandlerInfo) -> Option<usize> {
+    match limit {
+        Some(KeyLimit::PerTenant(_, TenantReader(location))) => match location {
+            TenantLocation::Header(_) => None,
+            TenantLocation::SubjectToken(indexes) => indexes.of_route(handler.route).copied(),
+        },
+        _ => token_index(handler, DEFAULT_TENANT).ok(),
     }
 }
 

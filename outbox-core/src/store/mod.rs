@@ -64,6 +64,7 @@ pub use self::{
 };
 pub(crate) use self::{
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
+    processes::DEFAULT_TENANT,
     publishing::{AnyTxGuard, TxGuard},
 };
 #[doc(hidden)]

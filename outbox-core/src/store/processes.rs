@@ -9,7 +9,14 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::process_status::ProcessStatus;
-use crate::{broker::BrokerInfo, message::route::Route, serde_time};
+use crate::{
+    broker::BrokerInfo,
+    message::{route::Route, subject, wire, wire_message::WireMessage},
+    serde_time,
+};
+
+/// The name of the field or header that has the tenant, for a consumer without a limit per tenant.
+pub(crate) const DEFAULT_TENANT: &str = "tenant";
 
 /// A runtime that runs, or that ran.
 ///
@@ -141,6 +148,9 @@ pub struct ConsumerDescription {
     pub concurrency_per_key: Option<u32>,
     /// How many messages of one tenant all runtimes handle at the same time, if the consumer has such a limit.
     pub concurrency_per_tenant: Option<u32>,
+    /// The header that names a message's tenant, if the limit per tenant reads a header.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_header: Option<String>,
     /// How many messages all runtimes handle at the same time, if the consumer has such a limit.
     pub global_concurrency: Option<u32>,
     /// The least time between two calls of all runtimes, if the consumer has a rate limit.
@@ -173,9 +183,38 @@ impl ConsumerDescription {
     #[doc(hidden)]
     #[must_use]
     pub fn takes(&self, event_type: &str, subject: &str) -> bool {
-        self.handlers
-            .iter()
-            .any(|handler| handler.route().takes(event_type, subject))
+        self.handler(event_type, subject).is_some()
+    }
+
+    /// Returns whether the consumer subscribes to a message with this type and subject, and has a handler for it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn receives(&self, event_type: &str, subject: &str) -> bool {
+        let mut filters = self.subjects.iter();
+        self.takes(event_type, subject) && filters.any(|filter| subject::matches(filter, subject))
+    }
+
+    /// Returns the handler that gets a message with this type and subject. The most specific handler is listed first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handler(&self, event_type: &str, subject: &str) -> Option<&HandlerDescription> {
+        let mut handlers = self.handlers.iter();
+        handlers.find(|handler| handler.route().takes(event_type, subject))
+    }
+
+    /// Returns the tenant of a message, as the consumer's limit per tenant reads it. Without such a limit, the tenant is
+    /// the subject's field `tenant`, or else the header of that name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tenant_of<'a>(&self, message: &'a WireMessage) -> Option<&'a str> {
+        let handler = self.handler(&wire::event_type(message), &message.subject);
+        match handler.and_then(|handler| handler.tenant_token) {
+            Some(index) => message.subject.split('.').nth(index),
+            None => wire::header(
+                message,
+                self.tenant_header.as_deref().unwrap_or(DEFAULT_TENANT),
+            ),
+        }
     }
 }
 
@@ -183,6 +222,10 @@ impl ConsumerDescription {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "the flags are independent, in JSON that older builds read"
+)]
 pub struct HandlerDescription {
     /// The name of the handler's function.
     pub name: String,
@@ -201,6 +244,15 @@ pub struct HandlerDescription {
     /// Whether the handler takes a request, and does not reply.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_observes: bool,
+    /// Whether the handler answers its message, at once or later.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replies: bool,
+    /// Whether the handler has an `id` function. Its messages then have other ids in the consumer than in the broker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub computes_ids: bool,
+    /// The index of the subject's token that names the tenant, from 0. `None` if the subject has no tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_token: Option<usize>,
 }
 
 impl HandlerDescription {

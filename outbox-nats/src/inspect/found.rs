@@ -1,12 +1,9 @@
-//! Describes a stored message for an operator.
+//! Converts a stored message for an operator.
 
-use outbox_core::{
-    broker::{FoundMessage, WireMessage},
-    wire,
-};
+use outbox_core::broker::{BrokerError, FoundMessage, StreamPosition, WireMessage};
 
 use crate::{
-    api::{RawStreamMessage, origin},
+    api::{Api, RawStreamMessage, origin},
     namespace::{self, Namespace},
 };
 
@@ -16,6 +13,38 @@ pub(super) fn describe(
     stream: &str,
     stored: RawStreamMessage,
 ) -> Option<FoundMessage> {
+    let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
+    FoundMessage::new(as_delivered(namespace, stored, &origin)?, origin)
+}
+
+/// Reads the message at `position`, with its payload.
+pub(crate) async fn read(
+    api: &Api,
+    namespace: &Namespace,
+    position: &StreamPosition,
+) -> Result<Option<WireMessage>, BrokerError> {
+    let StreamPosition {
+        stream, sequence, ..
+    } = position;
+    let stored = api.message_at(stream, *sequence).await;
+    let stored = stored.map_err(|error| {
+        error.while_doing(format_args!("read message {sequence} of stream `{stream}`"))
+    })?;
+    // A stream that was created again has other messages under the same sequences.
+    let is_same = |stored: &RawStreamMessage| {
+        origin(stream.clone(), stored.sequence, stored.stored_at) == *position
+    };
+    Ok(stored
+        .filter(is_same)
+        .and_then(|stored| as_delivered(namespace, stored, position)))
+}
+
+/// Returns the message as a consumer gets it, or `None` if it belongs to another namespace.
+fn as_delivered(
+    namespace: &Namespace,
+    stored: RawStreamMessage,
+    origin: &StreamPosition,
+) -> Option<WireMessage> {
     let mut message = WireMessage {
         id: None,
         headers: stored.headers(),
@@ -31,11 +60,9 @@ pub(super) fn describe(
     if !is_inside {
         return None;
     }
-    let origin = origin(stream.to_owned(), stored.sequence, stored.stored_at);
     // A message from another program may have no id, and a consumer then derives one. The same conversion runs here, so
     // that the operator sees the id that the consumer sees.
     message.subject = namespace.plain(&message.subject);
-    outbox_core::foreign::normalize(&mut message, &origin);
-    let envelope = wire::incoming(&message, origin.stored_at).ok()?;
-    Some(FoundMessage::new(envelope, origin))
+    outbox_core::foreign::normalize(&mut message, origin);
+    Some(message)
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::{
     action::{Action, SubjectRemoval},
-    messages::MessageState,
+    message_state::MessageState,
     selection::MessageRef,
 };
 

@@ -59,10 +59,7 @@ impl Admin {
             return Err(ambiguous(id, ids.iter()));
         }
         if found.is_empty()
-            && let Some(discarded) = self
-                .find_discarded(1, |message| message.dead_letter.is_named(id))
-                .await?
-                .pop()
+            && let Some(discarded) = self.discarded_of(id).await?.pop()
         {
             found.extend(self.load_discarded(discarded.dead_letter.id).await?);
             summary = Some(discarded.dead_letter);

@@ -98,8 +98,9 @@ impl Admin {
         most: u64,
     ) -> Result<Vec<DeadLetterCause>, AdminError> {
         let mut causes = Causes::default();
+        let matcher = self.matcher(filter).await?;
         let mut add = |letter: DeadLetterSummary| {
-            if letter.matches(filter, letter.dead_at) {
+            if letter.matches(&matcher, letter.dead_at) {
                 causes.add(&letter);
             }
         };

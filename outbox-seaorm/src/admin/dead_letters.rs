@@ -8,6 +8,7 @@ use outbox_core::{
 use super::{
     error::AdminError,
     handle::Admin,
+    matcher::{Candidate, Matcher},
     selection::{MessageFilter, MessageRef},
     sql,
     summary::{DeadLetterSummary, LoadedMessage, of_letter, of_row},
@@ -61,6 +62,7 @@ impl Admin {
             (_, Some(_)) => DeadLetterId::Consumer(0),
             (None, None) => DeadLetterId::Outbox(0),
         };
+        let matcher = self.matcher(filter).await?;
         let mut left = most;
         while left > 0 {
             // The filter is applied after the read, and can reject most rows. With a small `most`, pages of only that
@@ -86,7 +88,7 @@ impl Admin {
             };
             let matching = page
                 .into_iter()
-                .filter(|letter| letter.matches(filter, letter.dead_at));
+                .filter(|letter| letter.matches(&matcher, letter.dead_at));
             for letter in matching.take(left) {
                 left -= 1;
                 visit(letter);
@@ -167,17 +169,22 @@ impl Admin {
 }
 
 impl DeadLetterSummary {
-    /// Returns `true` if the dead letter meets all conditions of `filter`. The filter's `since` and `until` are
+    /// Returns `true` if the dead letter meets all conditions of the filter. The filter's `since` and `until` are
     /// compared with `at`, the time at which the message became a dead letter or was discarded.
-    pub(super) fn matches(&self, filter: &MessageFilter, at: std::time::SystemTime) -> bool {
-        let texts = [Some(self.error.as_str()), self.key.as_deref()];
-        let has_cause = |cause: &String| self.cause() == *cause;
-        filter.admits(
-            self.consumer.as_deref(),
-            self.event_type.as_deref(),
-            texts,
+    pub(super) fn matches(&self, matcher: &Matcher<'_>, at: std::time::SystemTime) -> bool {
+        let candidate = Candidate {
+            consumer: self.consumer.as_deref(),
+            event_type: self.event_type.as_deref(),
+            subject: Some(&self.subject),
+            key: self.key.as_deref(),
+            text: Some(&self.error),
+            head: self.head.as_deref(),
             at,
-        ) && filter.cause.as_ref().is_none_or(has_cause)
+        };
+        let MessageFilter { cause, state, .. } = matcher.filter;
+        state.is_none()
+            && matcher.admits(&candidate)
+            && cause.as_ref().is_none_or(|cause| self.cause() == *cause)
     }
 
     /// Returns `true` if `id` is the id of this dead letter or of its message.

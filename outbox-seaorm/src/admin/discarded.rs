@@ -9,10 +9,11 @@ use super::{
     RESTORABLE_FOR,
     error::AdminError,
     handle::Admin,
-    selection::MessageFilter,
-    sql,
+    selection::{MessageFilter, MessageRef},
+    sql::{self, discarded::RetainedRow},
     summary::{DeadLetterSummary, LoadedMessage},
 };
+use crate::dead_letter::read;
 
 const PAGE: u32 = 32;
 
@@ -34,14 +35,28 @@ pub struct DiscardedMessage {
     pub expires_at: SystemTime,
 }
 
+impl DiscardedMessage {
+    fn of(row: RetainedRow) -> Self {
+        Self {
+            dead_letter: row.stored.summary(),
+            operator: row.operator,
+            reason: row.reason,
+            discarded_at: row.at,
+            expires_at: row.at + RESTORABLE_FOR,
+        }
+    }
+}
+
 impl Admin {
     /// Lists the discarded messages that can be restored, the latest dead letter first.
     pub async fn discarded(
         &self,
         filter: &MessageFilter,
     ) -> Result<Vec<DiscardedMessage>, AdminError> {
-        let matches =
-            |message: &DiscardedMessage| message.dead_letter.matches(filter, message.discarded_at);
+        let matcher = self.matcher(filter).await?;
+        let matches = |message: &DiscardedMessage| {
+            message.dead_letter.matches(&matcher, message.discarded_at)
+        };
         self.find_discarded(filter.limit(), matches).await
     }
 
@@ -51,33 +66,68 @@ impl Admin {
         most: usize,
         is_wanted: impl Fn(&DiscardedMessage) -> bool,
     ) -> Result<Vec<DiscardedMessage>, AdminError> {
+        // Discarded messages are in two tables: `outbox_held` and `outbox_dead_letter`. Either table can have the latest
+        // ones, so up to `most` messages are read from each table.
         let mut found = Vec::new();
-        for mut last in sql::discarded::HIGHEST_IDS {
-            // Discarded messages are in two tables: `outbox_held` and `outbox_dead_letter`. Either table can have the
-            // latest ones, so up to `most` messages are read from each table.
-            let limit = most.saturating_add(found.len());
-            while found.len() < limit {
-                let page =
-                    sql::discarded::page(self.store(), "discarded", last, None, PAGE).await?;
-                last = match page.last().map(|row| &row.stored) {
-                    Some(LoadedMessage::Event(row)) => DeadLetterId::Outbox(row.id - 1),
-                    Some(LoadedMessage::Letter(number, _)) => {
-                        DeadLetterId::Consumer(number.saturating_sub(1))
-                    }
-                    None => break,
-                };
-                let messages = page.into_iter().map(|row| DiscardedMessage {
-                    dead_letter: row.stored.summary(),
-                    operator: row.operator,
-                    reason: row.reason,
-                    discarded_at: row.at,
-                    expires_at: row.at + RESTORABLE_FOR,
-                });
-                found.extend(messages.filter(&is_wanted));
-            }
+        for highest in sql::discarded::HIGHEST_IDS {
+            found.extend(self.scan_discarded(highest, most, &is_wanted).await?);
         }
         found.sort_by_key(|message| std::cmp::Reverse(message.dead_letter.dead_at));
         found.truncate(most);
+        Ok(found)
+    }
+
+    /// Reads one table from the id `last` downwards, until it has found at least `enough` wanted messages.
+    async fn scan_discarded(
+        &self,
+        mut last: DeadLetterId,
+        enough: usize,
+        is_wanted: impl Fn(&DiscardedMessage) -> bool,
+    ) -> Result<Vec<DiscardedMessage>, AdminError> {
+        let mut found = Vec::new();
+        while found.len() < enough {
+            let page = sql::discarded::page(self.store(), "discarded", last, None, PAGE).await?;
+            last = match page.last().map(|row| &row.stored) {
+                Some(LoadedMessage::Event(row)) => DeadLetterId::Outbox(row.id - 1),
+                Some(LoadedMessage::Letter(number, _)) => {
+                    DeadLetterId::Consumer(number.saturating_sub(1))
+                }
+                None => break,
+            };
+            found.extend(
+                page.into_iter()
+                    .map(DiscardedMessage::of)
+                    .filter(&is_wanted),
+            );
+        }
+        Ok(found)
+    }
+
+    /// Finds the discarded messages that `id` names. One cancellation can discard 100,000 messages of consumers, so these
+    /// are found by an index.
+    pub(super) async fn discarded_of(
+        &self,
+        id: &MessageRef,
+    ) -> Result<Vec<DiscardedMessage>, AdminError> {
+        let is_named = |message: &DiscardedMessage| message.dead_letter.is_named(id);
+        let mut found = Vec::new();
+        let stored_ids = match id {
+            MessageRef::Stored(id) => vec![*id],
+            MessageRef::Message { id, .. } => {
+                let events = DeadLetterId::Outbox(i64::MAX);
+                found = self.scan_discarded(events, usize::MAX, is_named).await?;
+                let letters = read::of_message(self.store(), "discarded", *id).await?;
+                Vec::from_iter(
+                    letters
+                        .iter()
+                        .map(|(number, _)| DeadLetterId::Consumer(*number)),
+                )
+            }
+        };
+        for stored in stored_ids {
+            let row = self.discarded_row(stored).await?;
+            found.extend(row.map(DiscardedMessage::of).filter(is_named));
+        }
         Ok(found)
     }
 
@@ -85,11 +135,11 @@ impl Admin {
         &self,
         id: DeadLetterId,
     ) -> Result<Option<LoadedMessage>, AdminError> {
-        let found = sql::discarded::page(self.store(), "discarded", id, None, 1)
-            .await?
-            .pop();
-        Ok(found
-            .map(|row| row.stored)
-            .filter(|stored| stored.summary().id == id))
+        Ok(self.discarded_row(id).await?.map(|row| row.stored))
+    }
+
+    async fn discarded_row(&self, id: DeadLetterId) -> Result<Option<RetainedRow>, AdminError> {
+        let mut page = sql::discarded::page(self.store(), "discarded", id, None, 1).await?;
+        Ok(page.pop().filter(|row| row.stored.summary().id == id))
     }
 }

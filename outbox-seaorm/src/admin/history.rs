@@ -15,7 +15,9 @@ use super::{
     discarded::DiscardedMessage,
     error::AdminError,
     handle::{Admin, ConsumerHalt},
-    messages::{MessageState, PendingMessage, SEARCHED},
+    message_state::MessageState,
+    messages::SEARCHED,
+    pending::PendingMessage,
     selection::MessageRef,
     sql::{self, trace::MessageTrace},
     summary::DeadLetterSummary,
@@ -98,9 +100,7 @@ impl Admin {
                 let mut summary = self.load(*stored).await?.map(|message| message.summary());
                 history.dead_letters.extend(summary.clone());
                 if summary.is_none() {
-                    history.discarded = self
-                        .find_discarded(1, |message| message.dead_letter.is_named(id))
-                        .await?;
+                    history.discarded = self.discarded_of(id).await?;
                     summary = history
                         .discarded
                         .first()
@@ -151,17 +151,13 @@ impl Admin {
         history.dead_letters = self.dead_letters_of(&id.into()).await?;
         history.pending = self.with_blockers(&trace.held).await?;
         history.pending.extend(self.pending_in_consumers(id).await?);
-        // `find_discarded` reads all discarded messages, so it runs only if the audit log shows a discard.
+        // `discarded_of` reads all discarded events, so it runs only if the audit log shows a discard.
         let was_discarded = trace
             .changes
             .iter()
             .any(|change| matches!(&*change.action, "discard" | "cancel"));
         if was_discarded {
-            history.discarded = self
-                .find_discarded(usize::MAX, |message| {
-                    message.dead_letter.message_id == Some(id)
-                })
-                .await?;
+            history.discarded = self.discarded_of(&id.into()).await?;
         }
         let in_outbox = trace
             .waiting
@@ -396,7 +392,7 @@ fn operator_entry(change: &AuditEntry) -> HistoryEntry {
         "retry" => "has retried it",
         "dead-letter" => "has ended its retries",
         "reschedule" => "has rescheduled it",
-        "cancel" => "has cancelled it",
+        "cancel" => "has asked to cancel it",
         other => other,
     };
     let reason = match change.reason.as_str() {

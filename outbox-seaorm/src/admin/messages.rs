@@ -1,244 +1,25 @@
 //! Lists the messages that are neither handled nor dead: retrying, running, blocked and scheduled messages.
 
-use std::{collections::HashMap, fmt, time::SystemTime};
+use std::collections::HashMap;
 
 use outbox_core::{
     broker::{DeadLetterId, SearchResult},
-    internal::{SagaAddress, one_line},
-    serde_time,
+    internal::one_line,
     store::{HeldReason, HeldRow, Process, QueueStore},
-    wire,
 };
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::{
     error::AdminError,
     handle::Admin,
-    selection::{MessageFilter, MessageRef},
+    message_state::MessageState,
+    pending::{Blocker, PendingMessage},
+    selection::MessageFilter,
     sql::{self, retrying::RetryingMessage},
-    summary::saga_of_row,
 };
-use crate::{
-    outbox::held,
-    queue::blocked::{self, BlockedMessage},
-};
+use crate::{outbox::held, queue::blocked};
 
 /// The most messages of consumers that one search reads before it applies its filter.
 pub(super) const SEARCHED: u32 = 100_000;
-
-/// The reason why a message is not handled yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum MessageState {
-    /// The handler has failed, or the broker has refused the event. The message is tried again.
-    Retrying,
-    /// The message's handler has been running for more than five seconds.
-    Running,
-    /// The message waits for other messages of its ordering key or tenant, or until its stream in the broker takes events.
-    Blocked,
-    /// The event was published with a delay.
-    Scheduled,
-    /// The message is in a consumer's backlog: it is published, and neither handled nor dead. The backlog includes the
-    /// consumer's retrying, running and blocked messages.
-    Waiting,
-}
-
-impl fmt::Display for MessageState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Retrying => "retrying",
-            Self::Running => "running",
-            Self::Blocked => "blocked",
-            Self::Scheduled => "scheduled",
-            Self::Waiting => "waiting",
-        })
-    }
-}
-
-/// A message of a consumer, or an event of the outbox, that is neither handled nor dead. All texts are on one line, and
-/// have no control characters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct PendingMessage {
-    /// The id that selects the message in actions.
-    pub id: MessageRef,
-    /// The message's state.
-    pub state: MessageState,
-    /// The message's consumer. `None` for an event of the outbox.
-    pub consumer: Option<String>,
-    /// The target of an event of the outbox.
-    pub target: Option<String>,
-    /// The message's own id.
-    pub message_id: Uuid,
-    /// The event's stable name.
-    pub event_type: String,
-    /// The ordering key.
-    pub key: Option<String>,
-    /// The name of a scheduled event. A recurring event is named `schedule:` and the name of its schedule.
-    pub name: Option<String>,
-    /// The time since which the message has this state.
-    #[serde(with = "serde_time")]
-    pub since: SystemTime,
-    /// The number of failures that count as attempts.
-    pub attempts: u32,
-    /// The number of attempts after which the message becomes a dead letter. `None` for an event of the outbox.
-    pub max_attempts: Option<u32>,
-    /// The last error.
-    pub error: Option<String>,
-    /// The time at which a retrying or scheduled message is due. `None` while its attempt runs.
-    #[serde(with = "serde_time")]
-    pub next_attempt_at: Option<SystemTime>,
-    /// The message that a blocked message waits for. `None` if an event waits for its stream or for the relay, and if a
-    /// consumer's message waits for any free slot of its key or tenant.
-    pub blocked_by: Option<Blocker>,
-    /// The host and process of a running message.
-    pub process: Option<String>,
-    #[serde(skip)]
-    pub(super) attempt_id: Option<Uuid>,
-    /// The saga that may wait for an event of the outbox.
-    #[serde(skip)]
-    pub(super) saga: Option<Box<SagaAddress>>,
-}
-
-/// The message that a blocked message waits for: the first unfinished message with the same ordering key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct Blocker {
-    /// The id of the first message.
-    pub id: MessageRef,
-    /// `true` if the first message is a dead letter. The key then waits until an operator replays, discards or releases
-    /// that dead letter.
-    pub is_dead: bool,
-}
-
-impl PendingMessage {
-    pub(super) fn new(
-        state: MessageState,
-        consumer: &str,
-        id: Uuid,
-        event_type: &str,
-        key: Option<&str>,
-        since: SystemTime,
-    ) -> Self {
-        Self {
-            id: MessageRef::Message {
-                consumer: Some(consumer.to_owned()),
-                id,
-            },
-            state,
-            consumer: Some(consumer.to_owned()),
-            target: None,
-            message_id: id,
-            event_type: one_line(event_type, 200),
-            key: key.map(|key| one_line(key, 200)),
-            name: None,
-            since,
-            attempts: 0,
-            max_attempts: None,
-            error: None,
-            next_attempt_at: None,
-            blocked_by: None,
-            process: None,
-            attempt_id: None,
-            saga: None,
-        }
-    }
-
-    /// Describes a held event. Returns `None` unless the event is retrying, blocked or scheduled.
-    pub(super) fn of_held(held: &HeldRow) -> Option<Self> {
-        let state = match held.reason {
-            HeldReason::Retrying => MessageState::Retrying,
-            HeldReason::Blocked => MessageState::Blocked,
-            HeldReason::Scheduled => MessageState::Scheduled,
-            _ => return None,
-        };
-        let row = &held.row;
-        Some(Self {
-            id: DeadLetterId::Outbox(held.id).into(),
-            consumer: None,
-            target: Some(held.target.clone()),
-            name: held.name.as_deref().map(|name| one_line(name, 255)),
-            attempts: held.attempts,
-            saga: saga_of_row(held),
-            error: held
-                .last_error
-                .as_deref()
-                .map(|error| one_line(error, 1000)),
-            next_attempt_at: SystemTime::now()
-                .checked_add(held.due_in)
-                .filter(|_| state != MessageState::Blocked),
-            ..Self::new(
-                state,
-                "",
-                row.id,
-                &row.event_type,
-                row.message_key().as_deref(),
-                held.held_at,
-            )
-        })
-    }
-
-    fn of_retrying(retrying: &RetryingMessage) -> Self {
-        let now = SystemTime::now();
-        let since = now.checked_sub(retrying.failing_for).unwrap_or(now);
-        Self {
-            attempts: retrying.attempts,
-            error: retrying.error.as_deref().map(|error| one_line(error, 1000)),
-            next_attempt_at: retrying.due_in.and_then(|time| now.checked_add(time)),
-            attempt_id: Some(retrying.attempt_id),
-            ..Self::new(
-                MessageState::Retrying,
-                &retrying.consumer,
-                retrying.message_id,
-                &retrying.event_type,
-                retrying.key.as_deref(),
-                since,
-            )
-        }
-    }
-
-    /// Describes a blocked message of a queue. Returns `None` if the message's headers cannot be read.
-    fn of_blocked(blocked: &BlockedMessage) -> Option<Self> {
-        let message = wire::incoming(&blocked.message, blocked.stored_at).ok()?;
-        let first = wire::incoming(&blocked.first, blocked.stored_at)
-            .ok()
-            .map(|first| MessageRef::Message {
-                consumer: Some(blocked.consumer.clone()),
-                id: first.id,
-            });
-        let dead = blocked
-            .dead_letter
-            .map(|number| DeadLetterId::Consumer(number).into());
-        let is_dead = dead.is_some();
-        Some(Self {
-            blocked_by: dead.or(first).map(|id| Blocker { id, is_dead }),
-            ..Self::new(
-                MessageState::Blocked,
-                &blocked.consumer,
-                message.id,
-                &message.event_type,
-                message.key.as_deref(),
-                blocked.stored_at,
-            )
-        })
-    }
-
-    pub(super) fn matches(&self, filter: &MessageFilter) -> bool {
-        // The filter's text is searched in the error or in the timer's name. One of the two suffices, because only
-        // scheduled events have a name, and they have no error.
-        let error_or_name = self.error.as_ref().or(self.name.as_ref());
-        let texts = [error_or_name.map(String::as_str), self.key.as_deref()];
-        filter.cause.is_none()
-            && filter.admits(
-                self.consumer.as_deref(),
-                Some(&self.event_type),
-                texts,
-                self.since,
-            )
-    }
-}
 
 impl Admin {
     /// Lists the messages in a state: first the consumers' messages, then the events of the outbox. The consumers'
@@ -260,6 +41,9 @@ impl Admin {
         state: MessageState,
         filter: &MessageFilter,
     ) -> Result<SearchResult<PendingMessage>, AdminError> {
+        if filter.state.is_some_and(|only| only != state) {
+            return Ok(SearchResult::default());
+        }
         match state {
             MessageState::Waiting => self.find_waiting(filter, filter.limit()).await,
             _ => self.find_messages(state, filter, filter.limit()).await,
@@ -292,7 +76,13 @@ impl Admin {
                 "only {SEARCHED} {state} messages of consumers were searched"
             ));
         }
-        found.retain(|message| message.matches(filter));
+        let matcher = self.matcher(filter).await?;
+        if filter.needs_headers() {
+            result
+                .gaps
+                .extend(self.add_heads(&mut found, consumer).await?);
+        }
+        found.retain(|message| message.matches(&matcher));
         let reason = match state {
             MessageState::Retrying => Some(HeldReason::Retrying),
             MessageState::Blocked => Some(HeldReason::Blocked),
@@ -313,7 +103,7 @@ impl Admin {
             let Some(last) = rows.last() else { break };
             after = last.id;
             let page = self.with_blockers(&rows).await?.into_iter();
-            found.extend(page.filter(|message| message.matches(filter)));
+            found.extend(page.filter(|message| message.matches(&matcher)));
         }
         found.truncate(most);
         result.messages = found;

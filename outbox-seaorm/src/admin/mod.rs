@@ -20,9 +20,12 @@ mod history;
 mod last_message;
 mod lineage;
 mod losses;
+mod matcher;
+mod message_state;
 mod messages;
 mod names;
 mod overview;
+mod pending;
 mod plan;
 mod planning;
 mod problems;
@@ -53,8 +56,9 @@ pub use self::{
     history::{EntryKind, HistoryEntry, MessageHistory},
     last_message::{LastHandled, LastMessage},
     lineage::{Effect, Lineage},
-    messages::{Blocker, MessageState, PendingMessage},
+    message_state::MessageState,
     overview::{ConsumerOverview, Overview, TargetOverview},
+    pending::{Blocker, PendingMessage},
     plan::{Outcome, Plan, PlannedMessage},
     replays::{ReplayOutcome, ReplayedMessage},
     schedules::ScheduleSummary,

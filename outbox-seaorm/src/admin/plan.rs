@@ -2,12 +2,15 @@
 
 use std::time::SystemTime;
 
-use outbox_core::internal::{SagaAddress, counted};
+use outbox_core::{
+    broker::WireMessage,
+    internal::{SagaAddress, counted},
+};
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::{
-    action::Action, causes::DeadLetterCause, messages::PendingMessage, selection::MessageRef,
+    action::Action, causes::DeadLetterCause, pending::PendingMessage, selection::MessageRef,
     summary::DeadLetterSummary,
 };
 
@@ -169,7 +172,7 @@ impl PlannedMessage {
             key: letter.key,
             attempt_id: letter.attempt_id,
             location,
-            saga: letter.saga,
+            saga: concerned_saga(letter.head.as_deref()),
         }
     }
 
@@ -182,7 +185,7 @@ impl PlannedMessage {
             key: message.key,
             attempt_id: message.attempt_id,
             location: MessageLocation::Pending(message.target),
-            saga: message.saga,
+            saga: concerned_saga(message.head.as_deref()),
         }
     }
 
@@ -193,6 +196,10 @@ impl PlannedMessage {
         });
         own.chain([self.id.clone()])
     }
+}
+
+fn concerned_saga(head: Option<&WireMessage>) -> Option<Box<SagaAddress>> {
+    SagaAddress::concerned_by(head?).map(Box::new)
 }
 
 /// The result of an applied [`Plan`].

@@ -14,12 +14,13 @@ use outbox_core::{
 use super::{
     action::Action,
     causes::Causes,
-    discarded::DiscardedMessage,
     edit::check_edit,
     error::AdminError,
     handle::{Admin, ConsumerHalt},
-    messages::{MessageState, PendingMessage, SEARCHED},
+    message_state::MessageState,
+    messages::SEARCHED,
     names::check_name,
+    pending::PendingMessage,
     plan::{MessageLocation, Plan, PlannedLoss, PlannedMessage},
     selection::{MessageFilter, MessageRef, Selection},
     sql::{self, replays::ReplayState},
@@ -248,13 +249,24 @@ impl Admin {
         selection: &Selection,
         selected: &mut SelectedMessages,
     ) -> Result<(), AdminError> {
-        let is_wanted = |message: &DiscardedMessage| match selection {
-            Selection::Ids(ids) => ids.iter().any(|id| message.dead_letter.is_named(id)),
-            Selection::Matching(filter) => {
-                message.dead_letter.matches(filter, message.discarded_at)
+        let mut messages = Vec::new();
+        match selection {
+            Selection::Ids(ids) => {
+                for id in ids {
+                    messages.extend(self.discarded_of(id).await?);
+                }
+                messages.sort_by_key(|message| message.dead_letter.id);
+                messages.dedup_by_key(|message| message.dead_letter.id);
             }
-        };
-        for message in self.find_discarded(usize::MAX, is_wanted).await? {
+            Selection::Matching(filter) => {
+                let unlimited = MessageFilter {
+                    limit: u32::MAX,
+                    ..filter.clone()
+                };
+                messages = self.discarded(&unlimited).await?;
+            }
+        }
+        for message in messages {
             selected.add(
                 message.dead_letter,
                 MessageLocation::Discarded,

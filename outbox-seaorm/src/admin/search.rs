@@ -18,7 +18,7 @@ use super::{
     handle::Admin,
     sql::{self, settled::Settlements, trace::WaitingMessage},
 };
-use crate::{dead_letter::read, queue::stream};
+use crate::{dead_letter::read, job::JobState, queue::stream};
 
 /// A message that a search has found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -54,7 +54,7 @@ impl LocatedMessage {
     }
 
     fn of_published(message: FoundMessage, settlements: &Settlements) -> Self {
-        let handled_by = settlements.handled_by(message.id).join(", ");
+        let handled_by = settlements.consumers(message.id, JobState::Done).join(", ");
         let waits_for = message.waits_for.join(", ");
         let location = match (&*handled_by, &*waits_for) {
             ("", "") => format!("was published to `{}`", message.origin.stream),
@@ -110,7 +110,11 @@ impl Admin {
             result.gaps.push(gap);
             SearchResult::default()
         });
-        published.append(sql::queued::find(self.store(), wanted).await?);
+        let queued = sql::queued::find(self.store(), wanted).await?;
+        published
+            .messages
+            .extend(queued.messages.into_iter().map(|queued| queued.message));
+        published.gaps.extend(queued.gaps);
         result.gaps.extend(published.gaps);
         result.gaps.extend(self.source_gap().await?);
 
@@ -131,10 +135,11 @@ impl Admin {
         let letters = read::search(self.store(), wanted).await?;
         result.gaps = letters.gaps;
         for (number, letter) in letters.messages {
-            let Some(envelope) = read::envelope(&letter) else {
+            let id_in_consumer = letter.message.id;
+            let Some(mut message) = FoundMessage::new(letter.message, letter.origin) else {
                 continue;
             };
-            let message = FoundMessage::new(envelope, letter.origin);
+            message.id = id_in_consumer.unwrap_or(message.id);
             if wanted.matches(&message) {
                 result.messages.push(LocatedMessage {
                     id: message.id,
@@ -164,7 +169,7 @@ impl Admin {
 
 /// Leaves one entry per message. A message occurs once per queue and in the stream, and the relay can have stored it
 /// twice.
-pub(super) fn merge_copies(copies: Vec<FoundMessage>) -> Vec<FoundMessage> {
+fn merge_copies(copies: Vec<FoundMessage>) -> Vec<FoundMessage> {
     let mut merged = Vec::new();
     let mut positions = HashMap::new();
     for copy in copies {

@@ -6,6 +6,8 @@ use outbox_core::{broker::DeadLetterId, serde_time};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::message_state::MessageState;
+
 /// Any id that the command or the dashboard shows for a message.
 ///
 /// ```
@@ -124,6 +126,15 @@ pub struct MessageFilter {
     pub cause: Option<String>,
     /// Only events with this stable name.
     pub event_type: Option<String>,
+    /// Only messages with exactly this ordering key.
+    pub key: Option<String>,
+    /// Only messages whose subject matches this one, which can have the wildcards `*` and `>`.
+    pub subject: Option<String>,
+    /// Only messages of this tenant, as their consumer's [limit per tenant](outbox_core::Consumer::concurrency_per_tenant)
+    /// reads it. Without such a limit, the tenant is the subject's field `tenant`, or else the header `tenant`.
+    pub tenant: Option<String>,
+    /// Only messages in this state. That narrows [`Action::Cancel`](super::Action::Cancel), which applies to several states.
+    pub state: Option<MessageState>,
     /// Only messages whose error, ordering key or timer name contains this text.
     pub text: Option<String>,
     /// Only messages that have entered their current state, such as dead or retrying, at or after this time.
@@ -154,29 +165,18 @@ impl MessageFilter {
         }
     }
 
-    /// Returns `true` if a message with these properties meets all conditions except `cause` and `after`. The condition
-    /// `text` is searched in `texts`. `since` and `until` are compared with `at`.
-    pub(super) fn admits(
-        &self,
-        consumer: Option<&str>,
-        event_type: Option<&str>,
-        texts: [Option<&str>; 2],
-        at: SystemTime,
-    ) -> bool {
-        let equals =
-            |wanted: &Option<String>, value| wanted.is_none() || wanted.as_deref() == value;
-        let contains = |wanted: &str| texts.iter().flatten().any(|text| text.contains(wanted));
-        equals(&self.consumer, consumer)
-            && equals(&self.event_type, event_type)
-            && self.text.as_deref().is_none_or(contains)
-            && self.since.is_none_or(|since| at >= since)
-            && self.until.is_none_or(|until| at <= until)
+    /// Returns `true` if the filter has a condition that is applied in memory, so that a search must read more messages
+    /// than it lists.
+    pub(super) fn is_narrow(&self) -> bool {
+        let texts = [&self.event_type, &self.key, &self.text];
+        texts.iter().any(|text| text.is_some())
+            || self.needs_headers()
+            || self.since.or(self.until).is_some()
     }
 
-    /// Returns `true` if the filter has a condition on the event type, the text or the time. These conditions are applied
-    /// in memory, so a search must read more messages than it lists.
-    pub(super) fn is_narrow(&self) -> bool {
-        self.event_type.is_some() || self.text.is_some() || self.since.or(self.until).is_some()
+    /// Returns `true` if the filter has a condition that the attempt log and the heartbeats cannot answer.
+    pub(super) const fn needs_headers(&self) -> bool {
+        self.subject.is_some() || self.tenant.is_some()
     }
 
     /// Describes the conditions in words that can follow a noun, such as ` of shipping with cause 1234abcd`.
@@ -185,6 +185,9 @@ impl MessageFilter {
             (" of ", &self.consumer),
             (" with cause ", &self.cause),
             (" of type ", &self.event_type),
+            (" with key ", &self.key),
+            (" on subject ", &self.subject),
+            (" of tenant ", &self.tenant),
             (" that contain ", &self.text),
         ];
         let words =

@@ -5,10 +5,10 @@ use std::{fmt, time::SystemTime};
 use bytes::Bytes;
 use outbox_core::{
     Headers,
-    broker::{DeadLetter, DeadLetterId, StreamPosition},
-    internal::{SagaAddress, one_line},
+    broker::{DeadLetter, DeadLetterId, StreamPosition, WireMessage},
+    internal::one_line,
     media_type, serde_time,
-    store::{HeldRow, in_source},
+    store::{HeldRow, OutboxRow, in_source},
     wire,
 };
 use serde::{Deserialize, Serialize};
@@ -62,9 +62,9 @@ pub struct DeadLetterSummary {
     pub trace_id: Option<String>,
     /// The id of the latest event that has [announced](outbox_core::Dead) this dead letter.
     pub announcement: Option<Uuid>,
-    /// The saga that may wait for the message.
+    /// The message's subject and headers, if they can be read.
     #[serde(skip)]
-    pub(super) saga: Option<Box<SagaAddress>>,
+    pub(super) head: Option<Box<WireMessage>>,
 }
 
 /// The headers and the payload of a message. Both can contain personal data.
@@ -156,10 +156,16 @@ impl LoadedMessage {
     }
 }
 
-/// Returns the saga that may wait for a held event.
-pub(super) fn saga_of_row(held: &HeldRow) -> Option<Box<SagaAddress>> {
-    let message = wire::outgoing(&held.row, "").ok()?;
-    SagaAddress::concerned_by(&message).map(Box::new)
+/// Returns the subject and the headers with which an event is published, or `None` if its row is invalid.
+pub(super) fn head_of_row(row: &OutboxRow) -> Option<Box<WireMessage>> {
+    wire::outgoing(row, "").ok().as_ref().map(head_of)
+}
+
+fn head_of(message: &WireMessage) -> Box<WireMessage> {
+    Box::new(WireMessage {
+        payload: Bytes::new(),
+        ..message.clone()
+    })
 }
 
 /// Summarises a held event of the outbox.
@@ -189,7 +195,7 @@ pub(super) fn of_row(held: &HeldRow) -> DeadLetterSummary {
         size: held.row.payload.len(),
         trace_id: None,
         announcement: None,
-        saga: saga_of_row(held),
+        head: head_of_row(&held.row),
     }
 }
 
@@ -234,6 +240,6 @@ pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
             .headers
             .get(wire::ANNOUNCEMENT)
             .and_then(|id| id.parse().ok()),
-        saga: SagaAddress::concerned_by(&letter.message).map(Box::new),
+        head: Some(head_of(&letter.message)),
     }
 }

@@ -1,18 +1,34 @@
-//! Lists the backlog of consumers: the messages that are published, and are neither handled nor dead.
+//! Reads the backlog of consumers: the messages that are published, and are neither handled nor dead.
 
-use outbox_core::broker::SearchResult;
+use std::collections::{HashMap, HashSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use outbox_core::{
+    broker::{FoundMessage, SearchResult, StreamPosition},
+    foreign,
+};
 
 use super::{
     error::AdminError,
     handle::Admin,
-    messages::{MessageState, PendingMessage},
-    search::merge_copies,
-    selection::MessageFilter,
-    sql,
+    pending::PendingMessage,
+    selection::{MessageFilter, MessageRef},
+    sql::{self, queued::QueuedMessage, settled::Settlements},
 };
+use crate::state::stored::StoredMessage;
 
-/// The most messages that are read per queue or durable. JetStream needs one request per message.
-const MAX_READ: usize = 2000;
+/// The most messages that a listing reads per queue or durable. JetStream needs one request per message.
+const MAX_READ: usize = 10_000;
+const CONCURRENT_READS: usize = 32;
+
+/// The place from which a message of a consumer's backlog can be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum BacklogPlace {
+    /// The message has this number in the consumer's queue in the database.
+    Queue(i64),
+    /// The message is in a stream of the broker.
+    Stream(StreamPosition),
+}
 
 impl Admin {
     /// Finds up to `most` waiting messages that match `filter`, the oldest first.
@@ -25,43 +41,138 @@ impl Admin {
         if let Some(name) = consumer {
             self.check_consumer(name).await?;
         }
-        self.check_broker().await?;
+        let matcher = self.matcher(filter).await?;
         let limit = if filter.is_narrow() {
             MAX_READ
         } else {
             most.min(MAX_READ)
         };
-        let mut backlog = match self.direct().await? {
-            Some(direct) => direct.waiting(consumer, limit).await?,
-            None => SearchResult::default(),
+        let mut messages = Vec::new();
+        let mut seen = HashSet::new();
+        let visit = |message: PendingMessage, _| {
+            if message.matches(&matcher) && seen.insert((message.id.clone(), message.attempt_id)) {
+                messages.push(message);
+            }
         };
-        backlog.append(sql::queued::oldest(self.store(), consumer, limit).await?);
-        let mut messages = merge_copies(backlog.messages);
-        sql::settled::check_waits(self.store(), &mut messages).await?;
+        let gaps = self.visit_backlog(consumer, limit, visit).await?;
 
+        let ids = Vec::from_iter(messages.iter().map(|message| message.message_id));
+        let settlements = Settlements::read(self.store(), ids).await?;
+        messages.retain(|message| {
+            let consumer = message.consumer.as_deref().unwrap_or_default();
+            settlements.state(message.message_id, consumer).is_none()
+        });
+        messages.sort_by_key(|message| message.since);
+        messages.truncate(most);
         let mut result = SearchResult::default();
-        for message in &messages {
-            let per_consumer = message.waits_for.iter().map(|consumer| {
-                PendingMessage::new(
-                    MessageState::Waiting,
-                    consumer,
-                    message.id,
-                    &message.event_type,
-                    message.key.as_deref(),
-                    message.origin.stored_at,
-                )
-            });
-            result
-                .messages
-                .extend(per_consumer.filter(|message| message.matches(filter)));
-        }
-        result.messages.sort_by_key(|message| message.since);
-        result.messages.truncate(most);
         // A full list already shows that more messages can wait.
-        if result.messages.len() < most {
-            result.gaps = backlog.gaps;
-            result.gaps.extend(self.source_gap().await?);
+        if messages.len() < most {
+            result.gaps = gaps;
         }
+        result.messages = messages;
         Ok(result)
+    }
+
+    /// Calls `visit` with the oldest `limit` messages that the broker or a queue has for one consumer, or for each. Returns
+    /// the gaps of that search.
+    ///
+    /// A message can occur twice, and its consumer can have finished it.
+    pub(super) async fn visit_backlog(
+        &self,
+        consumer: Option<&str>,
+        limit: usize,
+        mut visit: impl FnMut(PendingMessage, BacklogPlace) + Send,
+    ) -> Result<Vec<String>, AdminError> {
+        self.check_broker().await?;
+        let mut visit_found = |mut found: FoundMessage, place| {
+            if let Some(consumer) = found.waits_for.pop() {
+                visit(PendingMessage::of_waiting(&consumer, found), place);
+            }
+        };
+        // The broker comes first, so that a message that moves into a queue meanwhile is not missed.
+        let mut gaps = Vec::new();
+        if let Some(direct) = self.direct().await? {
+            let mut in_stream = |found: FoundMessage| {
+                let place = BacklogPlace::Stream(found.origin.clone());
+                visit_found(found, place);
+            };
+            gaps = direct
+                .visit_waiting(consumer, limit, &mut in_stream)
+                .await?;
+        }
+        let in_queue =
+            |QueuedMessage { seq, message }| visit_found(message, BacklogPlace::Queue(seq));
+        gaps.extend(sql::queued::visit(self.store(), consumer, limit, in_queue).await?);
+        gaps.extend(self.source_gap().await?);
+        Ok(gaps)
+    }
+
+    /// Adds their subjects and headers to retrying and running messages, from the backlog. Returns the gaps of that search,
+    /// if a message was not found.
+    pub(super) async fn add_heads(
+        &self,
+        messages: &mut Vec<PendingMessage>,
+        consumer: Option<&str>,
+    ) -> Result<Vec<String>, AdminError> {
+        let incomplete = messages.iter().filter(|message| message.head.is_none());
+        let mut heads: HashMap<MessageRef, _> = incomplete
+            .map(|message| (message.id.clone(), None))
+            .collect();
+        if heads.is_empty() {
+            return Ok(Vec::new());
+        }
+        let visit = |waiting: PendingMessage, _| {
+            if let Some(head) = heads.get_mut(&waiting.id) {
+                *head = waiting.head;
+            }
+        };
+        self.visit_backlog(consumer, MAX_READ, visit).await?;
+        let complete = |message: PendingMessage| match heads.get(&message.id) {
+            Some(Some(head)) => message.with_head(*head.clone()),
+            _ => message,
+        };
+        *messages = std::mem::take(messages).into_iter().map(complete).collect();
+        let unknown = heads.values().filter(|head| head.is_none()).count();
+        let gap = (unknown > 0).then(|| {
+            format!("the subject and the tenant of {unknown} of the messages are unknown")
+        });
+        Ok(Vec::from_iter(gap))
+    }
+
+    /// Reads the messages at `places` in the backlog of `consumer`, with their payloads. The result has `None` for a
+    /// message that is no longer there.
+    pub(super) async fn load_waiting(
+        &self,
+        consumer: &str,
+        places: Vec<BacklogPlace>,
+    ) -> Result<Vec<Option<StoredMessage>>, AdminError> {
+        let seqs = Vec::from_iter(places.iter().filter_map(|place| match place {
+            BacklogPlace::Queue(seq) => Some(*seq),
+            BacklogPlace::Stream(_) => None,
+        }));
+        let queued = &sql::queued::load(self.store(), consumer, &seqs).await?;
+        let direct = &self.direct().await?;
+        let load = move |place| async move {
+            Ok(match (place, direct) {
+                (BacklogPlace::Queue(seq), _) => queued.get(&seq).cloned().map(|mut stored| {
+                    foreign::normalize(&mut stored.message, &stored.origin);
+                    stored
+                }),
+                (BacklogPlace::Stream(origin), Some(direct)) => {
+                    let message = direct.read(&origin).await?;
+                    message.map(|message| StoredMessage {
+                        message,
+                        origin,
+                        replay: None,
+                    })
+                }
+                (BacklogPlace::Stream(_), None) => None,
+            })
+        };
+        stream::iter(places)
+            .map(load)
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await
     }
 }

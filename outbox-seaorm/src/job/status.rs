@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, time::SystemTime};
 
 use outbox_core::{error::StoreError, store::in_source};
+use sea_orm::DbErr;
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
@@ -11,6 +12,7 @@ use crate::{
     db::{
         dialect::{Fragment, sql},
         index_scan::unindexed,
+        rows::SqlRow,
     },
     inbox::{checkpoint::CHECKPOINT, replaced::REPLACED},
     outbox::cancellation::{ALL_CONSUMERS, MARK},
@@ -41,6 +43,19 @@ pub enum JobState {
     Dead,
     /// The message was cancelled, or an operator has discarded it. It commits no further effect.
     Cancelled,
+}
+
+impl JobState {
+    /// Reads the columns `is_done` and `is_replaced`, which a query has computed from a row of the inbox.
+    pub(crate) fn of_inbox_row(row: SqlRow<'_>) -> Result<Self, DbErr> {
+        Ok(if row.get("is_done")? {
+            Self::Done
+        } else if row.get("is_replaced")? {
+            Self::Replaced
+        } else {
+            Self::Cancelled
+        })
+    }
 }
 
 /// What outbox knows about a message in one consumer.
@@ -275,14 +290,7 @@ async fn add_inbox(store: &SeaOrm, id: Uuid, status: &mut MessageStatus) -> Resu
          FROM {store.tables().inbox} WHERE message_id = ${id} AND (unfinished = 0 OR discarded <> 0)"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
-        let state = if row.get("is_done")? {
-            JobState::Done
-        } else if row.get("is_replaced")? {
-            JobState::Replaced
-        } else {
-            JobState::Cancelled
-        };
-        Ok((row.get::<String>("consumer")?, state))
+        Ok((row.get::<String>("consumer")?, JobState::of_inbox_row(row)?))
     });
     for (consumer, state) in rows.await? {
         if let Some(job) = status.entry(store, &consumer) {

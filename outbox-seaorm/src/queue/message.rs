@@ -3,7 +3,6 @@
 use outbox_core::{
     Headers,
     broker::{FoundMessage, StreamPosition, WireMessage},
-    wire,
 };
 use sea_orm::DbErr;
 
@@ -83,6 +82,5 @@ pub(crate) fn without_payload(columns: &str) -> String {
 /// Reads a message for an operator's search. Returns `None` if the message's headers cannot be read.
 pub(crate) fn describe(row: SqlRow<'_>) -> Result<Option<FoundMessage>, DbErr> {
     let stored = read(row)?;
-    let envelope = wire::incoming(&stored.message, stored.origin.stored_at).ok();
-    Ok(envelope.map(|envelope| FoundMessage::new(envelope, stored.origin)))
+    Ok(FoundMessage::new(stored.message, stored.origin))
 }

@@ -11,3 +11,4 @@ pub(crate) mod retrying;
 pub(crate) mod server;
 pub(crate) mod settled;
 pub(crate) mod trace;
+pub(crate) mod unpublished;

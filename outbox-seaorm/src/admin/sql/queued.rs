@@ -1,30 +1,43 @@
-//! Reads the oldest messages of the consumers' queues.
+//! Reads the messages that wait in the consumers' queues.
+
+use std::collections::HashMap;
 
 use outbox_core::{
     broker::{FoundMessage, MessageQuery, SearchResult},
     error::StoreError,
 };
-use sea_orm::Value;
 
 use super::extent::has_more_rows;
 use crate::{
     SeaOrm,
-    db::dialect::Fragment,
+    db::dialect::{Fragment, sql},
     queue::{
+        consumer_queue::Queue,
         message, prefilter,
         queue_row::{self, QueueRow, QueueState},
     },
+    state::stored::StoredMessage,
 };
 
 const READ: &str = "look for messages in the queues";
 /// The most messages per queue that a search covers.
 const SEARCHED: usize = 10_000;
+/// The most messages that one statement of a [visit] reads.
+const PAGE: usize = 1000;
+
+/// A message in the queue of a consumer.
+pub(crate) struct QueuedMessage {
+    /// The message's number in the queue.
+    pub(crate) seq: i64,
+    /// The message, which waits for the queue's consumer.
+    pub(crate) message: FoundMessage,
+}
 
 /// Searches the queues of all consumers.
 pub(crate) async fn find(
     store: &SeaOrm,
     wanted: &MessageQuery,
-) -> Result<SearchResult<FoundMessage>, StoreError> {
+) -> Result<SearchResult<QueuedMessage>, StoreError> {
     let prefilter = match wanted {
         // The key of another program's message need not be in a header, so each row is parsed.
         MessageQuery::Key(_) => prefilter::all(),
@@ -32,25 +45,63 @@ pub(crate) async fn find(
     };
     let mut result = SearchResult::default();
     for queue in filled_queues(store).await? {
-        result.append(read(store, &queue, &prefilter, SEARCHED).await?);
+        let rows = queue
+            .read(store, queue.row.low_seq, SEARCHED, &prefilter)
+            .await?;
+        let found = rows.into_iter().filter_map(|row| row.found);
+        result
+            .messages
+            .extend(found.filter(|queued| wanted.matches(&queued.message)));
+        result.gaps.extend(queue.gaps(store, SEARCHED).await?);
     }
-    result.messages.retain(|message| wanted.matches(message));
     Ok(result)
 }
 
-/// Lists up to `limit` messages per queue, of one consumer or of all.
-pub(crate) async fn oldest(
+/// Calls `visit` with the oldest `limit` messages per queue, of one consumer or of all. Returns the gaps of that search.
+pub(crate) async fn visit(
     store: &SeaOrm,
     only: Option<&str>,
     limit: usize,
-) -> Result<SearchResult<FoundMessage>, StoreError> {
-    let mut result = SearchResult::default();
+    mut visit: impl FnMut(QueuedMessage) + Send,
+) -> Result<Vec<String>, StoreError> {
+    let mut gaps = Vec::new();
     for queue in filled_queues(store).await? {
-        if only.is_none_or(|only| only == queue.consumer) {
-            result.append(read(store, &queue, &prefilter::all(), limit).await?);
+        if only.is_some_and(|only| only != queue.consumer) {
+            continue;
         }
+        let mut from_seq = queue.row.low_seq;
+        let mut left = limit;
+        while left > 0 {
+            let size = left.min(PAGE);
+            let page = queue.read(store, from_seq, size, &prefilter::all()).await?;
+            left = if page.len() < size { 0 } else { left - size };
+            from_seq = page.last().map_or(from_seq, |last| last.seq + 1);
+            page.into_iter()
+                .filter_map(|row| row.found)
+                .for_each(&mut visit);
+        }
+        gaps.extend(queue.gaps(store, limit).await?);
     }
-    Ok(result)
+    Ok(gaps)
+}
+
+/// Reads the messages `seqs` of a consumer's queue, with their payloads. A message that has left the queue is missing.
+pub(crate) async fn load(
+    store: &SeaOrm,
+    consumer: &str,
+    seqs: &[i64],
+) -> Result<HashMap<i64, StoredMessage>, StoreError> {
+    if seqs.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let has_seq = Queue::named(store, store.service.qualify(consumer)).has_seq(seqs);
+    let select = sql!(
+        "SELECT seq, {message::columns(store)} FROM {store.tables().queue_message} WHERE {has_seq}"
+    );
+    let rows = store.fetch(READ, store.statement(select), |row| {
+        Ok((row.get("seq")?, message::read(row)?))
+    });
+    Ok(rows.await?.into_iter().collect())
 }
 
 struct ConsumerQueue {
@@ -58,15 +109,19 @@ struct ConsumerQueue {
     row: QueueRow,
 }
 
+struct QueueMessageRow {
+    seq: i64,
+    /// This is `None` if the message's headers cannot be read.
+    found: Option<QueuedMessage>,
+}
+
 /// Lists the service's queues that can have messages.
 async fn filled_queues(store: &SeaOrm) -> Result<Vec<ConsumerQueue>, StoreError> {
-    let sql = format!(
-        "SELECT consumer, {} FROM {} WHERE {} ORDER BY name",
-        queue_row::COLUMNS,
-        store.tables().queue,
-        store.service.owns("service")
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT consumer, {queue_row::COLUMNS} FROM {store.tables().queue} WHERE {is_own} ORDER BY name"
     );
-    let queues = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+    let queues = store.fetch(READ, store.statement(select), |row| {
         Ok(ConsumerQueue {
             consumer: row.get("consumer")?,
             row: QueueRow::read(row)?,
@@ -77,40 +132,51 @@ async fn filled_queues(store: &SeaOrm) -> Result<Vec<ConsumerQueue>, StoreError>
     Ok(queues)
 }
 
-/// Reads those of the queue's first `limit` messages that pass `prefilter`.
-async fn read(
-    store: &SeaOrm,
-    ConsumerQueue { consumer, row }: &ConsumerQueue,
-    prefilter: &Fragment,
-    limit: usize,
-) -> Result<SearchResult<FoundMessage>, StoreError> {
-    let rows = format!(
-        "{} WHERE queue = ? AND seq >= ?",
-        store.tables().queue_message
-    );
-    let bounds: Vec<Value> = vec![row.name.clone().into(), row.low_seq.into()];
-    let sql = format!(
-        "SELECT * FROM (SELECT seq, {} FROM {rows} ORDER BY seq LIMIT {limit}) AS w WHERE {} ORDER BY seq",
-        message::without_payload(&message::columns(store)),
-        prefilter.sql
-    );
-    let values = [bounds.clone(), prefilter.values.clone()].concat();
-    let found = store.fetch(READ, store.sql(&sql, values), message::describe);
+impl ConsumerQueue {
+    /// Returns the SQL after `FROM` for the queue's messages from a number on.
+    fn messages_from(&self, store: &SeaOrm, seq: i64) -> Fragment {
+        sql!("{store.tables().queue_message} WHERE queue = ${self.row.name} AND seq >= ${seq}")
+    }
 
-    let mut result = SearchResult::default();
-    for mut message in found.await?.into_iter().flatten() {
-        message.waits_for.push(consumer.clone());
-        result.messages.push(message);
+    /// Reads those of the first `limit` messages from `seq` on that pass `prefilter`.
+    async fn read(
+        &self,
+        store: &SeaOrm,
+        seq: i64,
+        limit: usize,
+        prefilter: &Fragment,
+    ) -> Result<Vec<QueueMessageRow>, StoreError> {
+        let columns = message::without_payload(&message::columns(store));
+        let select = sql!(
+            "SELECT * FROM (SELECT seq, {columns} FROM {self.messages_from(store, seq)} ORDER BY seq LIMIT {limit}) AS w \
+             WHERE {prefilter} ORDER BY seq"
+        );
+        let rows = store.fetch(READ, store.statement(select), |row| {
+            let seq = row.get("seq")?;
+            let found = message::describe(row)?.map(|mut message| {
+                message.waits_for.push(self.consumer.clone());
+                QueuedMessage { seq, message }
+            });
+            Ok(QueueMessageRow { seq, found })
+        });
+        rows.await
     }
-    if has_more_rows(store, &rows, bounds, limit).await? {
-        result.gaps.push(format!(
-            "only the oldest {limit} messages in the queue of consumer `{consumer}` were searched"
-        ));
+
+    /// Describes what a search of the oldest `limit` messages leaves out.
+    async fn gaps(&self, store: &SeaOrm, limit: usize) -> Result<Vec<String>, StoreError> {
+        let consumer = &self.consumer;
+        let mut gaps = Vec::new();
+        let rows = self.messages_from(store, self.row.low_seq);
+        if has_more_rows(store, rows.sql, rows.values, limit).await? {
+            gaps.push(format!(
+                "only the oldest {limit} messages in the queue of consumer `{consumer}` were searched"
+            ));
+        }
+        if self.row.state != QueueState::Live {
+            gaps.push(format!(
+                "consumer `{consumer}` still copies older messages into its queue"
+            ));
+        }
+        Ok(gaps)
     }
-    if row.state != QueueState::Live {
-        result.gaps.push(format!(
-            "consumer `{consumer}` still copies older messages into its queue"
-        ));
-    }
-    Ok(result)
 }
