@@ -75,8 +75,17 @@ pub(crate) enum Command {
     /// List recurring events, and run one now
     #[command(subcommand)]
     Schedules(Schedules),
-    /// Discard scheduled events
-    Cancel(MessageChange),
+    /// Cancel messages that are scheduled, wait, retry or run
+    ///
+    /// A message that has not started is discarded, and `dead restore` makes it a dead letter. A running handler ends within
+    /// ten seconds. Other services still handle a message, unless it was scheduled
+    Cancel {
+        #[command(flatten)]
+        change: MessageChange,
+        /// Only messages in this state
+        #[arg(long, conflicts_with = "ids")]
+        state: Option<StateArgument>,
+    },
     /// List, replay, edit and discard dead letters
     ///
     /// Dead letters are events that could not be published, and messages that could not be handled

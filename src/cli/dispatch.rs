@@ -11,7 +11,7 @@ use outbox_seaorm::admin::{Action, Selection};
 #[cfg(feature = "sagas")]
 use super::{arguments::Sagas, sagas};
 use super::{
-    arguments::{Command, DeadCommand, Listing, MessageChange, Replays, Schedules},
+    arguments::{Command, DeadCommand, Listing, MessageChange, Replays, Schedules, StateArgument},
     audit,
     change::{self, ChangeFlags},
     check, consumers, dead,
@@ -154,7 +154,9 @@ async fn requested_change<'a>(
         Command::Schedules(Schedules::Run { name, options }) => {
             R::new(schedules::run_now(session, name).await?, options)
         }
-        Command::Cancel(change) => R::of_messages(change, Action::Cancel),
+        Command::Cancel { change, state } => {
+            R::of_messages(change, |selection| cancellation(selection, *state))
+        }
         // Dead letters that the operator names are replayed at once. A filter can match many, so a few of its dead
         // letters are replayed first as a test, and the others follow at a limited rate.
         Command::Dead(DeadCommand::Replay { change, pace }) => {
@@ -199,6 +201,13 @@ async fn requested_change<'a>(
         Command::Forget(options) => R::new(Action::ForgetService, options),
         _ => return Ok(None),
     }))
+}
+
+fn cancellation(mut selection: Selection, state: Option<StateArgument>) -> Action {
+    if let Selection::Matching(filter) = &mut selection {
+        filter.state = state.map(Into::into);
+    }
+    Action::Cancel(selection)
 }
 
 /// Reads the new payload of an edit from `file`, or from the standard input.

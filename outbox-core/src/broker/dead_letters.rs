@@ -73,7 +73,7 @@ pub enum DeadReason {
     /// The message has waited as long as allowed for another service, for an earlier version of its entity, or for the
     /// start of its saga.
     Unavailable,
-    /// An operator has ended the message's retries.
+    /// An operator has ended the message's retries, or has cancelled and restored the message.
     Operator,
 
     /// No running process has a handler for the message. When a process with the handler runs again, that process

@@ -60,7 +60,14 @@ pub enum Action {
     /// The next period of a schedule can only be postponed. An earlier time gives the schedule an extra run, with a new id
     /// and that time as its `occurred_at`.
     Reschedule(Selection, #[serde(with = "serde_time")] Duration),
-    /// Discards scheduled events. They can be restored as dead letters.
+    /// Cancels messages that are scheduled, wait, retry or run. A cancelled message commits no further effect.
+    ///
+    /// A scheduled event is not published. Any other message is cancelled only in the consumers of this service. A message
+    /// that has not started is discarded at once, and can be [restored](Self::Restore) as a dead letter.
+    ///
+    /// The consumer cancels the others: a running message within ten seconds, unless it finishes earlier, and a request or
+    /// an unpublished event when it arrives. [`Outcome::requested`](super::Outcome::requested) lists these messages. The plan's
+    /// warnings name the messages that it does not reach, such as those that still wait in RabbitMQ or Kafka.
     Cancel(Selection),
     /// Deletes a consumer that no process runs: its pending messages, its position in the broker, its inbox rows and its
     /// pause. Its dead letters stay. A later consumer of this name handles the stream's messages again.
@@ -174,10 +181,12 @@ impl Action {
             | Self::Discard(_)
             | Self::Edit(..)
             | Self::ReleaseKey(_) => Some("dead letter"),
-            Self::Restore(_) | Self::Erase(_) | Self::RetryNow(_) | Self::DeadLetterNow(_) => {
-                Some("message")
-            }
-            Self::Reschedule(..) | Self::Cancel(_) => Some("scheduled event"),
+            Self::Restore(_)
+            | Self::Erase(_)
+            | Self::RetryNow(_)
+            | Self::DeadLetterNow(_)
+            | Self::Cancel(_) => Some("message"),
+            Self::Reschedule(..) => Some("scheduled event"),
             _ => None,
         }
     }

@@ -1,6 +1,6 @@
 //! Applies a plan, and records its result in the audit log.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use LoadedMessage::{Event, Letter};
 use futures_util::future::BoxFuture;
@@ -15,7 +15,7 @@ use super::{
     action::Action,
     error::AdminError,
     handle::{Admin, current},
-    plan::{MessageLocation, Outcome, Plan, PlannedMessage},
+    plan::{MessageChange, MessageLocation, Outcome, Plan, PlannedMessage},
     selection::{MessageRef, Selection},
     sql::{self, changes::HeldChange, retrying::RequestOutcome},
     summary::LoadedMessage,
@@ -189,16 +189,32 @@ impl Admin {
             if matches!(plan.action, Action::Replay(_) | Action::StartReplay(..)) {
                 continue;
             }
-            for (message, AuditedMessage { key, .. }) in page.iter().zip(audited) {
-                let state = if self.change_message(&plan.action, message, entry).await? {
-                    outcome.changed.push(message.id.clone());
-                    ChangeState::Changed
+            // The messages of consumers are cancelled together. They follow the scheduled events in the plan.
+            let separate = page.partition_point(|message| !message.is_cancelled_in_consumer());
+            let (one_by_one, together) = page.split_at(separate);
+            let mut keys = audited.iter().map(|audited| audited.key);
+            for (message, key) in one_by_one.iter().zip(&mut keys) {
+                let change = if self.change_message(&plan.action, message, entry).await? {
+                    MessageChange::Changed
                 } else {
-                    outcome.skipped.push(message.id.clone());
-                    ChangeState::Skipped
+                    MessageChange::Skipped
                 };
-                store.set_change_state(key, state).await?;
+                store
+                    .set_change_state(key, outcome.record(message, change))
+                    .await?;
                 progress(key.position as usize);
+            }
+            let changes = self.cancel_in_consumers(together, entry).await?;
+            let mut positions: HashMap<_, Vec<_>> = HashMap::new();
+            for ((message, change), key) in together.iter().zip(changes).zip(keys) {
+                positions
+                    .entry(outcome.record(message, change))
+                    .or_default()
+                    .push(key.position);
+            }
+            for (state, positions) in positions {
+                store.set_change_states(entry, &positions, state).await?;
+                progress(first_position as usize + page.len() - 1);
             }
         }
         match &plan.action {
@@ -396,18 +412,41 @@ fn audited_message(message: &PlannedMessage, key: AuditKey) -> AuditedMessage {
     }
 }
 
+impl Outcome {
+    /// Adds a message to the lists, and returns its state for the audit log.
+    fn record(&mut self, message: &PlannedMessage, change: MessageChange) -> ChangeState {
+        let id = message.id.clone();
+        if change == MessageChange::Skipped {
+            self.skipped.push(id);
+            return ChangeState::Skipped;
+        }
+        if change == MessageChange::Requested {
+            self.requested.push(id.clone());
+        }
+        self.changed.push(id);
+        ChangeState::Changed
+    }
+}
+
 /// Returns the summary of an outcome, such as `2 dead letters discarded, 1 not found`.
 fn summarize(plan: &Plan, outcome: &Outcome) -> String {
-    let noun = plan.action.noun().unwrap_or_default();
-    let changed = match outcome.changed.len() {
-        0 => format!("no {noun}s"),
-        count => counted(count as u64, noun),
-    };
-    match outcome.skipped.len() {
-        0 => format!("{changed} {}", plan.action.words().participle),
-        skipped => format!(
-            "{changed} {}, {skipped} not found",
-            plan.action.words().participle
-        ),
+    let noun = plan.noun().unwrap_or_default();
+    let participle = plan.action.words().participle;
+    let requested = outcome.requested.len() as u64;
+    let mut parts = Vec::new();
+    match outcome.changed.len() as u64 - requested {
+        0 if requested > 0 => {}
+        0 => parts.push(format!("no {noun}s {participle}")),
+        count => parts.push(format!("{} {participle}", counted(count, noun))),
     }
+    if requested > 0 {
+        parts.push(format!(
+            "cancellation requested for {}",
+            counted(requested, noun)
+        ));
+    }
+    if !outcome.skipped.is_empty() {
+        parts.push(format!("{} not found", outcome.skipped.len()));
+    }
+    parts.join(", ")
 }

@@ -8,6 +8,7 @@ mod activity;
 mod advice;
 mod apply;
 mod audit;
+mod cancel;
 mod causes;
 mod dead_letters;
 mod deployment;

@@ -6,7 +6,7 @@ use outbox_core::{
     broker::{DeadLetterId, FoundMessage, WireMessage},
     internal::one_line,
     serde_time,
-    store::{HeldReason, HeldRow, in_source},
+    store::{HeldReason, HeldRow, OutboxRow, in_source},
     wire,
 };
 use serde::Serialize;
@@ -208,6 +208,28 @@ impl PendingMessage {
             )
         };
         described.with_head(found.head)
+    }
+
+    /// Describes an event of the outbox as a message of `consumer`, or of all consumers.
+    pub(super) fn of_unpublished(consumer: Option<String>, row: &OutboxRow) -> Self {
+        let key = row.message_key();
+        Self {
+            id: MessageRef::Message {
+                consumer: consumer.clone(),
+                id: row.id,
+            },
+            consumer,
+            subject: Some(one_line(&row.subject, 200)),
+            head: head_of_row(row),
+            ..Self::new(
+                MessageState::Waiting,
+                "",
+                row.id,
+                &row.event_type,
+                key.as_deref(),
+                row.occurred_at,
+            )
+        }
     }
 
     pub(super) fn with_head(self, head: WireMessage) -> Self {

@@ -10,8 +10,12 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::{
-    action::Action, causes::DeadLetterCause, pending::PendingMessage, selection::MessageRef,
+    action::Action,
+    causes::DeadLetterCause,
+    pending::PendingMessage,
+    selection::{MessageRef, Selection},
     summary::DeadLetterSummary,
+    waiting::BacklogPlace,
 };
 
 /// Exactly what an [`Action`] will change. Created with [`Admin::plan`](super::Admin::plan). A dry run shows the plan.
@@ -56,11 +60,16 @@ impl Plan {
 
     /// Returns a hash of the service, the action and the messages. Two plans with the same digest make the same
     /// changes.
+    ///
+    /// A backlog shrinks all the time, so the digest of a cancellation by a filter leaves the messages out. Its later plan
+    /// lacks the messages that have been handled meanwhile.
     #[must_use]
     pub fn digest(&self) -> String {
+        let can_shrink = matches!(self.action, Action::Cancel(Selection::Matching(_)));
         let messages: Vec<_> = self
             .messages
             .iter()
+            .filter(|_| !can_shrink)
             .map(|message| (&message.id, message.message_id))
             .collect();
         let loss = (self.loss.count, &self.loss.reason);
@@ -74,7 +83,6 @@ impl Plan {
     #[must_use]
     pub fn question(&self) -> String {
         let object = self
-            .action
             .noun()
             .map(|noun| counted(self.messages.len() as u64, noun));
         format!(
@@ -82,6 +90,18 @@ impl Plan {
             self.action.words().imperative,
             object.as_ref().unwrap_or(&self.subject)
         )
+    }
+
+    /// Returns the noun for the plan's messages, or `None` if the action changes no messages.
+    pub(super) fn noun(&self) -> Option<&'static str> {
+        let is_held =
+            |message: &PlannedMessage| matches!(message.location, MessageLocation::Pending(_));
+        match self.action {
+            Action::Cancel(_) if !self.is_empty() && self.messages.iter().all(is_held) => {
+                Some("scheduled event")
+            }
+            _ => self.action.noun(),
+        }
     }
 
     /// Returns the messages that will be changed.
@@ -160,6 +180,19 @@ pub(super) enum MessageLocation {
     /// The message is retrying or scheduled. The value is the target's name for an event of the outbox, and `None` for
     /// a consumer's message.
     Pending(Option<String>),
+    /// The message waits in a consumer's backlog, from which a cancellation can read and discard it.
+    Waiting(BacklogPlace),
+    /// The message can be cancelled only by its consumer.
+    InConsumer,
+}
+
+/// What an action has done with one message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MessageChange {
+    Changed,
+    /// The message's consumer has yet to carry the change out.
+    Requested,
+    Skipped,
 }
 
 impl PlannedMessage {
@@ -189,6 +222,13 @@ impl PlannedMessage {
         }
     }
 
+    pub(super) const fn is_cancelled_in_consumer(&self) -> bool {
+        matches!(
+            self.location,
+            MessageLocation::Waiting(_) | MessageLocation::InConsumer
+        )
+    }
+
     /// Returns all ids that select this message.
     pub(super) fn names(&self) -> impl Iterator<Item = MessageRef> {
         let own = self.message_id.into_iter().flat_map(|id| {
@@ -212,6 +252,9 @@ pub struct Outcome {
     pub entry: Option<i64>,
     /// The messages that were changed.
     pub changed: Vec<MessageRef>,
+    /// Those of `changed` whose cancellation is requested, and that their consumer has yet to cancel. Such a message can
+    /// still have its effect if its handler is running.
+    pub requested: Vec<MessageRef>,
     /// The messages that no longer existed or were in another state, including the ids that the plan did not find.
     pub skipped: Vec<MessageRef>,
     /// The id of the replay that `Action::StartReplay` has started. `None` for other actions.

@@ -13,6 +13,7 @@ use outbox_core::{
 
 use super::{
     action::Action,
+    cancel::CancellableMessages,
     causes::Causes,
     edit::check_edit,
     error::AdminError,
@@ -32,7 +33,8 @@ use super::{
 struct SelectedMessages {
     messages: Vec<PlannedMessage>,
     causes: Causes,
-    /// The latest time at which one of the messages became a dead letter or was discarded.
+    warnings: Vec<String>,
+    /// The latest time at which one of the messages has entered its state.
     latest: Option<SystemTime>,
     /// The number of messages whose dead letter was announced.
     announced: u64,
@@ -61,7 +63,7 @@ impl SelectedMessages {
 const fn pending_state(action: &Action) -> Option<MessageState> {
     match action {
         Action::RetryNow(_) | Action::DeadLetterNow(_) => Some(MessageState::Retrying),
-        Action::Reschedule(..) | Action::Cancel(_) => Some(MessageState::Scheduled),
+        Action::Reschedule(..) => Some(MessageState::Scheduled),
         _ => None,
     }
 }
@@ -196,10 +198,14 @@ impl Admin {
                 }
                 plan.subject = one_line(&format!("{noun}s{}", filter.conditions()), 250);
                 match pending_state(&plan.action) {
+                    // The same `until` gives the same digest, although the latest message has been handled meanwhile.
+                    None if matches!(plan.action, Action::Cancel(_)) && filter.until.is_some() => {
+                        selection.clone()
+                    }
                     // The stored action must not select messages that match later. Retrying and scheduled messages have
                     // no stable time for the filter's `until`, so the action lists their ids instead.
                     Some(_) => Selection::Ids(selected.ids().collect()),
-                    // `until` excludes the dead letters that arrive after the operator has seen the plan.
+                    // `until` excludes the messages that arrive after the operator has seen the plan.
                     None => Selection::Matching(MessageFilter {
                         until: selected.latest.or(Some(SystemTime::UNIX_EPOCH)),
                         ..filter.clone()
@@ -211,6 +217,7 @@ impl Admin {
             *selection = narrowed;
         }
         warn_of_announcements(plan, selected.announced);
+        plan.warnings.extend(selected.warnings);
         plan.messages = selected.messages;
         plan.causes = selected.causes.finish();
         Ok(())
@@ -232,6 +239,9 @@ impl Admin {
         let mut selected = SelectedMessages::default();
         match state {
             Some(state) => self.select_pending(state, selection, &mut selected).await?,
+            None if matches!(action, Action::Cancel(_)) => {
+                self.select_cancellable(selection, &mut selected).await?
+            }
             None if matches!(action, Action::Restore(_) | Action::Erase(_)) => {
                 self.select_discarded(selection, &mut selected).await?;
                 // A dead letter can be erased without a discard, but only by its id.
@@ -242,6 +252,50 @@ impl Admin {
             None => self.select_dead(action, selection, &mut selected).await?,
         }
         Ok(selected)
+    }
+
+    /// Selects the scheduled events, and then the messages of consumers.
+    async fn select_cancellable(
+        &self,
+        selection: &Selection,
+        selected: &mut SelectedMessages,
+    ) -> Result<(), AdminError> {
+        let state = match selection {
+            Selection::Matching(filter) => filter.state,
+            Selection::Ids(_) => None,
+        };
+        if state.is_none_or(|state| state == MessageState::Scheduled) {
+            self.select_pending(MessageState::Scheduled, selection, selected)
+                .await?;
+        }
+        let remaining = match selection {
+            Selection::Matching(_) if state == Some(MessageState::Scheduled) => return Ok(()),
+            Selection::Matching(_) => selection.clone(),
+            Selection::Ids(ids) => {
+                let scheduled: HashSet<_> = selected
+                    .messages
+                    .iter()
+                    .flat_map(PlannedMessage::names)
+                    .collect();
+                let is_left = |id: &&MessageRef| {
+                    matches!(id, MessageRef::Message { .. }) && !scheduled.contains(id)
+                };
+                let left = Vec::from_iter(ids.iter().filter(is_left).cloned());
+                if left.is_empty() {
+                    return Ok(());
+                }
+                Selection::Ids(left)
+            }
+        };
+        let CancellableMessages {
+            messages,
+            latest,
+            warnings,
+        } = self.find_cancellable(&remaining).await?;
+        selected.messages.extend(messages);
+        selected.latest = selected.latest.max(latest);
+        selected.warnings.extend(warnings);
+        Ok(())
     }
 
     async fn select_discarded(
@@ -319,9 +373,13 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let mut messages = match selection {
             Selection::Matching(filter) => {
-                self.find_messages(state, filter, usize::MAX)
-                    .await?
-                    .messages
+                let found = self.find_messages(state, filter, usize::MAX).await?;
+                let warnings = found
+                    .gaps
+                    .iter()
+                    .map(|gap| format!("Further messages can match: {gap}."));
+                selected.warnings.extend(warnings);
+                found.messages
             }
             Selection::Ids(ids) => {
                 let mut messages = self.consumer_messages(state, None, SEARCHED).await?;
@@ -344,6 +402,7 @@ impl Admin {
         // The order of a listing changes with each failure. Sorting keeps the plan's digest stable.
         messages.sort_by_cached_key(|message| message.id.to_string());
         messages.dedup_by(|a, b| a.id == b.id && a.attempt_id == b.attempt_id);
+        selected.latest = messages.iter().map(|message| message.since).max();
         selected
             .messages
             .extend(messages.into_iter().map(PlannedMessage::of_pending));
@@ -480,7 +539,10 @@ fn warn_of_waiting_sagas(plan: &mut Plan) {
         );
     }
     let consequence = match plan.action {
-        Action::Cancel(_) | Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
+        Action::Cancel(_) => {
+            " A saga that waits for such a message stays open. Only a request that its consumer cancels gives the saga a failure."
+        }
+        Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
             " A saga that waits for such a message stays open."
         }
         Action::Reschedule(..) => {

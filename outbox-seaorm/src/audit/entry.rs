@@ -79,7 +79,7 @@ pub(crate) struct AuditedMessage {
 }
 
 /// The result of an action for one of its messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum ChangeState {
     /// The action has not reached the message yet, or has ended before it recorded the result.
     Planned,

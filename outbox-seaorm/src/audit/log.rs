@@ -200,6 +200,20 @@ impl SeaOrm {
             .map(drop)
     }
 
+    /// Records the same result for the messages at these `positions` of an entry.
+    pub(crate) async fn set_change_states(
+        &self,
+        entry: i64,
+        positions: &[i64],
+        state: ChangeState,
+    ) -> Result<(), StoreError> {
+        let update = sql!(
+            "UPDATE {self.tables().audit_message} SET state = ${state_name(state)}, at = {self.now()} \
+             WHERE entry = ${entry} AND ordinal IN ({Fragment::list(padded(positions))})"
+        );
+        self.execute(WRITE, self.statement(update)).await.map(drop)
+    }
+
     /// Returns the statement that records whether a message was changed, for use in the caller's transaction.
     pub(crate) fn change_state_statement(&self, key: AuditKey, state: ChangeState) -> Statement {
         let sql = format!(

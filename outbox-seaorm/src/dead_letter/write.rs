@@ -5,6 +5,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{Announcement, MessageKey},
 };
+use sea_orm::Statement;
 use uuid::Uuid;
 
 use super::{
@@ -87,38 +88,93 @@ pub(crate) async fn store(
     row.find_number(fingerprint).await
 }
 
+/// Returns the INSERTs of letters that are discarded from the start. `entry` is the id of the operator's action in the audit log.
+pub(crate) fn insert_discarded(
+    store: &SeaOrm,
+    mut letters: &[(MessageKey, &DeadLetter)],
+    entry: i64,
+) -> Vec<Statement> {
+    let size_of = |(_, letter): &(_, &DeadLetter)| {
+        letter.message.payload.len() + letter.message.headers.size()
+    };
+    let mut statements = Vec::new();
+    while let Some(log) = letters.len().checked_ilog2() {
+        // Powers of two need few prepared statements.
+        let mut count = 1 << log;
+        while count > 1 && letters.iter().take(count).map(size_of).sum::<usize>() > packet::SMALL {
+            count /= 2;
+        }
+        let (chunk, later) = letters.split_at(count);
+        let rows = chunk.iter().map(|(key, letter)| {
+            let consumer = store.service.qualify(&letter.consumer);
+            let mut columns = failure_columns(store, &consumer, letter, DlqCopy::None);
+            columns.extend(identity_columns(
+                store,
+                &consumer,
+                key.fingerprint(),
+                &letter.origin,
+            ));
+            columns.push(LetterColumn::new("state", sql!("'discarded'")));
+            columns.push(LetterColumn::new("entry", sql!("${entry}")));
+            columns.push(LetterColumn::new("discarded_at", sql!("{store.now()}")));
+            columns
+        });
+        statements.push(insert_rows(store, &Vec::from_iter(rows)));
+        letters = later;
+    }
+    statements
+}
+
+/// Returns the INSERT of `rows`, which all have the same columns.
+fn insert_rows(store: &SeaOrm, rows: &[Vec<LetterColumn>]) -> Statement {
+    let names =
+        Vec::from_iter(rows.first().into_iter().flatten().map(|column| column.name)).join(", ");
+    let values = rows.iter().map(|row| {
+        let values = Fragment::join(row.iter().map(|column| column.value.clone()), ", ");
+        sql!("({values})")
+    });
+    let values = Fragment::join(values, ", ");
+    store.statement(sql!(
+        "INSERT INTO {store.tables().dead_letter} ({names}) VALUES {values}"
+    ))
+}
+
 /// The row of a dead letter that is about to be written.
 struct LetterRow<'a> {
     store: &'a SeaOrm,
     consumer: &'a str,
-    columns: Vec<FailureColumn>,
+    columns: Vec<LetterColumn>,
     dlq: DlqCopy,
     announcement: Option<&'a Announcement>,
     request: Option<FailedRequest<'a>>,
 }
 
-/// A column that a later failure of the same message overwrites.
-struct FailureColumn {
+#[derive(Clone)]
+struct LetterColumn {
     name: &'static str,
     value: Fragment,
+}
+
+impl LetterColumn {
+    const fn new(name: &'static str, value: Fragment) -> Self {
+        Self { name, value }
+    }
 }
 
 impl LetterRow<'_> {
     /// Inserts the row. Returns `false` if the consumer already has a letter with this fingerprint.
     async fn insert(&self, fingerprint: Uuid, origin: &StreamPosition) -> Result<bool, StoreError> {
         let store = self.store;
-        let table = &store.tables().dead_letter;
-        let names: Vec<_> = self.columns.iter().map(|column| column.name).collect();
-        let names = names.join(", ");
-        let values = Fragment::join(self.columns.iter().map(|column| column.value.clone()), ", ");
-        let insert = sql!(
-            "INSERT INTO {table} ({names}, consumer, fingerprint, origin_stream, origin_seq, stored_at, service, state, replays) \
-             VALUES ({values}, ${self.consumer}, ${fingerprint}, ${without_nul(&origin.stream)}, ${origin.sequence}, \
-             {store.timestamp(origin.stored_at)}, {store.service.literal()}, 'dead', 0)"
-        );
+        let mut columns = self.columns.clone();
+        columns.extend(identity_columns(store, self.consumer, fingerprint, origin));
+        columns.push(LetterColumn::new("state", sql!("'dead'")));
         let write = |insert| announce::write(store, STORE, insert, self.announcement, self.request);
         store
-            .insert_new_with(store.statement(insert), "consumer, fingerprint", write)
+            .insert_new_with(
+                insert_rows(store, &[columns]),
+                "consumer, fingerprint",
+                write,
+            )
             .await
     }
 
@@ -172,14 +228,34 @@ impl LetterRow<'_> {
     }
 }
 
+/// Returns the columns of a new letter that no later failure changes.
+fn identity_columns(
+    store: &SeaOrm,
+    consumer: &str,
+    fingerprint: Uuid,
+    origin: &StreamPosition,
+) -> [LetterColumn; 7] {
+    let column = LetterColumn::new;
+    [
+        column("consumer", sql!("${consumer}")),
+        column("fingerprint", sql!("${fingerprint}")),
+        column("origin_stream", sql!("${without_nul(&origin.stream)}")),
+        column("origin_seq", sql!("${origin.sequence}")),
+        column("stored_at", store.timestamp(origin.stored_at)),
+        column("service", sql!("{store.service.literal()}")),
+        column("replays", sql!("0")),
+    ]
+}
+
+/// Returns the columns that a later failure of the same message overwrites.
 fn failure_columns(
     store: &SeaOrm,
     consumer: &str,
     letter: &DeadLetter,
     dlq: DlqCopy,
-) -> Vec<FailureColumn> {
+) -> Vec<LetterColumn> {
     let message = &letter.message;
-    let column = |name, value| FailureColumn { name, value };
+    let column = LetterColumn::new;
     let first_error = letter.first_error.as_deref().map(without_nul);
     let mut columns = vec![
         column("message_id", sql!("${message.id}")),

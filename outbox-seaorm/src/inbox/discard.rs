@@ -1,9 +1,17 @@
 //! Writes the inbox rows of discarded and cancelled messages, so that a later copy counts as a duplicate.
 
+use std::fmt::Display;
+
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
-use crate::db::{Db, dialect::sql};
+use crate::{
+    db::{
+        Db,
+        dialect::{Column, Items, sql},
+    },
+    outbox::cancellation,
+};
 
 /// The value of the column `discarded` for a message that an operator has discarded.
 pub(crate) const DISCARDED: i32 = 1;
@@ -47,17 +55,51 @@ pub(super) fn with_reason(
     [mark_unfinished, by_id, by_source].map(|change| store.statement(change))
 }
 
-/// Returns the statements that undo [`statements`]. An [unfinished](super::handler_commit) row only loses its mark as
+/// Returns plain INSERTs of one row per message, with `reason` as the value of the column `discarded`.
+pub(crate) fn insert_all(
+    store: &Db,
+    consumer: &str,
+    mut messages: &[MessageKey],
+    reason: impl Display,
+) -> Vec<Statement> {
+    let mut statements = Vec::new();
+    while !messages.is_empty() {
+        let (chunk, later) = messages.split_at(store.dialect().insert_chunk_size(messages.len()));
+        let ids = chunk.iter().map(MessageKey::id);
+        let fingerprints = chunk.iter().map(MessageKey::fingerprint);
+        let consumers = vec![store.service.qualify(consumer); chunk.len()];
+        let columns = [
+            Column::new("message_id", Items::Ids(ids.collect())),
+            Column::new("fingerprint", Items::Ids(fingerprints.collect())),
+            Column::new("consumer", Items::Texts(consumers)),
+            Column::constant("discarded", reason.to_string()),
+            Column::constant("processed_at", store.now()),
+        ];
+        statements.push(
+            store
+                .dialect()
+                .insert(&store.tables().inbox, &columns, chunk.len()),
+        );
+        messages = later;
+    }
+    statements
+}
+
+/// Returns the statements that undo [`statements`], and an operator's cancellation.
+///
+/// An [unfinished](super::handler_commit) row only loses its mark as
 /// discarded, and is not deleted. Such a row shows that a handler has committed a part of its work.
-pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 2] {
+pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
     let inbox = &store.tables().inbox;
     let own = sql!(
         "message_id IN (${message.id()}, ${message.id_in_source()}) AND consumer = ${store.service.qualify(consumer)} \
          AND fingerprint = ${message.fingerprint()} AND discarded = 1"
     );
     [
-        sql!("UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"),
-        sql!("DELETE FROM {inbox} WHERE {own}"),
+        store.statement(sql!(
+            "UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"
+        )),
+        store.statement(sql!("DELETE FROM {inbox} WHERE {own}")),
+        cancellation::unmark(store, consumer, &[message.id()]),
     ]
-    .map(|change| store.statement(change))
 }

@@ -2,10 +2,8 @@
 
 use outbox_core::{error::StoreError, store::MessageKey};
 
-use crate::db::{
-    Db,
-    dialect::{Column, Items},
-};
+use super::discard;
+use crate::db::Db;
 
 const RECORD: &str = "record replaced messages in the inbox";
 
@@ -23,26 +21,10 @@ pub(super) async fn record(
     // The rows go in ascending order, as those of handlers do. That prevents deadlocks.
     messages.sort_by_key(MessageKey::id);
     messages.dedup_by_key(|message| message.id());
-    let mut rest = messages.as_slice();
-    while !rest.is_empty() {
-        let (chunk, later) = rest.split_at(store.dialect().insert_chunk_size(rest.len()));
-        let ids = chunk.iter().map(MessageKey::id);
-        let fingerprints = chunk.iter().map(MessageKey::fingerprint);
-        let consumers = vec![store.service.qualify(consumer); chunk.len()];
-        let columns = [
-            Column::new("message_id", Items::Ids(ids.collect())),
-            Column::new("fingerprint", Items::Ids(fingerprints.collect())),
-            Column::new("consumer", Items::Texts(consumers)),
-            Column::constant("discarded", REPLACED),
-            Column::constant("processed_at", store.now()),
-        ];
-        let insert = store
-            .dialect()
-            .insert(&store.tables().inbox, &columns, chunk.len());
+    for insert in discard::insert_all(store, consumer, &messages, REPLACED) {
         store
             .insert_new(RECORD, insert, "message_id, consumer")
             .await?;
-        rest = later;
     }
     Ok(())
 }

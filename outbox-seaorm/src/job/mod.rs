@@ -1,5 +1,6 @@
 //! The status of a message in the consumers of its service.
 
+pub(crate) mod discard;
 pub(crate) mod retention;
 pub(crate) mod retries;
 mod status;

@@ -5,8 +5,11 @@
 //! | `mark` | the consumer must cancel the message. `is_delivered` is set when no retry of the message can still be waiting |
 //! | `timer` | the message was a timer, and was cancelled before its time. Only the message's status reads this |
 //!
-//! `consumer` is `service.*` if the row concerns all consumers of the service. Consumers only read these rows, and take no
+//! `consumer` is `service.*` if the row concerns all consumers of the service, as each row of the application does.
+//! Consumers only read these rows, and take no
 //! lock. So a cancellation never waits for a handler.
+
+use std::collections::BTreeSet;
 
 use outbox_core::{error::StoreError, store::Cancellation};
 use sea_orm::Statement;
@@ -15,7 +18,8 @@ use uuid::Uuid;
 use super::caller_transaction::CallerTransaction;
 use crate::db::{
     Db,
-    dialect::{Fragment, literal, padded, sql},
+    dialect::{Column, Fragment, Items, literal, padded, sql},
+    index_scan::unindexed,
 };
 
 pub(crate) const MARK: &str = "mark";
@@ -33,16 +37,58 @@ pub(super) async fn record(
 ) -> Result<(), StoreError> {
     let kind = if result.is_cancelled() { TIMER } else { MARK };
     tx.check_open().await?;
-    tx.insert_new(insert(tx.store, id, ALL_CONSUMERS, kind))
+    tx.insert_new(insert_all(tx.store, ALL_CONSUMERS, &[id], kind))
         .await
         .map(drop)
 }
 
-/// Returns the INSERT of one row.
-pub(crate) fn insert(store: &Db, id: Uuid, consumer: &str, kind: &str) -> Statement {
+/// Returns the INSERT of one row per id.
+pub(crate) fn insert_all(store: &Db, consumer: &str, ids: &[Uuid], kind: &str) -> Statement {
+    let consumers = vec![store.service.qualify(consumer); ids.len()];
+    let columns = [
+        Column::new("message_id", Items::Ids(ids.to_vec())),
+        Column::new("consumer", Items::Texts(consumers)),
+        Column::constant("kind", format!("'{kind}'")),
+        Column::new("attempt_id", Items::Ids(vec![Uuid::nil(); ids.len()])),
+        Column::constant("service", store.service.literal()),
+        Column::constant("changed_at", store.now()),
+    ];
+    store
+        .dialect()
+        .insert(&store.tables().job, &columns, ids.len())
+}
+
+/// Requests the cancellation of the messages `ids` in one consumer, or in all, for an operator.
+pub(crate) async fn mark_all(store: &Db, consumer: &str, ids: &[Uuid]) -> Result<(), StoreError> {
+    const MARK_ALL: &str = "request the cancellation of messages";
+    let mut unmarked = BTreeSet::from_iter(ids.iter().copied());
+    // One existing row makes MySQL and SQLite leave out the others, so each round reads what is still missing.
+    while !unmarked.is_empty() {
+        let size = store.dialect().insert_chunk_size(unmarked.len());
+        let chunk = Vec::from_iter(unmarked.iter().copied().take(size));
+        let select = store.statement(marked_ids(store, consumer, &chunk));
+        let marked: Vec<Uuid> = store
+            .fetch(MARK_ALL, select, |row| row.get("message_id"))
+            .await?;
+        let is_inserted = marked.is_empty()
+            && store
+                .insert_new(MARK_ALL, insert_all(store, consumer, &chunk, MARK), KEY)
+                .await?;
+        for id in if is_inserted { chunk } else { marked } {
+            unmarked.remove(&id);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the DELETE of the marks that operators have written for one consumer.
+pub(crate) fn unmark(store: &Db, consumer: &str, ids: &[Uuid]) -> Statement {
+    let table = &store.tables().job;
+    let is_own_mark = unindexed(&sql!(
+        "consumer = ${store.service.qualify(consumer)} AND kind = '{MARK}'"
+    ));
     store.statement(sql!(
-        "INSERT INTO {store.tables().job} ({KEY}, service, changed_at) \
-         VALUES (${id}, ${store.service.qualify(consumer)}, '{kind}', ${Uuid::nil()}, {store.service.literal()}, {store.now()})"
+        "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(ids))}) AND {is_own_mark}"
     ))
 }
 

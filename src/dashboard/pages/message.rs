@@ -8,7 +8,8 @@ use super::messages::actions;
 use crate::{
     admin::{
         Action, Admin, AdminError, Component, DeadLetterId, DeadLetterSummary, EntryKind,
-        HistoryEntry, Lineage, LocatedMessage, MessageHistory, MessageRef, SearchResult, Selection,
+        HistoryEntry, Lineage, LocatedMessage, MessageHistory, MessageRef, MessageState,
+        PendingMessage, SearchResult, Selection,
     },
     dashboard::{
         auth::Role,
@@ -227,14 +228,31 @@ fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry
             }
             @if let Some(problem) = obstacle(frame, consumer) { " Note: " (problems::title(problem)) "." }
         }
-        @if let Some(message) = pending {
-            div.acts {
-                @for LabelledAction { action, label } in actions(message.state, message.id.clone().into()) {
-                    (button(&frame.user, &action, label))
-                }
+        div.acts {
+            @for LabelledAction { action, label } in actions_of_waiting(history, entry, pending) {
+                (button(&frame.user, &action, label))
             }
         }
     }
+}
+
+fn actions_of_waiting(
+    history: &MessageHistory,
+    entry: &HistoryEntry,
+    pending: Option<&PendingMessage>,
+) -> Vec<LabelledAction> {
+    let mut actions = pending.map_or_else(Vec::new, |message| {
+        actions(message.state, message.id.clone().into())
+    });
+    let is_scheduled = pending.is_some_and(|message| message.state == MessageState::Scheduled);
+    if let Some(id) = history.message_id.filter(|_| !is_scheduled) {
+        // An event of the outbox is cancelled in its consumers, which know it only by its own id.
+        let consumer = entry.consumer.clone();
+        let cancel = Action::Cancel(MessageRef::Message { consumer, id }.into());
+        actions.retain(|other| !matches!(other.action, Action::Cancel(_)));
+        actions.push(LabelledAction::new(cancel, "Cancel"));
+    }
+    actions
 }
 
 fn next_of_dead(frame: &Frame, letter: &DeadLetterSummary, blocking: &[DeadLetterId]) -> Markup {

@@ -90,20 +90,19 @@ fn has_messages(overview: &Overview, state: MessageState) -> bool {
 
 /// Returns the actions that an operator can apply to messages in `state`.
 pub(super) fn actions(state: MessageState, selection: Selection) -> Vec<LabelledAction> {
-    match state {
+    let mut actions = match state {
         MessageState::Retrying => vec![
             LabelledAction::new(Action::RetryNow(selection.clone()), "Retry now"),
-            LabelledAction::new(Action::DeadLetterNow(selection), "Dead-letter now"),
+            LabelledAction::new(Action::DeadLetterNow(selection.clone()), "Dead-letter now"),
         ],
-        MessageState::Scheduled => vec![
-            LabelledAction::new(
-                Action::Reschedule(selection.clone(), Duration::ZERO),
-                "Publish now",
-            ),
-            LabelledAction::new(Action::Cancel(selection), "Cancel"),
-        ],
+        MessageState::Scheduled => {
+            let publish = Action::Reschedule(selection.clone(), Duration::ZERO);
+            vec![LabelledAction::new(publish, "Publish now")]
+        }
         _ => Vec::new(),
-    }
+    };
+    actions.push(LabelledAction::new(Action::Cancel(selection), "Cancel"));
+    actions
 }
 
 fn page(
@@ -233,10 +232,9 @@ fn full_page_footer(
     filter: &Filter,
     last: &PendingMessage,
 ) -> Markup {
-    let all_pages = Filter {
-        after: String::new(),
-        ..filter.clone()
-    };
+    let mut all_pages = filter.to_admin();
+    all_pages.after = None;
+    all_pages.state = Some(state);
     html! {
         div.acts.bulk {
             span.soft { "Only " (PAGE_SIZE) " are shown." }
@@ -244,7 +242,7 @@ fn full_page_footer(
                 @let next_page = [("state", &*state.to_string()), ("after", &*last.id.to_string())];
                 a href=(filter.link(frame.urls(), "/messages", &next_page)) { "Next page" }
             }
-            @for LabelledAction { action, label } in actions(state, all_pages.to_admin().into()) {
+            @for LabelledAction { action, label } in actions(state, all_pages.into()) {
                 (button(&frame.user, &action, &format!("{label}: all that match")))
             }
         }

@@ -124,9 +124,10 @@ fn effect(action: &Action) -> String {
         Action::Discard(_) => {
             &format!("They will not be handled. You can restore them for {kept}.")
         }
-        Action::Cancel(_) => {
-            &format!("They will not be published. You can restore them as dead letters for {kept}.")
-        }
+        Action::Cancel(_) => &format!(
+            "A scheduled event is not published. Any other message has no further effect in this service. You can \
+                 restore those that have not started as dead letters for {kept}."
+        ),
         Action::Restore(_) => "They become dead letters again, with new ids.",
         Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_) => {
             "This cannot be undone."

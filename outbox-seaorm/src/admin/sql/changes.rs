@@ -107,10 +107,10 @@ pub(crate) async fn cancel(
     let is_cancelled = change(store, timer.id, HeldChange::Cancel, entry).await?;
     if is_cancelled {
         schedules::skip_period(store, timer).await?;
-        let record = cancellation::insert(
+        let record = cancellation::insert_all(
             store,
-            timer.row.id,
             cancellation::ALL_CONSUMERS,
+            &[timer.row.id],
             cancellation::TIMER,
         );
         store.insert_new(CHANGE, record, cancellation::KEY).await?;

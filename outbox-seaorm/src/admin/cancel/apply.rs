@@ -1,0 +1,98 @@
+//! Cancels a page of planned messages of consumers.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use outbox_core::broker::{DeadLetter, DeadReason};
+
+use crate::{
+    admin::{
+        error::AdminError,
+        handle::Admin,
+        plan::{MessageChange, MessageLocation, PlannedMessage},
+        sql::settled::Settlements,
+    },
+    job::{JobState, discard},
+    outbox::cancellation::{self, ALL_CONSUMERS},
+};
+
+/// The most messages whose payloads are in memory at once.
+const LOADED: usize = 128;
+
+impl Admin {
+    /// Cancels `messages` for the action with this audit `entry`. Returns the result for each of them.
+    pub(in crate::admin) async fn cancel_in_consumers(
+        &self,
+        messages: &[PlannedMessage],
+        entry: i64,
+    ) -> Result<Vec<MessageChange>, AdminError> {
+        let store = self.store();
+        let mut by_consumer: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for message in messages {
+            let consumer = message.consumer.as_deref().unwrap_or(ALL_CONSUMERS);
+            by_consumer.entry(consumer).or_default().push(message);
+        }
+        for (consumer, own) in by_consumer {
+            // The marks come first. From then on no attempt starts, and a running one ends within seconds.
+            let ids = Vec::from_iter(own.iter().filter_map(|message| message.message_id));
+            store.announce_cancellation();
+            cancellation::mark_all(store, consumer, &ids).await?;
+            for chunk in own.chunks(LOADED) {
+                let letters = self.letters_of_waiting(consumer, chunk).await?;
+                discard::discard_marked(store, consumer, letters, entry).await?;
+            }
+        }
+
+        let ids = Vec::from_iter(messages.iter().filter_map(|message| message.message_id));
+        let settlements = Settlements::read(store, ids).await?;
+        let result = |message: &PlannedMessage| {
+            let own = message.message_id.zip(message.consumer.as_deref());
+            match own.and_then(|(id, consumer)| settlements.state(id, consumer)) {
+                None => MessageChange::Requested,
+                Some(JobState::Cancelled) => MessageChange::Changed,
+                Some(_) => MessageChange::Skipped,
+            }
+        };
+        Ok(messages.iter().map(result).collect())
+    }
+
+    /// Reads those of `messages` that still wait at their planned places, as the letters that a restore will make of them.
+    async fn letters_of_waiting(
+        &self,
+        consumer: &str,
+        messages: &[&PlannedMessage],
+    ) -> Result<Vec<DeadLetter>, AdminError> {
+        let waiting = messages
+            .iter()
+            .filter_map(|message| match &message.location {
+                MessageLocation::Waiting(place) => Some((message.message_id, place.clone())),
+                _ => None,
+            });
+        let (ids, places): (Vec<_>, Vec<_>) = waiting.unzip();
+        let loaded = self.load_waiting(consumer, places).await?;
+
+        let mut letters = Vec::new();
+        for (planned_id, stored) in ids.into_iter().zip(loaded) {
+            let Some(mut stored) = stored else { continue };
+            // A backfill can have given the number in the queue to another message.
+            let envelope = outbox_core::wire::incoming(&stored.message, stored.origin.stored_at);
+            if envelope.ok().map(|envelope| envelope.id) != planned_id {
+                continue;
+            }
+            stored.message.id = planned_id;
+            letters.push(DeadLetter {
+                consumer: consumer.to_owned(),
+                origin: stored.origin,
+                message: stored.message,
+                reason: DeadReason::Operator,
+                error: "an operator has cancelled this message".to_owned(),
+                first_error: None,
+                attempts: 0,
+                deliveries: 0,
+                replays: 0,
+                first_failed_at: None,
+                dead_at: SystemTime::now(),
+            });
+        }
+        Ok(letters)
+    }
+}
