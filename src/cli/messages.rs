@@ -61,13 +61,14 @@ pub(crate) fn show_table(state: MessageState, messages: &[PendingMessage], out: 
             }),
         ),
         MessageState::Running => out.table(
-            ["ID", "TYPE", "KEY", "STARTED", "PROCESS"],
+            ["ID", "TYPE", "KEY", "STARTED", "PROGRESS", "PROCESS"],
             rows.map(|([id, kind, key], message)| {
                 [
                     id,
                     kind,
                     key,
                     since(message),
+                    optional(progress(message)),
                     optional(message.process.as_ref()),
                 ]
             }),
@@ -103,6 +104,15 @@ pub(crate) fn attempts(message: &PendingMessage) -> Text {
         Some(most) => plain(format!("{} of {most}", message.attempts)),
         None => plain(message.attempts),
     }
+}
+
+pub(crate) fn progress(message: &PendingMessage) -> Option<String> {
+    let progress = message.progress?;
+    Some(format!(
+        "checkpoint {}, {}",
+        progress.checkpoints,
+        format::relative(progress.saved_at)
+    ))
 }
 
 pub(crate) fn due(message: &PendingMessage) -> Text {

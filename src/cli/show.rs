@@ -187,6 +187,7 @@ fn show_pending(message: &PendingMessage, out: &Output) {
             message.next_attempt_at.map(|_| messages::due(message)),
         ),
         ("waits for", is_blocked.then(|| messages::blocker(message))),
+        ("progress", messages::progress(message).map(plain)),
         ("process", message.process.as_ref().map(plain)),
     ];
     show_known(fields, out);

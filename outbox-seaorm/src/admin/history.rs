@@ -190,6 +190,7 @@ impl Admin {
             }
         }
         pending.extend(self.in_state(id, MessageState::Blocked).await?);
+        self.add_progress(&mut pending).await?;
         Ok(pending)
     }
 

@@ -16,7 +16,7 @@ use super::{
     selection::MessageFilter,
     sql::{self, retrying::RetryingMessage},
 };
-use crate::{outbox::held, queue::blocked};
+use crate::{job::progress, outbox::held, queue::blocked};
 
 /// The most messages of consumers that one search reads before it applies its filter.
 pub(super) const SEARCHED: u32 = 100_000;
@@ -46,8 +46,37 @@ impl Admin {
         }
         match state {
             MessageState::Waiting => self.find_waiting(filter, filter.limit()).await,
-            _ => self.find_messages(state, filter, filter.limit()).await,
+            _ => {
+                let mut found = self.find_messages(state, filter, filter.limit()).await?;
+                self.add_progress(&mut found.messages).await?;
+                Ok(found)
+            }
         }
+    }
+
+    /// Sets the progress of the running and retrying jobs among `messages`.
+    pub(super) async fn add_progress(
+        &self,
+        messages: &mut [PendingMessage],
+    ) -> Result<(), AdminError> {
+        let has_started = |message: &&PendingMessage| {
+            matches!(
+                message.state,
+                MessageState::Running | MessageState::Retrying
+            )
+        };
+        let ids = Vec::from_iter(
+            messages
+                .iter()
+                .filter(has_started)
+                .map(|message| message.message_id),
+        );
+        let found = progress::read(self.store(), &ids).await?;
+        for message in messages {
+            let consumer = message.consumer.clone().unwrap_or_default();
+            message.progress = found.get(&(message.message_id, consumer)).copied();
+        }
+        Ok(())
     }
 
     /// Finds up to `most` retrying, running, blocked or scheduled messages that match `filter`.

@@ -82,4 +82,5 @@ pub use {
 pub use crate::{
     audit::entry::{AuditEntry, AuditState},
     dead_letter::retention::RESTORABLE_FOR,
+    job::progress::JobProgress,
 };

@@ -19,7 +19,7 @@ use super::{
     sql::retrying::RetryingMessage,
     summary::head_of_row,
 };
-use crate::queue::blocked::BlockedMessage;
+use crate::{job::progress::JobProgress, queue::blocked::BlockedMessage};
 
 /// A message of a consumer, or an event of the outbox, that is neither handled nor dead. All texts are on one line, and
 /// have no control characters.
@@ -61,6 +61,8 @@ pub struct PendingMessage {
     pub blocked_by: Option<Blocker>,
     /// The host and process of a running message.
     pub process: Option<String>,
+    /// The progress of a running or retrying job that has saved a checkpoint.
+    pub progress: Option<JobProgress>,
     #[serde(skip)]
     pub(super) attempt_id: Option<Uuid>,
     /// The message's subject and headers, if they are known.
@@ -108,6 +110,7 @@ impl PendingMessage {
             next_attempt_at: None,
             blocked_by: None,
             process: None,
+            progress: None,
             attempt_id: None,
             head: None,
         }

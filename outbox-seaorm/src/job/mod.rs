@@ -1,6 +1,7 @@
 //! The status of a message in the consumers of its service.
 
 pub(crate) mod discard;
+pub(crate) mod progress;
 pub(crate) mod retention;
 pub(crate) mod retries;
 mod status;

@@ -4,7 +4,7 @@ use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::messages::actions;
+use super::messages::{actions, progress};
 use crate::{
     admin::{
         Action, Admin, AdminError, Component, DeadLetterId, DeadLetterSummary, EntryKind,
@@ -226,6 +226,7 @@ fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry
                     "."
                 }
             }
+            @if let Some(message) = pending { " " (progress(message)) }
             @if let Some(problem) = obstacle(frame, consumer) { " Note: " (problems::title(problem)) "." }
         }
         div.acts {

@@ -23,7 +23,7 @@ use crate::{
         filter::{Filter, HiddenField, PAGE_SIZE},
         frame::{Frame, Page, Section},
         state::App,
-        text::{ago, capitalized, counted, due, short_id},
+        text::{ago, capitalized, counted, due, number, short_id},
         urls::Urls,
     },
 };
@@ -174,7 +174,7 @@ const fn explanation(state: MessageState) -> &'static str {
 fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Markup {
     let details_heading = match state {
         MessageState::Retrying => "Error",
-        MessageState::Running => "Process",
+        MessageState::Running => "Progress",
         MessageState::Blocked | MessageState::Waiting => "Waits for",
         MessageState::Scheduled => "Due",
         _ => "",
@@ -259,6 +259,15 @@ fn cells(urls: &Urls, message: &PendingMessage) -> Markup {
     }
 }
 
+/// Says how many checkpoints a job has saved. Their values can contain personal data, and are opened with the payload.
+pub(super) fn progress(message: &PendingMessage) -> Markup {
+    html! {
+        @if let Some(progress) = message.progress {
+            "Checkpoint " (number(progress.checkpoints)) " was saved " (ago(progress.saved_at)) "."
+        }
+    }
+}
+
 fn details(urls: &Urls, message: &PendingMessage) -> Markup {
     html! {
         @match (message.state, &message.blocked_by) {
@@ -270,10 +279,14 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
                         Some(at) => { "Next attempt " (due(at)) }
                         None => "An attempt is running",
                     }
+                    @if message.progress.is_some() { ". " (progress(message)) }
                 }
             }
             (MessageState::Waiting, _) => { "consumer " (links::consumer(urls, message.consumer.as_deref())) }
-            (MessageState::Running, _) => (message.process.as_deref().unwrap_or_default()),
+            (MessageState::Running, _) => {
+                @if message.progress.is_some() { (progress(message)) } @else { "No checkpoint." }
+                br; small.soft { (message.process.as_deref().unwrap_or_default()) }
+            }
             (MessageState::Blocked, Some(first)) if first.is_dead => {
                 i.mark.stuck {} " dead letter " (links::message(urls, &first.id))
                 ", until you replay, discard or release it"
