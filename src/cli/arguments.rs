@@ -56,7 +56,7 @@ pub(crate) enum Command {
     Show {
         /// Any id of the message
         id: MessageRef,
-        /// Also show its headers and its payload. They can contain personal data, so the audit log records this
+        /// Also show its headers, payload and checkpoints, also of a waiting or handled message. They can contain personal data, so the audit log records this
         #[arg(long)]
         payload: bool,
     },

@@ -31,6 +31,18 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let out = session.out;
     let history = find(session, id).await?;
+    let has_details = !(history.dead_letters.is_empty()
+        && history.discarded.is_empty()
+        && history.pending.is_empty());
+    if !has_details && detail == Detail::Summary {
+        let message = format!(
+            "{id} is not dead, discarded, retrying, running, blocked or scheduled. `--payload` also shows a waiting or \
+             handled message"
+        );
+        return Err(
+            CommandError::not_found(message).suggest(format!("{} trace {id}", session.program))
+        );
+    }
     for letter in &history.dead_letters {
         show_dead_letter(letter, "dead", out);
     }
@@ -61,12 +73,11 @@ pub(crate) async fn run(
 }
 
 /// Reads the message's history. Each consumer has its own copy of a message, and `id` can name one consumer's copy, so
-/// the other copies are removed. Fails if no dead, discarded or pending copy is left.
+/// the other copies are removed.
 async fn find(
     session: &CommandSession<'_>,
     id: &MessageRef,
 ) -> Result<MessageHistory, CommandError> {
-    let program = session.program;
     let mut history = session.admin.history(id).await?;
     // The history has the message's copies for all consumers.
     let is_meant = |own: MessageRef, consumer: &Option<String>| match id {
@@ -82,12 +93,6 @@ async fn find(
     history
         .pending
         .retain(|message| is_meant(message.id.clone(), &message.consumer));
-    if history.dead_letters.is_empty() && history.discarded.is_empty() && history.pending.is_empty()
-    {
-        let message =
-            format!("{id} is not dead, discarded, retrying, running, blocked or scheduled");
-        return Err(CommandError::not_found(message).suggest(format!("{program} trace {id}")));
-    }
     Ok(history)
 }
 
@@ -99,11 +104,14 @@ async fn show_content(
 ) -> Result<(), CommandError> {
     let CommandSession { admin, out, .. } = session;
     let content = admin.open(id, &operator()).await?.ok_or_else(|| {
-        CommandError::not_found(
-            "only dead letters, discarded messages and events of the outbox have a payload to show",
-        )
+        let message = format!(
+            "no copy of {id} was found: the broker no longer keeps it or cannot be searched, it was erased, or it \
+             belongs to other services"
+        );
+        CommandError::not_found(message).suggest(format!("{} trace {id}", session.program))
     })?;
     object["headers"] = json!(content.headers.iter().collect::<Vec<_>>());
+    object["checkpoints"] = json!(content.checkpoints);
     object["payload"] = json!(String::from_utf8_lossy(&content.payload));
     let digits = content
         .text()
@@ -120,6 +128,9 @@ async fn show_content(
             .map(|(name, value)| (name, plain(value))),
     );
     out.line("");
+    for (consumer, json) in &content.checkpoints {
+        out.line(dim(format!("checkpoint in {consumer}: ")) + plain(json));
+    }
     match digits {
         Some(digits) => {
             note(dim(

@@ -26,6 +26,7 @@ mod message_state;
 mod messages;
 mod names;
 mod overview;
+mod payloads;
 mod pending;
 mod plan;
 mod planning;

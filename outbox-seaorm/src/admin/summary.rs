@@ -1,6 +1,6 @@
 //! Describes dead events and the dead letters of consumers in one form, as operators see them.
 
-use std::{fmt, time::SystemTime};
+use std::{collections::BTreeMap, fmt, time::SystemTime};
 
 use bytes::Bytes;
 use outbox_core::{
@@ -75,9 +75,31 @@ pub struct MessageContent {
     pub headers: Headers,
     /// The payload.
     pub payload: Bytes,
+    /// The JSON of the last [checkpoint](outbox_core::Context::save_checkpoint) of an unfinished job, by consumer.
+    pub checkpoints: BTreeMap<String, String>,
 }
 
 impl MessageContent {
+    pub(super) const fn new(headers: Headers, payload: Bytes) -> Self {
+        Self {
+            headers,
+            payload,
+            checkpoints: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the content of an event of the outbox. `source` is the service's CloudEvents `source`.
+    pub(super) fn of_event(row: OutboxRow, source: &str) -> Self {
+        let headers = match wire::outgoing(&row, source) {
+            Ok(message) => message.headers,
+            // Invalid headers can be the reason why the event was not published, so the operator sees their raw text.
+            Err(_) => [("as stored".to_owned(), one_line(&row.headers, 1000))]
+                .into_iter()
+                .collect(),
+        };
+        Self::new(headers, row.payload)
+    }
+
     /// Returns the media type of the payload, if a header names it.
     #[must_use]
     pub fn content_type(&self) -> Option<String> {
@@ -100,7 +122,7 @@ fn content_type(headers: &Headers) -> Option<String> {
 }
 
 impl fmt::Debug for MessageContent {
-    /// Omits the values of the headers and the payload, because both can contain personal data.
+    /// Omits the values of the headers, the payload and the checkpoints, because they can contain personal data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MessageContent")
             .field("headers", &self.headers)
@@ -140,19 +162,12 @@ impl LoadedMessage {
     /// Returns the headers and the payload. `source` is the service's CloudEvents `source`, which is needed to build
     /// the headers of a held event.
     pub(super) fn content(self, source: &str) -> MessageContent {
-        let payload = self.payload().clone();
-        let headers = match self {
-            Self::Letter(_, letter) => letter.message.headers,
-            Self::Event(HeldRow { row, .. }) => match wire::outgoing(&row, source) {
-                Ok(message) => message.headers,
-                // Invalid headers can be the reason why the event was not published, so the operator sees their raw
-                // text.
-                Err(_) => [("as stored".to_owned(), one_line(&row.headers, 1000))]
-                    .into_iter()
-                    .collect(),
-            },
-        };
-        MessageContent { headers, payload }
+        match self {
+            Self::Letter(_, letter) => {
+                MessageContent::new(letter.message.headers, letter.message.payload)
+            }
+            Self::Event(held) => MessageContent::of_event(held.row, source),
+        }
     }
 }
 

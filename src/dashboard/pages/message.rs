@@ -271,7 +271,7 @@ fn next_of_dead(frame: &Frame, letter: &DeadLetterSummary, blocking: &[DeadLette
     }
 }
 
-/// Returns a copy of the message whose payload can be opened: a dead letter, a discarded message or a held event.
+/// Returns a copy of the message whose payload can be opened, or `None` if no copy was found.
 fn openable_copy(history: &MessageHistory) -> Option<MessageRef> {
     let discarded = history
         .discarded
@@ -280,11 +280,12 @@ fn openable_copy(history: &MessageHistory) -> Option<MessageRef> {
     if let Some(letter) = history.dead_letters.first().or(discarded) {
         return Some(letter.id.into());
     }
-    let held = history
-        .pending
-        .iter()
-        .find(|message| message.consumer.is_none())?;
-    Some(held.id.clone())
+    let has_copy =
+        |entry: &HistoryEntry| entry.kind == EntryKind::Published || timeline::is_waiting(entry);
+    let id = history
+        .message_id
+        .filter(|_| history.entries.iter().any(has_copy))?;
+    Some(id.into())
 }
 
 /// Renders the stored copies of the message, with the buttons that open, discard, restore and erase them.
@@ -302,12 +303,15 @@ fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) ->
             div.sealed {
                 @match openable_copy(history) {
                     Some(id) if user.has(Role::Inspector) => {
-                        p { "Closed, because they can contain personal data. The audit log records who opens them." }
+                        p {
+                            "Closed, because they can contain personal data. So are the checkpoints of a job. "
+                            "The audit log records who opens them."
+                         }
                         (open_payload(user, "id", &id.to_string(), "Open"))
                     }
                     Some(_) => p { "Your role may not open them." },
                     None => p {
-                        "Only those of dead letters, discarded messages and events that the outbox holds can be opened."
+                        "The broker no longer keeps them, or cannot be searched."
                     },
                 }
             }

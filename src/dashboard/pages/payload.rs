@@ -28,7 +28,7 @@ pub(in crate::dashboard) async fn post(app: App, form: VerifiedForm) -> Response
         Ok(Some(page)) => page,
         Ok(None) => Page::failure(
             "The payload is gone",
-            "the message was replayed, published or erased, or its copy has expired",
+            "no copy of the message was found: it was erased, it belongs to other services, or the broker no longer keeps it",
         )
         .status(StatusCode::NOT_FOUND),
         Err(error) => Page::error("The payload cannot be opened", &error),
@@ -117,6 +117,9 @@ fn page(
             p.count { "Message " (links::message(&user.urls, id)) }
             h1 { "Payload and headers" }
             (payload_block(&content.payload, content.text()))
+        }
+        @for (consumer, json) in &content.checkpoints {
+            section { h2 { "The last checkpoint in " (consumer) } pre.error { (json) } }
         }
         @if let Some(editor) = editor { section { h2 { "Edit" } (editor) } }
         section {

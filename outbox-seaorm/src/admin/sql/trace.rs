@@ -137,7 +137,10 @@ async fn consumer_waits(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerWait>, S
 }
 
 /// Finds the actions of operators that have changed or read the message `id`.
-async fn operator_actions(store: &SeaOrm, id: Uuid) -> Result<Vec<AuditEntry>, StoreError> {
+pub(crate) async fn operator_actions(
+    store: &SeaOrm,
+    id: Uuid,
+) -> Result<Vec<AuditEntry>, StoreError> {
     let sql = format!(
         "SELECT {} FROM {} WHERE m.message_id = ? AND m.state = 'changed' ORDER BY j.id",
         log::entry_columns(store, "m.at"),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use outbox_core::{
-    broker::{FoundMessage, MessageQuery, SearchResult},
+    broker::{FoundMessage, MessageQuery, SearchResult, StreamPosition, WireMessage},
     error::StoreError,
 };
 
@@ -76,6 +76,22 @@ pub(crate) async fn find(
     Ok(result)
 }
 
+/// Reads the message at `position`, with its payload. Returns `None` if this stream does not have it.
+pub(crate) async fn load(
+    store: &SeaOrm,
+    position: &StreamPosition,
+) -> Result<Option<WireMessage>, StoreError> {
+    let select = sql!(
+        "SELECT {message::stream_columns(store)} FROM {store.tables().stream_message} WHERE seq = ${position.sequence}"
+    );
+    let stored = store
+        .fetch_one(FIND, store.statement(select), message::read)
+        .await?;
+    Ok(stored
+        .filter(|stored| stored.origin == *position)
+        .map(|stored| stored.message))
+}
+
 /// Returns the numbers of the stream's messages, or `None` if the stream is empty.
 async fn kept_range(store: &SeaOrm) -> Result<Option<RangeInclusive<u64>>, StoreError> {
     let table = &store.tables().stream_message;
@@ -121,9 +137,7 @@ async fn first_since(
 
 /// Returns all messages of the stream, in their order.
 #[cfg(feature = "testing")]
-pub(crate) async fn all(
-    store: &SeaOrm,
-) -> Result<Vec<outbox_core::broker::WireMessage>, StoreError> {
+pub(crate) async fn all(store: &SeaOrm) -> Result<Vec<WireMessage>, StoreError> {
     let columns = message::stream_columns(store);
     let table = &store.tables().stream_message;
     let statement = store.statement(sql!("SELECT {columns} FROM {table} ORDER BY seq"));
