@@ -35,10 +35,10 @@ pub use outbox_seaorm::admin::{
     Action, Activity, Admin, AdminError, Advice, AuditEntry, AuditState, Blocker, ConsumerOverview,
     DeadLetterCause, DeadLetterSummary, DiscardedMessage, Effect, EntryKind, HandlerStatistics,
     HistoryEntry, InvalidMessageRef, JobProgress, LastHandled, LastMessage, Lineage,
-    LocatedMessage, MessageContent, MessageFilter, MessageHistory, MessageRef, MessageState,
-    Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, Replay, ReplayOptions,
-    ReplayOutcome, ReplayState, ReplayedMessage, ScheduleSummary, Selection, Step, SubjectRemoval,
-    TargetOverview, View,
+    LocatedMessage, LocatedState, MessageContent, MessageFilter, MessageHistory, MessageRef,
+    MessageState, Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, Replay,
+    ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage, ScheduleSummary, Selection, Step,
+    SubjectCount, SubjectRemoval, TargetOverview, View,
 };
 #[cfg(feature = "sagas")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]

@@ -15,6 +15,7 @@ use outbox_seaorm::admin::{MessageRef, MessageState, ReplayOptions};
 use super::{
     change::ChangeFlags,
     selection::{FilterFlags, Limit, Messages},
+    trace::SearchFlags,
 };
 
 #[derive(Debug, Subcommand)]
@@ -46,9 +47,11 @@ pub(crate) enum Command {
         /// Any id of the message: a UUID, shipping:UUID, consumer:42 or outbox:17
         #[arg(required_unless_present = "key", conflicts_with = "key")]
         id: Option<MessageRef>,
-        /// List the messages with this ordering key instead, the latest first
+        /// List the messages with this ordering key instead, the latest first, after their counts per subject and state
         #[arg(long)]
         key: Option<String>,
+        #[command(flatten)]
+        filter: SearchFlags,
         #[command(flatten)]
         limit: Limit,
     },

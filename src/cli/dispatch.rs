@@ -72,9 +72,10 @@ async fn run_without_plan(
         Command::Trace { id: Some(id), .. } => trace::by_id(session, id).await?,
         Command::Trace {
             key: Some(key),
+            filter,
             limit,
             ..
-        } => trace::by_key(session, key, limit).await?,
+        } => trace::by_key(session, key, filter, limit).await?,
         Command::Show { id, payload: false } => show::run(session, id, Detail::Summary).await?,
         Command::Show { id, payload: true } => show::run(session, id, Detail::Payload).await?,
         Command::Dead(DeadCommand::List(Listing { filter, limit })) => {

@@ -1,6 +1,15 @@
 //! Implements `outbox trace`, which prints the history, causes and effects of a message, or the messages with an ordering key.
 
-use outbox_seaorm::admin::{EntryKind, Lineage, LocatedMessage, MessageHistory, MessageRef};
+#![expect(
+    clippy::doc_paragraphs_missing_punctuation,
+    reason = "the doc comments of clap's types are the command's help"
+)]
+
+use clap::Args;
+use outbox_core::subject;
+use outbox_seaorm::admin::{
+    EntryKind, Lineage, LocatedMessage, LocatedState, MessageHistory, MessageRef, SubjectCount,
+};
 use serde_json::json;
 
 use super::{
@@ -12,6 +21,28 @@ use super::{
     selection::Limit,
     session::CommandSession,
 };
+
+#[derive(Debug, Args)]
+pub(crate) struct SearchFlags {
+    /// With `--key`: list only messages on this subject, which can have the wildcards * and >
+    #[arg(long, conflicts_with = "id")]
+    subject: Option<String>,
+    /// With `--key`: list only messages in this state, as the counts name it
+    #[arg(long, conflicts_with = "id", value_parser = parse_state)]
+    state: Option<LocatedState>,
+}
+
+fn parse_state(name: &str) -> Result<LocatedState, serde_json::Error> {
+    serde_json::from_value(json!(name))
+}
+
+impl SearchFlags {
+    fn admits(&self, message: &LocatedMessage) -> bool {
+        let has_subject = |wanted: &str| subject::matches(wanted, &message.subject);
+        self.subject.as_deref().is_none_or(has_subject)
+            && self.state.is_none_or(|state| state == message.state)
+    }
+}
 
 pub(crate) async fn by_id(
     session: &CommandSession<'_>,
@@ -96,6 +127,7 @@ fn show_lineage(lineage: &Lineage, out: &Output) {
     }
     if !lineage.effects.is_empty() {
         out.line("");
+        show_counts("EFFECTS", &lineage.totals, out);
     }
     let effects = lineage.effects.iter().map(|effect| {
         let [id, time, kind, location] = row(&effect.message);
@@ -107,6 +139,7 @@ fn show_lineage(lineage: &Lineage, out: &Output) {
 pub(crate) async fn by_key(
     session: &CommandSession<'_>,
     key: &str,
+    filter: &SearchFlags,
     limit: &Limit,
 ) -> Result<(), CommandError> {
     let mut found = session.admin.with_key(key).await?;
@@ -116,6 +149,8 @@ pub(crate) async fn by_key(
             "no message with the key `{key}` was found: {extent}"
         )));
     }
+    show_counts("MESSAGES", &SubjectCount::of(&found.messages), session.out);
+    found.messages.retain(|message| filter.admits(message));
     found.messages.reverse();
     limit.show(&found.messages, "messages", |messages| {
         session
@@ -124,6 +159,19 @@ pub(crate) async fn by_key(
     });
     note(dim(extent));
     Ok(())
+}
+
+/// Prints the counts under this heading, and an empty line.
+fn show_counts(heading: &'static str, counts: &[SubjectCount], out: &Output) {
+    let rows = counts.iter().map(|count| {
+        [
+            plain(&count.subject),
+            plain(count.state),
+            plain(count.count),
+        ]
+    });
+    out.table(["SUBJECT", "STATE", heading], rows);
+    out.line("");
 }
 
 fn row(message: &LocatedMessage) -> [Text; 4] {

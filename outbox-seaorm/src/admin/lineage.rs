@@ -6,7 +6,11 @@ use outbox_core::broker::{Causality, MessageQuery, SearchResult};
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::{error::AdminError, handle::Admin, search::LocatedMessage};
+use super::{
+    error::AdminError,
+    handle::Admin,
+    located::{LocatedMessage, SubjectCount, merge_places},
+};
 
 /// The most causes that are listed. Each cause needs a separate search.
 const MAX_CAUSES: usize = 5;
@@ -23,6 +27,8 @@ pub struct Lineage {
     pub earlier_cause: Option<Uuid>,
     /// Up to 50 direct and indirect effects, in the order of their distance from the message.
     pub effects: Vec<Effect>,
+    /// The numbers of all effects that were found, including those beyond the first 50.
+    pub totals: Vec<SubjectCount>,
     /// One sentence per reason why causes or effects can be missing.
     pub gaps: Vec<String>,
 }
@@ -72,6 +78,7 @@ impl Admin {
             .await?;
         lineage.gaps.extend(related.gaps);
         lineage.effects = effects(id, merge_places(related.messages));
+        lineage.totals = SubjectCount::of(lineage.effects.iter().map(|effect| &effect.message));
         if lineage.effects.len() > MAX_EFFECTS {
             lineage.effects.truncate(MAX_EFFECTS);
             let gap = format!("only the first {MAX_EFFECTS} effects are listed");
@@ -96,36 +103,25 @@ impl Admin {
     }
 }
 
-/// Leaves one entry per message, which names all places of the message.
-fn merge_places(found: Vec<LocatedMessage>) -> Vec<LocatedMessage> {
-    let mut by_id: HashMap<Uuid, LocatedMessage> = HashMap::new();
-    for message in found {
-        by_id
-            .entry(message.id)
-            .and_modify(|first| {
-                first.location = format!("{}; {}", first.location, message.location)
-            })
-            .or_insert(message);
-    }
-    let mut merged: Vec<_> = by_id.into_values().collect();
-    merged.sort_by_key(|message| (message.at, message.id));
-    merged
-}
-
-/// Picks the descendants of the message `id` from `related`, breadth first. Stops when it has more than `MAX_EFFECTS`.
-fn effects(id: Uuid, mut related: Vec<LocatedMessage>) -> Vec<Effect> {
+/// Picks the descendants of the message `id` from `related`, breadth first.
+fn effects(id: Uuid, related: Vec<LocatedMessage>) -> Vec<Effect> {
+    let mut by_cause: HashMap<Uuid, Vec<LocatedMessage>> = HashMap::new();
     // Another program can send any ids, so a message can claim to be its own descendant.
-    related.retain(|message| message.id != id);
+    for message in related.into_iter().filter(|message| message.id != id) {
+        if let Some(cause) = message.causality.causation_id {
+            by_cause.entry(cause).or_default().push(message);
+        }
+    }
     let mut effects: Vec<Effect> = Vec::new();
     let mut next_cause = Some(id);
     let mut visited = 0;
-    while let Some(caused_by) = next_cause
-        && effects.len() <= MAX_EFFECTS
-    {
-        let direct = related.extract_if(.., |message| {
-            message.causality.causation_id == Some(caused_by)
-        });
-        effects.extend(direct.map(|message| Effect { caused_by, message }));
+    while let Some(caused_by) = next_cause {
+        let direct = by_cause.remove(&caused_by).unwrap_or_default();
+        effects.extend(
+            direct
+                .into_iter()
+                .map(|message| Effect { caused_by, message }),
+        );
         next_cause = effects.get(visited).map(|effect| effect.message.id);
         visited += 1;
     }

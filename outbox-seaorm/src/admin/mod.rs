@@ -20,6 +20,7 @@ mod handlers;
 mod history;
 mod last_message;
 mod lineage;
+mod located;
 mod losses;
 mod matcher;
 mod message_state;
@@ -58,13 +59,13 @@ pub use self::{
     history::{EntryKind, HistoryEntry, MessageHistory},
     last_message::{LastHandled, LastMessage},
     lineage::{Effect, Lineage},
+    located::{LocatedMessage, LocatedState, SubjectCount},
     message_state::MessageState,
     overview::{ConsumerOverview, Overview, TargetOverview},
     pending::{Blocker, PendingMessage},
     plan::{Outcome, Plan, PlannedMessage},
     replays::{ReplayOutcome, ReplayedMessage},
     schedules::ScheduleSummary,
-    search::LocatedMessage,
     selection::{InvalidMessageRef, MessageFilter, MessageRef, Selection},
     sql::replays::{Replay, ReplayState},
     summary::{DeadLetterSummary, MessageContent},

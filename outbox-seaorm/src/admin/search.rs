@@ -1,83 +1,31 @@
 //! Searches all places for messages, and says where each message is.
 
-use std::{
-    collections::{HashMap, hash_map::Entry},
-    time::SystemTime,
-};
+use std::collections::{HashMap, hash_map::Entry};
 
 use outbox_core::{
-    broker::{Causality, DeadLetterId, FoundMessage, MessageQuery, SearchResult},
-    internal::{Chain, one_line},
-    store::HeldReason,
+    broker::{FoundMessage, MessageQuery, SearchResult},
+    internal::Chain,
 };
-use serde::Serialize;
-use uuid::Uuid;
 
 use super::{
     error::AdminError,
     handle::Admin,
-    sql::{self, settled::Settlements, trace::WaitingMessage},
+    located::{LocatedMessage, LocatedState, merge_places},
+    message_state::MessageState,
+    messages::SEARCHED,
+    sql,
 };
-use crate::{dead_letter::read, job::JobState, queue::stream};
-
-/// A message that a search has found.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct LocatedMessage {
-    /// The message's id, for [`Admin::history`].
-    pub id: Uuid,
-    /// The event's stable name.
-    pub event_type: String,
-    /// The time at which the event was written to the outbox, stored by the broker, or dead-lettered. `location` says
-    /// which applies.
-    #[serde(with = "outbox_core::serde_time")]
-    pub at: SystemTime,
-    /// A description of where the message is, such as "waits in the outbox".
-    pub location: String,
-    #[serde(skip)]
-    pub(super) causality: Causality,
-}
-
-impl LocatedMessage {
-    fn of_unpublished(message: WaitingMessage) -> Self {
-        Self {
-            id: message.id,
-            event_type: one_line(&message.event_type, 200),
-            at: message.since,
-            location: match message.held {
-                None => "waits in the outbox".to_owned(),
-                Some(HeldReason::Dead) => "could not be published, and is a dead letter".to_owned(),
-                Some(reason) => format!("is held in the outbox: {reason}"),
-            },
-            causality: message.causality,
-        }
-    }
-
-    fn of_published(message: FoundMessage, settlements: &Settlements) -> Self {
-        let handled_by = settlements.consumers(message.id, JobState::Done).join(", ");
-        let waits_for = message.waits_for.join(", ");
-        let location = match (&*handled_by, &*waits_for) {
-            ("", "") => format!("was published to `{}`", message.origin.stream),
-            ("", _) => format!("waits for {waits_for}"),
-            (_, "") => format!("was handled by {handled_by}"),
-            _ => format!("waits for {waits_for}; was handled by {handled_by}"),
-        };
-        Self {
-            id: message.id,
-            event_type: one_line(&message.event_type, 200),
-            at: message.origin.stored_at,
-            location,
-            causality: message.causality,
-        }
-    }
-}
+use crate::{dead_letter::read, queue::stream};
 
 impl Admin {
     /// Searches for messages with an ordering key: in the outbox, among the held events, among the waiting and the
-    /// latest messages of the broker, and among the dead letters. Returns the messages in the order of time.
+    /// latest messages of the broker, and among the dead letters. Returns each message once, in the order of time.
+    /// [`SubjectCount::of`](super::SubjectCount::of) counts them.
     pub async fn with_key(&self, key: &str) -> Result<SearchResult<LocatedMessage>, AdminError> {
         self.check_broker().await?;
-        self.locate(&MessageQuery::Key(key.to_owned())).await
+        let mut found = self.locate(&MessageQuery::Key(key.to_owned())).await?;
+        found.messages = merge_places(found.messages);
+        Ok(found)
     }
 
     /// Searches all places. A message occurs once for the outbox, once for the broker, and once per dead letter.
@@ -124,7 +72,35 @@ impl Admin {
             .into_iter()
             .map(|message| LocatedMessage::of_published(message, &settlements));
         result.messages.extend(located);
+        self.mark_started(&mut result.messages).await?;
         Ok(result)
+    }
+
+    /// Finds out which of the waiting `messages` retry or run.
+    async fn mark_started(&self, messages: &mut [LocatedMessage]) -> Result<(), AdminError> {
+        let waiting = messages
+            .iter_mut()
+            .filter(|message| message.state == LocatedState::Waiting);
+        let mut waiting: HashMap<_, _> = waiting.map(|message| (message.id, message)).collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        for (listed, state) in [
+            (MessageState::Running, LocatedState::Running),
+            (MessageState::Retrying, LocatedState::Retrying),
+        ] {
+            for started in self.consumer_messages(listed, None, SEARCHED).await? {
+                // The attempt log has the time of a next attempt only while no attempt runs.
+                let is_current =
+                    listed == MessageState::Running || started.next_attempt_at.is_some();
+                if let Some(message) = waiting.get_mut(&started.message_id)
+                    && (is_current || message.state == LocatedState::Waiting)
+                {
+                    message.state = state;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn locate_dead(
@@ -141,13 +117,9 @@ impl Admin {
             };
             message.id = id_in_consumer.unwrap_or(message.id);
             if wanted.matches(&message) {
-                result.messages.push(LocatedMessage {
-                    id: message.id,
-                    event_type: one_line(&message.event_type, 200),
-                    at: letter.dead_at,
-                    location: format!("is dead letter {}", DeadLetterId::Consumer(number)),
-                    causality: message.causality,
-                });
+                result
+                    .messages
+                    .push(LocatedMessage::of_dead(message, number, letter.dead_at));
             }
         }
         Ok(result)

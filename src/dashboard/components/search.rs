@@ -2,14 +2,19 @@
 
 use maud::{Markup, html};
 
-use super::links;
+use super::{links, mark::Mark};
 use crate::{
-    admin::{Effect, Lineage, LocatedMessage},
+    admin::{Effect, Lineage, LocatedMessage, LocatedState, SubjectCount},
     dashboard::{
-        text::{ago, capitalized, prose},
+        text::{ago, capitalized, number, prose},
         urls::Urls,
     },
 };
+
+/// The most rows of a table of counts. A subject can have a field with many values.
+const MOST_COUNTS: usize = 30;
+/// Up to this many effects need no counts.
+const FEW_EFFECTS: usize = 3;
 
 /// Renders one paragraph per location that a search has not covered.
 pub(in crate::dashboard) fn gaps(gaps: &[String]) -> Markup {
@@ -26,10 +31,55 @@ pub(in crate::dashboard) fn extent(search_gaps: &[String]) -> Markup {
     }
 }
 
-pub(in crate::dashboard) fn table(
+/// Renders the numbers of messages per subject and state. `link` returns the address of a list of one row's messages.
+pub(in crate::dashboard) fn counts(
+    caption: &str,
+    counts: &[SubjectCount],
+    link: impl Fn(&SubjectCount) -> Option<String>,
+) -> Markup {
+    let total = counts.iter().map(|count| count.count).sum();
+    html! {
+        table.counts {
+            caption {
+                (caption)
+                small {
+                    (number(total)) " in all"
+                    @if counts.len() > MOST_COUNTS { ", and only the " (MOST_COUNTS) " most urgent rows are shown" }
+                }
+            }
+            thead { tr { th scope="col" { "Subject" } th scope="col" { "State" } th.number scope="col" { "Messages" } } }
+            tbody {
+                @for count in counts.iter().take(MOST_COUNTS) {
+                    tr {
+                        td.text { code { (count.subject) } }
+                        td.whole { i class=(mark(count.state)) {} " " (count.state) }
+                        td.number {
+                            @match link(count) {
+                                Some(address) => a href=(address) { (number(count.count)) },
+                                None => (number(count.count)),
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+const fn mark(state: LocatedState) -> Mark {
+    match state {
+        LocatedState::Dead => Mark::Dead,
+        LocatedState::Retrying => Mark::Late,
+        LocatedState::Cancelled => Mark::Manual,
+        LocatedState::Handled | LocatedState::Replaced => Mark::Healthy,
+        _ => Mark::Neutral,
+    }
+}
+
+pub(in crate::dashboard) fn table<'a>(
     urls: &Urls,
     caption: Option<&str>,
-    messages: &[LocatedMessage],
+    messages: impl IntoIterator<Item = &'a LocatedMessage>,
 ) -> Markup {
     html! {
         table {
@@ -50,6 +100,7 @@ pub(in crate::dashboard) fn lineage(urls: &Urls, lineage: &Lineage) -> Markup {
             @if lineage.effects.is_empty() {
                 p { "No event that it has caused was found." }
             } @else {
+                @if lineage.effects.len() > FEW_EFFECTS { (counts("Its effects", &lineage.totals, |_| None)) }
                 (effects(urls, &lineage.effects))
             }
             (extent(&lineage.gaps))

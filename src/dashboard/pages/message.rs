@@ -1,15 +1,17 @@
 //! Shows one message: where it is, what has happened to it, what happens next, and its causes and effects.
 
-use axum::{extract::Query, http::StatusCode, response::Response};
+use axum::{extract::Query, response::Response};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::messages::{actions, progress};
+use super::{
+    key_search::{self, SearchFilter},
+    messages::{actions, progress},
+};
 use crate::{
     admin::{
         Action, Admin, AdminError, Component, DeadLetterId, DeadLetterSummary, EntryKind,
-        HistoryEntry, Lineage, LocatedMessage, MessageHistory, MessageRef, MessageState,
-        PendingMessage, SearchResult, Selection,
+        HistoryEntry, Lineage, MessageHistory, MessageRef, MessageState, PendingMessage, Selection,
     },
     dashboard::{
         auth::Role,
@@ -36,11 +38,19 @@ pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
     Query(query): Query<MessageQuery>,
+    Query(filter): Query<SearchFilter>,
 ) -> Response {
-    frame.show(load(&app.admin, &frame, query.id.trim())).await
+    frame
+        .show(load(&app.admin, &frame, query.id.trim(), &filter))
+        .await
 }
 
-async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminError> {
+async fn load(
+    admin: &Admin,
+    frame: &Frame,
+    wanted: &str,
+    filter: &SearchFilter,
+) -> Result<Page, AdminError> {
     let history = match wanted.parse() {
         Ok(id) => admin.history(&id).await?,
         Err(_) => MessageHistory::default(),
@@ -54,7 +64,7 @@ async fn load(admin: &Admin, frame: &Frame, wanted: &str) -> Result<Page, AdminE
             found.gaps.sort();
             found.gaps.dedup();
         }
-        return Ok(key_search_page(frame, wanted, &found).snapshot());
+        return Ok(key_search::page(frame, wanted, filter, &found).snapshot());
     }
     let mut blocking = Vec::new();
     for letter in &history.dead_letters {
@@ -340,30 +350,4 @@ fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) ->
             }
         }
     }
-}
-
-/// Builds the page that lists the messages with an ordering key.
-fn key_search_page(frame: &Frame, key: &str, found: &SearchResult<LocatedMessage>) -> Page {
-    let SearchResult { messages, gaps, .. } = found;
-    if messages.is_empty() {
-        let main = html! {
-            section.verdict {
-                h1 { "No message was found" }
-                p {
-                    "The search has found no message with the id or the ordering key " code { (key) } ". "
-                    "Old messages are deleted, and other services can have another database."
-                }
-                (search::extent(gaps))
-            }
-        };
-        return Page::new(Section::Other, "Not found", main).status(StatusCode::NOT_FOUND);
-    }
-    let main = html! {
-        section.verdict {
-            h1.long { "Messages with the key " code { (key) } }
-            (search::extent(gaps))
-        }
-        section { (search::table(frame.urls(), None, messages)) }
-    };
-    Page::new(Section::Other, "Messages of a key", main)
 }

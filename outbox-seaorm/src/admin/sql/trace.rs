@@ -30,7 +30,7 @@ const TRACE: &str = "look for a message";
 /// The most rows per table that a search covers.
 const SEARCHED: usize = 100_000;
 /// The most events that a search returns.
-const MAX_FOUND: usize = 1000;
+const MAX_FOUND: usize = 10_000;
 
 /// A `UNION` of one `SELECT` per table.
 struct UnionQuery {
@@ -45,10 +45,11 @@ struct UnionQuery {
 /// No table has an index on message ids, so the query limits the rows that it searches. One statement reads all tables,
 /// because separate statements could miss a row that moves between two tables.
 fn waiting_events(store: &SeaOrm, condition: &str, held: &str) -> UnionQuery {
-    const COLUMNS: &str = "message_id, event_type, ordering_key, headers, occurred_at, service";
+    const COLUMNS: &str =
+        "message_id, event_type, subject, ordering_key, headers, occurred_at, service";
     let select = |own: &str, rows: String| {
         format!(
-            "SELECT {own}, message_id, event_type, ordering_key, headers, {} AS since \
+            "SELECT {own}, message_id, event_type, subject, ordering_key, headers, {} AS since \
              FROM (SELECT {rows} LIMIT {SEARCHED}) AS w \
              WHERE {condition} AND {}",
             store.micros("occurred_at"),
@@ -78,6 +79,7 @@ fn read_waiting(row: SqlRow<'_>) -> Result<WaitingMessage, DbErr> {
         id,
         causality: Causality::from_headers(id, &headers),
         event_type: row.get("event_type")?,
+        subject: row.get("subject")?,
         key: row.get("ordering_key")?,
         since: row.get("since")?,
         held: reason.and_then(|reason| reason.parse().ok()),
@@ -286,6 +288,7 @@ pub(crate) struct WaitingMessage {
     pub(crate) id: Uuid,
     /// The event's stable name.
     pub(crate) event_type: String,
+    pub(crate) subject: String,
     /// The ordering key.
     pub(crate) key: Option<String>,
     /// The time at which the event was written to the outbox.

@@ -25,7 +25,9 @@ const FIND: &str = "look for messages in the stream";
 /// The most messages that a search covers.
 const SEARCHED: u64 = 100_000;
 /// The most messages that a search returns.
-const MAX_FOUND: u64 = 1000;
+const MAX_FOUND: u64 = 10_000;
+/// A stream with fewer messages is searched completely.
+const SHORT: u64 = 1000;
 /// The assumed difference between the clocks of the publisher and the database.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
 
@@ -40,7 +42,7 @@ pub(crate) async fn find(
         return Ok(result);
     };
     let last = *kept.end();
-    let is_short = last - kept.start() < MAX_FOUND;
+    let is_short = last - kept.start() < SHORT;
     let created_at = wanted.created_at().filter(|_| !is_short);
     let (first, order) = match created_at.and_then(|at| at.checked_sub(CLOCK_SKEW)) {
         Some(since) => (first_since(store, since, &kept).await?, "ASC"),
