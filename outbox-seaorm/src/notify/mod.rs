@@ -12,6 +12,7 @@ mod sqlite;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use sea_orm::Statement;
 use tokio::{runtime::Handle, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,15 +31,15 @@ impl SeaOrm {
         }
     }
 
-    /// Makes the handlers of all processes look for cancellations. Call it before writing one, so that the notification
-    /// travels while the transaction commits.
-    pub(crate) fn announce_cancellation(&self) {
-        let usage = &self.inner.job_usage;
-        usage.announce();
-        if !usage.has_rows() {
-            let service = self.service.name().unwrap_or_default();
-            self.send_notification(Notification::Cancellations, &[service]);
+    /// Makes the handlers of this process look for cancellations. Returns the query that tells the other processes, if the
+    /// database has notifications. Run it before a mark is written, in the mark's transaction.
+    pub(crate) fn announce_cancellation(&self) -> Option<Statement> {
+        self.inner.job_usage.announce();
+        #[cfg(feature = "postgres")]
+        if self.dialect().notification_method() == Some(NotificationMethod::ListenNotify) {
+            return Some(postgres::first_cancellation(self));
         }
+        None
     }
 
     /// Notifies other processes of a commit, in the background. At most one notification of each kind is in flight, and one

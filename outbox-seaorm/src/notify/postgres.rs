@@ -5,6 +5,7 @@
 use std::{error::Error, time::Duration};
 
 use outbox_core::error::StoreError;
+use sea_orm::Statement;
 use sqlx::{
     Row as _,
     postgres::{PgListener, PgNotification},
@@ -12,9 +13,11 @@ use sqlx::{
 use tokio::time::{sleep, timeout};
 
 use super::{Notification, received::ListenerState};
-use crate::SeaOrm;
+use crate::{SeaOrm, db::dialect::sql, state::job_usage::MARK};
 
 const SEND: &str = "notify other processes";
+/// The channel on which a service announces its first cancellation. The payload is the name of the service.
+const CANCELLATIONS: &str = "outbox_cancellations";
 /// The longest wait for an answer of the server, and for the listener's own test notification.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time without a notification, the listener tests whether notifications still arrive.
@@ -38,6 +41,16 @@ pub(super) async fn send(store: &SeaOrm, notification: Notification) -> Result<(
     let values = vec![notification.channel().into(), payload.into()];
     let statement = store.sql("SELECT pg_notify(?, ?)", values);
     store.query(SEND, statement).await.map(drop)
+}
+
+/// Returns the query that announces a cancellation, unless the service has one already. PostgreSQL serialises the commits of
+/// transactions that notify, so later cancellations stay silent.
+pub(super) fn first_cancellation(store: &SeaOrm) -> Statement {
+    let is_own = store.service.owns("service");
+    store.statement(sql!(
+        "SELECT pg_notify('{CANCELLATIONS}', {store.service.literal()}) WHERE \
+         (SELECT 1 FROM {store.tables().job} WHERE {is_own} AND kind = '{MARK}' ORDER BY is_delivered LIMIT 1) IS NULL"
+    ))
 }
 
 /// Why the listener has ended.
@@ -99,11 +112,10 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
             return Ok(ListenerEnd::Pooled);
         }
         let channels = [
-            Notification::Events,
-            Notification::Messages,
-            Notification::Cancellations,
-        ]
-        .map(Notification::channel);
+            Notification::Events.channel(),
+            Notification::Messages.channel(),
+            CANCELLATIONS,
+        ];
         timeout(ANSWER_TIMEOUT, connection.listen_all(channels)).await??;
     }
     // A cancellation from before the `LISTEN` is found only by a query.
@@ -137,18 +149,18 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
 
 /// Wakes the tasks that a received notification concerns.
 fn dispatch(store: &SeaOrm, notification: &PgNotification) {
+    if notification.channel() == CANCELLATIONS {
+        if store.service.name() == Some(notification.payload()) {
+            store.inner.job_usage.announce();
+        }
+        return;
+    }
     let is_about_events = notification.channel() == Notification::Events.channel();
-    let is_about_cancellations = notification.channel() == Notification::Cancellations.channel();
     let lines: Vec<_> = notification.payload().lines().collect();
     match lines.as_slice() {
         // This process has woken its own tasks when it committed.
         [sender, ..] if *sender == store.inner.notifier.sender => {}
         _ if is_about_events => store.wake_for(Notification::Events),
-        [_sender, service] if is_about_cancellations => {
-            if store.service.name() == Some(service) {
-                store.wake_for(Notification::Cancellations);
-            }
-        }
         [] | [_] => store.wake_for(Notification::Messages),
         [_sender, queues @ ..] => store.inner.subscriptions.wake(queues),
     }

@@ -25,7 +25,6 @@ impl SeaOrm {
         match notification {
             Notification::Events => self.inner.notifier.events_committed.send_replace(()),
             Notification::Messages => self.inner.subscriptions.wake_all(),
-            Notification::Cancellations => self.inner.job_usage.announce(),
         }
     }
 }

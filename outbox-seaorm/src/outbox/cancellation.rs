@@ -22,7 +22,8 @@ use crate::db::{
     index_scan::unindexed,
 };
 
-pub(crate) const MARK: &str = "mark";
+pub(crate) use crate::state::job_usage::MARK;
+
 pub(crate) const TIMER: &str = "timer";
 /// The name that stands for all consumers of a service. No consumer can have it.
 pub(crate) const ALL_CONSUMERS: &str = "*";

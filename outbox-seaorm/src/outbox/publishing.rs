@@ -144,8 +144,10 @@ impl Store for SeaOrm {
                 tx: writer.transaction(self, OPERATION).await?,
                 operation: OPERATION,
             };
-            if !result.is_cancelled() {
-                self.announce_cancellation();
+            if !result.is_cancelled()
+                && let Some(notify) = self.announce_cancellation()
+            {
+                tx.fetch(notify, |_| Ok(())).await?;
             }
             cancellation::record(tx, id, result).await
         });

@@ -1,4 +1,4 @@
-//! Remembers whether the service uses cancellations or checkpoints.
+//! Remembers whether the service uses cancellations.
 //!
 //! The statement that begins a handler's transaction is not prepared. A search for cancellations in that statement costs
 //! PostgreSQL about as much as a further statement, so a service that never cancels leaves the search out. That is safe only
@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use outbox_core::store::OperatorState;
 
+/// The `kind` of a row of `outbox_job` that requests a cancellation.
+pub(crate) const MARK: &str = "mark";
+
 #[derive(Debug, Default)]
 pub(crate) struct JobUsage {
-    /// A query has found rows of the service in `outbox_job`.
-    has_rows: AtomicBool,
-    /// Some process has begun to write a cancellation. The flag is never reset, because that transaction can stay open.
-    is_announced: AtomicBool,
+    /// It is never reset, so a poll cannot undo what an open transaction has announced.
+    is_used: AtomicBool,
     /// The listener has read `outbox_job` after its `LISTEN`, and has been connected since.
     is_watched: AtomicBool,
 }
@@ -21,17 +22,12 @@ pub(crate) struct JobUsage {
 impl JobUsage {
     /// Records the result of a query.
     pub(crate) fn observe(&self, state: &OperatorState) {
-        self.has_rows.fetch_or(state.has_jobs, Relaxed);
+        self.is_used.fetch_or(state.has_jobs, Relaxed);
     }
 
     /// Records that this process or another one writes a cancellation.
     pub(crate) fn announce(&self) {
-        self.is_announced.store(true, Relaxed);
-    }
-
-    /// Returns whether each process finds rows in `outbox_job`, and so needs no notification.
-    pub(crate) fn has_rows(&self) -> bool {
-        self.has_rows.load(Relaxed)
+        self.is_used.store(true, Relaxed);
     }
 
     /// Records that notifications of cancellations arrive, until the returned guard is dropped.
@@ -42,7 +38,7 @@ impl JobUsage {
     }
 
     pub(crate) fn may_have_cancellations(&self) -> bool {
-        self.has_rows() || self.is_announced.load(Relaxed) || !self.is_watched.load(Relaxed)
+        self.is_used.load(Relaxed) || !self.is_watched.load(Relaxed)
     }
 }
 

@@ -20,8 +20,6 @@ pub(crate) enum Notification {
     Events,
     /// Queues of the broker in the database have new messages.
     Messages,
-    /// A service writes a cancellation.
-    Cancellations,
 }
 
 impl Notification {
@@ -31,7 +29,6 @@ impl Notification {
         match self {
             Self::Events => "outbox_events",
             Self::Messages => "outbox_messages",
-            Self::Cancellations => "outbox_cancellations",
         }
     }
 }
@@ -42,7 +39,6 @@ pub(crate) struct Notifier {
     pub(crate) sender: String,
     events: OutgoingNotifications,
     messages: OutgoingNotifications,
-    cancellations: OutgoingNotifications,
     /// The signal for the relay that another process may have committed events.
     pub(crate) events_committed: watch::Sender<()>,
     /// The listener sets this flag while notifications reach this process.
@@ -56,7 +52,7 @@ pub(crate) struct Notifier {
 pub(crate) struct OutgoingNotifications {
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) in_flight: tokio::sync::Mutex<()>,
-    /// The queues that the waiting notification will name. A notification of cancellations names the service instead.
+    /// The queues that the waiting notification will name.
     pub(crate) queues: Mutex<BTreeSet<String>>,
 }
 
@@ -79,7 +75,6 @@ impl Default for Notifier {
             sender: Uuid::new_v4().to_string(),
             events: OutgoingNotifications::default(),
             messages: OutgoingNotifications::default(),
-            cancellations: OutgoingNotifications::default(),
             events_committed: watch::Sender::default(),
             receiving: AtomicBool::default(),
             listener: Mutex::default(),
@@ -103,7 +98,6 @@ impl Notifier {
         match notification {
             Notification::Events => &self.events,
             Notification::Messages => &self.messages,
-            Notification::Cancellations => &self.cancellations,
         }
     }
 }

@@ -97,3 +97,22 @@ async fn a_shared_transaction_without_a_cancellation_runs_once(cell: Cell) {
     world.finish(world.start().await, 1..=8, &[]).await;
     assert_eq!(world.probe.calls(), 8);
 }
+
+on_servers!(the_first_cancellation_reaches_another_process_at_once: ordered = Database Ordered);
+
+/// The second job starts long before the next poll, and a call would end before a poll could interrupt it.
+async fn the_first_cancellation_reaches_another_process_at_once(cell: Cell) {
+    let world = World::open(cell).await;
+    let mut jobs = of_one_key(1..=3);
+    jobs[0].steps = vec![Step::Hang];
+    let running = world.start().await;
+    world.publish(&jobs).await;
+    eventually("the call", DEADLINE, async || {
+        world.probe.hangs.load(SeqCst)
+    })
+    .await;
+    world.cancel(&jobs[1]).await;
+    world.probe.repair();
+    world.finish(running, [1, 3], &[]).await;
+    assert_eq!(world.probe.attempts(2), [0; 0]);
+}

@@ -34,7 +34,9 @@ impl Admin {
         for (consumer, own) in by_consumer {
             // The marks come first. From then on no attempt starts, and a running one ends within seconds.
             let ids = Vec::from_iter(own.iter().filter_map(|message| message.message_id));
-            store.announce_cancellation();
+            if let Some(notify) = store.announce_cancellation() {
+                store.query("announce a cancellation", notify).await?;
+            }
             cancellation::mark_all(store, consumer, &ids).await?;
             for chunk in own.chunks(LOADED) {
                 let letters = self.letters_of_waiting(consumer, chunk).await?;
