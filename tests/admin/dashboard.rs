@@ -24,7 +24,7 @@ use tower::ServiceExt;
 use tracing_subscriber::filter::LevelFilter;
 use url::form_urlencoded;
 
-use super::search::invalidate;
+use super::{command_line::Cli, search::invalidate};
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, OrderShipped, Script, Shop, shipping};
 
 pub(super) const TOKEN: &str = "9f1c47be02d86a35c7e4b09d5a1f8263";
@@ -935,4 +935,81 @@ async fn the_page_of_a_dead_message_shows_its_trace() {
     page.has(TRACE_ID);
     relay.stop().await;
     consumer.stop().await;
+}
+
+/// Customer 7 has a handled order and three waiting ones. Customer 17 has a waiting one.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_orders_of_a_customer_are_counted_opened_and_cancelled() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let script = Script::always_ship();
+    let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+    let handled = shop.order_for(1, Some("7")).await;
+    shop.await_effects([1]).await;
+    consumer.stop().await;
+    for number in 2..=4 {
+        shop.order_for(number, Some("7")).await;
+    }
+    let other = shop.order_for(5, Some("17")).await;
+    shop.await_empty("outbox_event").await;
+
+    let mut ann = Client::signed_in(&shop).await;
+    let page = ann.get("/consumer?name=shipping").await;
+    page.has("Handlers in the last hour")
+        .has(r#"<td class="number">1</td><td class="number">0</td>"#);
+    let page = ann.get(&format!("/message?id={handled}")).await;
+    ann.submit(page.form("Open"), &[])
+        .await
+        .has("&quot;number&quot;:1");
+    ann.get("/audit-log").await.has("payload read");
+
+    let waiting = "/message?id=7&amp;subject=shop.orders.placed&amp;state=waiting";
+    ann.get("/message?id=7")
+        .await
+        .has("4 in all")
+        .has(&format!("{waiting}\">3</a>"));
+    let page = ann.get(&waiting.replace("&amp;", "&")).await;
+    assert!(
+        !page
+            .has("3 waiting messages")
+            .html
+            .contains(&handled.to_string())
+    );
+    let done = ann
+        .change(&page, "Cancel all unfinished", &[], "Cancel 3 messages")
+        .await;
+    done.has("3 messages cancelled");
+    ann.get("/messages?state=waiting&key=7")
+        .await
+        .has("No waiting messages");
+
+    let cli = Cli::new(&shop.db.url);
+    cli.says(
+        "trace --key 7 --state handled",
+        0,
+        "shop.orders.placed  cancelled  3",
+    )
+    .await;
+    cli.says(&format!("show {other} --payload"), 0, r#""customer":"17""#)
+        .await;
+    cli.says("consumers shipping", 0, "CALLS IN 1 H").await;
+    cli.says(
+        "cancel --key 17 --state retrying --dry-run",
+        0,
+        "Cancel 0 messages",
+    )
+    .await;
+    cli.says(
+        "cancel --subject shop.> --key 17 --dry-run",
+        0,
+        "Cancel 1 message",
+    )
+    .await;
+    cli.says("cancel --subject shop..placed", 1, "is no subject")
+        .await;
+
+    let consumer = shop.consumer(&script, shipping());
+    shop.await_settled("shipping").await;
+    shop.await_effects([1, 5]).await;
+    consumer.stop().await;
+    relay.stop().await;
 }

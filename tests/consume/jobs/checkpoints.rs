@@ -220,3 +220,40 @@ async fn a_handler_with_a_transaction_has_no_checkpoint() {
     );
     running.stop().await.unwrap();
 }
+
+/// The first attempt stops between its save and its commit, as that of a frozen process does.
+#[handler(consumer = "worker")]
+async fn import_and_freeze(
+    _: Job,
+    importer: State<Arc<Importer>>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    let _: Option<i64> = cx.checkpoint().await?;
+    let tx = importer.bus.begin().await?;
+    tx.execute_unprepared(&effect(1)).await?;
+    cx.save_checkpoint(&tx, &1).await?;
+    if importer
+        .permits
+        .try_acquire()
+        .map(|permit| permit.forget())
+        .is_ok()
+    {
+        tokio::spawn(async move {
+            std::future::pending::<()>().await;
+            drop(tx);
+        });
+        return Err("the process freezes".into());
+    }
+    Ok(tx.commit().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_chunk_does_not_keep_its_job() {
+    let world = World::open(Cell::of(Mode::Plain, Database::Postgres)).await;
+    let (_, running) = Importer::start(&world, handlers![import_and_freeze], 1).await;
+    let job = job(1, "a", &[]);
+    world.publish(std::slice::from_ref(&job)).await;
+    world.await_state(&job, JobState::Done).await;
+    assert_chunks(&world, 1).await;
+    running.stop().await.unwrap();
+}

@@ -6,6 +6,7 @@ mod health;
 mod isolation;
 mod latest;
 mod limits;
+mod operators;
 mod rate;
 mod replays;
 mod status;

@@ -2,7 +2,11 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use outbox::{Bus, job::JobState};
+use outbox::{
+    Bus,
+    admin::{Action, MessageFilter, MessageState, Selection},
+    job::JobState,
+};
 use outbox_tests::eventually;
 
 use crate::{
@@ -114,5 +118,48 @@ async fn the_first_cancellation_reaches_another_process_at_once(cell: Cell) {
     world.cancel(&jobs[1]).await;
     world.probe.repair();
     world.finish(running, [1, 3], &[]).await;
+    assert_eq!(world.probe.attempts(2), [0; 0]);
+}
+
+matrix!(an_operator_cancels_a_backlog_while_no_process_runs);
+
+/// RabbitMQ and Kafka still have the messages, so there the consumer cancels them when they arrive.
+async fn an_operator_cancels_a_backlog_while_no_process_runs(cell: Cell) {
+    let world = World::open(cell).await;
+    world.start().await.stop().await.unwrap();
+    let jobs = of_one_key(1..=6);
+    world.publish(&jobs).await;
+    let admin = world.admin();
+    let is_listed = world.source.is_none();
+
+    let of_key = admin
+        .plan(Action::Cancel(MessageFilter::default().into()))
+        .await
+        .unwrap();
+    assert_eq!(of_key.messages().len(), if is_listed { 6 } else { 0 });
+    assert_eq!(
+        of_key.warnings().concat().contains("cannot be searched"),
+        !is_listed
+    );
+
+    let ids = Selection::Ids(vec![id(&jobs[1]).into(), id(&jobs[2]).into()]);
+    let outcome = admin.run(Action::Cancel(ids), "ann", "").await.unwrap();
+    if is_listed {
+        assert_eq!(outcome.summary, "2 messages cancelled");
+        assert_eq!(world.status(&jobs[1]).await.state, JobState::Cancelled);
+        let all = MessageFilter::default();
+        assert_eq!(
+            admin
+                .messages(MessageState::Waiting, &all)
+                .await
+                .unwrap()
+                .len(),
+            4
+        );
+    } else {
+        assert_eq!(outcome.summary, "cancellation requested for 2 messages");
+    }
+    world.finish(world.start().await, [1, 4, 5, 6], &[]).await;
+    assert_eq!(world.status(&jobs[2]).await.state, JobState::Cancelled);
     assert_eq!(world.probe.attempts(2), [0; 0]);
 }

@@ -19,7 +19,7 @@ mod order;
 mod outcomes;
 mod requests;
 mod rules;
-mod stage;
+pub(super) mod stage;
 mod stalls;
 mod steps;
 #[cfg(feature = "all")]

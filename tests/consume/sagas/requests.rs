@@ -388,3 +388,33 @@ async fn a_caller_that_waits_is_answered_during_a_stop() {
     assert!(running.serve(server).await.unwrap().relay_released);
     assert_eq!(answer, Some(CreditChecked { limit: 2 }));
 }
+
+async fn the_caller_of_a_cancelled_request_gets_a_failure(database: Database) {
+    let world = World::open(Cell::of(crate::consume::cell::Mode::Plain, database)).await;
+    let service = |name| Bus::new(name, world.db.connection.clone());
+    let answering = || world.start_as_it_is(service("credit").runtime().consumer(credit()));
+    answering().await.stop().await.unwrap();
+    let caller = service("shop");
+    let asking = world
+        .start_as_it_is(caller.runtime().consumer(replies![CheckCredit]))
+        .await;
+    let pending = ask(&caller, 21).await;
+    eventually("an empty outbox", DEADLINE, async || {
+        world.count("outbox_event").await == 0
+    })
+    .await;
+
+    let all = outbox::admin::Action::Cancel(MessageFilter::default().into());
+    assert!(service("credit").admin().act(all).await.unwrap());
+    let running = answering().await;
+    let outcome = pending.wait(DEADLINE).await;
+    assert!(
+        matches!(&outcome, Err(ReplyError::DeadLetter(dead)) if dead.reason == "cancelled"),
+        "{outcome:?}"
+    );
+    assert_eq!(world.count("outbox_dead_letter").await, 0);
+    running.stop().await.unwrap();
+    asking.stop().await.unwrap();
+}
+
+outbox_tests::test_on!(the_caller_of_a_cancelled_request_gets_a_failure: postgres, mariadb, mysql, sqlite);

@@ -32,7 +32,7 @@ macro_rules! on_direct_brokers {
         }
     )+};
 }
-pub(super) use on_direct_brokers;
+pub(in crate::consume) use on_direct_brokers;
 
 /// Whether the test has removed the cause of the failures that it has planned.
 pub(super) type Repaired = watch::Receiver<bool>;

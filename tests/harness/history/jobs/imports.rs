@@ -1,4 +1,4 @@
-//! An import is a job with checkpoints. The worker cancels each second import.
+//! An import is a job with checkpoints. The worker cancels each second import, in turn as the application and as an operator.
 //!
 //! When the status of an import says "cancelled", the worker records the number of its chunks. That number must not grow.
 
@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use outbox::{
     Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State,
-    handler, handlers, job::JobState as Status,
+    admin::{Action, Admin, MessageRef},
+    handler, handlers,
+    job::JobState as Status,
 };
 use outbox_core::BoxError;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait};
@@ -83,10 +85,20 @@ pub(super) async fn publish(
 }
 
 /// Requests the cancellation of the unwanted imports, and records the results of earlier requests.
-pub(super) async fn cancel_unwanted(bus: &Bus, db: &DatabaseConnection) -> Result<(), BoxError> {
+pub(super) async fn cancel_unwanted(
+    admin: &Admin,
+    db: &DatabaseConnection,
+) -> Result<(), BoxError> {
+    let bus = admin.bus();
     for number in numbers(db, "SELECT number FROM imports WHERE state = 'unwanted'").await? {
-        let tx = db.begin().await?;
         let update = format!("UPDATE imports SET state = 'requested' WHERE number = {number}");
+        if number / BURST % 4 == 1 {
+            let cancel = Action::Cancel(MessageRef::from(id(number)).into());
+            admin.run(cancel, "worker", "").await?;
+            db.execute_unprepared(&update).await?;
+            continue;
+        }
+        let tx = db.begin().await?;
         tx.execute_unprepared(&update).await?;
         let _ = bus.cancel(&tx, id(number)).await?;
         tx.commit().await?;

@@ -54,7 +54,7 @@ impl Worker<'_> {
     pub(crate) async fn replay_until(&self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
             let _ = timeout(TIMEOUT, self.replay()).await;
-            let cancel = Box::pin(imports::cancel_unwanted(self.bus, self.db));
+            let cancel = Box::pin(imports::cancel_unwanted(&self.admin, self.db));
             let _ = timeout(TIMEOUT, cancel).await;
             stop.run_until_cancelled(sleep(PACE)).await;
         }

@@ -1,0 +1,360 @@
+//! An operator finds jobs, looks into them, and cancels them.
+
+use std::{slice::from_ref, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use outbox::{
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State, Tenant,
+    admin::{Action, LocatedState, MessageFilter, MessageRef, MessageState, SubjectCount},
+    handler, handlers,
+    job::JobState,
+};
+use outbox_core::broker::PublishingBroker;
+use outbox_tests::{Database, Operate, eventually};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::support::{Workers, job, on_each_broker, worker};
+use crate::{
+    consume::{
+        cell::{Broker, Cell, Mode},
+        publish::{id, message},
+        sagas::stage::on_direct_brokers,
+        service::{Job, Step},
+        world::World,
+    },
+    support::shop::DEADLINE,
+};
+
+fn with_key(key: &str) -> MessageFilter {
+    let mut filter = MessageFilter::default();
+    filter.key = Some(key.to_owned());
+    filter
+}
+
+/// No time-out may end a call in place of the cancellation.
+fn patient(consumer: Consumer) -> Consumer {
+    consumer.options(|options| options.timeout(Duration::from_hours(1)))
+}
+
+async fn schedule(world: &World, job: &Job) {
+    let tx = world.bus.begin().await.unwrap();
+    let later = PublishOptions::new()
+        .id(id(job))
+        .delay(Duration::from_hours(1));
+    world.bus.publish_with(&tx, job, later).await.unwrap();
+    tx.commit().await.unwrap();
+}
+
+on_each_broker!(an_operator_cancels_each_state_of_exactly_one_key);
+
+async fn an_operator_cancels_each_state_of_exactly_one_key(cell: Cell) {
+    let mut workers = Workers::open(cell).await;
+    workers
+        .start(2, || patient(worker()).concurrency_per_key(1))
+        .await;
+    let world = &workers.world;
+    let admin = world.admin();
+    let retrying = job(1, "7", &[Step::RetryAfter]);
+    world.publish(from_ref(&retrying)).await;
+    world.await_state(&retrying, JobState::Retrying).await;
+    let running = job(2, "7", &[Step::Hang]);
+    world
+        .publish(&[running.clone(), job(3, "17", &[Step::Hang])])
+        .await;
+    workers.until_calls(3).await;
+    let (waiting, scheduled, other_timer) = (job(4, "7", &[]), job(5, "7", &[]), job(6, "70", &[]));
+    world.publish(&[waiting.clone(), job(7, "17", &[])]).await;
+    schedule(world, &scheduled).await;
+    schedule(world, &other_timer).await;
+    workers.until_queued(5).await;
+
+    let plan = admin
+        .plan(Action::Cancel(with_key("7").into()))
+        .await
+        .unwrap();
+    assert_eq!(plan.question(), "Cancel 4 messages");
+    let outcome = admin.apply(&plan, "ann", "a wrong file").await.unwrap();
+    assert_eq!(outcome.changed.len(), 4, "{outcome:?}");
+    assert!(outcome.requested.len() <= 1, "{outcome:?}");
+    for job in [&retrying, &waiting, &scheduled] {
+        assert_eq!(world.status(job).await.state, JobState::Cancelled);
+    }
+    world.await_state(&running, JobState::Cancelled).await;
+    workers.calls.release([3]);
+    // The retry would be due in ten minutes.
+    workers.settle().await;
+    assert_eq!(workers.calls.sorted(), [1, 2, 3, 7]);
+    assert_eq!(world.status(&other_timer).await.state, JobState::Scheduled);
+    assert!(world.dead_letters().await.is_empty());
+    workers.until_rows("outbox_attempt", 0).await;
+
+    for job in [&retrying, &waiting] {
+        let by_id = || MessageRef::from(id(job));
+        assert!(admin.act(Action::Restore(by_id().into())).await.unwrap());
+        assert!(admin.replay(by_id()).await.unwrap());
+        world.await_state(job, JobState::Done).await;
+    }
+    assert_eq!(workers.calls.sorted(), [1, 1, 2, 3, 4, 7]);
+    workers.stop().await;
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.{tenant}.exports.{format}")]
+struct Export {
+    tenant: String,
+    format: String,
+}
+
+/// Each entry has the consumer and the subject of a call.
+type Exports = Arc<Mutex<Vec<String>>>;
+
+#[handler(consumer = "exports")]
+async fn export(_: Export, calls: State<Exports>, cx: Context) -> Result<(), HandlerError> {
+    calls
+        .lock()
+        .push(format!("{} {}", cx.consumer(), cx.subject()));
+    Ok(())
+}
+
+async fn publish_exports(bus: &Bus, format: &str) {
+    let tx = bus.begin().await.unwrap();
+    for tenant in ["a", "ab"] {
+        let (tenant, format) = (tenant.to_owned(), format.to_owned());
+        bus.publish(&tx, &Export { tenant, format }).await.unwrap();
+    }
+    tx.commit().await.unwrap();
+}
+
+on_direct_brokers!(
+    a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel,
+    a_large_backlog_is_cancelled_and_takes_no_token,
+    the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service,
+);
+
+/// One export of each tenant waits in the broker, and one in the outbox.
+async fn a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel(cell: Cell) {
+    let world = World::open(cell).await;
+    let calls = Exports::default();
+    let service = |name| Bus::new(name, world.db.connection.clone());
+    let start = async || {
+        let limited = handlers![export].concurrency_per_tenant(2, Tenant::subject_field("tenant"));
+        let shop = service("shop")
+            .runtime()
+            .state(Arc::clone(&calls))
+            .consumer(limited);
+        let shop = shop.consumer(handlers![export].named("plain"));
+        let shop = shop.consumer(handlers![export].named("cache").without_inbox());
+        let other = service("other").runtime().state(Arc::clone(&calls));
+        let other = other.consumer(handlers![export].named("foreign"));
+        [
+            world.start_as_it_is(shop).await,
+            world.start_as_it_is(other).await,
+        ]
+    };
+    for running in start().await {
+        running.stop().await.unwrap();
+    }
+    let relay = world.start_as_it_is(service("relay").runtime()).await;
+    publish_exports(&world.bus, "csv").await;
+    eventually("an empty outbox", DEADLINE, async || {
+        world.count("outbox_event").await == 0
+    })
+    .await;
+    relay.stop().await.unwrap();
+    publish_exports(&world.bus, "pdf").await;
+
+    let admin = world.admin();
+    let mut of_tenant = MessageFilter::default();
+    of_tenant.tenant = Some("a".to_owned());
+    let plan = admin.plan(Action::Cancel(of_tenant.into())).await.unwrap();
+    assert!(
+        plan.warnings().concat().contains("`cache` has no inbox"),
+        "{plan:?}"
+    );
+    let outcome = admin.apply(&plan, "ann", "").await.unwrap();
+    assert_eq!(
+        outcome.summary,
+        "2 messages cancelled, cancellation requested for 2 messages"
+    );
+    let mut on_subject = MessageFilter::for_consumer("plain");
+    on_subject.subject = Some("shop.*.exports.pdf".to_owned());
+    assert!(admin.act(Action::Cancel(on_subject.into())).await.unwrap());
+
+    let runtimes = start().await;
+    eventually("all exports", DEADLINE, async || {
+        world.count("outbox_inbox").await == 12 && calls.lock().len() >= 11
+    })
+    .await;
+    for running in runtimes {
+        running.stop().await.unwrap();
+    }
+    let mut own = calls.lock().clone();
+    own.retain(|call| call.starts_with("exports") || call.starts_with("plain"));
+    own.sort();
+    let expected = [
+        "exports shop.ab.exports.csv",
+        "exports shop.ab.exports.pdf",
+        "plain shop.ab.exports.csv",
+    ];
+    assert_eq!(own, expected);
+}
+
+/// The rate limit would need half an hour for the backlog. The plan's filter stays valid while the consumer works.
+async fn a_large_backlog_is_cancelled_and_takes_no_token(cell: Cell) {
+    const BACKLOG: i64 = 1500;
+    let mut workers = Workers::open(cell).await;
+    let limited = || {
+        worker()
+            .rate_limit(1, Duration::from_secs(1))
+            .concurrency_per_key(4)
+    };
+    workers.start(1, limited).await;
+    let world = &workers.world;
+    let backlog = Vec::from_iter((1..=BACKLOG).map(|number| message(&job(number, "7", &[]))));
+    let publisher = world.bus.broker().publisher().await.unwrap();
+    for chunk in backlog.chunks(250) {
+        let store = async |message: &outbox_core::broker::WireMessage| match cell.broker {
+            Broker::Database => publisher.publish(message.clone()).await.is_ok(),
+            _ => world.store(message.clone()).await,
+        };
+        assert!(!join_all(chunk.iter().map(store)).await.contains(&false));
+    }
+    let admin = world.admin();
+    let seen = admin
+        .plan(Action::Cancel(with_key("7").into()))
+        .await
+        .unwrap();
+    workers.until_calls(workers.calls.started().len() + 2).await;
+    world.publish(&[job(0, "7", &[])]).await;
+    let confirmed = admin.plan(seen.action().clone()).await.unwrap();
+    assert_eq!(confirmed.digest(), seen.digest());
+    let outcome = admin.apply(&confirmed, "ann", "").await.unwrap();
+
+    workers.until_started(0).await;
+    workers.settle().await;
+    let cancelled = world.count("outbox_inbox WHERE discarded <> 0").await;
+    assert_eq!(
+        cancelled + world.count("outbox_inbox WHERE discarded = 0").await,
+        BACKLOG + 1
+    );
+    assert!(cancelled >= (outcome.changed.len() - outcome.requested.len()) as i64);
+    assert!(cancelled > BACKLOG - 100, "{cancelled}");
+    assert!(workers.calls.started().len() < 100);
+    workers.stop().await;
+}
+
+#[handler(consumer = "worker")]
+async fn import(job: Job, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
+    match job.steps.first() {
+        Some(Step::Reject) => return Err(HandlerError::reject("a wrong file")),
+        Some(Step::Hang) => {}
+        _ => return Ok(()),
+    }
+    let _: Option<String> = cx.checkpoint().await?;
+    for line in ["line 1000", "line 2000"] {
+        let tx = bus.begin().await?;
+        cx.save_checkpoint(&tx, &line).await?;
+        tx.commit().await?;
+    }
+    std::future::pending().await
+}
+
+async fn the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service(cell: Cell) {
+    let world = World::open(cell).await;
+    let bus = world.real_clock_bus();
+    let consumer = patient(handlers![import]).concurrency(1);
+    let running = world
+        .start_runtime(bus.runtime().state(bus.clone()).consumer(consumer))
+        .await;
+    let (done, dead) = (job(1, "7", &[]), job(2, "7", &[Step::Reject]));
+    let (long, waiting) = (job(3, "7", &[Step::Hang]), job(4, "7", &[]));
+    // The copy is no call.
+    for job in [&done, &done, &dead, &long] {
+        world.publish(from_ref(job)).await;
+    }
+    let admin = world.admin();
+    let mut filter = with_key("7");
+    filter.subject = Some("shop.jobs.*".to_owned());
+    let listed = eventually("the long job", DEADLINE, async || {
+        admin
+            .messages(MessageState::Running, &filter)
+            .await
+            .unwrap()
+            .pop()
+    })
+    .await;
+    assert_eq!(listed.progress.unwrap().checkpoints, 2);
+    world.publish(from_ref(&waiting)).await;
+
+    let found = admin.with_key("7").await.unwrap().messages;
+    let counts = Vec::from_iter(
+        SubjectCount::of(&found)
+            .into_iter()
+            .map(|count| (count.state, count.count)),
+    );
+    let states = [
+        LocatedState::Dead,
+        LocatedState::Running,
+        LocatedState::Waiting,
+        LocatedState::Handled,
+    ];
+    assert_eq!(counts, states.map(|state| (state, 1)));
+
+    let stranger = Bus::new("other", world.db.connection.clone())
+        .admin()
+        .broker(world.broker());
+    for job in [&done, &long, &waiting] {
+        let content = admin.open(&id(job).into(), "ann").await.unwrap().unwrap();
+        assert_eq!(content.payload, serde_json::to_vec(job).unwrap());
+        let checkpoint = content.checkpoints.get("worker").map(String::as_str);
+        assert_eq!(checkpoint, (job.number == 3).then_some("\"line 2000\""));
+        assert_eq!(stranger.open(&id(job).into(), "eve").await.unwrap(), None);
+    }
+    assert_eq!(
+        world.count("outbox_audit_log WHERE action = 'open'").await,
+        3
+    );
+    let erased = MessageRef::from(id(&dead));
+    assert!(
+        admin
+            .act(Action::Erase(erased.clone().into()))
+            .await
+            .unwrap()
+    );
+    assert_eq!(admin.open(&erased, "ann").await.unwrap(), None);
+
+    assert!(admin.act(Action::Cancel(listed.id.into())).await.unwrap());
+    world.await_state(&waiting, JobState::Done).await;
+    // The stop reports the calls since the last heartbeat.
+    running.stop().await.unwrap();
+    let statistics = admin.handler_statistics("worker").await.unwrap();
+    let statistics = statistics.values().next().unwrap();
+    assert_eq!((statistics.calls, statistics.failures), (4, 1));
+    assert!(
+        statistics.longest > Duration::from_secs(5),
+        "{statistics:?}"
+    );
+    assert!(statistics.mean < statistics.longest / 2, "{statistics:?}");
+}
+
+/// The handler has a transaction, and is too young for the list of running messages. So the discard meets its inbox row.
+async fn a_discard_waits_for_a_handler_that_has_just_started(database: Database) {
+    let world = World::open(Cell::of(Mode::Plain, database)).await;
+    let running = world.start_consumer(patient(Mode::Plain.consumer())).await;
+    let job = job(1, "7", &[Step::Hang]);
+    world.publish(from_ref(&job)).await;
+    eventually("the call", DEADLINE, async || world.probe.running() == 1).await;
+    assert!(
+        world
+            .admin()
+            .act(Action::Cancel(with_key("7").into()))
+            .await
+            .unwrap()
+    );
+    world.await_state(&job, JobState::Cancelled).await;
+    world.finish(running, [], &[]).await;
+    assert_eq!(world.count("outbox_attempt").await, 0);
+}
+
+outbox_tests::test_on!(a_discard_waits_for_a_handler_that_has_just_started: postgres, mariadb, mysql);
