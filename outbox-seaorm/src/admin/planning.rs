@@ -13,7 +13,7 @@ use outbox_core::{
 
 use super::{
     action::Action,
-    cancel::CancellableMessages,
+    cancel::{CANCELLED_ERROR, CancellableMessages},
     causes::Causes,
     edit::check_edit,
     error::AdminError,
@@ -142,6 +142,7 @@ impl Admin {
         #[cfg(feature = "sagas")]
         self.warn_of_sagas(&mut plan).await?;
         warn_of_waiting_sagas(&mut plan);
+        warn_of_undropped(&mut plan);
         self.warn_of_extra_runs(&mut plan).await?;
         Ok(plan)
     }
@@ -510,6 +511,22 @@ fn warn_of_announcements(plan: &mut Plan, count: u64) {
              and can have its payload and its error."
         )),
         _ => {}
+    }
+}
+
+/// A cancelled message stays in its backlog until the consumer drops it, and a restore makes it valid again.
+fn warn_of_undropped(plan: &mut Plan) {
+    let cancelled = plan
+        .causes
+        .iter()
+        .filter(|cause| cause.error == CANCELLED_ERROR);
+    let count = cancelled.map(|cause| cause.count).sum();
+    if count > 0 && matches!(plan.action, Action::Restore(_)) {
+        plan.warnings.push(format!(
+            "An operator has cancelled {} in a backlog. If the consumer has not dropped such a message yet, it handles \
+             the message without a replay. A replay then only removes the dead letter.",
+            counted(count, "message")
+        ));
     }
 }
 

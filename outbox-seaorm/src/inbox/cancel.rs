@@ -19,7 +19,7 @@ const RECORD: &str = "record a cancelled message";
 const PAGE: usize = 512;
 
 /// Returns those of `ids` that `consumer` must cancel.
-pub(super) async fn marked(
+pub(crate) async fn marked(
     store: &SeaOrm,
     consumer: &str,
     ids: &[Uuid],
@@ -52,9 +52,10 @@ pub(super) async fn record(
         tx.rollback().await;
         return Ok(false);
     }
-    // The deletion waits for a chunk that has saved the checkpoint. So no chunk commits after this transaction.
-    tx.execute(checkpoint::deletion(store, consumer, message))
-        .await?;
+    // These statements wait for a chunk that has saved the checkpoint. So no chunk commits after this transaction.
+    for statement in checkpoint::after_cancellation(store, consumer, message) {
+        tx.execute(statement).await?;
+    }
     if let Some(Announcement {
         record, targets, ..
     }) = outcome

@@ -21,6 +21,7 @@ use crate::{
         Upsert,
         dialect::{Fragment, sql},
         error::failed,
+        index_scan::unindexed,
     },
     outbox::{
         caller_transaction::CallerTransaction,
@@ -142,14 +143,34 @@ async fn limit_idle_time(tx: CallerTransaction<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the DELETE of a message's checkpoint.
-pub(super) fn deletion(store: &SeaOrm, consumer: &str, message: MessageKey) -> Statement {
-    store.statement(sql!(
-        "DELETE FROM {store.tables().job} WHERE {is_row_of(store, consumer, message)}"
-    ))
+/// Returns the statements after which no attempt can save a cancelled message's checkpoint. The row stays if the message
+/// has a discarded letter, so that a restored job continues there.
+pub(super) fn after_cancellation(
+    store: &SeaOrm,
+    consumer: &str,
+    message: MessageKey,
+) -> [Statement; 2] {
+    let tables = store.tables();
+    let is_row = is_row_of(store, consumer, message);
+    let is_discarded = unindexed(&sql!(
+        "letter.consumer = ${store.service.qualify(consumer)} AND letter.state = 'discarded'"
+    ));
+    let letter = sql!(
+        "SELECT 1 FROM {tables.dead_letter} AS letter WHERE letter.message_id = ${message.id()} AND {is_discarded} LIMIT 1"
+    );
+    [
+        sql!("UPDATE {tables.job} SET owner = NULL WHERE {is_row}"),
+        sql!("DELETE FROM {tables.job} WHERE {is_row} AND ({letter}) IS NULL"),
+    ]
+    .map(|change| store.statement(change))
 }
 
 pub(super) async fn delete(store: &SeaOrm, claim: &CheckpointClaim) -> Result<(), StoreError> {
-    let delete = deletion(store, &claim.consumer, claim.message);
-    store.execute(DELETE, delete).await.map(drop)
+    let delete = sql!(
+        "DELETE FROM {store.tables().job} WHERE {is_row_of(store, &claim.consumer, claim.message)}"
+    );
+    store
+        .execute(DELETE, store.statement(delete))
+        .await
+        .map(drop)
 }

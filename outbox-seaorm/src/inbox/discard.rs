@@ -93,7 +93,7 @@ pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statemen
     let inbox = &store.tables().inbox;
     let own = sql!(
         "message_id IN (${message.id()}, ${message.id_in_source()}) AND consumer = ${store.service.qualify(consumer)} \
-         AND fingerprint = ${message.fingerprint()} AND discarded = 1"
+         AND fingerprint = ${message.fingerprint()} AND discarded IN ({DISCARDED}, {CANCELLED})"
     );
     [
         store.statement(sql!(

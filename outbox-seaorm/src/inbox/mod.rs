@@ -3,7 +3,7 @@
 //! `store.rs` implements the engine's `InboxStore`, and calls the other files. `record.rs` has the path of a usual message.
 
 mod attempt_log;
-mod cancel;
+pub(crate) mod cancel;
 pub(crate) mod checkpoint;
 mod coalesce;
 pub(crate) mod discard;

@@ -9,8 +9,6 @@
 //! Consumers only read these rows, and take no
 //! lock. So a cancellation never waits for a handler.
 
-use std::collections::BTreeSet;
-
 use outbox_core::{error::StoreError, store::Cancellation};
 use sea_orm::Statement;
 use uuid::Uuid;
@@ -57,29 +55,6 @@ pub(crate) fn insert_all(store: &Db, consumer: &str, ids: &[Uuid], kind: &str) -
     store
         .dialect()
         .insert(&store.tables().job, &columns, ids.len())
-}
-
-/// Requests the cancellation of the messages `ids` in one consumer, or in all, for an operator.
-pub(crate) async fn mark_all(store: &Db, consumer: &str, ids: &[Uuid]) -> Result<(), StoreError> {
-    const MARK_ALL: &str = "request the cancellation of messages";
-    let mut unmarked = BTreeSet::from_iter(ids.iter().copied());
-    // One existing row makes MySQL and SQLite leave out the others, so each round reads what is still missing.
-    while !unmarked.is_empty() {
-        let size = store.dialect().insert_chunk_size(unmarked.len());
-        let chunk = Vec::from_iter(unmarked.iter().copied().take(size));
-        let select = store.statement(marked_ids(store, consumer, &chunk));
-        let marked: Vec<Uuid> = store
-            .fetch(MARK_ALL, select, |row| row.get("message_id"))
-            .await?;
-        let is_inserted = marked.is_empty()
-            && store
-                .insert_new(MARK_ALL, insert_all(store, consumer, &chunk, MARK), KEY)
-                .await?;
-        for id in if is_inserted { chunk } else { marked } {
-            unmarked.remove(&id);
-        }
-    }
-    Ok(())
 }
 
 /// Returns the DELETE of the marks that operators have written for one consumer.

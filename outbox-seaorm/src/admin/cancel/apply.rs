@@ -11,10 +11,12 @@ use crate::{
         plan::{MessageChange, MessageLocation, PlannedMessage},
         sql::settled::Settlements,
     },
-    job::{JobState, discard},
-    outbox::cancellation::{self, ALL_CONSUMERS},
+    job::{JobState, discard::OperatorCancellation},
+    outbox::cancellation::ALL_CONSUMERS,
 };
 
+/// The error in the letter of a cancelled message.
+pub(in crate::admin) const CANCELLED_ERROR: &str = "an operator has cancelled this message";
 /// The most messages whose payloads are in memory at once.
 const LOADED: usize = 128;
 
@@ -26,21 +28,21 @@ impl Admin {
         entry: i64,
     ) -> Result<Vec<MessageChange>, AdminError> {
         let store = self.store();
+        let in_consumer = |consumer| OperatorCancellation {
+            store,
+            consumer,
+            entry,
+        };
         let mut by_consumer: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for message in messages {
             let consumer = message.consumer.as_deref().unwrap_or(ALL_CONSUMERS);
             by_consumer.entry(consumer).or_default().push(message);
         }
-        for (consumer, own) in by_consumer {
-            // The marks come first. From then on no attempt starts, and a running one ends within seconds.
-            let ids = Vec::from_iter(own.iter().filter_map(|message| message.message_id));
-            if let Some(notify) = store.announce_cancellation() {
-                store.query("announce a cancellation", notify).await?;
-            }
-            cancellation::mark_all(store, consumer, &ids).await?;
+        for (consumer, own) in &by_consumer {
             for chunk in own.chunks(LOADED) {
+                let ids = Vec::from_iter(chunk.iter().filter_map(|message| message.message_id));
                 let letters = self.letters_of_waiting(consumer, chunk).await?;
-                discard::discard_marked(store, consumer, letters, entry).await?;
+                in_consumer(consumer).cancel(&ids, &letters).await?;
             }
         }
 
@@ -54,6 +56,14 @@ impl Admin {
                 Some(_) => MessageChange::Skipped,
             }
         };
+        // The mark of a message that has died meanwhile would cancel its replay.
+        for (consumer, own) in by_consumer {
+            let skipped = own
+                .iter()
+                .filter(|message| result(message) == MessageChange::Skipped);
+            let ids = Vec::from_iter(skipped.filter_map(|message| message.message_id));
+            in_consumer(consumer).withdraw(&ids).await?;
+        }
         Ok(messages.iter().map(result).collect())
     }
 
@@ -86,7 +96,7 @@ impl Admin {
                 origin: stored.origin,
                 message: stored.message,
                 reason: DeadReason::Operator,
-                error: "an operator has cancelled this message".to_owned(),
+                error: CANCELLED_ERROR.to_owned(),
                 first_error: None,
                 attempts: 0,
                 deliveries: 0,
