@@ -94,6 +94,19 @@ pub(crate) async fn list(
     select(store, "dead", page).await
 }
 
+/// Lists one page of the letters that are being replayed, as [`list`] does.
+pub(crate) async fn list_replaying(
+    store: &SeaOrm,
+    after: u64,
+) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
+    select(
+        store,
+        "replaying",
+        sql!("number > ${after} ORDER BY number LIMIT {PAGE}"),
+    )
+    .await
+}
+
 /// Returns the condition for the service's letters in `state`, for a query that another index should serve.
 pub(crate) fn is_own_unindexed(store: &SeaOrm, state: &str) -> Fragment {
     let is_own = store.service.owns("service");

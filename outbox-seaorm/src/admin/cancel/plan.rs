@@ -6,9 +6,11 @@ use std::{
 };
 
 use outbox_core::{
+    broker::{FoundMessage, MessageQuery},
     internal::counted,
-    store::{ConsumerDescription, HeldReason, OutboxRow},
+    store::{ConsumerDescription, HandlerDescription, HeldReason, OutboxRow},
 };
+use uuid::Uuid;
 
 use crate::admin::{
     error::AdminError,
@@ -19,9 +21,10 @@ use crate::admin::{
     pending::PendingMessage,
     plan::{MessageLocation, PlannedMessage},
     selection::{MessageFilter, MessageRef, Selection},
-    sql::{self, settled::Settlements},
+    sql::{self, settled::Settlements, unpublished::Publishers},
     waiting::BacklogPlace,
 };
+use crate::dead_letter::read;
 
 /// The most messages that a plan reads per queue or durable, and from the outbox.
 const MAX_READ: usize = 1_000_000;
@@ -49,7 +52,7 @@ impl WantedMessages<'_> {
             Self::Ids(ids) => {
                 ids.contains(&message.id) || ids.contains(&MessageRef::from(message.message_id))
             }
-            Self::Matching(matcher) => message.matches(matcher),
+            Self::Matching(matcher) => message.matches(matcher) || has_moved_on(message, matcher),
         }
     }
 
@@ -72,9 +75,29 @@ impl WantedMessages<'_> {
     }
 }
 
+/// Returns whether a message fails only the filter's `until`, because it has entered another state since that time. A timer
+/// can be published while the operator reads the plan. Its id still tells when it was created.
+fn has_moved_on(message: &PendingMessage, matcher: &Matcher<'_>) -> bool {
+    let created_at = MessageQuery::Id(message.message_id).created_at();
+    let is_late = matcher
+        .filter
+        .until
+        .is_some_and(|until| message.since > until);
+    is_late
+        && created_at.is_some_and(|since| {
+            PendingMessage {
+                since,
+                ..message.clone()
+            }
+            .matches(matcher)
+        })
+}
+
 /// The messages that were found so far. A message that moves on is found again, and its later place counts.
 struct CancelSearch {
     consumers: BTreeMap<String, ConsumerDescription>,
+    /// The service has never run, so its consumers are unknown.
+    is_new_service: bool,
     /// The messages that the heartbeats list as running, whether they are wanted or not.
     running: HashSet<MessageRef>,
     found: HashMap<MessageRef, DatedMessage>,
@@ -105,7 +128,7 @@ impl CancelSearch {
             .and_then(|(consumer, head)| consumer.handler(&message.event_type, &head.subject));
         if let Some(handler) = handler.filter(|handler| handler.computes_ids) {
             self.warnings.insert(format!(
-                "Handler `{}` has an `id` function, so its messages can be cancelled only while they run or retry.",
+                "Handler `{}` has an `id` function, so its messages can be cancelled only while they run or retry, and not by subject or tenant.",
                 handler.name
             ));
             return;
@@ -136,8 +159,7 @@ impl CancelSearch {
             .values()
             .filter(|consumer| consumer.receives(&row.event_type, &row.subject));
         let mut receivers = Vec::from_iter(receivers.map(|consumer| Some(consumer.name.clone())));
-        // A service that has never run has no known consumers.
-        if self.consumers.is_empty() {
+        if self.is_new_service {
             receivers.push(None);
         }
         for consumer in receivers {
@@ -146,6 +168,45 @@ impl CancelSearch {
                 self.add(message, None);
             }
         }
+    }
+
+    /// Returns the message `id` for each consumer that may take it, and has neither a copy nor a result.
+    fn unlisted_copies(
+        &self,
+        id: Uuid,
+        only: Option<&str>,
+        settlements: &Settlements,
+    ) -> Vec<PendingMessage> {
+        let copy_in = |consumer: &str| {
+            let consumer = Some(consumer.to_owned());
+            self.found.get(&MessageRef::Message { consumer, id })
+        };
+        let known_copy = self.consumers.keys().find_map(|name| copy_in(name));
+        let event_type = known_copy.and_then(|dated| dated.message.event_type.as_deref());
+        let may_take = |handler: &HandlerDescription| {
+            event_type
+                .zip(handler.event_type.as_deref())
+                .is_none_or(|(wanted, own)| wanted == own)
+        };
+        let lacks_copy = |ConsumerDescription { name, handlers, .. }: &&ConsumerDescription| {
+            only.is_none_or(|only| only == name)
+                && handlers.iter().any(may_take)
+                && copy_in(name).is_none()
+                && settlements.state(id, name).is_none()
+        };
+        let consumers = self.consumers.values().filter(lacks_copy);
+        let event_type = event_type.unwrap_or("unknown");
+        let copy = |consumer: &ConsumerDescription| {
+            PendingMessage::new(
+                MessageState::Waiting,
+                &consumer.name,
+                id,
+                event_type,
+                None,
+                SystemTime::now(),
+            )
+        };
+        consumers.map(copy).collect()
     }
 
     fn add_gaps(&mut self, gaps: Vec<String>) {
@@ -171,6 +232,7 @@ impl Admin {
             .await?;
         let mut search = CancelSearch {
             consumers: self.latest_descriptions().await?,
+            is_new_service: self.own_processes().await?.is_empty(),
             running: running.iter().map(|message| message.id.clone()).collect(),
             found: HashMap::new(),
             warnings: BTreeSet::new(),
@@ -178,6 +240,7 @@ impl Admin {
         // The places are searched in the order of a message's path, so that a message that moves on is not missed.
         if wanted.narrow_state().is_none() {
             self.search_unpublished(&wanted, &mut search).await?;
+            self.search_replays(&wanted, &mut search).await?;
         }
         self.search_consumers(&wanted, running, &mut search).await?;
         match selection {
@@ -206,10 +269,16 @@ impl Admin {
                 }
             }
         }
+        // Without known consumers, nothing says which events of other services concern this one.
+        let publishers = if search.is_new_service {
+            Publishers::OwnService
+        } else {
+            Publishers::All
+        };
         let mut after = i64::MIN;
         let mut count = 0;
         while count < MAX_READ {
-            let page = sql::unpublished::page(self.store(), target, after).await?;
+            let page = sql::unpublished::page(self.store(), target, publishers, after).await?;
             let Some(last) = page.last() else {
                 return Ok(());
             };
@@ -225,8 +294,42 @@ impl Admin {
         Ok(())
     }
 
-    /// Searches the backlogs. The attempt log and the heartbeats add what a backlog lacks: errors, replays, and the ids
-    /// from `id` functions.
+    /// Searches the dead letters that wait for their replay, or are being replayed.
+    async fn search_replays(
+        &self,
+        wanted: &WantedMessages<'_>,
+        search: &mut CancelSearch,
+    ) -> Result<(), AdminError> {
+        let mut after = 0;
+        loop {
+            let page = read::list_replaying(self.store(), after).await?;
+            let Some((last, _)) = page.last() else {
+                return Ok(());
+            };
+            after = *last;
+            for (_, letter) in page {
+                let id_in_consumer = letter.message.id;
+                let Some(mut found) = FoundMessage::new(letter.message, letter.origin) else {
+                    continue;
+                };
+                found.id = id_in_consumer.unwrap_or(found.id);
+                let message = PendingMessage::of_waiting(&letter.consumer, found);
+                if wanted.takes(&message) {
+                    // Without its headers, the message is not taken for one whose `id` function has yet to run.
+                    search.add(
+                        PendingMessage {
+                            head: None,
+                            ..message
+                        },
+                        None,
+                    );
+                }
+            }
+        }
+    }
+
+    /// Searches the backlogs. The attempt log and the heartbeats add what a backlog lacks: errors, and the ids from `id`
+    /// functions.
     async fn search_consumers(
         &self,
         wanted: &WantedMessages<'_>,
@@ -274,7 +377,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Adds the ids that were not found, if their messages can be in RabbitMQ or Kafka.
+    /// Adds each id for the consumers in which it was not found, if their copies can still be in RabbitMQ or Kafka.
     async fn add_unlisted(
         &self,
         ids: &[MessageRef],
@@ -283,34 +386,18 @@ impl Admin {
         let Some(gap) = self.source_gap().await? else {
             return Ok(());
         };
-        let found = search
-            .found
-            .values()
-            .flat_map(|dated| dated.message.names());
-        let found: HashSet<_> = found.collect();
-        for wanted in ids.iter().filter(|id| !found.contains(id)) {
-            let MessageRef::Message { consumer, id } = wanted else {
+        for wanted in ids {
+            let MessageRef::Message { consumer: only, id } = wanted else {
                 continue;
             };
-            if let Some(name) = consumer {
+            if let Some(name) = only {
                 self.check_consumer(name).await?;
             }
-            if Settlements::read(self.store(), [*id]).await?.is_empty() {
+            let settlements = Settlements::read(self.store(), [*id]).await?;
+            for message in search.unlisted_copies(*id, only.as_deref(), &settlements) {
                 search.warnings.insert(format!(
-                    "Some ids were not found, and {gap}. Such a message is cancelled when it arrives."
+                    "A consumer does not have the message yet, and {gap}. If the message arrives, it is cancelled."
                 ));
-                let message = PendingMessage {
-                    id: wanted.clone(),
-                    consumer: consumer.clone(),
-                    ..PendingMessage::new(
-                        MessageState::Waiting,
-                        "",
-                        *id,
-                        "unknown",
-                        None,
-                        SystemTime::now(),
-                    )
-                };
                 search.add(message, None);
             }
         }
@@ -370,7 +457,7 @@ impl Admin {
         let count = found.iter().filter(is_left_to_consumer).count() as u64;
         if count > 0 {
             warnings.push(format!(
-                "The consumers cancel {}, which cannot be restored: running messages, requests, and those that have not \
+                "The consumers cancel {}, which cannot be restored: running messages, requests, replays, and those that have not \
                  arrived. A running handler ends within ten seconds, unless it finishes earlier.",
                 counted(count, "message")
             ));

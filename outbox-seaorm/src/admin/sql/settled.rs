@@ -47,10 +47,6 @@ impl Settlements {
         Ok(settlements)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns the consumers in which the message `id` has ended with `state`.
     pub(crate) fn consumers(&self, id: Uuid, state: JobState) -> Vec<&str> {
         let in_state = self.of(id).filter(|settlement| settlement.state == state);

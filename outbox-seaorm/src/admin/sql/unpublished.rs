@@ -13,14 +13,26 @@ use crate::{
 const READ: &str = "read the events that wait in the outbox";
 const PAGE: usize = 1000;
 
-/// Reads a page of the events behind the number `after`, without their payloads. The events of all services are included,
-/// because each service's consumers can take them.
+/// The services whose events are read.
+#[derive(Clone, Copy)]
+pub(crate) enum Publishers {
+    OwnService,
+    /// A service's consumers can take the events of each service in the database.
+    All,
+}
+
+/// Reads a page of the events behind the number `after`, without their payloads.
 pub(crate) async fn page(
     store: &SeaOrm,
     target: &str,
+    publishers: Publishers,
     after: i64,
 ) -> Result<Vec<OutboxRow>, StoreError> {
-    let page = sql!("seq > ${after} ORDER BY seq LIMIT {PAGE}");
+    let is_wanted = match publishers {
+        Publishers::OwnService => store.service.sees("service"),
+        Publishers::All => "1 = 1".to_owned(),
+    };
+    let page = sql!("seq > ${after} AND {is_wanted} ORDER BY seq LIMIT {PAGE}");
     select(store, target, &without_payload(MESSAGE), &page).await
 }
 
