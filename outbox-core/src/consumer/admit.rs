@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
+    classify::AttemptFailure,
     decide::{exhausted, is_isolated},
     in_flight::Attempt,
     isolation::{IsolationGuard, LockAccess},
@@ -22,7 +23,7 @@ use super::{
 };
 use crate::{
     broker::DeadReason,
-    store::{AttemptLog, OperatorRequest, Recorded, RuntimeStore},
+    store::{AttemptLog, Interruption, OperatorRequest, Recorded, RuntimeStore},
 };
 
 /// A call that has its token and the isolation lock, and can begin now.
@@ -109,7 +110,29 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
         match handler {
             Ok(handler) => Admission::Run(handler),
-            Err(missing) => self.refuse_unhandled(attempt, missing),
+            Err(missing) => match Box::pin(self.earlier_end(attempt)).await {
+                Some(ended) => ended,
+                None => self.refuse_unhandled(attempt, missing),
+            },
+        }
+    }
+
+    /// Ends the retries of a message without a handler that was cancelled or handled meanwhile. Such a message never reaches
+    /// the inbox layer.
+    async fn earlier_end<T>(&self, attempt: &Attempt<'_>) -> Option<Admission<T>> {
+        if !self.settings.has_inbox() || !attempt.may_have_log() {
+            return None;
+        }
+        let recorded = self
+            .store
+            .look_up(&self.settings.name, &[attempt.message.key])
+            .await;
+        match recorded.ok()?.first()? {
+            Recorded::Duplicate => Some(Admission::Settle(Settlement::Finished)),
+            Recorded::Cancelled => Some(Admission::Fail(AttemptFailure::interrupted(
+                Interruption::Cancelled,
+            ))),
+            _ => None,
         }
     }
 

@@ -32,12 +32,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if outcome.is_some() {
             self.bus.notify_relay();
         }
-        self.retries().pacer.remove(attempt.log_id());
-        self.ack(attempt.in_flight).await;
-        self.clear_attempt(attempt.in_flight).await;
-        if attempt.may_have_log() {
-            self.clear_log(attempt.log_id(), None).await;
-        }
+        self.ack_finished(attempt).await;
         true
     }
 }

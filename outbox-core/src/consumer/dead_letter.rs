@@ -80,7 +80,14 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                     self.store_dead_letter(in_flight, key, &letter, announcement.as_ref())
                         .await;
                 }
-                InboxCheck::Handled => self.ack(in_flight).await,
+                InboxCheck::Handled => {
+                    self.ack(in_flight).await;
+                    // The failure that has led here is in the attempt log, also after a first delivery.
+                    if let Some(key) = key {
+                        self.retries().pacer.remove(key.id_in_source());
+                        self.clear_log(key.id_in_source(), None).await;
+                    }
+                }
                 InboxCheck::Cancelled => match attempt {
                     Some(attempt) if self.try_cancel(attempt).await => {}
                     _ => {

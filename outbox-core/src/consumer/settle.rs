@@ -29,6 +29,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 self.report_duplicate(attempt);
                 self.ack(in_flight).await;
             }
+            Settlement::Finished => {
+                self.report_duplicate(attempt);
+                self.ack_finished(attempt).await;
+            }
             Settlement::Redeliver(delay) => self.nak(in_flight, delay).await,
             Settlement::Retry(delay) => {
                 self.note_retry(attempt, delay).await;
@@ -74,6 +78,16 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         };
         join_all(handled.into_iter().map(finish)).await;
         skipped
+    }
+
+    /// Acknowledges a message that has its inbox row, and leaves no retry behind. The message can have failed before.
+    pub(super) async fn ack_finished(&self, attempt: &Attempt<'_>) {
+        self.retries().pacer.remove(attempt.log_id());
+        self.ack(attempt.in_flight).await;
+        self.clear_attempt(attempt.in_flight).await;
+        if attempt.may_have_log() {
+            self.clear_log(attempt.log_id(), None).await;
+        }
     }
 
     /// Reports and acknowledges a message that a consumer on every instance gives up. There is no dead letter.

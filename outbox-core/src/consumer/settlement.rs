@@ -42,6 +42,8 @@ pub(super) enum Settlement {
     },
     /// Acknowledges a copy of a message that still waits in the queue.
     SkipCopy,
+    /// Acknowledges a message that the inbox has already recorded.
+    Finished,
     /// Asks the broker to deliver the message again after this delay.
     Redeliver(Duration),
     /// Redelivers the message after this delay, and shows operators that the message waits for a retry.

@@ -1,7 +1,7 @@
 //! Ends the delays of retries whose cancellation was requested. Such a message would otherwise keep its key until its
 //! next attempt.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use outbox_core::{
     Broker,
@@ -69,15 +69,19 @@ pub(crate) async fn redeliver_cancelled(
         if page.is_empty() {
             return Ok(());
         }
+        // The runtime of such a retry's consumer can be down now, and needs the mark when it returns.
+        let mut of_other_runtimes = HashSet::new();
         for retry in delayed_retries(store, &page).await? {
             let name = store.service.unqualify(&retry.consumer);
             if consumers.iter().any(|spec| name == Some(&spec.name)) {
                 redeliver(store, broker, &retry).await?;
+            } else {
+                of_other_runtimes.insert(retry.message_id);
             }
         }
         let old = Vec::from_iter(
             page.iter()
-                .filter(|mark| mark.is_old)
+                .filter(|mark| mark.is_old && !of_other_runtimes.contains(&mark.message_id))
                 .map(|mark| mark.message_id),
         );
         if !old.is_empty() {
