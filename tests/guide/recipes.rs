@@ -8,14 +8,14 @@ use outbox::{
     handlers,
     testing::Test,
 };
-use outbox_tests::{Database, NatsServer, Operate, TestDatabase, chain};
+use outbox_tests::{Database, NatsServer, Operate, TestDatabase, chain, eventually};
 use sea_orm::ConnectionTrait;
 
 use crate::{
     guide::procedures::{await_effects, order, record, with_effects},
     support::{
         quotes::not_quoted,
-        shop::{Shop, await_count, connect, numbers},
+        shop::{DEADLINE, Shop, await_count, connect, numbers},
     },
 };
 
@@ -418,18 +418,12 @@ async fn a_schedule_of_a_user_continues_and_ignores_an_outdated_timer() {
         count(&db, "outbox_inbox").await
     })
     .await;
-    await_count("an empty outbox", 0, async || {
-        count(&db, "outbox_event").await
+    eventually("an empty outbox", DEADLINE, async || {
+        count(&db, "outbox_event").await == 0
     })
     .await;
-    assert_eq!(
-        count(
-            &db,
-            "outbox_stream_message WHERE subject = 'shop.jobs.send-report'"
-        )
-        .await,
-        1
-    );
+    let jobs = "outbox_stream_message WHERE subject = 'shop.jobs.send-report'";
+    assert_eq!(count(&db, jobs).await, 1);
     let due = numbers(
         &db.connection,
         "SELECT due AS number FROM reports ORDER BY id",

@@ -9,9 +9,12 @@ use std::{
 };
 
 use outbox::{
-    Backoff, Bus, Consumer, Context, HandlerError, Running, State, handler, handlers, job::JobState,
+    Backoff, Bus, Consumer, Context, HandlerError, Running, State,
+    admin::{Action, MessageRef},
+    handler, handlers,
+    job::JobState,
 };
-use outbox_tests::{Database, eventually, of_database};
+use outbox_tests::{Database, Operate, eventually, of_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use tokio::sync::Semaphore;
 
@@ -19,6 +22,7 @@ use super::support::{job, on_each_broker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
+        publish::id,
         service::{Job, Step},
         world::World,
     },
@@ -37,13 +41,17 @@ struct Importer {
 }
 
 impl Importer {
-    async fn start(world: &World, consumer: Consumer, chunks: usize) -> (Arc<Self>, Running) {
-        let bus = world.real_clock_bus();
-        let importer = Arc::new(Self {
+    fn new(bus: &Bus, chunks: usize) -> Arc<Self> {
+        Arc::new(Self {
             bus: bus.clone(),
             permits: Semaphore::new(chunks),
             refused: AtomicI64::new(0),
-        });
+        })
+    }
+
+    async fn start(world: &World, consumer: Consumer, chunks: usize) -> (Arc<Self>, Running) {
+        let bus = world.real_clock_bus();
+        let importer = Self::new(&bus, chunks);
         let runtime = bus.runtime().state(Arc::clone(&importer));
         let consumer = consumer
             .ack_wait(Duration::from_secs(3))
@@ -257,3 +265,40 @@ async fn a_frozen_chunk_does_not_keep_its_job() {
     assert_chunks(&world, 1).await;
     running.stop().await.unwrap();
 }
+
+async fn a_restored_job_continues_at_its_checkpoint(database: Database) {
+    let world = World::open(Cell::of(Mode::Plain, database)).await;
+    let slow = || {
+        handlers![import]
+            .options(|options| options.backoff(Backoff::fixed(Duration::from_hours(1))))
+    };
+    let bus = world.real_clock_bus();
+    let importer = Importer::new(&bus, 100);
+    let running = world
+        .start_runtime(bus.runtime().state(importer).consumer(slow()))
+        .await;
+    let job = job(1, "a", &[Step::FailOnce]);
+    world.publish(std::slice::from_ref(&job)).await;
+    world.await_state(&job, JobState::Retrying).await;
+    running.stop().await.unwrap();
+
+    let admin = world.real_clock_bus().admin();
+    let by_id = || MessageRef::from(id(&job));
+    assert!(admin.act(Action::Cancel(by_id().into())).await.unwrap());
+    // The consumer writes the inbox row if it is faster than the operator.
+    world.run("DELETE FROM outbox_inbox").await;
+    let (_, running) = Importer::start(&world, handlers![import], 100).await;
+    eventually("an empty queue", DEADLINE, async || {
+        world.is_settled().await
+    })
+    .await;
+    assert_chunks(&world, 1).await;
+
+    assert!(admin.act(Action::Restore(by_id().into())).await.unwrap());
+    assert!(admin.replay(by_id()).await.unwrap());
+    world.await_state(&job, JobState::Done).await;
+    assert_chunks(&world, CHUNKS).await;
+    running.stop().await.unwrap();
+}
+
+outbox_tests::test_on!(a_restored_job_continues_at_its_checkpoint: postgres, mariadb, mysql, sqlite);

@@ -23,7 +23,7 @@ use crate::{
         service::{Job, Step},
         world::World,
     },
-    support::shop::DEADLINE,
+    support::shop::{DEADLINE, numbers},
 };
 
 fn with_key(key: &str) -> MessageFilter {
@@ -129,6 +129,7 @@ async fn publish_exports(bus: &Bus, format: &str) {
 on_direct_brokers!(
     a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel,
     a_large_backlog_is_cancelled_and_takes_no_token,
+    a_replay_and_a_message_without_a_handler_are_cancelled,
     the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service,
 );
 
@@ -226,6 +227,7 @@ async fn a_large_backlog_is_cancelled_and_takes_no_token(cell: Cell) {
         .await
         .unwrap();
     workers.until_calls(workers.calls.started().len() + 2).await;
+    world.clock.advance(Duration::from_secs(1));
     world.publish(&[job(0, "7", &[])]).await;
     let confirmed = admin.plan(seen.action().clone()).await.unwrap();
     assert_eq!(confirmed.digest(), seen.digest());
@@ -241,6 +243,15 @@ async fn a_large_backlog_is_cancelled_and_takes_no_token(cell: Cell) {
     assert!(cancelled >= (outcome.changed.len() - outcome.requested.len()) as i64);
     assert!(cancelled > BACKLOG - 100, "{cancelled}");
     assert!(workers.calls.started().len() < 100);
+    // Only a job that had started has no letter. The letters have the order of the backlog.
+    let letters = "SELECT origin_seq AS number FROM outbox_dead_letter WHERE state = 'discarded' ORDER BY outbox_dead_letter.number";
+    let letters = numbers(&world.db.connection, letters).await;
+    assert!(
+        letters.len() as i64 >= cancelled - 4,
+        "{} of {cancelled}",
+        letters.len()
+    );
+    assert!(letters.is_sorted());
     workers.stop().await;
 }
 
@@ -358,3 +369,70 @@ async fn a_discard_waits_for_a_handler_that_has_just_started(database: Database)
 }
 
 outbox_tests::test_on!(a_discard_waits_for_a_handler_that_has_just_started: postgres, mariadb, mysql);
+
+async fn a_replay_and_a_message_without_a_handler_are_cancelled(cell: Cell) {
+    let mut workers = Workers::open(cell).await;
+    workers.start(1, worker).await;
+    let (replayed, dying) = (
+        job(1, "7", &[Step::RejectOnce]),
+        job(2, "8", &[Step::RetryAfter]),
+    );
+    let mut unknown = message(&job(3, "7", &[]));
+    let other_headers = unknown
+        .headers
+        .iter()
+        .filter(|(name, _)| *name != "ce-type");
+    unknown.headers = other_headers
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    unknown.headers.append("ce-type", "shop.jobs.renamed");
+    let world = &workers.world;
+    // The replays are due by the clock of the workers.
+    let admin = world.real_clock_bus().admin().broker(world.broker());
+    assert!(world.store(unknown).await);
+    world.publish(&[replayed.clone(), dying.clone()]).await;
+    world.await_state(&replayed, JobState::Dead).await;
+    workers
+        .until_rows("outbox_attempt WHERE receipt IS NOT NULL", 2)
+        .await;
+
+    // This job dies while the operator reads the plan, so its later replay must run.
+    let too_late = admin
+        .plan(Action::Cancel(with_key("8").into()))
+        .await
+        .unwrap();
+    assert!(
+        admin
+            .act(Action::DeadLetterNow(with_key("8").into()))
+            .await
+            .unwrap()
+    );
+    world.await_state(&dying, JobState::Dead).await;
+    assert_eq!(
+        admin
+            .apply(&too_late, "ann", "")
+            .await
+            .unwrap()
+            .skipped
+            .len(),
+        1
+    );
+    workers.stop().await;
+
+    assert!(admin.replay(MessageFilter::default()).await.unwrap());
+    let outcome = admin
+        .run(Action::Cancel(with_key("7").into()), "ann", "")
+        .await
+        .unwrap();
+    assert_eq!(outcome.changed.len(), 2, "{outcome:?}");
+    workers.start(1, worker).await;
+    workers.world.await_state(&dying, JobState::Done).await;
+    workers
+        .world
+        .await_state(&replayed, JobState::Cancelled)
+        .await;
+    workers.settle().await;
+    workers.until_rows("outbox_attempt", 0).await;
+    assert_eq!(workers.calls.sorted(), [1, 2, 2]);
+    workers.stop().await;
+}

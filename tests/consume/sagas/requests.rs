@@ -409,7 +409,7 @@ async fn the_caller_of_a_cancelled_request_gets_a_failure(database: Database) {
     let running = answering().await;
     let outcome = pending.wait(DEADLINE).await;
     assert!(
-        matches!(&outcome, Err(ReplyError::DeadLetter(dead)) if dead.reason == "cancelled"),
+        matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.reason == "cancelled"),
         "{outcome:?}"
     );
     assert_eq!(world.count("outbox_dead_letter").await, 0);
