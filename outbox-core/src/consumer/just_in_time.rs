@@ -8,6 +8,8 @@
 //! |---|---|---|
 //! | idle | waits for a message, as without a rate limit | busy, when a message arrives |
 //! | busy | fetches shortly before each token | idle, after some tokens without a message |
+//!
+//! While the messages need no tokens, as those of a cancelled backlog, a pull does not wait for one.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -168,7 +170,9 @@ impl<S: RuntimeStore> JustInTime<S> {
 impl<S: RuntimeStore> Subscription for JustInTime<S> {
     async fn pull(&mut self, demand: usize) -> Result<Vec<Delivered>, BrokerError> {
         loop {
-            let messages = if self.tokens_until_idle > 0 && self.needs_timing() {
+            let messages = if self.limiter.surplus() > 0 {
+                self.inner.pull(demand).await?
+            } else if self.tokens_until_idle > 0 && self.needs_timing() {
                 self.pull_while_busy(demand).await?
             } else {
                 self.pull_while_idle(demand).await?

@@ -5,7 +5,10 @@
 //! agree only on the clock, and on their order.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -30,6 +33,9 @@ const MIN_LATENESS: Duration = Duration::from_millis(10);
 /// where other processes can get them.
 pub(super) const PREFETCH: Duration = Duration::from_millis(250);
 
+/// After so many messages in a row have needed no token, the consumer fetches one more message than it has tokens for.
+const UNUSED_PER_SURPLUS: usize = 8;
+
 pub(super) struct RateLimiter {
     /// The length of a tick in nanoseconds, which is never zero.
     tick: u128,
@@ -41,16 +47,24 @@ pub(super) struct RateLimiter {
     line: tokio::sync::Mutex<()>,
     /// Counts the reservations: each of them holds a receiver of this channel.
     reservations: watch::Sender<()>,
-    /// The signal that a reservation has ended without a call.
-    unused: Arc<Notify>,
+    unused: Arc<UnusedReservations>,
+}
+
+/// The reservations that have ended without a call, because their messages were copies or cancelled.
+#[derive(Default)]
+struct UnusedReservations {
+    /// The signal that one has ended.
+    ended: Notify,
+    /// Their number since the last call that has needed a token.
+    in_a_row: AtomicUsize,
 }
 
 /// A call that expects a token: its messages are fetched, and its handler has not started.
 pub(super) struct Reservation {
     made_at: Instant,
     counted: Option<watch::Receiver<()>>,
-    /// The signal for a reservation that ends without a token. It is `None` once the call has its token.
-    unused: Option<Arc<Notify>>,
+    /// This is `None` once the call has its token.
+    unused: Option<Arc<UnusedReservations>>,
 }
 
 impl Drop for Reservation {
@@ -58,7 +72,8 @@ impl Drop for Reservation {
         // The count falls before the signal, so that a woken pull finds the token free.
         self.counted = None;
         if let Some(unused) = &self.unused {
-            unused.notify_one();
+            unused.in_a_row.fetch_add(1, Relaxed);
+            unused.ended.notify_one();
         }
     }
 }
@@ -143,11 +158,18 @@ impl RateLimiter {
         from_nanos(self.tick * self.state.lock().processes())
     }
 
-    /// Returns for how many further calls the consumer should fetch messages: the ticks within [`PREFETCH`], less the
-    /// reservations.
+    /// Returns for how many further calls the consumer should fetch messages: the ticks within [`PREFETCH`] and the
+    /// [surplus](Self::surplus), less the reservations.
     pub(super) fn demand(&self) -> usize {
         let ticks = usize::try_from(PREFETCH.as_nanos().div_ceil(self.tick)).unwrap_or(usize::MAX);
-        ticks.saturating_sub(self.reservations.receiver_count())
+        let wanted = ticks.saturating_add(self.surplus());
+        wanted.saturating_sub(self.reservations.receiver_count())
+    }
+
+    /// Returns how many messages the consumer may fetch without a token for them. One at a time, a cancelled backlog would
+    /// keep the messages behind it waiting for many minutes.
+    pub(super) fn surplus(&self) -> usize {
+        self.unused.in_a_row.load(Relaxed) / UNUSED_PER_SURPLUS
     }
 
     pub(super) fn reserve(&self) -> Reservation {
@@ -165,7 +187,7 @@ impl RateLimiter {
 
     /// Waits until a reservation has ended without a call.
     pub(super) async fn until_unused(&self) {
-        self.unused.notified().await;
+        self.unused.ended.notified().await;
     }
 
     /// Returns the time until the first token that no reservation will take.
@@ -197,6 +219,7 @@ impl RateLimiter {
         mut reservation: Reservation,
         processes: &ProcessList<impl RuntimeStore>,
     ) {
+        self.unused.in_a_row.store(0, Relaxed);
         {
             let mut state = self.state.lock();
             let preparation = reservation.made_at.elapsed().min(SHARE_AGE);
@@ -248,6 +271,17 @@ fn from_nanos(nanos: u128) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_demand_grows_while_no_message_needs_a_token() {
+        let limiter = RateLimiter::new(Duration::from_secs(1), Uuid::nil(), "mails".into());
+        drop(limiter.reserve());
+        assert_eq!(limiter.demand(), 1);
+        for _ in 0..10 * UNUSED_PER_SURPLUS {
+            drop(limiter.reserve());
+        }
+        assert_eq!(limiter.demand(), 11);
+    }
 
     #[test]
     fn each_tick_belongs_to_one_process() {

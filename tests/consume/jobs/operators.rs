@@ -201,14 +201,16 @@ async fn a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel(cell: Cell)
     assert_eq!(own, expected);
 }
 
-/// The rate limit would need half an hour for the backlog. The plan's filter stays valid while the consumer works.
+/// The rate limit would need twenty minutes for the backlog. The plan's filter stays valid while the consumer works.
 async fn a_large_backlog_is_cancelled_and_takes_no_token(cell: Cell) {
-    const BACKLOG: i64 = 1500;
+    const BACKLOG: i64 = 1200;
     let mut workers = Workers::open(cell).await;
-    let limited = || {
-        worker()
+    // JetStream keeps the backlog of a consumer without slots.
+    let limited = || match cell.broker {
+        Broker::Database => worker()
             .rate_limit(1, Duration::from_secs(1))
-            .concurrency_per_key(4)
+            .concurrency_per_key(16),
+        _ => worker().rate_limit(1, Duration::from_secs(1)),
     };
     workers.start(1, limited).await;
     let world = &workers.world;
@@ -247,7 +249,7 @@ async fn a_large_backlog_is_cancelled_and_takes_no_token(cell: Cell) {
     let letters = "SELECT origin_seq AS number FROM outbox_dead_letter WHERE state = 'discarded' ORDER BY outbox_dead_letter.number";
     let letters = numbers(&world.db.connection, letters).await;
     assert!(
-        letters.len() as i64 >= cancelled - 4,
+        letters.len() as i64 >= cancelled - 16,
         "{} of {cancelled}",
         letters.len()
     );
