@@ -22,9 +22,10 @@ pub fn command_line(program: &str, step: &Step) -> String {
         }
         Step::Apply(Action::RemoveConsumer(name)) => format!("remove-consumer {}", quote(name)),
         Step::Apply(Action::RemoveSubject(removal)) => format!(
-            "remove-subject {} {}",
+            "remove-subject {} {}{}",
             quote(&removal.consumer),
-            quote(&removal.subject)
+            quote(&removal.subject),
+            if removal.discard { " --discard" } else { "" }
         ),
         Step::Apply(Action::AcknowledgeLoss(name)) => format!("acknowledge-loss {}", quote(name)),
         Step::Show(View::Processes) => "processes".to_owned(),

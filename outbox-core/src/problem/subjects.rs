@@ -19,7 +19,7 @@ pub fn unhandled<'a>(progress: &'a ConsumerProgress, handled: &[&String]) -> Vec
         .collect()
 }
 
-/// Returns the notice for a subject without a handler. The subject's dead letters are a separate problem.
+/// Returns the problem of a subject without a handler. The subject's dead letters are a separate problem.
 #[must_use]
 pub fn problem(consumer: &str, subject: &str) -> Problem {
     let summary = format!(
@@ -27,5 +27,5 @@ pub fn problem(consumer: &str, subject: &str) -> Problem {
     );
     let mut problem = Problem::new(ProblemKind::NoProcess, summary);
     problem.subject = Some(subject.to_owned());
-    problem.of_consumer(consumer).about(subject).notice_if(true)
+    problem.of_consumer(consumer).about(subject)
 }

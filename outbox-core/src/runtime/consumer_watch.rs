@@ -173,7 +173,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             let of_no_build = subjects::unhandled(progress, &Vec::from_iter(of_all));
             for subject in subjects::unhandled(progress, &Vec::from_iter(&own.subjects)) {
                 let remedy = format!(
-                    "If the handler will not return, run `outbox remove-subject {consumer} '{subject}'`"
+                    "If the handler will not return, run `outbox remove-subject {consumer} '{subject}' --discard`"
                 );
                 if of_no_build.contains(&subject) {
                     tracing::warn!(

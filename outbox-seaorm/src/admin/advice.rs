@@ -81,9 +81,12 @@ impl Advice {
             _ => None,
         };
         if let (Some(consumer), Some(subject)) = (&consumer, problem.subject()) {
+            let mut removal = SubjectRemoval::new(consumer, subject);
+            removal.discard = true;
             return Self::apply(
-                "Its messages become dead letters. Deploy a build with the handler, or remove the subject.",
-                Action::RemoveSubject(SubjectRemoval::new(consumer, subject)),
+                "Its messages become dead letters, which block their keys in an ordered consumer. Deploy a build with \
+                 the handler, which replays them. If the handler will not return, remove the subject and discard them.",
+                Action::RemoveSubject(removal),
             );
         }
         let details = consumer.clone().map_or(View::Processes, View::Consumer);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outbox::{
-    Consumer, DeadKeyPolicy, StartAt,
+    Consumer, StartAt,
     admin::{Action, AdminError, Advice, Step, SubjectRemoval},
 };
 use outbox_tests::{Database, Log, Operate, count_messages, eventually, set_periods};
@@ -91,10 +91,11 @@ async fn a_rollback_of_an_added_handler_loses_nothing(cell: Cell) {
 
     let problems = world.admin().overview().await.problems;
     let unhandled = problems.iter().find(|it| it.subject() == Some(SUBJECT));
-    let removal = Action::RemoveSubject(SubjectRemoval::new("worker", SUBJECT));
+    let mut removal = SubjectRemoval::new("worker", SUBJECT);
+    removal.discard = true;
     assert_eq!(
         unhandled.map(|it| Advice::of(it).step),
-        Some(Step::Apply(removal)),
+        Some(Step::Apply(Action::RemoveSubject(removal))),
         "{problems:?}"
     );
     if let Some(nats) = &world.nats {
@@ -159,23 +160,18 @@ async fn a_key_stays_in_order_across_a_rollback(database: Database, broker: Brok
         database,
     })
     .await;
-    let blocking = |consumer: Consumer| consumer.on_dead_event(DeadKeyPolicy::Block);
-    deploy_larger_build(&world, blocking).await;
+    deploy_larger_build(&world, |consumer| consumer).await;
     for number in [1, 4, 7] {
         world.publish(&of_one_key([number])).await;
         world.publish(&redos([number + 1, number + 2])).await;
     }
-    let old = world
-        .start_consumer(blocking(Mode::Ordered.consumer()))
-        .await;
+    let old = world.start_consumer(Mode::Ordered.consumer()).await;
     assert_eq!(world.until_dead().await.reason, "handler-removed");
     world.publish(&other_job(100)).await;
     world.until_effects(2).await;
     old.stop().await.unwrap();
 
-    let new = world
-        .start_consumer(blocking(Mode::Ordered.larger_consumer()))
-        .await;
+    let new = world.start_consumer(Mode::Ordered.larger_consumer()).await;
     world.finish(new, (1..=9).chain([100]), &[]).await;
     assert_eq!(world.effects().await, [1, 100, 2, 3, 4, 5, 6, 7, 8, 9]);
 }
@@ -197,25 +193,24 @@ mod a_key_stays_in_order_across_a_rollback {
 #[tokio::test]
 async fn the_start_and_check_name_the_command_that_removes_a_subject() {
     let world = World::open(Cell::of(Mode::Ordered, Database::Sqlite)).await;
-    let blocking = |consumer: Consumer| consumer.on_dead_event(DeadKeyPolicy::Block);
-    deploy_larger_build(&world, blocking).await;
-    world.publish(&redos([1, 3, 4])).await;
-    world.publish(&of_one_key([2])).await;
+    deploy_larger_build(&world, |consumer| consumer).await;
     let (log, _guard) = Log::of_this_thread(LevelFilter::WARN);
-    let old = world
-        .start_consumer(blocking(Mode::Ordered.consumer()))
-        .await;
+    let old = world.start_consumer(Mode::Ordered.consumer()).await;
     eventually("the log", DEADLINE, async || {
         log.lines()
             .iter()
-            .any(|it| it.contains("outbox remove-subject worker 'shop.jobs.reopened'"))
+            .any(|it| it.contains("outbox remove-subject worker 'shop.jobs.reopened' --discard"))
     })
     .await;
-    world.until_dead().await;
-
     let cli = Cli::new(&world.db.url);
     let command = "remove-subject worker shop.jobs.reopened";
-    cli.says("check", 3, command).await;
+    cli.says("check", 3, &format!("{command} --discard")).await;
+
+    world.publish(&redos([1, 3, 4])).await;
+    world.publish(&of_one_key([2])).await;
+    world.until_dead().await;
+    let problems = world.admin().overview().await.problems;
+    assert_eq!(problems[0].subject(), Some(SUBJECT), "the cause is first");
     assert!(
         cli.run(command)
             .await

@@ -94,7 +94,7 @@ pub(super) fn of_consumer(
         .find_map(|message| message.error.as_deref());
 
     let mut problems = Vec::from_iter(expiry::expiring(&progress));
-    problems.extend(unhandled_subjects(name, &progress, processes));
+    problems.extend(unhandled_subjects(consumer, &progress, processes));
     if let Some(pause) = &consumer.paused {
         problems.push(paused(component, pause, count).with_error(error));
         return problems;
@@ -165,12 +165,16 @@ fn shared_key<'a>(retrying: impl Iterator<Item = &'a RetryingMessage>) -> Option
     is_shared.then(|| FailureScope::Key(one_line(key, 200)))
 }
 
-/// Reports the subscribed subjects for which no live process of the consumer `name` has a handler.
+/// Reports the subscribed subjects for which no live process of the consumer has a handler.
+///
+/// In an ordered consumer, each message of such a subject blocks its key, so a person must act. Otherwise the problem
+/// is a notice.
 fn unhandled_subjects(
-    name: &str,
+    consumer: &ConsumerOverview,
     progress: &ConsumerProgress,
     processes: &[Process],
 ) -> Vec<Problem> {
+    let name = &consumer.name;
     let handled: Vec<_> = processes
         .iter()
         .filter(|process| process.is_live())
@@ -183,8 +187,13 @@ fn unhandled_subjects(
     }
     let unhandled = subjects::unhandled(progress, &handled).into_iter();
     unhandled
-        .map(|subject| subjects::problem(name, subject))
+        .map(|subject| subjects::problem(name, subject).notice_if(!is_ordered(consumer)))
         .collect()
+}
+
+fn is_ordered(consumer: &ConsumerOverview) -> bool {
+    let description = consumer.description.as_ref();
+    description.is_some_and(|description| description.ordered)
 }
 
 /// Returns whether the consumer makes progress, stands still, or has no process. Returns `None` if the messages wait
@@ -202,11 +211,7 @@ fn consumer_flow(
         .clone()
         .filter(|process| sends_heartbeats(process))
         .all(|process| process.status.idle.contains(name));
-    let is_ordered = consumer
-        .description
-        .as_ref()
-        .is_some_and(|description| description.ordered);
-    let awaits_retry = consumer.retrying > 0 && (is_ordered || progress.pending == 0);
+    let awaits_retry = consumer.retrying > 0 && (is_ordered(consumer) || progress.pending == 0);
     let is_explained = awaits_retry || progress.blocked_keys > 0;
     // In steady traffic, a few new messages are often pending for a moment. They must not make the report flicker.
     let consists_of_retries =

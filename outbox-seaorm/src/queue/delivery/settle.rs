@@ -202,7 +202,11 @@ impl QueueDelivery {
         // Another build can handle such a letter. The saga's other messages must not pass it meanwhile.
         let awaits_build =
             self.queue.orders_sagas() && reason.is_some_and(DeadReason::awaits_build);
-        let blocks = awaits_build || self.queue.order == Some(DeadKeyPolicy::Block);
+        // The build with the handler replays such a letter. It would then run after the later messages of its key.
+        let awaits_handler =
+            self.queue.order.is_some() && reason == Some(DeadReason::HandlerRemoved);
+        let blocks =
+            awaits_build || awaits_handler || self.queue.order == Some(DeadKeyPolicy::Block);
         if self.entry.chain.is_none() || !blocks {
             return Ok(None);
         }
