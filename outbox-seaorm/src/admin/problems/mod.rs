@@ -183,22 +183,28 @@ impl Admin {
         Ok(problems)
     }
 
-    /// Reports running consumers that fetch none of their replayed dead letters, although the replays are overdue. Such
-    /// a consumer looks healthy otherwise, because it handles its new messages.
+    /// Reports consumers that fetch none of their replayed dead letters, although the replays are overdue. Such a
+    /// consumer can look healthy otherwise, because it handles its new messages, or has none.
     async fn stalled_replays(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
-        let is_running = |name: &str| {
-            let consumer = overview.consumer(name);
-            consumer.is_some_and(|consumer| consumer.processes > 0 && consumer.paused.is_none())
-        };
-        let mut stalled = schedule::unattended(self.store()).await?;
-        stalled.retain(|(name, overdue)| *overdue > Periods::current().late && is_running(name));
-        let problems = stalled.iter().map(|(name, overdue)| {
-            let summary =
-                format!("consumer `{name}` has replays that are due, and takes none of them");
-            let problem = Problem::new(ProblemKind::Stalled, summary).of_consumer(name);
-            problem.about("replays").lasting(*overdue)
-        });
-        Ok(problems.collect())
+        let mut problems = Vec::new();
+        for (name, overdue) in schedule::unattended(self.store()).await? {
+            let consumer = overview.consumer(&name);
+            let is_paused = consumer.is_some_and(|consumer| consumer.paused.is_some());
+            if overdue <= Periods::current().late || is_paused {
+                continue;
+            }
+            let problem = if consumer.is_some_and(|consumer| consumer.processes > 0) {
+                let summary =
+                    format!("consumer `{name}` has replays that are due, and takes none of them");
+                Problem::new(ProblemKind::Stalled, summary).about("replays")
+            } else {
+                let summary =
+                    format!("no process runs consumer `{name}`, which has replays that are due");
+                Problem::new(ProblemKind::NoProcess, summary)
+            };
+            problems.push(problem.of_consumer(&name).lasting(overdue));
+        }
+        Ok(problems)
     }
 
     /// Reports schedules for whose next period no process has set a timer, so that their events have stopped. No
