@@ -10,10 +10,6 @@ pub enum ProblemKind {
     /// The broker no longer has messages that a consumer may not have handled. The problem lasts until an operator
     /// acknowledges the loss.
     MessagesLost,
-    /// There are dead letters, or later messages of their ordering keys wait for them.
-    DeadLetters,
-    /// The stream will soon delete messages that wait for a consumer.
-    MessagesExpiring,
     /// The operators' overview finds none of outbox's tables, or tables of another version.
     Schema,
     /// The operators' overview cannot read the database.
@@ -30,6 +26,10 @@ pub enum ProblemKind {
     NoProcess,
     /// Events or messages wait, and their relay or consumer runs but makes no progress.
     Stalled,
+    /// The stream will soon delete messages that wait for a consumer.
+    MessagesExpiring,
+    /// There are dead letters, or later messages of their ordering keys wait for them.
+    DeadLetters,
     /// A setting can cause duplicates or outages.
     Settings,
     /// An operator has paused a consumer or a relay.

@@ -311,12 +311,15 @@ impl Problem {
         (self.kind, &self.component, &self.about) == (other.kind, &other.component, &other.about)
     }
 
-    /// Sorts the problems by urgency, and removes duplicates. Of several reports of one problem, the most urgent report
-    /// stays.
+    /// Sorts the problems so that a cause comes before its consequences, and removes duplicates. Notices come last. Of
+    /// several reports of one problem, the first in this order stays.
     pub fn rank(mut problems: Vec<Self>) -> Vec<Self> {
         problems.sort_by_key(|problem| {
+            // A saga stalls because one of its messages does, so its problem follows those of the messages.
+            let is_of_saga = problem.saga.is_some();
             (
-                problem.severity,
+                problem.is_notice(),
+                is_of_saga,
                 problem.kind,
                 problem.dead_letter.is_none(),
             )
@@ -343,7 +346,7 @@ mod tests {
     use super::{ProblemKind::*, *};
 
     #[test]
-    fn losses_and_dead_letters_rank_first_and_notices_last() {
+    fn losses_and_outages_rank_before_dead_letters_and_notices_last() {
         let found = [
             (OperationFailing, true),
             (Stalled, true),
@@ -359,7 +362,7 @@ mod tests {
         let kinds: Vec<_> = ranked.iter().map(Problem::kind).collect();
         assert_eq!(
             kinds,
-            [MessagesLost, DeadLetters, Stalled, OperationFailing]
+            [MessagesLost, Stalled, DeadLetters, OperationFailing]
         );
     }
 }

@@ -50,8 +50,11 @@ pub struct Overview {
     /// The service's processes, including the ones that have ended in the last hour.
     #[serde(skip)]
     pub processes: Vec<Process>,
-    /// The problems, the most urgent first. If all are [notices](Problem::is_notice), no action is needed.
+    /// The problems, a cause before its consequences. If all are [notices](Problem::is_notice), no action is needed.
     pub problems: Vec<Problem>,
+    /// The problems of single relays and consumers that one entry of `problems` stands for.
+    #[serde(skip)]
+    pub(crate) consequences: Vec<Problem>,
     /// Whether the broker has listed its consumers. If not, a consumer that `consumers` lacks can still exist.
     #[serde(skip)]
     pub(crate) has_read_backlogs: bool,
@@ -111,12 +114,13 @@ impl Overview {
         self.consumers.iter().find(|consumer| consumer.name == name)
     }
 
-    /// Returns the problems of a consumer or a relay, the most urgent first.
+    /// Returns the problems of a consumer or a relay, the most urgent first. If no process of the service runs,
+    /// [`problems`](Self::problems) has one entry for that, and this method returns what it means for `component`.
     pub fn problems_of<'a>(
         &'a self,
         component: &'a Component,
     ) -> impl Iterator<Item = &'a Problem> {
-        let problems = self.problems.iter();
+        let problems = self.consequences.iter().chain(&self.problems);
         problems.filter(move |problem| problem.component().as_ref() == Some(component))
     }
 
@@ -231,11 +235,18 @@ impl Admin {
             obstacles = self.until_reads_are_blocked() => Ok(obstacles),
         };
         match obstacles {
-            Ok(obstacles) => overview
-                .problems
-                .extend(obstacles.problems(&overview.problems)),
+            Ok(obstacles) => {
+                if obstacles.read_only {
+                    overview.doubt_missing_processes();
+                }
+                let found = obstacles.problems(&overview.problems);
+                overview.problems.extend(found);
+            }
             Err(error) => overview.problems.push(unreadable(&error)),
         }
+        // Ranking removes the duplicates, which must not count as further problems of an outage.
+        overview.problems = Problem::rank(overview.problems);
+        overview.merge_missing_processes();
         overview.problems = Problem::rank(overview.problems);
         overview
     }

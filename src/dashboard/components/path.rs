@@ -222,11 +222,13 @@ fn relay(urls: &Urls, overview: &Overview, branch: Urgency) -> Station {
         .flat_map(|target| &target.backlog.relay)
         .map(|leader| u64::from(leader.per_minute))
         .sum();
-    let is_about_relay =
-        |problem: &Problem| matches!(problem.component(), Some(Component::Relay(_)));
+    let mark = overview.targets.iter().find_map(|target| {
+        let relay = Component::Relay(target.name.clone());
+        overview.problems_of(&relay).next().map(problems::mark)
+    });
     Station {
         class: branch.fork_class(),
-        mark: problem_mark(overview, is_about_relay).unwrap_or(healthy_if_known(target)),
+        mark: mark.unwrap_or(healthy_if_known(target)),
         name: "Relay",
         link: Some(urls.to("/processes")),
         value: value.to_owned(),

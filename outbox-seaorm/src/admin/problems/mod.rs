@@ -1,6 +1,7 @@
 //! Finds the problems of an overview. This file runs the further queries that some problems need. [`processes`] and
 //! [`stages`] derive problems from data that is already read, and run no queries.
 
+mod outage;
 mod processes;
 #[cfg(feature = "sagas")]
 mod sagas;
