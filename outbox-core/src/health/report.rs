@@ -202,6 +202,11 @@ impl Health {
         }
         let pending = report.backlog.map_or(0, |backlog| backlog.pending);
         state.samples.record_backlog(None, pending);
+        if self.0.database.reason().is_none() {
+            state.samples.record_reachable();
+        } else {
+            state.samples.record_outage();
+        }
 
         let running = report
             .consumers

@@ -11,6 +11,8 @@ pub(super) struct Samples {
     by_minute: BTreeMap<(u64, Option<String>), Sample>,
     /// The totals of each consumer at the last call of `record_totals`.
     counted: HashMap<String, Totals>,
+    /// The latest minute in which the database was reachable.
+    reachable_in: u64,
 }
 
 impl Samples {
@@ -19,6 +21,21 @@ impl Samples {
         if pending > 0 {
             let sample = self.current(consumer);
             sample.pending = sample.pending.max(pending);
+        }
+    }
+
+    /// Records that the database is reachable, so that the backlogs of this minute are measured.
+    pub(super) fn record_reachable(&mut self) {
+        self.reachable_in = Sample::current_minute();
+        if let Some(sample) = self.by_minute.get_mut(&(self.reachable_in, None)) {
+            sample.is_outage = false;
+        }
+    }
+
+    /// Records that the database is unreachable, unless it was reachable earlier in this minute.
+    pub(super) fn record_outage(&mut self) {
+        if self.reachable_in != Sample::current_minute() {
+            self.current(None).is_outage = true;
         }
     }
 

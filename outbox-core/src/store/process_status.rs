@@ -81,6 +81,9 @@ pub struct Sample {
     pub failed: u64,
     /// The number of messages that became dead letters in this minute.
     pub dead: u64,
+    /// Whether the process could not reach its database during the whole minute. Only the outbox's sample says so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_outage: bool,
 }
 
 impl Sample {

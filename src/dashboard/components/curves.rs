@@ -1,6 +1,9 @@
 //! Draws the curves of the last hour as SVG: the backlog, the handled messages, the failures and the new dead letters.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    ops::Range,
+    time::{Duration, SystemTime},
+};
 
 use maud::{Markup, html};
 
@@ -24,8 +27,8 @@ struct Curve {
     /// The CSS class that colours the curve, unless all of its values are zero.
     class: &'static str,
     values: Series,
-    /// The index of the first minute whose value is known. The curve begins there.
-    known_from: usize,
+    /// Whether the value of each minute is known. The curve has a gap at the other minutes.
+    known: [bool; MINUTES],
     /// The current size of a backlog, for the caption. `None` if the curve shows a rate.
     level: Option<String>,
 }
@@ -36,9 +39,31 @@ impl Curve {
             name,
             class,
             values: *values,
-            known_from: 0,
+            known: [true; MINUTES],
             level: None,
         }
+    }
+
+    /// Limits the curve to the minutes that a process has measured.
+    fn measured(mut self, activities: &[Activity]) -> Self {
+        let measured = activities.first().map_or(&[][..], |it| &it.measured);
+        for (known, measured) in self.known.iter_mut().zip(measured) {
+            *known = *measured;
+        }
+        self
+    }
+
+    /// Returns the ranges of consecutive known minutes, from the minute `start` on.
+    fn segments(&self, start: usize) -> Vec<Range<usize>> {
+        let mut segments = Vec::new();
+        let mut first = start;
+        for run in self.known[start..].chunk_by(|a, b| a == b) {
+            if run[0] {
+                segments.push(first..first + run.len());
+            }
+            first += run.len();
+        }
+        segments
     }
 }
 
@@ -83,13 +108,13 @@ fn backlog_curve(activities: &[Activity], consumer: Option<&str>, current: Optio
             add(&mut pending, &outbox.pending);
         }
     }
+    let mut curve = Curve::new("Backlog", "wait", &pending).measured(activities);
     if let Some(current) = current {
-        pending[CURRENT_MINUTE] = current;
+        curve.values[CURRENT_MINUTE] = current;
+        curve.known[CURRENT_MINUTE] = true;
     }
-    Curve {
-        level: Some(current.map_or("?".to_owned(), number)),
-        ..Curve::new("Backlog", "wait", &pending)
-    }
+    curve.level = Some(current.map_or("?".to_owned(), number));
+    curve
 }
 
 fn handled_curve(activities: &[Activity], consumer: Option<&str>) -> Curve {
@@ -99,7 +124,8 @@ fn handled_curve(activities: &[Activity], consumer: Option<&str>) -> Curve {
     // incomplete, and the zeros before that minute do not mean that nothing was handled.
     let of_all = series(activities, None, |activity| &activity.handled);
     if of_all.iter().sum::<u64>() >= Activity::HANDLED_LIMIT {
-        curve.known_from = (first_nonzero(&of_all) + 1).min(CURRENT_MINUTE);
+        let first_known = (first_nonzero(&of_all) + 1).min(CURRENT_MINUTE);
+        curve.known[..first_known].fill(false);
     }
     curve
 }
@@ -129,12 +155,14 @@ pub(in crate::dashboard) fn section(
             "Failed attempts",
             "wait",
             &failure_rate(|activity| &activity.failed),
-        ),
+        )
+        .measured(activities),
         Curve::new(
             "New dead letters",
             "need",
             &failure_rate(|activity| &activity.dead),
-        ),
+        )
+        .measured(activities),
     ]);
     let first_active = curves
         .iter()
@@ -157,25 +185,45 @@ fn first_nonzero(values: &Series) -> usize {
         .unwrap_or(MINUTES)
 }
 
+/// Returns the x-coordinates at which a segment begins and ends. It extends half a minute beyond its first and last
+/// point, so that a single minute is visible.
+fn edges(segment: &Range<usize>, start: usize) -> (f64, f64) {
+    let width = (CURRENT_MINUTE - start) as f64;
+    let left = (segment.start - start) as f64 - 0.5;
+    let right = (segment.end - start) as f64 - 0.5;
+    (left.max(0.0), right.min(width))
+}
+
 /// Draws one curve from the minute `start` to the current minute. One unit on the x-axis is one minute.
 fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
     let width = CURRENT_MINUTE - start;
-    let first = curve.known_from.max(start);
-    let values = &curve.values[first..];
-    let most = values.iter().copied().max().unwrap_or_default();
-    // The plot is 40 units high, and its y-axis points down. The highest value stays 4 units below the top.
-    let point = |(x, value): (usize, &u64)| {
-        let y = 40.0 - *value as f64 * 36.0 / most.max(1) as f64;
-        format!("{x} {y:.1}")
-    };
-    let points: Vec<_> = (first - start..).zip(values).map(point).collect();
-    let line = format!("M{}", points.join(" "));
+    let segments = curve.segments(start);
+    let values = || segments.iter().flat_map(|it| &curve.values[it.clone()]);
+    let most = values().copied().max().unwrap_or_default();
+    let first = values().next().copied().unwrap_or_default();
+    let mut line = String::new();
+    let mut area = String::new();
+    for segment in &segments {
+        let (left, right) = edges(segment, start);
+        // The plot is 40 units high, and its y-axis points down. The highest value stays 4 units below the top.
+        let y = |minute: usize| 40.0 - curve.values[minute] as f64 * 36.0 / most.max(1) as f64;
+        let point = |minute: usize| format!("{} {:.1}", minute - start, y(minute));
+        let points = Vec::from_iter(segment.clone().map(point)).join(" ");
+        let (first_y, last_y) = (y(segment.start), y(segment.end - 1));
+        let path = format!("M{left} {first_y:.1} {points} {right} {last_y:.1}");
+        line.push_str(&path);
+        area.push_str(&[path, format!(" {right} 40 {left} 40Z")].concat());
+    }
     let now = SystemTime::now();
     let began = now - Duration::from_mins(width as u64);
     let since_x = since
         .and_then(|at| at.duration_since(began).ok())
         .map(|offset| offset.as_secs_f64() / 60.0);
-    let last = number(curve.values[CURRENT_MINUTE]);
+    let last = if curve.known[CURRENT_MINUTE] {
+        number(curve.values[CURRENT_MINUTE])
+    } else {
+        "?".to_owned()
+    };
     let axis_label = |at| time_of_day(at, TimePrecision::Minute);
     html! {
         figure class=(if most > 0 { curve.class } else { "" }) {
@@ -185,8 +233,8 @@ fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
                 span.soft { "at most " (number(most)) }
             }
             svg.plot viewBox={ "0 0 " (width) " 40" } preserveAspectRatio="none" role="img"
-                aria-label={ (number(values[0])) " at first, at most " (number(most)) ", " (last) " now" } {
-                path.area d={ (line) " " (width) " 40 " (first - start) " 40Z" } {}
+                aria-label={ (number(first)) " at first, at most " (number(most)) ", " (last) " now" } {
+                path.area d=(area) {}
                 @if let Some(x) = since_x { path.since d=(format!("M{x:.1} 0V40")) {} }
                 path.line d=(line) {}
             }
