@@ -248,6 +248,10 @@ impl ConsumerSettings {
             name: handler.info.name.to_owned(),
             event_type: handler.info.route.event_type.map(str::to_owned),
             subject: handler.info.route.filter.map(str::to_owned),
+            event_subject: match handler.info.route.filter {
+                Some(_) => None,
+                None => Some(handler.info.subject.to_owned()),
+            },
             max_attempts: handler.options.max_attempts,
             timeout: handler.options.timeout,
             saga: handler.info.saga().map(|saga| saga.name.to_owned()),

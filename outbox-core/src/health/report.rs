@@ -16,7 +16,7 @@ use crate::{
     consumer::{ConsumerStatus, DatabaseWatch, SharedConsumerStatus},
     pauses::PauseState,
     problem::{Debounce, Problem, ProblemKind},
-    relay::{RelayState, RelayStatus, SharedStatus},
+    relay::{PublishedKind, RelayState, RelayStatus, SharedStatus},
     store::{Backlog, Component, ProcessStatus},
     telemetry::{Metrics, describe_metrics, warn_without_recorder},
 };
@@ -300,6 +300,12 @@ impl Health {
 
     pub(crate) const fn stopped_when_dropped(self) -> StoppedWhenDropped {
         StoppedWhenDropped(self)
+    }
+
+    /// Returns the types and subjects that the relay of the bus's own target has published since the last call.
+    pub(crate) fn take_published(&self) -> BTreeSet<PublishedKind> {
+        let relay = self.lock().relay.clone();
+        relay.map(|it| it.take_unchecked()).unwrap_or_default()
     }
 
     /// Returns whether this runtime's relay is the leader.

@@ -38,7 +38,7 @@ use std::fmt;
 
 pub use dispatch::{DispatchError, Dispatched};
 pub use options::RelayOptions;
-pub(crate) use status::SharedStatus;
+pub(crate) use status::{PublishedKind, SharedStatus};
 pub use status::{RelayState, RelayStatus};
 
 use crate::{broker::PublishingBroker, bus::Bus, store::RelayStore};

@@ -195,8 +195,8 @@ pub(super) struct RelayScheduler {
     freed_keys: Vec<Arc<str>>,
 
     pub(super) counts: PublishCounts,
-    /// The subject filters of the rows that were confirmed since the engine's last report.
-    pub(super) confirmed_subjects: HashSet<String>,
+    /// The subject filters of the rows that were confirmed since the engine's last report, by the rows' event types.
+    pub(super) confirmed_subjects: HashMap<String, HashSet<String>>,
 }
 
 impl RelayScheduler {
@@ -223,7 +223,7 @@ impl RelayScheduler {
             wants_walk: false,
             freed_keys: Vec::new(),
             counts: PublishCounts::default(),
-            confirmed_subjects: HashSet::new(),
+            confirmed_subjects: HashMap::new(),
         }
     }
 
@@ -469,8 +469,11 @@ impl RelayScheduler {
         let row = self.remove(seq)?;
         self.counts.published += 1;
         let filter = row.data.subject_filter();
-        if !self.confirmed_subjects.contains(filter) {
-            self.confirmed_subjects.insert(filter.to_owned());
+        let event_type = &row.data.event_type;
+        let of_type = self.confirmed_subjects.get(event_type);
+        if !of_type.is_some_and(|subjects| subjects.contains(filter)) {
+            let of_type = self.confirmed_subjects.entry(event_type.clone());
+            of_type.or_default().insert(filter.to_owned());
         }
         self.broken_connections.remove(&seq);
         if let Some(key) = &row.key {

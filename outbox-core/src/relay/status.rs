@@ -6,6 +6,16 @@ use parking_lot::Mutex;
 
 /// The most subjects in a status. The list is limited, because each heartbeat of the process stores it.
 const MAX_SUBJECTS: usize = 100;
+/// The most pairs of a type and a subject that wait for their comparison with the handlers.
+const MAX_UNCHECKED: usize = 1000;
+
+/// A type of event, and a subject on which the relay has published it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PublishedKind {
+    pub(crate) event_type: String,
+    /// The subject, with `*` for each value of a field.
+    pub(crate) subject: String,
+}
 
 /// The status of a relay in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,12 +45,17 @@ pub struct RelayStatus {
     pub problem: Option<String>,
     /// The current database error. `None` if there is none.
     pub store_error: Option<String>,
+    /// What the relay has published since the runtime last compared that with the handlers.
+    pub(crate) unchecked: BTreeSet<PublishedKind>,
 }
 
 impl RelayStatus {
-    pub(super) fn add_subject(&mut self, subject: String) {
+    pub(super) fn add_published(&mut self, kind: PublishedKind) {
         if self.subjects.len() < MAX_SUBJECTS {
-            self.subjects.insert(subject);
+            self.subjects.insert(kind.subject.clone());
+        }
+        if self.unchecked.len() < MAX_UNCHECKED {
+            self.unchecked.insert(kind);
         }
     }
 }
@@ -74,6 +89,7 @@ impl Default for SharedStatus {
             paused_by: None,
             problem: None,
             store_error: None,
+            unchecked: BTreeSet::new(),
         })))
     }
 }
@@ -81,6 +97,11 @@ impl Default for SharedStatus {
 impl SharedStatus {
     pub(crate) fn get(&self) -> RelayStatus {
         self.0.lock().clone()
+    }
+
+    /// Returns what the relay has published since the last call.
+    pub(crate) fn take_unchecked(&self) -> BTreeSet<PublishedKind> {
+        std::mem::take(&mut self.0.lock().unchecked)
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut RelayStatus)) {

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
+use super::wrong_subjects::WrongSubjects;
 use crate::{
     broker::{Broker, ConsumerProgress, ConsumerSpec, PublishingBroker, SubscribingBroker},
     bus::Bus,
@@ -39,12 +40,17 @@ pub(super) struct ConsumerWatch<S: RuntimeStore> {
     /// Whether the subscribed subjects for which this runtime has no handler have been logged. They are logged once per
     /// start.
     pub(super) has_logged_subjects: bool,
+    pub(super) wrong_subjects: WrongSubjects,
 }
 
 impl<S: RuntimeStore> ConsumerWatch<S> {
     /// Observes the consumers once, and reports their problems. After an error, the problems of the previous tick stay.
     pub(super) async fn tick(&mut self) -> Result<(), BoxError> {
         let mut processes = self.bus.store().processes().await?;
+        // The handler of an event can belong to another service in this database.
+        let published = self.health.take_published();
+        let wrong_subjects = self.wrong_subjects.update(published, &processes);
+        self.health.set_found("subjects", wrong_subjects);
         processes.retain(|process| process.service == self.bus.service());
         let unattended = self.unattended(&processes);
         let read = self.currently_read();

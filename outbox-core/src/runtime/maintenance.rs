@@ -95,6 +95,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             waiting_since: Default::default(),
             previously_read: Vec::new(),
             has_logged_subjects: false,
+            wrong_subjects: Default::default(),
         };
         jobs.add(
             "watching the consumers",

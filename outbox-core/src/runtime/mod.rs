@@ -21,6 +21,7 @@ mod service_watch;
 mod start;
 mod stop;
 mod unknown_reader;
+mod wrong_subjects;
 
 use std::{fmt, sync::Arc, time::Duration};
 

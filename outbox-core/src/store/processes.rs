@@ -233,6 +233,10 @@ pub struct HandlerDescription {
     pub event_type: Option<String>,
     /// The `subject` in the handler's attribute.
     pub subject: Option<String>,
+    /// The subject that the handler's event declares, with `*` for each field. `None` if the handler names its own
+    /// `subject`, or an older version of outbox has described the handler.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_subject: Option<String>,
     /// After how many failed attempts a message becomes a dead letter.
     pub max_attempts: u32,
     /// The time-out of one attempt.

@@ -51,7 +51,7 @@ use super::{
     resend,
     scheduler::{PublishCounts, RelayScheduler},
     skip::SkippedRanges,
-    status::SharedStatus,
+    status::{PublishedKind, SharedStatus},
 };
 use crate::{
     broker::{FailureKind, PublishFailure, Publisher},
@@ -409,8 +409,13 @@ impl<S: RelayStore> Engine<S> {
             self.parts.status.update(|status| {
                 status.last_published = Some(std::time::Instant::now());
                 status.broker_error = None;
-                for subject in self.scheduler.confirmed_subjects.drain() {
-                    status.add_subject(subject);
+                for (event_type, subjects) in self.scheduler.confirmed_subjects.drain() {
+                    for subject in subjects {
+                        status.add_published(PublishedKind {
+                            event_type: event_type.clone(),
+                            subject,
+                        });
+                    }
                 }
             });
         }
