@@ -8,7 +8,7 @@ use std::{
 };
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, SourceBacklog},
+    broker::{BrokerError, BrokerErrorKind, SourceBacklog, SourceSpec},
     periods::Periods,
 };
 use parking_lot::Mutex;
@@ -22,8 +22,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
+    checkpoint::Checkpoint,
     client::{ClientCallbacks, Detached},
-    offsets::{OffsetComparison, Offsets, PartitionOffsets, UnreadRecord},
+    offsets::{Offsets, PartitionOffsets, UnreadRecord},
     settings::KafkaSettings,
 };
 
@@ -159,12 +160,20 @@ impl ConsumerGroup {
         })
     }
 
+    /// Returns whether missing offsets mean that Kafka has forgotten them, and not that the group is new.
+    ///
+    /// A recent inbox row does not end an expiry that a check has found. The handlers add such rows for the messages
+    /// that were already in the queue.
+    pub(super) fn may_have_expired(spec: &SourceSpec, checkpoint: &Checkpoint) -> bool {
+        checkpoint.has_expired || spec.idle_for > Some(Periods::current().position_expiry)
+    }
+
     /// Fails if Kafka has forgotten the group's offsets and still has records. The group would read them from the
     /// beginning. The inbox can have forgotten the oldest records, too, so they would be handled twice.
     pub(super) fn refuse_expired(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
         let has_expired = self.call("read the offsets", |client| {
             let offsets = offsets(client, &partitions(client, topics)?.readable)?;
-            Ok(!offsets.has_committed() && offsets.pending() > 0)
+            Ok(offsets.reads_from_beginning())
         })?;
         if !has_expired {
             return Ok(());
@@ -188,12 +197,12 @@ impl ConsumerGroup {
         )
     }
 
-    /// Counts the group's unread records and members, and finds the records that were lost since `checkpoint`. The
-    /// checkpoint has the offsets that an earlier call saw, as JSON.
+    /// Counts the group's unread records and members, and finds the records that were lost since the checkpoint of
+    /// `spec`.
     pub(super) fn backlog(
         &self,
         topics: &BTreeSet<String>,
-        checkpoint: Option<&str>,
+        spec: &SourceSpec,
     ) -> Result<SourceBacklog, BrokerError> {
         self.call("read the offsets", |client| {
             let partitions = partitions(client, topics)?;
@@ -217,7 +226,11 @@ impl ConsumerGroup {
             let members = self.members(client, &partitions.readable);
             let open_transaction = self.open_transaction(&offsets);
             let pending = offsets.pending();
-            let OffsetComparison { checkpoint, loss } = offsets.compare(checkpoint);
+            let mut checkpoint = Checkpoint::parse(spec.checkpoint.as_deref());
+            checkpoint.has_expired =
+                Self::may_have_expired(spec, &checkpoint) && offsets.reads_from_beginning();
+            let deleted = checkpoint.offsets.advance(offsets);
+            let missed = checkpoint.skipped.take_missed(spec);
             let readers = match members {
                 GroupMembers::Counted(count) => Some(count),
                 _ => None,
@@ -229,8 +242,11 @@ impl ConsumerGroup {
                 .foreign_member_error(members)
                 .or(unreadable)
                 .or(open_transaction);
-            backlog.loss = loss;
-            backlog.checkpoint = checkpoint;
+            backlog.loss = deleted
+                .into_iter()
+                .chain(missed)
+                .reduce(|one, other| format!("{one}; {other}"));
+            backlog.checkpoint = checkpoint.to_json();
             Ok(backlog)
         })
     }

@@ -1,5 +1,6 @@
 //! The adapter for Kafka, and its settings.
 
+mod checkpoint;
 mod client;
 mod compaction;
 mod group;
@@ -7,6 +8,7 @@ mod offsets;
 mod record;
 mod session;
 mod settings;
+mod skipped;
 mod source;
 mod topics;
 

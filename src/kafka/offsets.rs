@@ -1,5 +1,5 @@
-//! This module finds the records that a consumer group has missed, by comparing the group's offsets with those of the
-//! last *checkpoint*. A checkpoint has the offsets that the previous check saw, as JSON. The database keeps it.
+//! This module finds the records that a consumer group has missed, by comparing the group's offsets with those that
+//! the previous check saw.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,6 @@ pub(super) struct PartitionOffsets {
     pub(super) is_foreign: bool,
     /// The high watermark, which is the offset after the last record that consumers can read.
     pub(super) end: u64,
-}
-
-/// The result of comparing a group's offsets with those of the previous check, to find lost records.
-pub(super) struct OffsetComparison {
-    /// The current offsets as JSON. The caller saves them, and passes them to the next comparison.
-    pub(super) checkpoint: Option<String>,
-    /// The description of the records that were lost since the previous check. `None` if none were lost.
-    pub(super) loss: Option<String>,
 }
 
 /// The first record of a partition that the group has not read.
@@ -102,15 +94,17 @@ impl Offsets {
             .sum()
     }
 
-    /// Finds the records that were lost since the previous check, whose offsets `checkpoint` has as JSON. Also returns
-    /// the checkpoint for the next check. A partition that cannot be read now keeps its old offsets in that checkpoint.
-    pub(super) fn compare(self, checkpoint: Option<&str>) -> OffsetComparison {
-        let mut known: Self = checkpoint
-            .and_then(|json| serde_json::from_str(json).ok())
-            .unwrap_or_default();
+    /// Returns whether the group has no offsets, and would read records from the beginning of its topics.
+    pub(super) fn reads_from_beginning(&self) -> bool {
+        !self.has_committed() && self.pending() > 0
+    }
+
+    /// Replaces these offsets of the previous check by the `current` ones, and describes the records that were lost
+    /// meanwhile. A partition that cannot be read now keeps its old offsets.
+    pub(super) fn advance(&mut self, current: Self) -> Option<String> {
         let mut losses = Vec::new();
-        for (topic, partitions) in self.0 {
-            let known = known.0.entry(topic.clone()).or_default();
+        for (topic, partitions) in current.0 {
+            let known = self.0.entry(topic.clone()).or_default();
             for (id, now) in partitions {
                 let then = known.insert(id, now);
                 if let Some(loss) = now.loss(then) {
@@ -118,14 +112,10 @@ impl Offsets {
                 }
             }
         }
-        let loss = losses.first().map(|first| match losses.len() {
+        losses.first().map(|first| match losses.len() {
             1 => first.clone(),
             all => format!("{first}; {all} partitions have a loss"),
-        });
-        OffsetComparison {
-            checkpoint: serde_json::to_string(&known).ok(),
-            loss,
-        }
+        })
     }
 
     /// Returns the first unread record of each partition that has unread records.

@@ -2,13 +2,19 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use outbox_core::{Bytes, binding, broker::WireMessage, subject};
+use outbox_core::{
+    Bytes, binding,
+    broker::{SourceSpec, WireMessage},
+    foreign, subject,
+};
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
 use uuid::Uuid;
 
 /// The header that has the subject, in a topic with several subjects.
 const SUBJECT: &str = "outbox-subject";
 const KEY: &str = "ce-partitionkey";
+/// The token that stands for an unknown value of a field in a subject.
+const UNKNOWN_TOKEN: &str = "_";
 
 /// Whether a topic carries one subject or several.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,17 +40,21 @@ pub(super) fn headers(message: &WireMessage, topic_use: TopicUse) -> OwnedHeader
     headers
 }
 
-/// Why a record is not for a consumer.
-pub(super) enum SkipReason {
-    OtherSubject,
-    NoSubject,
+/// A record that is not for a consumer.
+pub(super) enum SkippedRecord {
+    /// The consumer does not subscribe to the record's subject. The type is empty if the record has no such header.
+    OtherSubject { event_type: String, subject: String },
+    /// The record is a CloudEvent without a subject, and no handler takes this type.
+    OtherType(String),
+    /// The record has no subject, and is no CloudEvent.
+    Anonymous,
 }
 
-/// Converts a record into a message, if the record's subject matches one of `filters`.
+/// Converts a record into a message, if the record is for the consumer `spec`.
 pub(super) fn message(
     record: &BorrowedMessage<'_>,
-    filters: &[String],
-) -> Result<WireMessage, SkipReason> {
+    spec: &SourceSpec,
+) -> Result<WireMessage, SkippedRecord> {
     let mut subject_header = None;
     let mut pairs = Vec::new();
     if let Some(headers) = record.headers() {
@@ -59,7 +69,16 @@ pub(super) fn message(
             }
         }
     }
-    let subject = choose_subject(subject_header, record.topic(), filters)?;
+    let subject_header = subject_header.filter(|header| subject::validate(header).is_ok());
+    let subject = choose_subject(subject_header, record.topic(), &spec.subjects);
+    if let (None, Some(subject)) = (subject, subject_header) {
+        let event_type = pairs.iter().find(|(name, _)| *name == "ce_type");
+        let event_type = event_type.map(|(_, value)| String::from_utf8_lossy(value));
+        return Err(SkippedRecord::OtherSubject {
+            event_type: event_type.unwrap_or_default().into_owned(),
+            subject: subject.to_owned(),
+        });
+    }
 
     let mut headers = binding::import(pairs.iter().copied());
     if let Some(key) = record.key().filter(|key| !key.is_empty())
@@ -68,35 +87,61 @@ pub(super) fn message(
         headers = binding::import(pairs.into_iter().chain([(KEY, key)]));
     }
     let is_plain = headers.get("ce-specversion").is_none();
-    Ok(WireMessage {
+    let mut message = WireMessage {
         id: is_plain.then(|| position_id(record)),
-        subject: subject.to_owned(),
+        subject: subject.unwrap_or_default().to_owned(),
         headers,
         // A tombstone has no value.
         payload: Bytes::copy_from_slice(record.payload().unwrap_or_default()),
-    })
+    };
+    // Other programs do not know the header with the subject, so their CloudEvents find a handler by their type.
+    if subject.is_none() {
+        let event_type = foreign::event_type(&message).ok_or(SkippedRecord::Anonymous)?;
+        message.subject =
+            subject_of_type(&event_type, spec).ok_or(SkippedRecord::OtherType(event_type))?;
+    }
+    Ok(message)
 }
 
 /// Returns the subject under which the consumer gets a record: the record's header, or otherwise the name of its topic.
+/// Returns `None` if the consumer subscribes to neither.
 fn choose_subject<'a>(
     header: Option<&'a str>,
     topic: &'a str,
     filters: &[String],
-) -> Result<&'a str, SkipReason> {
-    let is_handled = |subject: &str| {
-        filters
+) -> Option<&'a str> {
+    match header {
+        Some(subject) if is_among(filters, subject) => Some(subject),
+        // A consumer whose subject is the name of a topic gets all records of the topic, whatever their headers say.
+        Some(_) => filters
             .iter()
-            .any(|filter| subject::matches(filter, subject))
-    };
-    // A consumer whose subject is the name of a topic gets all records of the topic, whatever their headers say.
-    let reads_whole_topic = || filters.iter().any(|filter| filter == topic) && is_handled(topic);
-    match header.filter(|header| subject::validate(header).is_ok()) {
-        Some(subject) if is_handled(subject) => Ok(subject),
-        Some(_) if reads_whole_topic() => Ok(topic),
-        Some(_) => Err(SkipReason::OtherSubject),
-        None if is_handled(topic) => Ok(topic),
-        None => Err(SkipReason::NoSubject),
+            .any(|filter| filter == topic)
+            .then_some(topic),
+        None => is_among(filters, topic).then_some(topic),
     }
+}
+
+/// Returns the subject of a CloudEvent that has none, or `None` if the consumer has no handler for its type. Each
+/// wildcard in the handler's subject becomes [`UNKNOWN_TOKEN`].
+pub(super) fn subject_of_type(event_type: &str, spec: &SourceSpec) -> Option<String> {
+    let Some(filter) = spec.subjects_by_type.get(event_type) else {
+        // By default, the type of an event is its subject. The consumer can subscribe to it for a build that no longer
+        // runs.
+        let is_subscribed = spec.subjects.iter().any(|filter| filter == event_type);
+        return (is_subscribed && subject::validate(event_type).is_ok())
+            .then(|| event_type.to_owned());
+    };
+    let tokens = filter.split('.').map(|token| match token {
+        "*" | ">" => UNKNOWN_TOKEN,
+        literal => literal,
+    });
+    Some(Vec::from_iter(tokens).join("."))
+}
+
+fn is_among(filters: &[String], subject: &str) -> bool {
+    filters
+        .iter()
+        .any(|filter| subject::matches(filter, subject))
 }
 
 /// Derives an id from the record's position, for a record that is not a CloudEvent. The id includes the timestamp, because a

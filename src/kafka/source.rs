@@ -12,12 +12,8 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt};
-use outbox_core::{
-    broker::{
-        BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage,
-        async_trait,
-    },
-    periods::Periods,
+use outbox_core::broker::{
+    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage, async_trait,
 };
 use rdkafka::{
     Message, Offset, TopicPartitionList,
@@ -29,9 +25,11 @@ use uuid::Uuid;
 
 use super::{
     Kafka,
+    checkpoint::Checkpoint,
     client::{ClientCallbacks, Detached, blocking},
     group::ConsumerGroup,
-    record::{self, SkipReason},
+    record::{self, SkippedRecord},
+    skipped::SkippedRecords,
 };
 
 /// `receive` returns after it has skipped records of other subjects for this time, even without a message. Otherwise
@@ -42,7 +40,8 @@ const SKIP_FOR: Duration = Duration::from_secs(1);
 pub(super) struct KafkaSource {
     consumer: Arc<Detached<StreamConsumer<ClientCallbacks>>>,
     group: Arc<ConsumerGroup>,
-    subjects: Vec<String>,
+    spec: SourceSpec,
+    skipped: SkippedRecords,
     /// The offsets of the last commit, by topic and partition. An unchanged position is not committed again.
     committed: HashMap<(String, i32), Offset>,
     /// The error that ends the source. `receive` first returns the messages that came before the error.
@@ -64,7 +63,8 @@ impl KafkaSource {
         Ok(Self {
             consumer: Arc::new(consumer),
             group,
-            subjects: spec.subjects.clone(),
+            spec: spec.clone(),
+            skipped: SkippedRecords::new(&spec.subjects),
             committed: HashMap::new(),
             error: None,
             has_warned: false,
@@ -91,7 +91,7 @@ impl SourceBroker for Kafka {
             .context
             .has_reset
             .store(false, Ordering::Relaxed);
-        if spec.idle_for > Some(Periods::current().position_expiry) {
+        if ConsumerGroup::may_have_expired(spec, &Checkpoint::parse(spec.checkpoint.as_deref())) {
             self.on_group(spec, ConsumerGroup::refuse_expired).await?;
         }
         // A consumer that starts at the beginning needs no set-up. Kafka keeps records for all groups, and a group
@@ -107,11 +107,9 @@ impl SourceBroker for Kafka {
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
-        let checkpoint = spec.checkpoint.clone();
-        self.on_group(spec, move |group, topics| {
-            group.backlog(topics, checkpoint.as_deref())
-        })
-        .await
+        let owned = spec.clone();
+        self.on_group(spec, move |group, topics| group.backlog(topics, &owned))
+            .await
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {
@@ -142,18 +140,22 @@ impl Source for KafkaSource {
                 records.next().now_or_never().flatten()
             };
             match next {
-                Some(Ok(record)) => match record::message(&record, &self.subjects) {
+                Some(Ok(record)) => match record::message(&record, &self.spec) {
                     Ok(message) => messages.push(message),
-                    Err(SkipReason::NoSubject) if !self.has_warned => {
+                    Err(SkippedRecord::Anonymous) if !self.has_warned => {
                         self.has_warned = true;
                         tracing::warn!(
                             topic = record.topic(),
-                            "a consumer skips records without the header `outbox-subject`; their subject is the name \
-                             of their topic"
+                            "a consumer skips records that are no CloudEvents and lack the header `outbox-subject`; \
+                             their subject is the name of their topic"
                         );
                     }
-                    Err(_) if began.elapsed() > SKIP_FOR => break,
-                    Err(_) => {}
+                    Err(skipped) => {
+                        self.skipped.add(skipped);
+                        if began.elapsed() > SKIP_FOR {
+                            break;
+                        }
+                    }
                 },
                 Some(Err(error)) if is_transient(&error) => {}
                 Some(Err(error)) => self.error = Some(error),
@@ -164,6 +166,19 @@ impl Source for KafkaSource {
             Some(error) if messages.is_empty() => Err(self.group.failed("read the records", error)),
             _ => Ok(messages),
         }
+    }
+
+    fn amend_checkpoint(&self, saved: Option<&str>) -> Option<String> {
+        if self.skipped.is_empty() {
+            return None;
+        }
+        let mut checkpoint = Checkpoint::parse(saved);
+        let before = checkpoint.skipped.clone();
+        checkpoint.skipped.merge(&self.skipped);
+        if checkpoint.skipped == before {
+            return None;
+        }
+        checkpoint.to_json()
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {

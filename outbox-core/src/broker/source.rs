@@ -1,6 +1,6 @@
 //! This module has the traits for brokers whose messages are moved into the queues in the database.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -110,6 +110,16 @@ pub trait Source: Send + 'static {
     /// The connection has ended, or the consumer was deleted.
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError>;
 
+    /// Adds what this source has skipped to the saved [checkpoint](SourceSpec::checkpoint). Returns `None` if the
+    /// checkpoint needs no change, as the default does.
+    ///
+    /// The store saves the result before it calls [`ack`](Self::ack). So [`backlog`](SourceBroker::backlog) can report
+    /// a loss when a later release has a handler for the skipped messages.
+    fn amend_checkpoint(&self, saved: Option<&str>) -> Option<String> {
+        let _ = saved;
+        None
+    }
+
     /// Acknowledges all messages that [`receive`](Self::receive) has returned. The store calls this method after it has
     /// committed these messages to the database, and every few seconds without new messages.
     ///
@@ -135,6 +145,12 @@ pub struct SourceSpec {
     pub name: String,
     /// The subjects that the consumer's processes handle. They can have the wildcards `*` and `>`.
     pub subjects: Vec<String>,
+    /// The subject of each event type that the consumer's processes handle. A subject can have wildcards. An adapter can
+    /// use it for a CloudEvent that arrives without a subject.
+    pub subjects_by_type: BTreeMap<String, String>,
+    /// Which messages a handler starts with, if a release adds it to the consumer. With `Now`, it is no loss that the
+    /// consumer has skipped the earlier messages of that handler.
+    pub start_of_added: StartAt,
     /// Which messages a new consumer starts with. The value is always `Beginning` if the database knows the consumer
     /// from an earlier run. So no message is skipped if the broker has forgotten the consumer's position.
     pub start: StartAt,

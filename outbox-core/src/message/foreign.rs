@@ -60,6 +60,17 @@ pub fn normalize(message: &mut WireMessage, origin: &StreamPosition) {
     );
 }
 
+/// Returns the type of a CloudEvent in binary or structured mode, or `None` for another message.
+#[must_use]
+pub fn event_type(message: &WireMessage) -> Option<String> {
+    let is_binary =
+        header(message, SPEC_VERSION).is_some() && !wire::claims_structured_mode(message);
+    if is_binary {
+        return header(message, "ce-type").map(str::to_owned);
+    }
+    header(&to_binary_mode(message)?, "ce-type").map(str::to_owned)
+}
+
 /// Sets `message.id` from the header `ce-id`, for a CloudEvent from a [`Source`](crate::broker::Source) such as
 /// RabbitMQ or Kafka. Operators search for the message by this id.
 ///

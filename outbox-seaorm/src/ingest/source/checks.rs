@@ -2,11 +2,12 @@
 //!
 //! The broker can change at any time, so the checks run whenever reading begins.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use outbox_core::{
-    broker::{BrokerError, SourceBacklog, SourceBroker, SourceSpec},
+    broker::{BrokerError, BrokerErrorKind, Source, SourceBacklog, SourceBroker, SourceSpec},
     store::{Loss, RuntimeStore},
+    subject::overlaps,
 };
 
 use crate::{ingest::time_limit::with_time_limit, queue::broker_error, store::SeaOrm};
@@ -32,6 +33,7 @@ pub(super) async fn prepare(
     if let Some(owner) = store.owner().await.map_err(broker_error)? {
         with_time_limit(broker, broker.claim(spec, owner.installation)).await?;
     }
+    spec.subjects_by_type = subjects_by_type(store, spec).await?;
     spec.checkpoint = checkpoint(store, spec).await?;
     observe(store, broker, spec, declared).await?;
     with_time_limit(broker, broker.declare(spec)).await?;
@@ -85,6 +87,59 @@ pub(super) async fn observe(
             return Ok(backlog);
         }
     }
+}
+
+/// Saves in the checkpoint what `source` has skipped. This must succeed before the source acknowledges these messages.
+pub(super) async fn save_skipped(
+    store: &SeaOrm,
+    spec: &mut SourceSpec,
+    source: &mut dyn Source,
+) -> Result<(), BrokerError> {
+    while let Some(amended) = source.amend_checkpoint(spec.checkpoint.as_deref()) {
+        let new = Loss {
+            consumer: consumer(store, spec).to_owned(),
+            checkpoint: amended,
+            ..Loss::default()
+        };
+        let saved = store.save_checkpoint(spec.checkpoint.as_deref(), &new);
+        if saved.await.map_err(broker_error)? {
+            spec.checkpoint = Some(new.checkpoint);
+            break;
+        }
+        // Another process has saved a checkpoint meanwhile, so that one is amended.
+        let stored = checkpoint(store, spec).await?;
+        if stored == spec.checkpoint {
+            let message = format!("the checkpoint of `{}` could not be saved", spec.name);
+            return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
+        }
+        spec.checkpoint = stored;
+    }
+    Ok(())
+}
+
+/// Returns the subjects of the event types that any known build of the consumer handles, and that `spec` subscribes to.
+/// The process that reads the source can have an older build.
+async fn subjects_by_type(
+    store: &SeaOrm,
+    spec: &SourceSpec,
+) -> Result<BTreeMap<String, String>, BrokerError> {
+    let name = consumer(store, spec);
+    let processes = store.processes().await.map_err(broker_error)?;
+    let handlers = processes
+        .iter()
+        .filter(|process| store.service.name() == Some(&process.service))
+        .filter_map(|process| process.consumer(name))
+        .flat_map(|described| &described.handlers);
+    let mut subjects = BTreeMap::new();
+    for handler in handlers {
+        let subject = handler.event_subject.as_ref().or(handler.subject.as_ref());
+        if let Some((event_type, subject)) = handler.event_type.as_ref().zip(subject)
+            && spec.subjects.iter().any(|filter| overlaps(filter, subject))
+        {
+            subjects.insert(event_type.clone(), subject.clone());
+        }
+    }
+    Ok(subjects)
 }
 
 /// Returns the consumer's name without the prefix of its service.

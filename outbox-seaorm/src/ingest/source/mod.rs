@@ -54,6 +54,7 @@ pub(super) async fn subscribe(
     let mut source = source_spec(store, &spec.name, spec.subjects.clone());
     source.ordered = spec.order.is_some();
     source.has_saga = !spec.sagas.is_empty();
+    source.start_of_added = spec.start;
     broker.validate(&source)?;
     let info = Broker::Source(Arc::clone(broker)).describe();
     let lease = queue::transfer_lease(&source.name, &info);
@@ -71,6 +72,7 @@ pub(super) async fn subscribe(
     } else {
         source.start = spec.start;
     }
+    let idle_before = source.idle_for.unwrap_or_default();
     // The checks run before the queue is opened, so that a refused consumer adds no subject to the queue of a running one.
     checks::prepare(store, broker, &mut source, declared).await?;
     source.start = StartAt::Beginning;
@@ -80,6 +82,7 @@ pub(super) async fn subscribe(
         store.clone(),
         Arc::clone(broker),
         source.clone(),
+        idle_before,
         // A key limit needs the whole backlog, to find the newest message of a key and the messages of other tenants.
         spec.limits.key_limit.is_none().then(Bound::default),
         problems.clone(),

@@ -62,6 +62,8 @@ pub(super) struct SourceReader {
     arrivals: Arrivals,
     watchdog: SourceWatchdog,
     created_at: Instant,
+    /// The time for which the consumer had handled nothing when this reader was created.
+    idle_before: Duration,
     checked_at: Instant,
     /// The sequence number that this reader has put into the [`StreamPosition`] of the last message.
     sequence: u64,
@@ -80,12 +82,14 @@ impl SourceReader {
         store: SeaOrm,
         broker: Arc<dyn SourceBroker>,
         spec: SourceSpec,
+        idle_before: Duration,
         bound: Option<Bound>,
         problems: IngestProblems,
     ) -> Self {
         Self {
             watchdog: SourceWatchdog::new(broker.describe().kind, spec.name.clone(), problems),
             created_at: Instant::now(),
+            idle_before,
             store,
             broker,
             spec,
@@ -179,7 +183,7 @@ impl SourceReader {
                 queue::check_insert(&self.store)
                     .await
                     .map_err(broker_error)?;
-                let age = self.created_at.elapsed();
+                let age = self.idle_before + self.created_at.elapsed();
                 // A broker can forget the position of a consumer that has not read for long, and would then deliver old
                 // messages again. With `idle_for`, the adapter checks for that. The check ran when the subscription
                 // began, and is repeated only if the position can have expired since.
@@ -269,7 +273,11 @@ impl Input for SourceReader {
         let Some(source) = &mut self.source else {
             return;
         };
-        let acknowledged = timeout(ACK_TIMEOUT, source.ack()).await;
+        let ack = async {
+            checks::save_skipped(&self.store, &mut self.spec, source.as_mut()).await?;
+            source.ack().await
+        };
+        let acknowledged = timeout(ACK_TIMEOUT, ack).await;
         self.ack_error = acknowledged
             .unwrap_or_else(|_| Err(no_answer(&self.broker, ACK_TIMEOUT)))
             .err();

@@ -1,0 +1,32 @@
+//! This module defines what the database keeps about a consumer group between two checks.
+
+use serde::{Deserialize, Serialize};
+
+use super::{offsets::Offsets, skipped::SkippedRecords};
+
+/// The state of a consumer group at the previous check. The database keeps it as JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    pub(super) offsets: Offsets,
+    #[serde(default)]
+    pub(super) skipped: SkippedRecords,
+    /// Whether a check has found that the group's offsets have expired. Only new offsets end this.
+    #[serde(default)]
+    pub(super) has_expired: bool,
+}
+
+impl Checkpoint {
+    /// Parses a saved checkpoint. The text of another broker's adapter counts as an empty checkpoint.
+    pub(super) fn parse(json: Option<&str>) -> Self {
+        let json = json.unwrap_or_default();
+        // Earlier builds have saved only the offsets.
+        serde_json::from_str(json).unwrap_or_else(|_| Self {
+            offsets: serde_json::from_str(json).unwrap_or_default(),
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn to_json(&self) -> Option<String> {
+        serde_json::to_string(self).ok()
+    }
+}
