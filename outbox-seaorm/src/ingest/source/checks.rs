@@ -90,6 +90,10 @@ pub(super) async fn observe(
 }
 
 /// Saves in the checkpoint what `source` has skipped. This must succeed before the source acknowledges these messages.
+#[expect(
+    clippy::needless_pass_by_ref_mut,
+    reason = "a source is not `Sync`, so a shared reference would keep the future from being `Send`"
+)]
 pub(super) async fn save_skipped(
     store: &SeaOrm,
     spec: &mut SourceSpec,
