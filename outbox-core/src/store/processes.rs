@@ -179,6 +179,16 @@ impl ConsumerDescription {
         latest.into_iter().chain(numbers).collect()
     }
 
+    /// Returns whether a message can wait for other messages of its key or tenant.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_chains(&self) -> bool {
+        self.ordered
+            || self.latest_per_key
+            || self.concurrency_per_key.is_some()
+            || self.concurrency_per_tenant.is_some()
+    }
+
     /// Returns whether one of the consumer's handlers takes a message with this type and subject.
     #[doc(hidden)]
     #[must_use]

@@ -5,7 +5,7 @@
 //! | `outbox_stream` | the counter of the stream |
 //! | `outbox_stream_message` | a message within the retention. Backfills and consumers on every instance read it |
 //! | `outbox_queue` | a queue: its subjects, the number of its last message, and that of the last claimed one |
-//! | `outbox_queue_message` | a message in one queue. Each queue numbers its messages without gaps |
+//! | `outbox_queue_message` | a message in one queue. Each queue numbers its messages consecutively |
 //! | `outbox_queue_claim` | a message that was read and is not settled: its state, and when it is delivered again |
 //!
 //! The relay passes events to `publisher`, by default to its `RowWriter`. On PostgreSQL, one statement in
@@ -20,6 +20,7 @@
 
 pub(crate) mod blocked;
 pub(crate) mod broadcast;
+pub(crate) mod cancelled;
 mod chain_watermarks;
 pub(crate) mod claims;
 pub(crate) mod consumer_queue;

@@ -5,7 +5,10 @@ use std::{slice::from_ref, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State, Tenant,
-    admin::{Action, LocatedState, MessageFilter, MessageRef, MessageState, SubjectCount},
+    admin::{
+        Action, Component, LocatedState, MessageFilter, MessageRef, MessageState, Selection,
+        SubjectCount,
+    },
     handler, handlers,
     job::JobState,
 };
@@ -256,6 +259,44 @@ async fn a_large_backlog_is_cancelled_and_takes_no_token(cell: Cell) {
     assert!(letters.is_sorted());
     workers.stop().await;
 }
+
+/// The first job holds the only slot of the key, so the consumer can drop no message.
+async fn a_cancelled_backlog_leaves_the_queue_at_once(database: Database) {
+    let limits: [fn(Consumer) -> Consumer; 2] = [Consumer::ordered, |consumer| {
+        consumer.concurrency_per_key(1)
+    }];
+    let mut workers = Workers::open(Cell::of(Mode::Plain, database)).await;
+    for (first, limit) in [0, 100].into_iter().zip(limits) {
+        workers.start(1, || limit(patient(worker()))).await;
+        let world = &workers.world;
+        let admin = world.admin();
+        world.publish(&[job(first, "7", &[Step::Hang])]).await;
+        workers.until_started(first).await;
+        let backlog = Vec::from_iter((1..=20).map(|offset| job(first + offset, "7", &[])));
+        world.publish(&backlog[..10]).await;
+        workers.until_rows("outbox_queue_claim", 11).await;
+        // The second half stays unread.
+        let pause = admin.act(Action::Pause(Component::Consumer("worker".to_owned())));
+        assert!(pause.await.unwrap());
+        world.publish(&backlog[10..]).await;
+        workers.until_queued(21).await;
+
+        let ids = backlog[..19].iter().map(|job| MessageRef::from(id(job)));
+        let cancel = Action::Cancel(Selection::Ids(ids.collect()));
+        assert!(admin.act(cancel).await.unwrap());
+        assert_eq!(world.count("outbox_queue_message").await, 2);
+
+        let resume = admin.act(Action::Resume(Component::Consumer("worker".to_owned())));
+        assert!(resume.await.unwrap());
+        workers.calls.release([first]);
+        workers.until_started(first + 20).await;
+        workers.settle().await;
+        workers.stop().await;
+    }
+    assert_eq!(workers.calls.started(), [0, 20, 100, 120]);
+}
+
+outbox_tests::test_on!(a_cancelled_backlog_leaves_the_queue_at_once: postgres, mariadb, mysql, sqlite);
 
 #[handler(consumer = "worker")]
 async fn import(job: Job, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {

@@ -1,6 +1,9 @@
 //! Cancels a page of planned messages of consumers.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::SystemTime,
+};
 
 use outbox_core::broker::{DeadLetter, DeadReason};
 
@@ -10,9 +13,11 @@ use crate::{
         handle::Admin,
         plan::{MessageChange, MessageLocation, PlannedMessage},
         sql::settled::Settlements,
+        waiting::BacklogPlace,
     },
     job::{JobState, discard::OperatorCancellation},
     outbox::cancellation::ALL_CONSUMERS,
+    queue::{self, consumer_queue::Queue},
 };
 
 /// The error in the letter of a cancelled message.
@@ -63,8 +68,44 @@ impl Admin {
                 .filter(|message| result(message) == MessageChange::Skipped);
             let ids = Vec::from_iter(skipped.filter_map(|message| message.message_id));
             in_consumer(consumer).withdraw(&ids).await?;
+
+            let cancelled = own
+                .into_iter()
+                .filter(|message| result(message) == MessageChange::Changed);
+            if let Err(error) = self.remove_from_queue(consumer, cancelled.collect()).await {
+                tracing::debug!(consumer, %error, "cancelled messages stay in the queue, until their consumer drops them");
+            }
         }
         Ok(messages.iter().map(result).collect())
+    }
+
+    /// Removes `cancelled` messages from the queue of `consumer`, if later messages would wait for each of them.
+    async fn remove_from_queue(
+        &self,
+        consumer: &str,
+        cancelled: Vec<&PlannedMessage>,
+    ) -> Result<(), AdminError> {
+        let queued = cancelled
+            .iter()
+            .filter_map(|message| match message.location {
+                MessageLocation::Waiting(BacklogPlace::Queue(seq)) => {
+                    Some((seq, message.message_id?))
+                }
+                _ => None,
+            });
+        let queued: HashMap<_, _> = queued.collect();
+        if queued.is_empty() {
+            return Ok(());
+        }
+        let descriptions = self.latest_descriptions().await?;
+        // With `latest_per_key`, the newest message replaces all older ones at once, also if it is cancelled.
+        let description = descriptions.get(consumer);
+        if description.is_some_and(|consumer| consumer.has_chains() && !consumer.latest_per_key) {
+            let store = self.store();
+            let queue = Queue::named(store, store.service.qualify(consumer));
+            queue::cancelled::remove(&queue, &queued).await?;
+        }
+        Ok(())
     }
 
     /// Reads those of `messages` that still wait at their planned places, as the letters that a restore will make of them.

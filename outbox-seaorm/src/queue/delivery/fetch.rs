@@ -332,7 +332,7 @@ async fn claim_new(
     })
 }
 
-/// Chooses the next `room` messages. A queue numbers its messages without gaps, so no statement has to find them.
+/// Chooses the next `room` messages. A queue numbers its messages consecutively, so no statement has to find them.
 fn advance_unordered(queue: &Queue, row: &QueueRow, room: i64) -> Advance {
     let delivered_seq = row.last_seq.min(row.delivered_seq.saturating_add(room));
     let deliverable: Vec<_> = (row.delivered_seq + 1..=delivered_seq).collect();
@@ -350,7 +350,7 @@ fn advance_unordered(queue: &Queue, row: &QueueRow, room: i64) -> Advance {
 
 /// Reads claimed messages. `deliveries` maps the `seq` of each message to its count of deliveries.
 ///
-/// A claim can outlive its message, if the message was settled meanwhile. Such a claim is deleted.
+/// A claim can outlive its message, if the message was settled or cancelled meanwhile. Such a claim is deleted.
 pub(super) async fn read_claimed(
     queue: &Queue,
     deliveries: &HashMap<i64, i64>,
