@@ -446,7 +446,11 @@ fn summarize(plan: &Plan, outcome: &Outcome) -> String {
         ));
     }
     if !outcome.skipped.is_empty() {
-        parts.push(format!("{} not found", outcome.skipped.len()));
+        let reason = match plan.action {
+            Action::Cancel(_) => "not found or already ended",
+            _ => "not found",
+        };
+        parts.push(format!("{} {reason}", outcome.skipped.len()));
     }
     parts.join(", ")
 }

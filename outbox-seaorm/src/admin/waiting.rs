@@ -11,6 +11,7 @@ use outbox_core::{
 use super::{
     error::AdminError,
     handle::Admin,
+    matcher::Matcher,
     pending::PendingMessage,
     selection::{MessageFilter, MessageRef},
     sql::{self, queued::QueuedMessage, settled::Settlements},
@@ -37,8 +38,7 @@ impl Admin {
         filter: &MessageFilter,
         most: usize,
     ) -> Result<SearchResult<PendingMessage>, AdminError> {
-        let consumer = filter.consumer.as_deref();
-        if let Some(name) = consumer {
+        if let Some(name) = &filter.consumer {
             self.check_consumer(name).await?;
         }
         let matcher = self.matcher(filter).await?;
@@ -47,21 +47,11 @@ impl Admin {
         } else {
             most.min(MAX_READ)
         };
-        let mut messages = Vec::new();
-        let mut seen = HashSet::new();
-        let visit = |message: PendingMessage, _| {
-            if message.matches(&matcher) && seen.insert((message.id.clone(), message.attempt_id)) {
-                messages.push(message);
-            }
-        };
-        let gaps = self.visit_backlog(consumer, limit, visit).await?;
-
-        let ids = Vec::from_iter(messages.iter().map(|message| message.message_id));
-        let settlements = Settlements::read(self.store(), ids).await?;
-        messages.retain(|message| {
-            let consumer = message.consumer.as_deref().unwrap_or_default();
-            settlements.state(message.message_id, consumer).is_none()
-        });
+        let (mut messages, mut gaps) = self.unfinished_in_backlog(&matcher, limit).await?;
+        // The oldest messages can all be cancelled ones, which their consumer has yet to drop.
+        if limit < MAX_READ && messages.len() < most && !gaps.is_empty() {
+            (messages, gaps) = self.unfinished_in_backlog(&matcher, MAX_READ).await?;
+        }
         messages.sort_by_key(|message| message.since);
         messages.truncate(most);
         let mut result = SearchResult::default();
@@ -71,6 +61,31 @@ impl Admin {
         }
         result.messages = messages;
         Ok(result)
+    }
+
+    /// Returns the unfinished matches among the oldest `limit` messages of each backlog, and the gaps of that search.
+    async fn unfinished_in_backlog(
+        &self,
+        matcher: &Matcher<'_>,
+        limit: usize,
+    ) -> Result<(Vec<PendingMessage>, Vec<String>), AdminError> {
+        let mut messages = Vec::new();
+        let mut seen = HashSet::new();
+        let visit = |message: PendingMessage, _| {
+            if message.matches(matcher) && seen.insert((message.id.clone(), message.attempt_id)) {
+                messages.push(message);
+            }
+        };
+        let consumer = matcher.filter.consumer.as_deref();
+        let gaps = self.visit_backlog(consumer, limit, visit).await?;
+
+        let ids = Vec::from_iter(messages.iter().map(|message| message.message_id));
+        let settlements = Settlements::read(self.store(), ids).await?;
+        messages.retain(|message| {
+            let consumer = message.consumer.as_deref().unwrap_or_default();
+            settlements.state(message.message_id, consumer).is_none()
+        });
+        Ok((messages, gaps))
     }
 
     /// Calls `visit` with the oldest `limit` messages that the broker or a queue has for one consumer, or for each. Returns

@@ -209,6 +209,23 @@ impl CancelSearch {
         consumers.map(copy).collect()
     }
 
+    /// Returns whether each consumer that `wanted` can mean runs the message.
+    fn has_only_running_copies(&self, wanted: &MessageRef) -> bool {
+        let MessageRef::Message { consumer: None, id } = *wanted else {
+            return self.running.contains(wanted);
+        };
+        let copy_in = |name: &String| MessageRef::Message {
+            consumer: Some(name.clone()),
+            id,
+        };
+        let mut copies = self.consumers.keys().map(copy_in);
+        let is_running = copies.any(|copy| self.running.contains(&copy));
+        is_running
+            && self
+                .unlisted_copies(id, None, &Settlements::default())
+                .is_empty()
+    }
+
     fn add_gaps(&mut self, gaps: Vec<String>) {
         let warnings = gaps
             .into_iter()
@@ -356,7 +373,7 @@ impl Admin {
         }
         // A running message is cancelled by its id alone, and a large backlog takes seconds to read.
         let needs_only_ids = match wanted {
-            WantedMessages::Ids(ids) => ids.iter().all(|id| search.running.contains(id)),
+            WantedMessages::Ids(ids) => ids.iter().all(|id| search.has_only_running_copies(id)),
             WantedMessages::Matching(_) => narrow_state == Some(MessageState::Running),
         };
         if needs_only_ids {
