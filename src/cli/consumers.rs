@@ -182,10 +182,14 @@ fn row(overview: &Overview, consumer: &ConsumerOverview) -> [Text; 7] {
         None if progress.is_none() => bad("unknown"),
         None => good("running"),
     };
+    let pending = match progress {
+        Some(progress) if consumer.is_backlog_capped() => plain(format!("{}+", progress.pending)),
+        _ => known(progress.map(|progress| progress.pending)),
+    };
     [
         plain(&consumer.name),
         state,
-        known(progress.map(|progress| progress.pending)),
+        pending,
         known(progress.map(|progress| progress.ack_pending)),
         known(progress.map(|_| consumer.retrying)),
         progress.map_or_else(

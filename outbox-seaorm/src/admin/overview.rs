@@ -98,6 +98,20 @@ impl ConsumerOverview {
         description.is_some_and(|description| description.tolerates_failures)
     }
 
+    /// Returns whether more messages can be pending than [`progress`](Self::progress) says. Messages that wait for their
+    /// key or tenant are counted only up to [`Backlog::COUNT_LIMIT`].
+    #[must_use]
+    pub fn is_backlog_capped(&self) -> bool {
+        let has_chains = self
+            .description
+            .as_ref()
+            .is_some_and(ConsumerDescription::has_chains);
+        let count = self.progress.as_ref().map_or(0, |progress| {
+            progress.pending + progress.ack_pending + progress.blocked_keys
+        });
+        has_chains && count >= Backlog::COUNT_LIMIT
+    }
+
     /// Returns whether the consumer's handled messages leave inbox rows. [`Admin::activity`] counts only such messages.
     /// Returns `true` if no process has described the consumer.
     #[must_use]

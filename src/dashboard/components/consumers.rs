@@ -121,7 +121,8 @@ pub(in crate::dashboard) fn facts(
             None => "Its backlog is unknown. ",
             Some(0) => "No message waits for it. ",
             Some(backlog) => {
-                "It has " a href=(links::to_messages(urls, MessageState::Waiting, name)) { (counted(backlog, "message")) }
+                "It has " @if consumer.is_backlog_capped() { "at least " }
+                a href=(links::to_messages(urls, MessageState::Waiting, name)) { (counted(backlog, "message")) }
                 " to handle"
                 @if consumer.retrying > 0 {
                     ", " a href=(links::to_messages(urls, MessageState::Retrying, name)) {
@@ -207,7 +208,10 @@ fn row(
         tr {
             th scope="row" { (links::consumer(urls, Some(name))) }
             td { i class=(state.mark) {} " " (state.words) }
-            td.number { (number_or_unknown(progress.map(|progress| progress.pending))) }
+            td.number {
+                (number_or_unknown(progress.map(|progress| progress.pending)))
+                @if consumer.is_backlog_capped() { "+" }
+            }
             td.number.more { (number_or_unknown(progress.map(|progress| progress.ack_pending))) }
             td.number.more { (progress.and_then(|progress| progress.oldest).map(rough).unwrap_or_default()) }
             td.number.more { @if consumer.has_inbox() { (handled(activity, Some(name))) } @else { "not counted" } }
