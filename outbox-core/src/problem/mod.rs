@@ -66,6 +66,9 @@ pub struct Problem {
     /// Whether the consumer is known to refuse `messages_per_transaction`.
     #[serde(skip)]
     refuses_shared_transactions: bool,
+    /// Whether single messages of the consumer are known to fail in normal operation.
+    #[serde(skip)]
+    tolerates_failures: bool,
 }
 
 impl Problem {
@@ -166,6 +169,7 @@ impl Problem {
             saga: None,
             since: None,
             refuses_shared_transactions: false,
+            tolerates_failures: false,
         }
     }
 
@@ -246,6 +250,16 @@ impl Problem {
 
     pub const fn may_share_transactions(&self) -> bool {
         matches!(self.component, Some(Component::Consumer(_))) && !self.refuses_shared_transactions
+    }
+
+    /// Leaves a pause out of the advice, because the consumer expects failures.
+    pub const fn with_tolerated_failures(mut self) -> Self {
+        self.tolerates_failures = true;
+        self
+    }
+
+    pub const fn tolerates_failures(&self) -> bool {
+        self.tolerates_failures
     }
 
     pub fn about(mut self, about: &str) -> Self {

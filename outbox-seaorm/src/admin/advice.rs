@@ -128,7 +128,7 @@ impl Advice {
                 Action::Resume(component),
             ),
             (K::HandlersFailing, Some(component)) => {
-                Self::for_failing_handlers(problem.scope(), component, details)
+                Self::for_failing_handlers(problem, component, details)
             }
             (K::Retrying, _) if problem.is_notice() => Self::show(
                 "outbox tries again.",
@@ -147,12 +147,8 @@ impl Advice {
 
     /// Recommends a pause only if the failures have nothing in common, because a pause also stops the healthy keys,
     /// tenants and processes. `details` is the view of the consumer, which lists its latest failures.
-    fn for_failing_handlers(
-        scope: Option<&FailureScope>,
-        consumer: Component,
-        details: View,
-    ) -> Self {
-        match scope {
+    fn for_failing_handlers(problem: &Problem, consumer: Component, details: View) -> Self {
+        match problem.scope() {
             Some(FailureScope::Key(key)) => Self::show(
                 &format!(
                     "Only messages with key `{key}` have failed. Look at their error, and at the data of this key."
@@ -172,6 +168,11 @@ impl Advice {
                      or stop it. The other processes then take its messages."
                 ),
                 View::Processes,
+            ),
+            _ if problem.tolerates_failures() => Self::show(
+                "This consumer expects single failures. Look at the errors of the failed messages, and remove a cause \
+                 that they share.",
+                details,
             ),
             _ => Self::apply(
                 "If the error stays, remove its cause. A pause keeps the attempts of the messages meanwhile, \

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::{links, mark::Mark};
 use crate::{
-    admin::{DeadLetterSummary, EntryKind, HistoryEntry, MessageHistory},
+    admin::{DeadLetterSummary, EntryKind, HistoryEntry, MessageHistory, MessageState},
     dashboard::{
         text::{TimePrecision, capitalized, counted, due, prose, rfc3339, time_of_day},
         urls::Urls,
@@ -230,18 +230,20 @@ fn waiting_row<'a>(
     history: &MessageHistory,
     entry: &'a HistoryEntry,
 ) -> TimelineRow<'a> {
-    let next_attempt_at = history
+    let pending = history
         .pending
         .iter()
-        .find(|message| message.consumer == entry.consumer)
-        .and_then(|message| message.next_attempt_at);
+        .find(|message| message.consumer == entry.consumer);
+    let next_attempt_at = pending.and_then(|message| message.next_attempt_at);
+    let is_running = pending.is_some_and(|message| message.state == MessageState::Running);
     let (time, mark) = match (entry.kind, next_attempt_at) {
         (EntryKind::Stuck, _) => (time_label("after you act"), Mark::Stuck),
+        _ if is_running => (time_label("now"), Mark::Healthy),
         (_, Some(at)) => (due(at), Mark::Late),
         _ => (time_label("next"), Mark::Late),
     };
     let content = html! {
-        h3 { "It waits in " (links::consumer(urls, entry.consumer.as_deref())) }
+        h3 { @if is_running { "It runs in " } @else { "It waits in " } (links::consumer(urls, entry.consumer.as_deref())) }
         p { (prose(&capitalized(&entry.text))) }
         @if let Some(id) = &entry.link { p { "It is blocked by " (links::message(urls, id)) } }
     };

@@ -155,10 +155,18 @@ fn state(history: &MessageHistory) -> StateLabel {
         names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     };
+    let running: Vec<_> = history
+        .pending
+        .iter()
+        .filter(|message| message.state == MessageState::Running)
+        .filter_map(|message| message.consumer.as_deref())
+        .collect();
     if let Some(locations) = locations(EntryKind::Dead) {
         StateLabel::new(Mark::Dead, format!("is dead in {locations}"))
     } else if let Some(locations) = locations(EntryKind::Stuck) {
         StateLabel::new(Mark::Stuck, format!("is stuck in {locations}"))
+    } else if !running.is_empty() {
+        StateLabel::new(Mark::Healthy, format!("runs in {}", running.join(", ")))
     } else if let Some(locations) = locations(EntryKind::Waiting) {
         StateLabel::new(Mark::Late, format!("waits in {locations}"))
     } else if !history.discarded.is_empty() {

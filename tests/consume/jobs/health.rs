@@ -66,6 +66,26 @@ async fn waiting_for_a_slot_is_no_stall(database: Database) {
     workers.stop().await;
 }
 
+/// The second consumer shows when a backlog of this age is judged.
+async fn a_long_job_alone_is_no_backlog(database: Database) {
+    let mut workers = open(database).await;
+    workers.start(1, worker).await;
+    workers
+        .start(1, || worker().named("narrow").concurrency(1))
+        .await;
+    let jobs = [job(1, "a", &[Step::Hang]), job(2, "b", &[Step::Hang])];
+    workers.world.publish(&jobs).await;
+    verdict(&workers, OF_BACKLOGS).await;
+    let overview = workers.world.real_clock_bus().admin().overview().await;
+    let behind = Vec::from_iter(overview.problems.iter().map(Problem::summary));
+    assert!(
+        behind.len() == 1 && behind[0].contains("`narrow`"),
+        "{behind:?}"
+    );
+    workers.calls.release([1, 2]);
+    workers.stop().await;
+}
+
 async fn waiting_for_a_token_is_no_stall(database: Database) {
     let mut workers = open(database).await;
     let rarely = Duration::from_hours(24 * 365 * 100);
@@ -159,17 +179,17 @@ async fn tolerated_failures_are_notices_until_nearly_nothing_succeeds(database: 
     assert!(format!("{:?}", errors().await).contains("2 messages could not"));
 
     world
-        .publish(&Vec::from_iter(
-            (100..120).map(|number| job(number, "any", &[Step::Fail])),
-        ))
+        .publish(&Vec::from_iter((100..120).map(|number| {
+            job(number, &format!("host-{number}"), &[Step::Fail])
+        })))
         .await;
-    eventually("the error", DEADLINE, async || {
-        errors()
-            .await
-            .iter()
-            .any(|problem| problem.kind() == ProblemKind::HandlersFailing)
+    let failing = eventually("the error", DEADLINE, async || {
+        let mut errors = errors().await.into_iter();
+        errors.find(|problem| problem.kind() == ProblemKind::HandlersFailing)
     })
     .await;
+    let advice = Advice::of(&failing).text;
+    assert!(advice.contains("expects single failures"), "{advice}");
     workers.stop().await;
 }
 
@@ -177,3 +197,4 @@ test_on!(tolerated_failures_are_notices_until_nearly_nothing_succeeds: postgres,
 test_on!(waiting_for_a_slot_is_no_stall: postgres, mariadb, sqlite);
 test_on!(waiting_for_a_token_is_no_stall: postgres, mariadb, sqlite);
 test_on!(a_slot_that_nobody_frees_is_a_stall: postgres, mariadb, sqlite);
+test_on!(a_long_job_alone_is_no_backlog: postgres, sqlite);

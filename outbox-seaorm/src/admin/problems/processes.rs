@@ -66,7 +66,11 @@ pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
                         })
                         .collect();
                     let process_count = consumer.map_or(live.len(), |consumer| consumer.processes);
-                    problems.push(across_processes(problem, process, &reports, process_count));
+                    let mut problem = across_processes(problem, process, &reports, process_count);
+                    if consumer.is_some_and(ConsumerOverview::tolerates_failures) {
+                        problem = problem.with_tolerated_failures();
+                    }
+                    problems.push(problem);
                 }
             }
         }

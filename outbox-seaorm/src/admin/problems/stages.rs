@@ -13,7 +13,7 @@ use outbox_core::{
         subjects,
     },
     periods::Periods,
-    store::{Backlog, Component, ConsumerDescription, Process, Sample},
+    store::{Backlog, Component, ConsumerDescription, Process, RunningMessage, Sample},
 };
 
 use super::processes::sends_heartbeats;
@@ -197,7 +197,8 @@ fn is_ordered(consumer: &ConsumerOverview) -> bool {
 }
 
 /// Returns whether the consumer makes progress, stands still, or has no process. Returns `None` if the messages wait
-/// for a retry or behind a blocked key, because these waits are reported as separate problems.
+/// for a retry or behind a blocked key, because these waits are reported as separate problems. Also returns `None` if
+/// all messages are long jobs that run.
 fn consumer_flow(
     consumer: &ConsumerOverview,
     progress: &ConsumerProgress,
@@ -216,13 +217,29 @@ fn consumer_flow(
     // In steady traffic, a few new messages are often pending for a moment. They must not make the report flicker.
     let consists_of_retries =
         consumer.retrying > 0 && progress.pending <= consumer.retrying / RETRIES_PER_NEW_MESSAGE;
+    let consists_of_long_jobs =
+        progress.pending == 0 && (1..=long_jobs(name, processes)).contains(&progress.ack_pending);
     match unattended(own_processes) {
         Some(flow) => Some(flow),
+        None if consists_of_long_jobs => None,
         None if is_explained && (is_idle || progress.pending == 0) => None,
         None if is_idle => Some(Flow::Still),
         None if consists_of_retries => None,
         None => Some(Flow::Moving),
     }
+}
+
+/// Counts the messages that the heartbeats list as running in `consumer`, and that have not reached their time-out.
+fn long_jobs(consumer: &str, processes: &[Process]) -> u64 {
+    let running = processes
+        .iter()
+        .filter(|process| sends_heartbeats(process))
+        .flat_map(|process| &process.status.running);
+    let is_in_time = |job: &&RunningMessage| job.since.elapsed().unwrap_or_default() < job.timeout;
+    running
+        .filter(|job| job.consumer == consumer)
+        .filter(is_in_time)
+        .count() as u64
 }
 
 fn paused(component: Component, pause: &AuditEntry, waiting: u64) -> Problem {
