@@ -227,3 +227,20 @@ async fn a_large_dead_letter_is_written_as_it_always_was() {
         expected(HISTORY.iter().chain(&[("outbox-body", "1")]))
     );
 }
+
+/// By default, `serde_json` reads some numbers with another last digit than it has written.
+#[test]
+fn a_float_keeps_its_last_digit() {
+    #[derive(serde::Serialize, serde::Deserialize, outbox::IntegrationEvent)]
+    #[event(subject = "shop.parcels.weighed")]
+    struct Weighed {
+        kilograms: f64,
+    }
+
+    for square in 1..1000 {
+        let kilograms = f64::from(square).sqrt();
+        let payload = serde_json::to_vec(&Weighed { kilograms }).unwrap();
+        let read: Weighed = outbox_core::wire::decode_payload(1, &payload).unwrap();
+        assert_eq!(read.kilograms.to_bits(), kilograms.to_bits(), "{kilograms}");
+    }
+}
