@@ -427,7 +427,8 @@ fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
 }
 
 /// Returns the publisher's headers, which belong neither to CloudEvents nor to NATS.
-fn own_headers(message: &WireMessage) -> Headers {
+#[must_use]
+pub fn own_headers(message: &WireMessage) -> Headers {
     // The bindings for Kafka and AMQP send the attribute `datacontenttype` as `content-type`.
     let is_attribute = |name: &str| {
         name.starts_with("ce-")

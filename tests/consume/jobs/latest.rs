@@ -6,6 +6,7 @@ use outbox::{
     handlers,
 };
 use outbox_tests::{Operate, eventually};
+use uuid::Uuid;
 
 use super::support::{Workers, job, on_each_broker, run_job, run_redo, worker};
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
 
 on_each_broker!(
     only_the_newest_of_a_key_and_type_runs,
+    jobs_of_two_tenants_and_different_jobs_without_a_key_all_run,
     a_copy_replaces_nothing,
     a_newer_message_replaces_one_that_waits_for_its_retry,
     a_job_that_always_fails_becomes_a_dead_letter_although_it_is_replaced,
@@ -38,29 +40,19 @@ async fn only_the_newest_of_a_key_and_type_runs(cell: Cell) {
         .start(3, || handlers![run_job, run_redo].latest_per_key())
         .await;
     let world = &workers.world;
-    let keyless = |number, steps: &[Step]| Job {
-        key: None,
-        ..job(number, "", steps)
-    };
-    world
-        .publish(&[job(1, "one", &[Step::Hang]), keyless(501, &[Step::Hang])])
-        .await;
-    workers.until_calls(2).await;
+    world.publish(&[job(1, "one", &[Step::Hang])]).await;
+    workers.until_started(1).await;
 
     world.publish(&of_one_key(2..=200)).await;
     world.publish(&redos([301, 302])).await;
     world.publish(&of_one_key([201])).await;
-    world.publish(&[keyless(502, &[])]).await;
-    // Kafka spreads messages without a key over its partitions, so they can arrive in any order.
-    workers.until_queued(205).await;
-    world.publish(&[keyless(503, &[])]).await;
-    workers.until_queued(206).await;
+    workers.until_queued(203).await;
     world.publish(&[job(400, "other", &[])]).await;
     workers.until_started(400).await;
-    workers.calls.release([1, 501]);
+    workers.calls.release([1]);
     workers.settle().await;
 
-    assert_eq!(workers.calls.sorted(), [1, 201, 302, 400, 501, 503]);
+    assert_eq!(workers.calls.sorted(), [1, 201, 302, 400]);
     assert_eq!(workers.calls.most_per_group(), 1);
     let reports = workers
         .processes
@@ -70,7 +62,7 @@ async fn only_the_newest_of_a_key_and_type_runs(cell: Cell) {
         reports
             .map(|report| report.consumers[0].replaced)
             .sum::<u64>(),
-        201
+        200
     );
     for (number, expected) in [(2, EntryKind::Replaced), (201, EntryKind::Handled)] {
         let id = MessageRef::from(message(&job(number, "one", &[])).id.unwrap());
@@ -81,6 +73,44 @@ async fn only_the_newest_of_a_key_and_type_runs(cell: Cell) {
             [expected]
         );
     }
+    workers.stop().await;
+}
+
+async fn jobs_of_two_tenants_and_different_jobs_without_a_key_all_run(cell: Cell) {
+    let mut workers = Workers::open(cell).await;
+    workers.start(2, latest).await;
+    let world = &workers.world;
+    let keyless = |number, steps: &[Step]| Job {
+        key: None,
+        ..job(number, "", steps)
+    };
+    let first = [job(1, "7", &[Step::Hang]), keyless(10, &[Step::Hang])];
+    world.publish(&first).await;
+    workers.until_calls(2).await;
+
+    for (number, tenant) in [(2, "a"), (3, "b"), (4, "a")] {
+        let mut message = message(&job(number, "7", &[]));
+        message.headers.append("tenant", tenant);
+        let trace = format!("00-{number:032}-{number:016}-01");
+        message.headers.append("traceparent", trace);
+        assert!(world.store(message).await);
+    }
+    // The same job is published twice, with two ids.
+    for number in [11, 12, 12] {
+        let mut message = message(&keyless(number, &[]));
+        let id = Uuid::now_v7();
+        let others = message.headers.iter().filter(|(name, _)| *name != "ce-id");
+        message.headers = others
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+        message.headers.append("ce-id", id.to_string());
+        message.id = Some(id);
+        assert!(world.store(message).await);
+    }
+    workers.until_rows("outbox_queue_claim", 8).await;
+    workers.calls.release([1, 10]);
+    workers.settle().await;
+    assert_eq!(workers.calls.sorted(), [1, 3, 4, 10, 11, 12]);
     workers.stop().await;
 }
 

@@ -283,14 +283,16 @@ impl Consumer {
     }
 
     /// Handles one message of each ordering key at a time, in all processes together. Of the waiting messages of one
-    /// key and type, only the newest runs. Events without a key count as one key per type.
+    /// key and type, only the newest runs.
     ///
     /// After each commit of an event, a run for its key and type begins. Use this for a job that brings something up
     /// to date, such as a search index. The handler must read the current state from the database, because the newest
     /// message need not be that of the last commit.
     ///
     /// - The newest message is the last one in the consumer's queue. It also replaces a message that waits for a retry.
-    /// - Messages with different subjects or versions do not replace each other. The types of a key have no order.
+    /// - Messages with different subjects, versions or headers do not replace each other. The types of a key have no order.
+    /// - Events without a key run one at a time per type. They replace each other only if their payloads are equal, and
+    ///   have at most 1 KiB.
     /// - A copy of a message replaces nothing. A replayed dead letter always runs, and replaces nothing.
     /// - The history of a replaced message says so, and the metric `outbox_deliveries_total` counts it as `replaced`.
     ///

@@ -4,14 +4,15 @@
 //! run, and block the others.
 
 use outbox_core::{
+    Bytes,
     broker::{KeyLimit, WireMessage},
     error::StoreError,
     foreign,
     internal::SagaAddress,
     wire,
 };
-use uuid::Uuid;
 
+use super::series::{self, MAX_COMPARED_PAYLOAD};
 use crate::{
     db::{
         dialect::{Fragment, Items, sql},
@@ -67,23 +68,6 @@ fn hash(texts: &[&str]) -> i64 {
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
-    hash.cast_signed()
-}
-
-/// Returns the hash that is equal for messages that can replace each other.
-///
-/// The subject is included, because two tenants can use the same key. The key is included although the chain has it,
-/// because an attacker can find collisions of the chain's hash.
-fn job_hash(message: &WireMessage) -> i64 {
-    let key = wire::ordering_key(message).ok().flatten();
-    let version = wire::event_version(message).unwrap_or_default();
-    let event_type = wire::event_type(message);
-    let text = format!(
-        "{}\0{event_type}\0{version}\0{}",
-        message.subject,
-        key.unwrap_or_default()
-    );
-    let (hash, _) = Uuid::new_v5(&Uuid::NAMESPACE_OID, text.as_bytes()).as_u64_pair();
     hash.cast_signed()
 }
 
@@ -144,21 +128,27 @@ fn type_or_subject(message: &WireMessage) -> String {
     event_type
 }
 
-/// Finds the chains of the messages `seqs`, in the order of their numbers. Reads payloads only if `key` functions need
-/// them.
+/// Finds the chains of the messages `seqs`, in the order of their numbers. Reads payloads only if `key` functions or
+/// `latest_per_key` need them.
 pub(super) async fn scan(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     seqs: &[i64],
 ) -> Result<Vec<ScannedMessage>, StoreError> {
     let store = &queue.store;
+    let size = store.dialect().payload_size();
+    let compares_payloads = matches!(queue.limits.key_limit, Some(KeyLimit::Latest));
     let columns = match queue.keys {
         Some(_) => message::columns(store),
+        None if compares_payloads => format!(
+            "subject, headers, origin_stream, \
+             CASE WHEN {size} <= {MAX_COMPARED_PAYLOAD} THEN payload END AS payload"
+        ),
         None => "subject, headers, origin_stream".to_owned(),
     };
     let has_seq = queue.has_seq(seqs);
     let sql = sql!(
-        "SELECT seq, CAST({store.dialect().payload_size()} AS {store.dialect().bigint_type()}) AS size, {columns} \
+        "SELECT seq, CAST({size} AS {store.dialect().bigint_type()}) AS size, {columns} \
          FROM {store.tables().queue_message} WHERE {has_seq} ORDER BY seq"
     );
     let page = tx.fetch(store.statement(sql), |row| {
@@ -171,6 +161,11 @@ pub(super) async fn scan(
             },
         };
         let is_replay = row.get::<String>("origin_stream")? == LETTERS;
+        let payload: Option<Bytes> = if compares_payloads {
+            row.get("payload")?
+        } else {
+            None
+        };
         let job_hash = || {
             if queue.orders_sagas() {
                 let start = queue
@@ -180,7 +175,7 @@ pub(super) async fn scan(
                 return start.map(|handler| saga_mark(handler.saga));
             }
             // Each other consumer with chains stores the series' hash, so that a later deploy with `latest_per_key` finds it.
-            (!is_replay).then(|| job_hash(&message))
+            series::hash(&message, payload.as_deref()).filter(|_| !is_replay)
         };
         let link = queue.chain_of(&message).map(|chain| ChainLink {
             chain,

@@ -25,6 +25,7 @@ pub(super) mod path;
 mod redelivery;
 mod repair;
 mod saga_start;
+mod series;
 pub(crate) mod settle;
 mod short_path;
 mod slots;

@@ -1,5 +1,5 @@
-//! With `latest_per_key`, the newest message of a series runs instead of its older messages. A *series* is the messages
-//! with one key, type, version and subject. Their claims have the same `job_hash`.
+//! With `latest_per_key`, the newest message of a series runs instead of its older messages. The claims of a
+//! [series](crate::queue::delivery::series) have the same `job_hash`.
 //!
 //! The newest message is chosen in the transaction that delivers it, so steady publishing cannot postpone its run. The
 //! older messages stay in the queue until the consumer has seen that the newest one is no copy.
