@@ -19,6 +19,7 @@ use rdkafka::{
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, Statement};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{DEADLINE, Scene};
@@ -371,6 +372,10 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
         .unwrap();
     await_problem(&running, "has forgotten the offsets", true).await;
     running.stop().await.unwrap();
+
+    // A new process sees only the recent inbox row.
+    let refusal = "has forgotten the offsets";
+    await_refusal(&shop.bus, scene, handlers![legacy], refusal).await;
 }
 
 /// No commit succeeds, so Kafka has no offsets, as after their expiry.
@@ -521,6 +526,91 @@ async fn a_handler_that_a_deploy_adds_gets_all_later_events() {
     shop.await_committed().await;
     old.stop().await.unwrap();
     shop.await_effects(0..3).await;
+    await_problem(&new, "skipped records", false).await;
+    new.stop().await.unwrap();
+}
+
+impl Shop {
+    /// Writes a CloudEvent as another program does: in binary mode, without the header `outbox-subject`.
+    async fn write_binary(&self, event_type: &str, number: i64) {
+        let id = number.to_string();
+        let attributes = [
+            ("ce_specversion", "1.0"),
+            ("ce_id", &id),
+            ("ce_source", "python"),
+            ("ce_type", event_type),
+            ("content-type", "application/json"),
+        ];
+        self.write_foreign(&attributes, json!({ "number": number, "customer": "ann" }))
+            .await;
+    }
+
+    async fn write_structured(&self, event_type: &str, number: i64) {
+        let event = json!({
+            "specversion": "1.0",
+            "id": number.to_string(),
+            "source": "python",
+            "type": event_type,
+            "data": { "number": number, "customer": "ann" },
+        });
+        self.write_foreign(&[("content-type", "application/cloudevents+json")], event)
+            .await;
+    }
+
+    async fn write_foreign(&self, pairs: &[(&str, &str)], value: Value) {
+        let mut headers = OwnedHeaders::new();
+        for &(key, value) in pairs {
+            let value = Some(value);
+            headers = headers.insert(Header { key, value });
+        }
+        let payload = value.to_string();
+        let record = FutureRecord::<str, str>::to(&self.scene.topic).payload(&payload);
+        let producer = self.scene.producer();
+        producer
+            .send(record.headers(headers), DEADLINE)
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cloud_event_of_another_program_finds_its_handler_by_its_type() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let running = shop.start(handlers![placed]).await;
+    shop.write_binary("shop.orders.placed", 0).await;
+    shop.write_structured("shop.orders.placed", 1).await;
+    shop.write_binary("shop.orders.paid", 2).await;
+    shop.await_effects(0..2).await;
+    shop.await_checkpoint("shop.orders.paid").await;
+    shop.await_committed().await;
+    assert_eq!(shop.bus.admin().overview().await.dead_messages, Some(0));
+    running.stop().await.unwrap();
+
+    let running = shop.start(handlers![placed, paid]).await;
+    shop.acknowledge(&running, "skipped records of type `shop.orders.paid`")
+        .await;
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_precede_their_handler_are_reported_as_missed() {
+    let shop = Shop::open(KafkaCluster::start().await).await;
+    let old = shop.start(handlers![placed]).await;
+    let pay = async |number| {
+        let tx = shop.bus.begin().await.unwrap();
+        shop.bus.publish(&tx, &Paid { number }).await.unwrap();
+        tx.commit().await.unwrap();
+    };
+    pay(99).await;
+    shop.await_checkpoint("shop.orders.paid").await;
+    shop.await_committed().await;
+    old.stop().await.unwrap();
+
+    let new = shop.start(handlers![placed, paid]).await;
+    shop.acknowledge(&new, "skipped records of subject `shop.orders.paid`")
+        .await;
+    pay(0).await;
+    shop.await_effects(0..1).await;
     new.stop().await.unwrap();
 }
 
