@@ -145,6 +145,50 @@ on_every_database! {
         assert!(problems.iter().any(|it| it.code() == "no-process"), "{problems:?}");
     }
 
+    async fn an_outage_is_one_problem_and_precedes_old_letters(db: TestDatabase) {
+        outbox_tests::set_periods(|periods| periods.late = Duration::from_secs(1));
+        let (shop, consumer, _) = incident(db).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        consumer.stop().await;
+        let relay = shop.relay();
+        shop.order(ORDERS + 1).await;
+        shop.await_empty("outbox_event").await;
+        relay.stop().await;
+        shop.order(ORDERS + 2).await;
+        eventually("the outage", DEADLINE, async || {
+            let problems = admin.overview().await.problems;
+            let codes = Vec::from_iter(problems.iter().map(outbox::health::Problem::code));
+            let names_both = |summary: &str| summary.contains("relay") && summary.contains("`shipping`");
+            let is_merged = codes == ["no-process", "dead-letters"] && names_both(problems[0].summary());
+            is_merged.then_some(()).ok_or(format!("{problems:?}"))
+        })
+        .await;
+
+        // The service has not run in the minutes before this test.
+        let measured = admin.activity().await.unwrap().remove(0).measured;
+        assert!(!measured[0] && measured.contains(&true), "{measured:?}");
+    }
+
+    /// The relay's process runs, so the service as a whole has no outage.
+    async fn replays_for_a_removed_consumer_fail_the_check(db: TestDatabase) {
+        outbox_tests::set_periods(|periods| periods.late = Duration::from_secs(1));
+        let (shop, consumer, _) = incident(db).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        consumer.stop().await;
+        let relay = shop.relay();
+        admin.run(Action::RemoveConsumer("shipping".to_owned()), "ann", "").await.unwrap();
+        assert!(admin.replay(MessageFilter::default()).await.unwrap());
+        eventually("the problem", DEADLINE, async || {
+            let problems = admin.overview().await.problems;
+            let is_reported = problems.iter().any(|it| {
+                !it.is_notice() && it.summary() == "no process runs consumer `shipping`, which has replays that are due"
+            });
+            is_reported.then_some(()).ok_or(format!("{problems:?}"))
+        })
+        .await;
+        relay.stop().await;
+    }
+
     /// Two people start the same replay.
     async fn the_same_replay_runs_once(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;

@@ -830,3 +830,31 @@ async fn the_next_message_comes_while_one_is_committed_and_begins_after() {
     );
     second.stop().await;
 }
+
+/// The second process shortens the ack wait of the durable, and gets copies of the running message.
+async fn copies_of_a_running_message_leave_no_retry(database: Database) {
+    let shop = Shop::open(database.fresh().await).await;
+    let script = Script::new(|_, _| Act::Take(Duration::from_secs(7)));
+    let relay = shop.relay();
+    let first = shop.consumer(&script, shipping().concurrency(1));
+    shop.order(1).await;
+    eventually("the call", DEADLINE, async || script.starts(1) == 1).await;
+    let impatient = shipping()
+        .ack_wait(Duration::from_secs(2))
+        .options(|options| options.timeout(Duration::from_secs(2)));
+    let second = shop.consumer(&script, impatient);
+    shop.await_effects([1]).await;
+    shop.await_settled("shipping").await;
+
+    let jetstream = shop.nats.nats().jetstream().await;
+    let stream = jetstream.get_stream("SHOP").await.unwrap();
+    let info = stream.consumer_info("shop_shipping").await.unwrap();
+    assert!(info.delivered.consumer_sequence > 1, "no copy");
+    for running in [first, second, relay] {
+        running.stop().await;
+    }
+    assert_eq!(shop.count("outbox_attempt").await, 0);
+    assert_eq!(script.starts(1), 1);
+}
+
+outbox_tests::test_on!(copies_of_a_running_message_leave_no_retry: postgres, mariadb, mysql);

@@ -47,6 +47,9 @@ pub(super) async fn the_database_turns_read_only(broker: Broker) {
     scene.disconnect().await;
     tx.commit().await.unwrap();
     scene.expect(&[&["read-only", "read only"]]).await;
+    scene.expect(&[&["cannot write their heartbeats"]]).await;
+    let printed = scene.cli.run("check").await.stdout;
+    assert!(!printed.contains("no-process"), "{printed}");
 }
 
 pub(super) async fn another_application_takes_all_connections(broker: Broker) {

@@ -75,6 +75,17 @@ pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
     scene.await_well().await;
 }
 
+/// The row has the handler's type. No consumer subscribes to its subject.
+pub(super) async fn a_script_misspells_the_subject(broker: Broker) {
+    let scene = Scene::open(broker).await;
+    let insert = "INSERT INTO orders VALUES (1); \
+        INSERT INTO outbox_event (message_id, headers, event_type, event_version, subject, payload, occurred_at) \
+        SELECT gen_random_uuid(), 'ce-source: shop', 'shop.orders.placed', 1, 'shop.orders.plaecd', \
+        convert_to('{\"number\": 1}', 'UTF8'), clock_timestamp() FROM pg_current_xact_id()";
+    execute(&scene.db.connection, insert).await;
+    scene.expect(&[&["shop.orders.plaecd"]]).await;
+}
+
 pub(super) async fn a_deploy_turns_the_relay_off(broker: Broker) {
     let mut scene = Scene::open(broker).await;
     scene.service.take().unwrap().stop().await;

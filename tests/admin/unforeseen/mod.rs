@@ -58,6 +58,7 @@ on_both_brokers!(
     deploys::a_bad_merge_drops_one_handler,
     deploys::a_deploy_renames_a_field,
     deploys::a_deploy_renames_a_subject,
+    deploys::a_script_misspells_the_subject,
     deploys::a_deploy_turns_the_relay_off,
     deploys::a_migration_renames_a_column,
     deploys::the_consumer_is_scaled_to_zero,

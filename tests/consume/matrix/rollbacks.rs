@@ -57,6 +57,15 @@ async fn until_letters(world: &World, count: i64) {
         .await;
 }
 
+/// Returns the dead letters that `events` of one key become without their handler.
+fn letters_of(cell: Cell, events: i64) -> i64 {
+    match cell.mode {
+        // The first letter blocks the key.
+        Mode::Ordered => 1,
+        _ => events,
+    }
+}
+
 async fn a_restart_beside_an_older_build_loses_nothing(cell: Cell) {
     let world = World::open(cell).await;
     set_periods(|periods| periods.missing_handler = Duration::from_hours(1));
@@ -82,11 +91,11 @@ async fn a_rollback_of_an_added_handler_loses_nothing(cell: Cell) {
     deploy_larger_build(&world, from_now).await;
     let old = world.start_consumer(from_now(cell.consumer())).await;
     world.publish(&redos(1..=5)).await;
-    until_letters(&world, 5).await;
+    until_letters(&world, letters_of(cell, 5)).await;
     // The consumer is still subscribed.
     world.publish(&redos(6..=10)).await;
     world.publish(&other_job(100)).await;
-    until_letters(&world, 10).await;
+    until_letters(&world, letters_of(cell, 10)).await;
     world.until_effects(1).await;
 
     let problems = world.admin().overview().await.problems;
@@ -135,7 +144,7 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
 
     let old = world.start_consumer(from_now(cell.consumer())).await;
     world.publish(&redos(1..=3)).await;
-    until_letters(&world, 3).await;
+    until_letters(&world, letters_of(cell, 3)).await;
     remove().await.unwrap();
     assert_eq!(world.consumers().await[0].subjects, ["shop.jobs.added"]);
     assert!(matches!(
@@ -323,6 +332,7 @@ async fn the_minute_of_a_missing_handler_does_not_run_during_an_outage() {
 /// `.ci/full` sets the number of events to 100,000.
 async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
     const LONG: Duration = Duration::from_mins(30);
+    const KEYS: i64 = 100;
 
     let count = std::env::var("OUTBOX_TEST_ROLLBACK_EVENTS").map_or(300, |it| it.parse().unwrap());
     let world = World::open(cell).await;
@@ -336,7 +346,7 @@ async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
         let mut events = redos(first..first + count as i64 / 10);
         events
             .iter_mut()
-            .for_each(|event| event.key = Some((event.number % 100).to_string()));
+            .for_each(|event| event.key = Some((1000 + event.number % KEYS).to_string()));
         world.publish(&events).await;
         let published = Instant::now();
         world.publish(std::slice::from_ref(&job)).await;
@@ -344,13 +354,15 @@ async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
         println!("job {} has waited {:?}", job.number, published.elapsed());
     }
     let count = count as i64;
+    let letters = KEYS * letters_of(cell, count / KEYS);
     eventually("the dead letters", LONG, async || {
-        world.count("outbox_dead_letter").await == count
+        world.count("outbox_dead_letter").await == letters
     })
     .await;
-    println!("{count} dead letters after {:?}", began.elapsed());
+    println!("{letters} dead letters after {:?}", began.elapsed());
     old.stop().await.unwrap();
 
+    let returned = Instant::now();
     let new = world
         .start_on_real_clock(from_now(cell.larger_consumer()))
         .await;
@@ -358,11 +370,26 @@ async fn other_subjects_go_on_during_a_large_rollback(cell: Cell) {
         world.count("outbox_dead_letter").await == 0
     })
     .await;
-    println!("all are handled after {:?}", began.elapsed());
+    println!(
+        "no letter is left {:?} after the deploy",
+        returned.elapsed()
+    );
+    eventually("the effects", LONG, async || {
+        world.count("outbox_inbox").await == count + 10
+    })
+    .await;
+    println!("all are handled {:?} after the deploy", returned.elapsed());
     new.stop().await.unwrap();
     world
         .assert_result((1..=10).chain(1000..1000 + count), &[])
         .await;
+    if cell.mode == Mode::Ordered {
+        let effects = world.effects().await;
+        for key in 0..KEYS {
+            let of_key = effects.iter().filter(|number| *number % KEYS == key);
+            assert!(of_key.is_sorted(), "key {key}");
+        }
+    }
 }
 
 mod other_subjects_go_on_during_a_large_rollback {
