@@ -158,7 +158,7 @@ on_every_database! {
         eventually("the outage", DEADLINE, async || {
             let problems = admin.overview().await.problems;
             let codes = Vec::from_iter(problems.iter().map(outbox::health::Problem::code));
-            let names_both = |summary: &str| summary.contains("relay") && summary.contains("`shipping`");
+            let names_both = |summary: &str| summary.contains("relay") && summary.contains("shipping");
             let is_merged = codes == ["no-process", "dead-letters"] && names_both(problems[0].summary());
             is_merged.then_some(()).ok_or(format!("{problems:?}"))
         })

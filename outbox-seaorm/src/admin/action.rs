@@ -211,7 +211,8 @@ pub struct SubjectRemoval {
     /// One of the consumer's subscribed subjects, with its wildcards.
     pub subject: String,
     /// If `true`, the removal also discards the dead letters that were created because the subject had no handler.
-    /// These dead letters then no longer block their ordering keys. Default `false`.
+    /// These dead letters then no longer block their ordering keys. In an ordered consumer, the subject's messages that
+    /// wait behind them are discarded, too. Default `false`.
     pub discard: bool,
 }
 

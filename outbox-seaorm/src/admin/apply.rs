@@ -158,7 +158,7 @@ impl Admin {
         Ok(format!("{subject} is {}", plan.action.words().participle))
     }
 
-    /// Discards the dead letters that `plan` lists. The plan is that of an [`Action::RemoveSubject`]. Returns the
+    /// Discards the messages that `plan` lists. The plan is that of an [`Action::RemoveSubject`]. Returns the
     /// summary of the result.
     async fn discard_planned(&self, plan: &Plan, entry: i64) -> Result<String, AdminError> {
         let discard = Plan {
@@ -189,32 +189,32 @@ impl Admin {
             if matches!(plan.action, Action::Replay(_) | Action::StartReplay(..)) {
                 continue;
             }
-            // The messages of consumers are cancelled together. They follow the scheduled events in the plan.
-            let separate = page.partition_point(|message| !message.is_cancelled_in_consumer());
-            let (one_by_one, together) = page.split_at(separate);
-            let mut keys = audited.iter().map(|audited| audited.key);
-            for (message, key) in one_by_one.iter().zip(&mut keys) {
-                let change = if self.change_message(&plan.action, message, entry).await? {
-                    MessageChange::Changed
-                } else {
-                    MessageChange::Skipped
-                };
-                store
-                    .set_change_state(key, outcome.record(message, change))
-                    .await?;
-                progress(key.position as usize);
-            }
-            let changes = self.cancel_in_consumers(together, entry).await?;
-            let mut positions: HashMap<_, Vec<_>> = HashMap::new();
-            for ((message, change), key) in together.iter().zip(changes).zip(keys) {
-                positions
-                    .entry(outcome.record(message, change))
-                    .or_default()
-                    .push(key.position);
-            }
-            for (state, positions) in positions {
-                store.set_change_states(entry, &positions, state).await?;
-                progress(first_position as usize + page.len() - 1);
+            let mut key = AuditKey {
+                entry,
+                position: first_position,
+            };
+            let is_same_kind = |one: &PlannedMessage, other: &PlannedMessage| {
+                one.is_cancelled_in_consumer() == other.is_cancelled_in_consumer()
+            };
+            for run in page.chunk_by(is_same_kind) {
+                if run.iter().any(PlannedMessage::is_cancelled_in_consumer) {
+                    self.cancel_together(run, key, outcome).await?;
+                    key.position += run.len() as i64;
+                    progress(key.position as usize - 1);
+                    continue;
+                }
+                for message in run {
+                    let change = if self.change_message(&plan.action, message, entry).await? {
+                        MessageChange::Changed
+                    } else {
+                        MessageChange::Skipped
+                    };
+                    store
+                        .set_change_state(key, outcome.record(message, change))
+                        .await?;
+                    progress(key.position as usize);
+                    key.position += 1;
+                }
             }
         }
         match &plan.action {
@@ -231,6 +231,28 @@ impl Admin {
             _ => return Ok(summarize(plan, outcome)),
         }
         Ok(summarize(plan, outcome) + self.update_copies().await?)
+    }
+
+    /// Cancels messages in their consumers, and records the results. `first` is the first message's place in the audit log.
+    async fn cancel_together(
+        &self,
+        messages: &[PlannedMessage],
+        first: AuditKey,
+        outcome: &mut Outcome,
+    ) -> Result<(), AdminError> {
+        let changes = self.cancel_in_consumers(messages, first.entry).await?;
+        let mut positions: HashMap<_, Vec<_>> = HashMap::new();
+        for ((message, change), position) in messages.iter().zip(changes).zip(first.position..) {
+            let state = outcome.record(message, change);
+            positions.entry(state).or_default().push(position);
+        }
+        for (state, positions) in positions {
+            let store = self.store();
+            store
+                .set_change_states(first.entry, &positions, state)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Updates the copies of the changed dead letters in the DLQ (JetStream's dead-letter stream), if this `Admin` can

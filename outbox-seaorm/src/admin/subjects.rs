@@ -14,10 +14,16 @@ use super::{
     error::AdminError,
     handle::{Admin, current},
     names::check_name,
+    pending::PendingMessage,
     plan::{MessageLocation, Plan, PlannedMessage},
     selection::MessageFilter,
+    sql::{self, queued::QueuedMessage, settled::Settlements},
+    waiting::BacklogPlace,
 };
 use crate::{ingest::source, queue::consumers};
+
+/// The most messages that a plan reads from the consumer's queue.
+const MAX_QUEUED: usize = 1_000_000;
 
 impl Admin {
     /// Checks that the subject can be removed, and adds the warnings and the dead letters to discard to `plan`.
@@ -45,7 +51,15 @@ impl Admin {
                 "This discards {count} of the subject, and releases their keys. \
                 A later handler does not get them."
             ));
-            plan.messages = letters;
+            // The waiting messages come first, because a discarded letter lets the next message of its key continue.
+            plan.messages = self.queued_of_subject(removal, &kept).await?;
+            if !plan.messages.is_empty() {
+                let count = counted(plan.messages.len() as u64, "message");
+                plan.warnings.push(format!(
+                    "It also discards {count} of the subject in the consumer's queue."
+                ));
+            }
+            plan.messages.extend(letters);
         } else if !letters.is_empty() {
             plan.warnings.push(format!("The subject has {count}, which can block keys. They stay, unless you add `--discard`."));
         }
@@ -149,15 +163,13 @@ impl Admin {
         removal: &SubjectRemoval,
         kept: &ConsumerSpec,
     ) -> Result<Vec<PlannedMessage>, AdminError> {
-        let is_removed = |subject: &str| {
-            matches(&removal.subject, subject)
-                && !kept.subjects.iter().any(|filter| matches(filter, subject))
-        };
         let mut letters = Vec::new();
         let filter = MessageFilter::for_consumer(&removal.consumer);
         let scan = self.scan(&filter, usize::MAX, |letter| {
             let reason = DeadReason::from_name(&letter.reason);
-            if reason.is_some_and(DeadReason::is_missing_handler) && is_removed(&letter.subject) {
+            if reason.is_some_and(DeadReason::is_missing_handler)
+                && is_removed(removal, kept, &letter.subject)
+            {
                 let location = MessageLocation::Dead(letter.dead_at);
                 letters.push(PlannedMessage::of_dead(letter, location));
             }
@@ -165,4 +177,45 @@ impl Admin {
         scan.await?;
         Ok(letters)
     }
+
+    /// Returns the subject's messages in the queue of an ordered consumer. They wait behind the dead letters of their
+    /// keys, and would all become dead letters after the removal.
+    async fn queued_of_subject(
+        &self,
+        removal: &SubjectRemoval,
+        kept: &ConsumerSpec,
+    ) -> Result<Vec<PlannedMessage>, AdminError> {
+        let consumer = &removal.consumer;
+        let description = self.latest_descriptions().await?.remove(consumer);
+        if description.is_none_or(|consumer| !consumer.ordered || consumer.without_inbox) {
+            return Ok(Vec::new());
+        }
+        let mut messages = Vec::new();
+        let visit = |QueuedMessage { seq, message }| {
+            let pending = PendingMessage::of_waiting(consumer, message);
+            let subject = pending.subject.as_deref().unwrap_or_default();
+            if is_removed(removal, kept, subject) {
+                messages.push(PlannedMessage {
+                    location: MessageLocation::Waiting(BacklogPlace::Queue(seq)),
+                    ..PlannedMessage::of_pending(pending)
+                });
+            }
+        };
+        sql::queued::visit(self.store(), Some(consumer), MAX_QUEUED, visit).await?;
+
+        // A dead letter that blocks its key is still in the queue.
+        let ids = Vec::from_iter(messages.iter().filter_map(|message| message.message_id));
+        let settlements = Settlements::read(self.store(), ids).await?;
+        messages.retain(|message| {
+            let id = message.message_id;
+            id.is_some_and(|id| settlements.state(id, consumer).is_none())
+        });
+        Ok(messages)
+    }
+}
+
+/// Returns whether the consumer no longer gets `subject` after `removal`. `kept` is the consumer at that time.
+fn is_removed(removal: &SubjectRemoval, kept: &ConsumerSpec, subject: &str) -> bool {
+    let is_kept = kept.subjects.iter().any(|filter| matches(filter, subject));
+    matches(&removal.subject, subject) && !is_kept
 }

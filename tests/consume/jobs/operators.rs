@@ -277,7 +277,7 @@ async fn a_cancelled_backlog_leaves_the_queue_at_once(database: Database) {
         workers.until_rows("outbox_queue_claim", 11).await;
         // The second half stays unread.
         let pause = admin.act(Action::Pause(Component::Consumer("worker".to_owned())));
-        assert!(pause.await.unwrap());
+        pause.await.unwrap();
         world.publish(&backlog[10..]).await;
         workers.until_queued(21).await;
 
@@ -287,7 +287,7 @@ async fn a_cancelled_backlog_leaves_the_queue_at_once(database: Database) {
         assert_eq!(world.count("outbox_queue_message").await, 2);
 
         let resume = admin.act(Action::Resume(Component::Consumer("worker".to_owned())));
-        assert!(resume.await.unwrap());
+        resume.await.unwrap();
         workers.calls.release([first]);
         workers.until_started(first + 20).await;
         workers.settle().await;

@@ -145,6 +145,10 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
     let old = world.start_consumer(from_now(cell.consumer())).await;
     world.publish(&redos(1..=3)).await;
     until_letters(&world, letters_of(cell, 3)).await;
+    if cell.mode == Mode::Ordered {
+        let is_queued = async || world.count("outbox_queue_claim").await == 3;
+        world.until("the blocked messages", is_queued).await;
+    }
     remove().await.unwrap();
     assert_eq!(world.consumers().await[0].subjects, ["shop.jobs.added"]);
     assert!(matches!(
@@ -229,14 +233,13 @@ async fn the_start_and_check_name_the_command_that_removes_a_subject() {
     cli.says(
         &format!("{command} --discard --yes"),
         0,
-        "1 dead letter discarded",
+        "3 dead letters discarded",
     )
     .await;
     // The command has released the key by the real clock.
     world.advance(Duration::from_hours(1)).await;
     world.until_effects(1).await;
-    // The subject's other messages were behind the discarded one, and block nothing.
-    world.finish(old, [2], &["handler-removed"; 2]).await;
+    world.finish(old, [2], &[]).await;
 }
 
 #[tokio::test]
