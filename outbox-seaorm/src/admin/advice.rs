@@ -138,6 +138,16 @@ impl Advice {
                 "Remove the cause of the error, and retry the messages. If a message cannot succeed, dead-letter it.",
                 View::Messages(MessageState::Retrying, consumer),
             ),
+            // The error names the limit that holds the backlog back.
+            (K::Behind, Some(Component::Consumer(_)))
+                if problem.error().is_some() && !problem.is_notice() =>
+            {
+                Self::show(
+                    "This limit holds across processes, so more processes do not help. Check the limit, and the key or tenant \
+                 that the publisher sets.",
+                    details,
+                )
+            }
             (K::Settings, _) => {
                 Self::show("Change the setting as the error says.", View::Processes)
             }

@@ -59,9 +59,12 @@ async fn waiting_for_a_slot_is_no_stall(database: Database) {
         problem.kind() == ProblemKind::Behind && problem.is_notice(),
         "{problem}"
     );
-    // A consumer with a global limit cannot share transactions.
+    assert_eq!(
+        problem.error(),
+        Some("it has reached its `global_concurrency` of 1")
+    );
     let advice = Advice::of(&problem.notice_if(false)).text;
-    assert!(advice.ends_with("or add processes."), "{advice}");
+    assert!(advice.contains("more processes do not help"), "{advice}");
     workers.calls.release([0]);
     workers.stop().await;
 }
@@ -98,6 +101,7 @@ async fn waiting_for_a_token_is_no_stall(database: Database) {
         problem.kind() == ProblemKind::Behind && problem.is_notice(),
         "{problem}"
     );
+    assert!(problem.to_string().contains("`rate_limit`"), "{problem}");
     workers.stop().await;
 }
 

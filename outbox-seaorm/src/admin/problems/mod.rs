@@ -1,6 +1,7 @@
 //! Finds the problems of an overview. This file runs the further queries that some problems need. [`processes`] and
 //! [`stages`] derive problems from data that is already read, and run no queries.
 
+mod bottleneck;
 mod outage;
 mod processes;
 #[cfg(feature = "sagas")]
@@ -85,7 +86,14 @@ impl Admin {
             let error = explained.ok().and_then(Result::ok).flatten();
             found.push(silence.problem.with_error(error.as_deref()));
         }
-        Ok(found)
+        let mut problems = Vec::new();
+        for problem in found
+            .iter()
+            .filter(|problem| !repeats_failures(problem, &found))
+        {
+            problems.push(self.explain_backlog(overview, problem.clone()).await?);
+        }
+        Ok(problems)
     }
 
     /// Reports the consumers' dead letters, and the ordering keys that these dead letters block.
@@ -233,4 +241,15 @@ fn dead_letters(count: u64, noun: &str, verb: &str) -> Problem {
     let summary = format!("{} could not be {verb}", counted(count, noun));
     let problem = Problem::new(ProblemKind::DeadLetters, summary);
     problem.about(noun).with_count(count)
+}
+
+/// Returns whether `problem` reports retries whose error `all` already reports as that of failing handlers.
+fn repeats_failures(problem: &Problem, all: &[Problem]) -> bool {
+    let is_cause = |other: &Problem| {
+        other.kind() == ProblemKind::HandlersFailing
+            && !other.is_notice()
+            && other.component() == problem.component()
+            && other.error() == problem.error()
+    };
+    problem.kind() == ProblemKind::Retrying && all.iter().any(is_cause)
 }
