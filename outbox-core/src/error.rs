@@ -296,9 +296,7 @@ impl fmt::Display for StoreError {
             StoreErrorKind::CommitUnknown => {
                 "the connection was lost during COMMIT, so its outcome is unknown"
             }
-            StoreErrorKind::Schema => {
-                "the tables are missing or have another version; run the migration"
-            }
+            StoreErrorKind::Schema => "a table was not found, or has another version",
             StoreErrorKind::Configuration => "the configuration is wrong",
             StoreErrorKind::Fenced => "the relay's lease was lost to another process",
             StoreErrorKind::Other => "the database reported an error",

@@ -26,9 +26,8 @@ impl Context {
     /// # Errors
     ///
     /// - [`Configuration`](StoreErrorKind::Configuration): the handler takes a transaction or a batch, or its consumer has
-    ///   no inbox.
+    ///   no inbox, or the stored JSON is no `T`.
     /// - [`Busy`](StoreErrorKind::Busy): the message is cancelled, or another process has handled it. The call then ends.
-    /// - [`Other`](StoreErrorKind::Other): the stored JSON is no `T`.
     pub async fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
         let Some(job) = self.job() else {
             return Ok(None);
@@ -52,10 +51,11 @@ impl Context {
         // The error of serde can quote the checkpoint, which is as confidential as a payload.
         decoded.map_err(|_| {
             let why = format!(
-                "it is no `{}`: keep the checkpoint's type readable while jobs run, or cancel the job",
+                "the saved checkpoint cannot be read as `{}`: deploy a build that can read it, or roll back. The job then \
+                 continues at its checkpoint",
                 std::any::type_name::<T>()
             );
-            StoreError::new(StoreErrorKind::Other, READ, why)
+            StoreError::new(StoreErrorKind::Configuration, READ, why)
         })
     }
 

@@ -131,9 +131,9 @@ pub(crate) fn failed(operation: &'static str, error: &DbErr) -> StoreError {
     let mut cause = DatabaseError::from(error);
     if kind == StoreErrorKind::Schema {
         cause.message.push_str(
-            "; if the table belongs to outbox, call `bus.migrate()`. \
-                If it exists, this connection has another `search_path` or \
-             database: name outbox's schema with `SeaOrm::builder(..).schema(..)`",
+            "; if the table exists, this connection has another `search_path` or database: look for code that changes \
+             it, and name outbox's schema with `SeaOrm::builder(..).schema(..)`. If a table of outbox is missing or \
+             outdated, call `bus.migrate()`",
         );
     }
     if cause.typed_code.is_mix_up_of_statements() {

@@ -143,8 +143,8 @@ fn second_start<S: SagaState>(phase: &str) -> HandlerError {
 
 fn needs_maybe_ended<S: SagaState>(relation: &str) -> HandlerError {
     HandlerError::reject(format!(
-        "the message {relation} its saga `{}`: discard the message, or let its handler take `MaybeEnded` instead of \
-         `Saga`, and replay the message",
+        "the message {relation} its saga `{}`: let its handler take `MaybeEnded` instead of `Saga`, and replay the \
+         message. Discard it only if the work that it reports needs no compensation",
         S::NAME
     ))
 }

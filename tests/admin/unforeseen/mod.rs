@@ -7,6 +7,7 @@ mod application;
 mod database;
 mod deploys;
 mod healthy;
+mod jobs;
 mod operations;
 mod scene;
 mod transactions;
@@ -65,11 +66,15 @@ on_both_brokers!(
     deploys::one_replica_has_a_stale_secret,
     deploys::a_rollback_meets_newer_events,
     deploys::all_workers_are_scaled_to_zero,
+    jobs::a_deploy_cannot_read_a_checkpoint,
+    jobs::a_publisher_renames_the_header_of_the_tenant,
+    jobs::the_bank_answers_after_the_deadline_of_a_saga,
     operations::the_permissions_on_the_inbox_are_revoked,
     operations::the_password_is_rotated,
     operations::a_firewall_drops_the_packets_to_the_broker,
     operations::a_clean_up_deletes_the_subscription,
     transactions::an_ignored_error_aborts_the_transaction,
+    transactions::a_handler_leaves_its_search_path_on_the_connection,
     transactions::the_handler_waits_for_its_own_lock,
     transactions::the_handler_takes_a_second_connection,
 );

@@ -107,3 +107,20 @@ pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
         tokio::time::sleep(PACE).await;
     }
 }
+
+/// A migration on such a connection would create a second set of tables.
+pub(super) async fn a_handler_leaves_its_search_path_on_the_connection(broker: Broker) {
+    #[handler(consumer = "shipping")]
+    async fn ship(_: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+        tx.execute_unprepared("SET search_path TO acme").await?;
+        Ok(())
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.release(handlers![ship].concurrency(1));
+    scene.deploy(runtime).await;
+    scene.keep_ordering().await;
+    scene.expect(&[&["another `search_path`"]]).await;
+    let printed = scene.cli.run("check").await.stdout;
+    assert!(!printed.contains("run the migration"), "{printed}");
+}

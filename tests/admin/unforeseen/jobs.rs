@@ -1,0 +1,155 @@
+//! Incidents of jobs and sagas.
+
+use std::{sync::Arc, time::Duration};
+
+use outbox::{
+    Bus, Context, HandlerError, IntegrationEvent, PublishOptions, State, Tenant,
+    admin::Advice,
+    handler, handlers,
+    health::ProblemKind,
+    saga::{NewSaga, Saga, SagaState},
+};
+use outbox_tests::eventually;
+use sea_orm::DatabaseTransaction;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use super::scene::{Broker, Course, Scene};
+use crate::support::shop::DEADLINE;
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.jobs.import", key = number)]
+struct Import {
+    number: i64,
+}
+
+async fn import(bus: &Bus, number: i64, options: PublishOptions) {
+    let tx = bus.begin().await.unwrap();
+    bus.publish_with(&tx, &Import { number }, options)
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+}
+
+/// A cancellation would leave the import half done, so the error must not recommend one.
+pub(super) async fn a_deploy_cannot_read_a_checkpoint(broker: Broker) {
+    #[handler(consumer = "imports")]
+    async fn by_line(_: Import, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
+        let _: Option<u64> = cx.checkpoint().await?;
+        let tx = bus.begin().await?;
+        cx.save_checkpoint(&tx, &"the format of the old build")
+            .await?;
+        tx.commit().await?;
+        Err(HandlerError::retry("the deploy has ended this attempt"))
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.runtime().state(scene.bus.clone());
+    scene.deploy(runtime.consumer(handlers![by_line])).await;
+    import(&scene.producer, 1, PublishOptions::new()).await;
+    let cause: [&[&str]; 2] = [
+        &["cannot be read as `u64`"],
+        &["deploy a build that can read it"],
+    ];
+    scene.watch(&cause, Course::Idles).await;
+    let printed = scene.cli.run("check").await.stdout;
+    assert!(!printed.contains("cancel"), "{printed}");
+}
+
+/// All jobs count as one tenant, and share its slot.
+pub(super) async fn a_publisher_renames_the_header_of_the_tenant(broker: Broker) {
+    #[handler(consumer = "imports", timeout = Duration::from_hours(1))]
+    async fn slow(_: Import) -> Result<(), HandlerError> {
+        std::future::pending().await
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let imports = handlers![slow].concurrency_per_tenant(1, Tenant::header("tenant"));
+    let runtime = scene.runtime().consumer(imports);
+    scene.deploy(runtime).await;
+    for number in 0..60 {
+        let options = PublishOptions::new().header("tenant-id", number.to_string());
+        import(&scene.producer, number, options).await;
+    }
+    scene.expect_notice("lack the header `tenant`").await;
+
+    // The notice becomes an error when the backlog has grown for ten minutes.
+    let mut admin = scene.producer.admin();
+    if let Some((_, nats)) = &scene.nats {
+        admin = admin.broker(nats.clone());
+    }
+    let behind = eventually("the backlog", DEADLINE, async || {
+        let mut problems = admin.overview().await.problems.into_iter();
+        problems.find(|problem| problem.kind() == ProblemKind::Behind)
+    })
+    .await;
+    assert_eq!(Advice::of(&behind).text, "This alone needs no action yet.");
+    let advice = Advice::of(&behind.notice_if(false)).text;
+    assert!(advice.contains("more processes do not help"), "{advice}");
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.cards.charge", reply = CardCharged)]
+struct ChargeCard {}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.cards.charged")]
+struct CardCharged {}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.bookings.expired")]
+struct BookingExpired {}
+
+#[derive(Serialize, Deserialize, SagaState)]
+#[saga(name = "booking")]
+struct Booking {}
+
+/// The card is charged for a booking that was given up. The dead letter is the only record of the refund that is owed.
+pub(super) async fn the_bank_answers_after_the_deadline_of_a_saga(broker: Broker) {
+    #[handler(consumer = "bookings")]
+    async fn book(
+        _: Import,
+        new: NewSaga<Booking>,
+        tx: &DatabaseTransaction,
+        cx: Context,
+    ) -> Result<(), HandlerError> {
+        let mut booking = new.start(Booking {});
+        booking.set_deadline(Duration::from_secs(1), BookingExpired {});
+        cx.publish(tx, &ChargeCard {}).await?;
+        Ok(())
+    }
+
+    #[handler(consumer = "bookings")]
+    async fn confirm(_: CardCharged, mut booking: Saga<Booking>) -> Result<(), HandlerError> {
+        booking.complete();
+        Ok(())
+    }
+
+    #[handler(consumer = "bookings")]
+    async fn give_up(
+        _: BookingExpired,
+        mut booking: Saga<Booking>,
+        bank: State<Arc<Notify>>,
+    ) -> Result<(), HandlerError> {
+        booking.complete();
+        bank.notify_one();
+        Ok(())
+    }
+
+    #[handler(consumer = "cards")]
+    async fn charge(_: ChargeCard, bank: State<Arc<Notify>>) -> Result<CardCharged, HandlerError> {
+        bank.notified().await;
+        Ok(CardCharged {})
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.runtime().state(Arc::new(Notify::new()));
+    let runtime = runtime.consumer(handlers![book, confirm, give_up]);
+    scene.deploy(runtime.consumer(handlers![charge])).await;
+    import(&scene.producer, 1, PublishOptions::new()).await;
+    let cause: [&[&str]; 2] = [
+        &["`booking`: let its handler take `maybeended`"],
+        &["needs no compensation"],
+    ];
+    scene.watch(&cause, Course::Idles).await;
+}
