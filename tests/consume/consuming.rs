@@ -850,10 +850,10 @@ async fn copies_of_a_running_message_leave_no_retry(database: Database) {
     let stream = jetstream.get_stream("SHOP").await.unwrap();
     let info = stream.consumer_info("shop_shipping").await.unwrap();
     assert!(info.delivered.consumer_sequence > 1, "no copy");
+    shop.await_empty("outbox_attempt").await;
     for running in [first, second, relay] {
         running.stop().await;
     }
-    assert_eq!(shop.count("outbox_attempt").await, 0);
     assert_eq!(script.starts(1), 1);
 }
 

@@ -23,9 +23,12 @@ use super::{
 };
 use crate::{
     error::StoreErrorKind,
-    store::{AttemptEnd, AttemptLog, Charge, OpenAttempt, RuntimeStore},
+    store::{AttemptEnd, AttemptLog, Charge, MessageKey, OpenAttempt, Recorded, RuntimeStore},
     telemetry::Chain,
 };
+
+/// The most messages that one statement looks up in the inbox.
+const LOOK_UP_PAGE: usize = 128;
 
 /// The text that the attempt log gets if the database refuses the text of an error.
 const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
@@ -220,6 +223,21 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let own = in_flight.own_attempt.lock().await.take();
         if let Some(own) = own {
             Box::pin(self.clear_log(own.id, Some(own.open.attempt_id))).await;
+        }
+    }
+
+    /// Removes the rows of those `possible_copies` that another call has handled. That call knew of no row, and its
+    /// acknowledgement has ended the redeliveries of the copy.
+    pub(super) async fn clear_handled(&self, possible_copies: &[MessageKey]) {
+        for keys in possible_copies.chunks(LOOK_UP_PAGE) {
+            let Ok(found) = self.store.look_up(&self.settings.name, keys).await else {
+                return;
+            };
+            for (key, recorded) in keys.iter().zip(found) {
+                if recorded == Recorded::Duplicate {
+                    self.clear_log(key.id_in_source(), None).await;
+                }
+            }
         }
     }
 

@@ -98,9 +98,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if failure.class == FailureClass::Outage {
             self.database.mark_down(&failure.text);
         }
-        if is_copy_of_running(attempt, failure) {
-            return self.redeliver_copy(attempt, failure, cost).await;
-        }
         let log = match self.record_end(attempt, failure).await {
             Some(log) if failure.class != FailureClass::Stopped => log,
             _ => return self.settle(attempt, Settlement::REDELIVER_NOW).await,
@@ -119,22 +116,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             let recording = began.elapsed().min(timeout);
             self.retries().pacer.add_cost(attempt.log_id(), recording);
         }
-    }
-
-    /// Redelivers a copy of a running message, and leaves nothing in the attempt log. When the original commits, the
-    /// broker delivers no further copy, so nothing would remove a recorded retry.
-    async fn redeliver_copy(
-        &self,
-        attempt: &Attempt<'_>,
-        failure: &AttemptFailure,
-        cost: Duration,
-    ) {
-        self.clear_attempt(attempt.in_flight).await;
-        let settlement = match self.retry_or_dead_letter(attempt, failure, &attempt.log, cost) {
-            Settlement::Retry(delay) => Settlement::Redeliver(delay),
-            other => other,
-        };
-        self.settle(attempt, settlement).await;
     }
 
     /// Decides what follows a failure that `log` already includes, and reports the failure.
@@ -215,6 +196,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             cost,
             paced,
             replayed: attempt.message.is_replayed(),
+            possible_copy: (class == FailureClass::PartialOutage).then_some(attempt.message.key),
             ..Retry::after(delay)
         };
         // A wait for a lock can last until the handler's time-out, or for 50 s on MySQL. Two more such attempts would
@@ -225,15 +207,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
         retries.pacer.insert(attempt.log_id(), retry)
     }
-}
-
-/// Returns whether the message seems to run elsewhere: its inbox row is locked, and it was redelivered although no attempt
-/// has failed or crashed. A copy looks like this if another process has shortened `ack_wait`.
-fn is_copy_of_running(attempt: &Attempt<'_>, failure: &AttemptFailure) -> bool {
-    failure.class == FailureClass::PartialOutage
-        && attempt.in_flight.deliveries() > 1
-        && attempt.log.last_error.is_none()
-        && attempt.log.open_attempts == 0
 }
 
 /// Returns the number of failures by which the health report judges whether a retried message is a problem.

@@ -254,7 +254,7 @@ impl<S: RuntimeStore> Fetcher<S> {
                         consumer.status.mark_active();
                     }
                     consumer.status.set_token_period(limiter.map(RateLimiter::period).unwrap_or_default());
-                    backlog.request(subscription, name, &consumer.status, consumer.bus.metrics());
+                    backlog.request(subscription, consumer);
                 }
                 fetched = collector.next(subscription, available), if available > 0 => match fetched {
                     Ok(batches) => {
@@ -425,14 +425,14 @@ impl BacklogReport {
     }
 
     /// Asks the broker for the backlog in a task, unless the last request is still running.
-    fn request(
+    fn request<S: RuntimeStore>(
         &mut self,
         subscription: &dyn Subscription,
-        consumer: &Arc<str>,
-        status: &SharedConsumerStatus,
-        metrics: &Metrics,
+        consumer: &Arc<RunningConsumer<S>>,
     ) {
-        status.update(|status| status.stream_error = subscription.problem());
+        consumer
+            .status
+            .update(|status| status.stream_error = subscription.problem());
         // A request's time-out can be longer than the interval. A new request would cancel the running one, whose error
         // would then never be reported.
         if self.asking.as_ref().is_some_and(|task| !task.is_finished()) {
@@ -440,28 +440,31 @@ impl BacklogReport {
         }
         let pending = subscription.pending();
         let consumer = Arc::clone(consumer);
-        let status = status.clone();
-        let metrics = metrics.clone();
         self.asking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let status = &consumer.status;
             let asked_at = Instant::now();
             let pending = pending.await;
             let is_empty = pending
                 .as_ref()
                 .is_ok_and(|pending| pending.ack_pending == 0);
-            status.retries().pacer.expire(is_empty.then_some(asked_at));
+            let possible_copies = status.retries().pacer.expire(is_empty.then_some(asked_at));
             let error = pending
                 .as_ref()
                 .err()
                 .map(|error| telemetry::Chain(error).to_string());
             status.update(|status| status.broker_error = error);
             if let Ok(pending) = pending {
-                metrics.consumer_pending(&consumer, pending);
+                consumer
+                    .bus
+                    .metrics()
+                    .consumer_pending(&consumer.settings.name, pending);
                 if pending.pending == 0 {
                     status.mark_active();
                 }
                 status.update(|status| status.backlog = Some(pending));
                 status.instance().record_backlog(pending.pending);
             }
+            consumer.clear_handled(&possible_copies).await;
         })));
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{decide::FailureClass, rate_limit::RateLimiter, settings::ConsumerSettings};
+use crate::store::MessageKey;
 
 /// A delay that pacing has lengthened is given to the broker in parts of at most this length. The message is
 /// redelivered after each part, so the delay can end early if retries succeed again.
@@ -73,6 +74,8 @@ pub(super) struct Retry {
     /// The message is a replay. The broker's backlog does not include replays, so an empty backlog does not show that
     /// the replay is settled.
     pub(super) replayed: bool,
+    /// The message's key in the inbox, if the attempt may have waited for another call with the same message.
+    pub(super) possible_copy: Option<MessageKey>,
 }
 
 impl Retry {
@@ -86,6 +89,7 @@ impl Retry {
             failures: 1,
             age: Duration::ZERO,
             replayed: false,
+            possible_copy: None,
         }
     }
 }
@@ -206,19 +210,24 @@ impl Pacer {
     /// Stops tracking the messages whose retry has probably gone to another process.
     ///
     /// `empty_at` is a time at which the broker had no unsettled message, so each message that had failed before is
-    /// settled.
-    pub(super) fn expire(&mut self, empty_at: Option<Instant>) {
+    /// settled. Returns the keys of the [possible copies](Retry::possible_copy) among these messages.
+    pub(super) fn expire(&mut self, empty_at: Option<Instant>) -> Vec<MessageKey> {
         let is_expected = |retry: &Retry| {
             let expected = retry.delay.saturating_add(retry.cost + OVERDUE);
             retry.failed_at.elapsed() < expected
                 && empty_at.is_none_or(|at| retry.replayed || at < retry.failed_at)
         };
         let expired = self.waiting.iter().filter(|(_, retry)| !is_expected(retry));
+        let possible_copies = expired
+            .clone()
+            .filter_map(|(_, retry)| retry.possible_copy)
+            .collect();
         for id in Vec::from_iter(expired.map(|(id, _)| *id)) {
             self.remove(id);
         }
         self.waiting.shrink_to(self.waiting.len() * 2);
         self.parties.shrink_to(self.parties.len() * 2);
+        possible_copies
     }
 
     pub(super) fn succeeded(&mut self, id: Uuid) {
