@@ -442,10 +442,12 @@ fn numbers(path: &str, sent: &Alternative, wanted: &Alternative) -> Vec<String> 
             "{path} can be above {highest}, which the consumer refuses"
         ));
     }
-    if text(wanted, "format") == Some("float")
-        && text(sent, "type") == Some("number")
-        && text(sent, "format") != Some("float")
-    {
+    let can_exceed_f32 = match text(sent, "format") {
+        Some("float") => false,
+        Some("uint128") => true,
+        _ => text(sent, "type") == Some("number"),
+    };
+    if text(wanted, "format") == Some("float") && can_exceed_f32 {
         found.push(format!(
             "{path} can be too large for the consumer's 32-bit number"
         ));
