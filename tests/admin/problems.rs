@@ -94,7 +94,7 @@ on_every_database! {
         shop.bus.admin().run(Action::Resume(part), "ann", "").await.unwrap();
 
         shop.nats.stop().await;
-        found("no broker", &["dead-letters", "broker", "operation-failing", "operation-failing"]).await;
+        found("no broker", &["broker", "operation-failing", "operation-failing", "dead-letters"]).await;
         relay.stop().await;
         consumer.stop().await;
     }

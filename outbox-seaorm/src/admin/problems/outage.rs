@@ -34,7 +34,7 @@ impl Overview {
             .min_by_key(|process| process.heartbeat_age);
         let observation = match latest.filter(|process| !process.stopped) {
             Some(process) => format!(
-                "no process sends a heartbeat, and `{}` has not stopped gracefully",
+                "the service sends no heartbeat, and `{}` has not stopped gracefully",
                 process.description.host
             ),
             None => "no process of the service runs".to_owned(),
