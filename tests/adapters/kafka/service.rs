@@ -374,6 +374,9 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
     running.stop().await.unwrap();
 
     // A new process sees only the recent inbox row.
+    outbox_tests::set_periods(|periods| {
+        periods.position_expiry = outbox_tests::Periods::DEFAULT.position_expiry;
+    });
     let refusal = "has forgotten the offsets";
     await_refusal(&shop.bus, scene, handlers![legacy], refusal).await;
 }
