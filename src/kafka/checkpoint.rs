@@ -6,7 +6,7 @@ use super::{offsets::Offsets, skipped::SkippedRecords};
 
 /// The state of a consumer group at the previous check. The database keeps it as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Checkpoint {
+pub(super) struct GroupCheckpoint {
     pub(super) offsets: Offsets,
     #[serde(default)]
     pub(super) skipped: SkippedRecords,
@@ -15,7 +15,7 @@ pub(super) struct Checkpoint {
     pub(super) has_expired: bool,
 }
 
-impl Checkpoint {
+impl GroupCheckpoint {
     /// Parses a saved checkpoint. The text of another broker's adapter counts as an empty checkpoint.
     pub(super) fn parse(json: Option<&str>) -> Self {
         let json = json.unwrap_or_default();

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
-    checkpoint::Checkpoint,
+    checkpoint::GroupCheckpoint,
     client::{ClientCallbacks, Detached},
     offsets::{Offsets, PartitionOffsets, UnreadRecord},
     settings::KafkaSettings,
@@ -164,7 +164,7 @@ impl ConsumerGroup {
     ///
     /// A recent inbox row does not end an expiry that a check has found. The handlers add such rows for the messages
     /// that were already in the queue.
-    pub(super) fn may_have_expired(spec: &SourceSpec, checkpoint: &Checkpoint) -> bool {
+    pub(super) fn may_have_expired(spec: &SourceSpec, checkpoint: &GroupCheckpoint) -> bool {
         checkpoint.has_expired || spec.idle_for > Some(Periods::current().position_expiry)
     }
 
@@ -226,7 +226,7 @@ impl ConsumerGroup {
             let members = self.members(client, &partitions.readable);
             let open_transaction = self.open_transaction(&offsets);
             let pending = offsets.pending();
-            let mut checkpoint = Checkpoint::parse(spec.checkpoint.as_deref());
+            let mut checkpoint = GroupCheckpoint::parse(spec.checkpoint.as_deref());
             checkpoint.has_expired =
                 Self::may_have_expired(spec, &checkpoint) && offsets.reads_from_beginning();
             let deleted = checkpoint.offsets.advance(offsets);

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use super::{
     Kafka,
-    checkpoint::Checkpoint,
+    checkpoint::GroupCheckpoint,
     client::{ClientCallbacks, Detached, blocking},
     group::ConsumerGroup,
     record::{self, SkippedRecord},
@@ -91,7 +91,10 @@ impl SourceBroker for Kafka {
             .context
             .has_reset
             .store(false, Ordering::Relaxed);
-        if ConsumerGroup::may_have_expired(spec, &Checkpoint::parse(spec.checkpoint.as_deref())) {
+        if ConsumerGroup::may_have_expired(
+            spec,
+            &GroupCheckpoint::parse(spec.checkpoint.as_deref()),
+        ) {
             self.on_group(spec, ConsumerGroup::refuse_expired).await?;
         }
         // A consumer that starts at the beginning needs no set-up. Kafka keeps records for all groups, and a group
@@ -172,7 +175,7 @@ impl Source for KafkaSource {
         if self.skipped.is_empty() {
             return None;
         }
-        let mut checkpoint = Checkpoint::parse(saved);
+        let mut checkpoint = GroupCheckpoint::parse(saved);
         let before = checkpoint.skipped.clone();
         checkpoint.skipped.merge(&self.skipped);
         if checkpoint.skipped == before {

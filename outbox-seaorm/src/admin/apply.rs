@@ -15,7 +15,7 @@ use super::{
     action::Action,
     error::AdminError,
     handle::{Admin, current},
-    plan::{MessageChange, MessageLocation, Outcome, Plan, PlannedMessage},
+    plan::{ChangeResult, MessageLocation, Outcome, Plan, PlannedMessage},
     selection::{MessageRef, Selection},
     sql::{self, changes::HeldChange, retrying::RequestOutcome},
     summary::LoadedMessage,
@@ -205,9 +205,9 @@ impl Admin {
                 }
                 for message in run {
                     let change = if self.change_message(&plan.action, message, entry).await? {
-                        MessageChange::Changed
+                        ChangeResult::Changed
                     } else {
-                        MessageChange::Skipped
+                        ChangeResult::Skipped
                     };
                     store
                         .set_change_state(key, outcome.record(message, change))
@@ -436,13 +436,13 @@ fn audited_message(message: &PlannedMessage, key: AuditKey) -> AuditedMessage {
 
 impl Outcome {
     /// Adds a message to the lists, and returns its state for the audit log.
-    fn record(&mut self, message: &PlannedMessage, change: MessageChange) -> ChangeState {
+    fn record(&mut self, message: &PlannedMessage, change: ChangeResult) -> ChangeState {
         let id = message.id.clone();
-        if change == MessageChange::Skipped {
+        if change == ChangeResult::Skipped {
             self.skipped.push(id);
             return ChangeState::Skipped;
         }
-        if change == MessageChange::Requested {
+        if change == ChangeResult::Requested {
             self.requested.push(id.clone());
         }
         self.changed.push(id);

@@ -8,7 +8,7 @@ use outbox_core::{
 use super::{
     error::AdminError,
     handle::Admin,
-    matcher::{Candidate, Matcher},
+    matcher::{MatchedFields, Matcher},
     selection::{MessageFilter, MessageRef},
     sql,
     summary::{DeadLetterSummary, LoadedMessage, of_letter, of_row},
@@ -172,7 +172,7 @@ impl DeadLetterSummary {
     /// Returns `true` if the dead letter meets all conditions of the filter. The filter's `since` and `until` are
     /// compared with `at`, the time at which the message became a dead letter or was discarded.
     pub(super) fn matches(&self, matcher: &Matcher<'_>, at: std::time::SystemTime) -> bool {
-        let candidate = Candidate {
+        let candidate = MatchedFields {
             consumer: self.consumer.as_deref(),
             event_type: self.event_type.as_deref(),
             subject: Some(&self.subject),

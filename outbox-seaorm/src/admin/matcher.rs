@@ -9,7 +9,7 @@ use outbox_core::{
 use super::{error::AdminError, handle::Admin, selection::MessageFilter};
 
 /// The properties of a message that a filter tests.
-pub(super) struct Candidate<'a> {
+pub(super) struct MatchedFields<'a> {
     pub(super) consumer: Option<&'a str>,
     pub(super) event_type: Option<&'a str>,
     /// The subject and the key are those of a listing, which cuts long texts. `head` has them in full.
@@ -65,7 +65,7 @@ impl Admin {
 
 impl Matcher<'_> {
     /// Returns `true` if a message meets all conditions except `cause`, `state` and `after`.
-    pub(super) fn admits(&self, message: &Candidate<'_>) -> bool {
+    pub(super) fn admits(&self, message: &MatchedFields<'_>) -> bool {
         let filter = self.filter;
         let equals =
             |wanted: &Option<String>, value| wanted.is_none() || wanted.as_deref() == value;
@@ -92,7 +92,7 @@ impl Matcher<'_> {
     }
 
     /// An event of the outbox has no consumer yet, so each consumer that will receive it can name its tenant.
-    fn has_tenant(&self, message: &Candidate<'_>, wanted: &str) -> bool {
+    fn has_tenant(&self, message: &MatchedFields<'_>, wanted: &str) -> bool {
         let Some(head) = message.head else {
             return false;
         };
@@ -108,7 +108,7 @@ impl Matcher<'_> {
     }
 }
 
-impl Candidate<'_> {
+impl MatchedFields<'_> {
     fn has_key(&self, wanted: &str) -> bool {
         match self.head {
             Some(head) => wire::ordering_key(head).ok().flatten().as_deref() == Some(wanted),

@@ -13,7 +13,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::{
-    matcher::{Candidate, Matcher},
+    matcher::{MatchedFields, Matcher},
     message_state::MessageState,
     selection::MessageRef,
     sql::retrying::RetryingMessage,
@@ -245,7 +245,7 @@ impl PendingMessage {
 
     /// Returns `true` if the message meets all conditions of the filter except `state` and `after`.
     pub(super) fn matches(&self, matcher: &Matcher<'_>) -> bool {
-        let candidate = Candidate {
+        let candidate = MatchedFields {
             consumer: self.consumer.as_deref(),
             event_type: Some(&self.event_type),
             subject: self.subject.as_deref(),

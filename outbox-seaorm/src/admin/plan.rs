@@ -188,7 +188,7 @@ pub(super) enum MessageLocation {
 
 /// What an action has done with one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MessageChange {
+pub(super) enum ChangeResult {
     Changed,
     /// The message's consumer has yet to carry the change out.
     Requested,

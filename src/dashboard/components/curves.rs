@@ -209,7 +209,8 @@ fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
         let y = |minute: usize| 40.0 - curve.values[minute] as f64 * 36.0 / most.max(1) as f64;
         let point = |minute: usize| format!("{} {:.1}", minute - start, y(minute));
         let points = Vec::from_iter(segment.clone().map(point)).join(" ");
-        let (first_y, last_y) = (y(segment.start), y(segment.end - 1));
+        let first_y = y(segment.start);
+        let last_y = y(segment.end - 1);
         let path = format!("M{left} {first_y:.1} {points} {right} {last_y:.1}");
         line.push_str(&path);
         area.push_str(&[path, format!(" {right} 40 {left} 40Z")].concat());

@@ -11,7 +11,7 @@ use crate::{
     admin::{
         error::AdminError,
         handle::Admin,
-        plan::{MessageChange, MessageLocation, PlannedMessage},
+        plan::{ChangeResult, MessageLocation, PlannedMessage},
         sql::settled::Settlements,
         waiting::BacklogPlace,
     },
@@ -31,7 +31,7 @@ impl Admin {
         &self,
         messages: &[PlannedMessage],
         entry: i64,
-    ) -> Result<Vec<MessageChange>, AdminError> {
+    ) -> Result<Vec<ChangeResult>, AdminError> {
         let store = self.store();
         let in_consumer = |consumer| OperatorCancellation {
             store,
@@ -56,22 +56,22 @@ impl Admin {
         let result = |message: &PlannedMessage| {
             let own = message.message_id.zip(message.consumer.as_deref());
             match own.and_then(|(id, consumer)| settlements.state(id, consumer)) {
-                None => MessageChange::Requested,
-                Some(JobState::Cancelled) => MessageChange::Changed,
-                Some(_) => MessageChange::Skipped,
+                None => ChangeResult::Requested,
+                Some(JobState::Cancelled) => ChangeResult::Changed,
+                Some(_) => ChangeResult::Skipped,
             }
         };
         // The mark of a message that has died meanwhile would cancel its replay.
         for (consumer, own) in by_consumer {
             let skipped = own
                 .iter()
-                .filter(|message| result(message) == MessageChange::Skipped);
+                .filter(|message| result(message) == ChangeResult::Skipped);
             let ids = Vec::from_iter(skipped.filter_map(|message| message.message_id));
             in_consumer(consumer).withdraw(&ids).await?;
 
             let cancelled = own
                 .into_iter()
-                .filter(|message| result(message) == MessageChange::Changed);
+                .filter(|message| result(message) == ChangeResult::Changed);
             if let Err(error) = self.remove_from_queue(consumer, cancelled.collect()).await {
                 tracing::debug!(consumer, %error, "cancelled messages stay in the queue, until their consumer drops them");
             }
