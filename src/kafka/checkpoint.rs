@@ -1,5 +1,6 @@
 //! This module defines what the database keeps about a consumer group between two checks.
 
+use outbox_core::{broker::SourceSpec, periods::Periods};
 use serde::{Deserialize, Serialize};
 
 use super::{offsets::Offsets, skipped::SkippedRecords};
@@ -16,6 +17,17 @@ pub(super) struct GroupCheckpoint {
 }
 
 impl GroupCheckpoint {
+    /// Returns the checkpoint of a consumer. `has_expired` is also set if the consumer was idle for long enough. Missing
+    /// offsets then mean that Kafka has forgotten them, and not that the group is new.
+    ///
+    /// A recent inbox row does not end an expiry that a check has found. The handlers add such rows for the messages
+    /// that were already in the queue.
+    pub(super) fn of(spec: &SourceSpec) -> Self {
+        let mut checkpoint = Self::parse(spec.checkpoint.as_deref());
+        checkpoint.has_expired |= spec.idle_for > Some(Periods::current().position_expiry);
+        checkpoint
+    }
+
     /// Parses a saved checkpoint. The text of another broker's adapter counts as an empty checkpoint.
     pub(super) fn parse(json: Option<&str>) -> Self {
         let json = json.unwrap_or_default();

@@ -160,14 +160,6 @@ impl ConsumerGroup {
         })
     }
 
-    /// Returns whether missing offsets mean that Kafka has forgotten them, and not that the group is new.
-    ///
-    /// A recent inbox row does not end an expiry that a check has found. The handlers add such rows for the messages
-    /// that were already in the queue.
-    pub(super) fn may_have_expired(spec: &SourceSpec, checkpoint: &GroupCheckpoint) -> bool {
-        checkpoint.has_expired || spec.idle_for > Some(Periods::current().position_expiry)
-    }
-
     /// Fails if Kafka has forgotten the group's offsets and still has records. The group would read them from the
     /// beginning. The inbox can have forgotten the oldest records, too, so they would be handled twice.
     pub(super) fn refuse_expired(&self, topics: &BTreeSet<String>) -> Result<(), BrokerError> {
@@ -197,12 +189,12 @@ impl ConsumerGroup {
         )
     }
 
-    /// Counts the group's unread records and members, and finds the records that were lost since the checkpoint of
-    /// `spec`.
+    /// Counts the group's unread records and members, and finds the records that were lost since `checkpoint`.
     pub(super) fn backlog(
         &self,
         topics: &BTreeSet<String>,
         spec: &SourceSpec,
+        mut checkpoint: GroupCheckpoint,
     ) -> Result<SourceBacklog, BrokerError> {
         self.call("read the offsets", |client| {
             let partitions = partitions(client, topics)?;
@@ -226,9 +218,7 @@ impl ConsumerGroup {
             let members = self.members(client, &partitions.readable);
             let open_transaction = self.open_transaction(&offsets);
             let pending = offsets.pending();
-            let mut checkpoint = GroupCheckpoint::parse(spec.checkpoint.as_deref());
-            checkpoint.has_expired =
-                Self::may_have_expired(spec, &checkpoint) && offsets.reads_from_beginning();
+            checkpoint.has_expired &= offsets.reads_from_beginning();
             let deleted = checkpoint.offsets.advance(offsets);
             let missed = checkpoint.skipped.take_missed(spec);
             let readers = match members {

@@ -91,10 +91,7 @@ impl SourceBroker for Kafka {
             .context
             .has_reset
             .store(false, Ordering::Relaxed);
-        if ConsumerGroup::may_have_expired(
-            spec,
-            &GroupCheckpoint::parse(spec.checkpoint.as_deref()),
-        ) {
+        if GroupCheckpoint::of(spec).has_expired {
             self.on_group(spec, ConsumerGroup::refuse_expired).await?;
         }
         // A consumer that starts at the beginning needs no set-up. Kafka keeps records for all groups, and a group
@@ -111,8 +108,11 @@ impl SourceBroker for Kafka {
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
         let owned = spec.clone();
-        self.on_group(spec, move |group, topics| group.backlog(topics, &owned))
-            .await
+        let checkpoint = GroupCheckpoint::of(spec);
+        self.on_group(spec, move |group, topics| {
+            group.backlog(topics, &owned, checkpoint)
+        })
+        .await
     }
 
     async fn remove(&self, name: &str) -> Result<(), BrokerError> {

@@ -379,6 +379,7 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
     });
     let refusal = "has forgotten the offsets";
     await_refusal(&shop.bus, scene, handlers![legacy], refusal).await;
+    shop.await_effects(0..2).await;
 }
 
 /// No commit succeeds, so Kafka has no offsets, as after their expiry.
