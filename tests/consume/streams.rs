@@ -74,8 +74,11 @@ async fn deploys(mode: Mode) {
     world.until_effects(20).await;
     world.finish(running, 1..=20, &[]).await;
 
-    world.publish(&of_one_key([21])).await;
-    world.publish(&redos([22, 23])).await;
+    world.publish(&jobs(21, |_| Vec::new())[20..]).await;
+    // In an ordered consumer, each of these events will block its key.
+    let mut unhandled = redos([22, 23]);
+    unhandled[1].key = Some("two".to_owned());
+    world.publish(&unhandled).await;
     let [progress] = &world.consumers().await[..] else {
         panic!("operators see one consumer")
     };
@@ -99,7 +102,10 @@ async fn deploys(mode: Mode) {
         .unwrap();
     assert_eq!(durables(&world, "REDOS").await, 0);
     world.until_effects(21).await;
-    world.settle(&running).await;
+    // A letter that blocks its key stays in the queue.
+    if mode != Mode::Ordered {
+        world.settle(&running).await;
+    }
     running.stop().await.unwrap();
     world.assert_result(1..=21, &["handler-removed"; 2]).await;
     assert_eq!(

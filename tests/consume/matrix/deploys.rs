@@ -45,7 +45,7 @@ async fn an_added_handler_gets_the_events_that_were_published_before(cell: Cell)
     );
 }
 
-/// RabbitMQ refuses an earlier event, so a relay would hold it. In Kafka, the old worker has passed it.
+/// RabbitMQ refuses an earlier event, so a relay would hold it. In Kafka, the old worker has passed it, which is a reported loss.
 #[cfg(any(feature = "kafka", feature = "rabbitmq"))]
 async fn an_added_handler_gets_the_events_that_follow_its_start(cell: Cell) {
     let world = World::open(cell).await;
@@ -61,6 +61,11 @@ async fn an_added_handler_gets_the_events_that_follow_its_start(cell: Cell) {
     world.publish(&of_one_key([10])).await;
     world.until_effects(9).await;
     old.stop().await.unwrap();
+    if cell.broker.keeps_all_messages() {
+        world.until_stuck(&new, "has skipped records").await;
+        let acknowledge = Action::AcknowledgeLoss("worker".to_owned());
+        world.admin().act(acknowledge).await.unwrap();
+    }
     world.finish(new, 2..=10, &[]).await;
     let effects = world.effects().await;
     assert!(
@@ -84,7 +89,12 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     );
     old.stop().await.unwrap();
 
-    world.publish(&redos(2..=4)).await;
+    // In an ordered consumer, each of these events blocks its key.
+    let mut unhandled = redos(2..=4);
+    for event in &mut unhandled {
+        event.key = Some(event.number.to_string());
+    }
+    world.publish(&unhandled).await;
     world
         .publish(&[Mail(std::time::Duration::from_millis(1))])
         .await;
@@ -107,7 +117,10 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
         .act(Action::RemoveSubject(removal))
         .await
         .unwrap();
-    world.settle(&new).await;
+    // A letter that blocks its key stays in the queue.
+    if cell.mode != Mode::Ordered {
+        world.settle(&new).await;
+    }
     new.stop().await.unwrap();
     assert_eq!(world.effects().await, [1, 5]);
     let consumers = world.consumers().await;
