@@ -4,7 +4,8 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DeadKeyPolicy {
-    /// Later events of the key are published or handled without the dead one.
+    /// Later events of the key are published or handled without the dead one. In a consumer, they still wait for an
+    /// event whose handler is missing, so that a rollback keeps the order.
     #[default]
     Skip,
     /// Later events of the key wait until you replay or discard the dead one, even if you change the policy. A replayed

@@ -98,7 +98,7 @@ impl Admin {
             return Ok(());
         }
         let descriptions = self.latest_descriptions().await?;
-        // With `latest_per_key`, the newest message replaces all older ones at once, also if it is cancelled.
+        // With `latest_per_key`, a later message replaces the cancelled ones of its series at once.
         let description = descriptions.get(consumer);
         if description.is_some_and(|consumer| consumer.has_chains() && !consumer.latest_per_key) {
             let store = self.store();
