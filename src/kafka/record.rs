@@ -112,7 +112,7 @@ fn choose_subject<'a>(
 ) -> Option<&'a str> {
     match header {
         Some(subject) if is_among(filters, subject) => Some(subject),
-        // A consumer whose subject is the name of a topic gets all records of the topic, whatever their headers say.
+        // A consumer whose subject is the name of a topic gets all records of the topic, also those with another subject.
         Some(_) => filters
             .iter()
             .any(|filter| filter == topic)

@@ -77,11 +77,11 @@ mod breaker {
     struct Deliver { host: String, post_id: i64 }
 
     const MAY_CALL: &str = "
-        WITH trial AS (
+        WITH half_open AS (
             UPDATE circuits SET open_until = now() + interval '1 minute'
             WHERE host = $1 AND failures >= 5 AND open_until <= now() RETURNING host
         )
-        SELECT EXISTS (SELECT FROM trial) OR NOT EXISTS (SELECT FROM circuits WHERE host = $1 AND failures >= 5)";
+        SELECT EXISTS (SELECT FROM half_open) OR NOT EXISTS (SELECT FROM circuits WHERE host = $1 AND failures >= 5)";
     const CLOSE: &str = "DELETE FROM circuits WHERE host = $1";
     const COUNT_FAILURE: &str = "
         INSERT INTO circuits (host, failures, open_until) VALUES ($1, 1, now() + interval '1 minute')
