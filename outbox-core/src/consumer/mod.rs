@@ -49,6 +49,7 @@ pub(crate) use builder::BuiltConsumer;
 pub use builder::Consumer;
 pub(crate) use database_watch::DatabaseWatch;
 pub(crate) use lifecycle::ConsumerSet;
+pub(crate) use settings::ExplicitOptions;
 pub use settings::{ConsumerError, DeadDetails};
 pub(crate) use status::SharedConsumerStatus;
 pub(crate) use status::retries::Totals;

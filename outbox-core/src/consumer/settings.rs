@@ -99,6 +99,21 @@ pub(crate) struct Grouping {
     pub(crate) linger: Duration,
 }
 
+/// The options that the program sets for a consumer, of those that show whether a new consumer is intended.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ExplicitOptions {
+    /// The name is set at run time, so one function can be in several consumers.
+    pub(crate) name: bool,
+    /// The program says where a new consumer or an added handler starts.
+    pub(crate) start_at: bool,
+}
+
+impl ExplicitOptions {
+    pub(crate) const fn is_any(self) -> bool {
+        self.name || self.start_at
+    }
+}
+
 /// The settings of one consumer.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsumerSettings {
@@ -109,9 +124,7 @@ pub(crate) struct ConsumerSettings {
     pub(crate) concurrency: usize,
     /// The least time between two calls across all processes, if the consumer has a rate limit.
     pub(crate) call_interval: Option<Duration>,
-    /// The program sets the name at run time, or says where a new consumer starts. A new consumer is then probably
-    /// intended, so the runtime does not refuse it as an accidental renaming of an older consumer.
-    pub(crate) may_be_new: bool,
+    pub(crate) explicit: ExplicitOptions,
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
     pub(super) mode: ConsumerMode,

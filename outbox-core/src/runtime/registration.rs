@@ -1,7 +1,7 @@
 //! This module keeps a runtime's *entry*, its row in `outbox_process`, up to date, and compares it with the entries of
 //! other runtimes.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -16,6 +16,7 @@ use crate::{
     Health,
     broker::Broker,
     bus::Bus,
+    consumer::ExplicitOptions,
     error::StoreError,
     periods::Periods,
     problem::Problem,
@@ -37,9 +38,8 @@ pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     bus: Bus<S>,
     description: ProcessDescription,
-    /// The consumers whose name or start position the program sets explicitly. Such a setting shows that the user
-    /// expects a new consumer. So `rename::check` does not refuse these consumers as renamed by accident.
-    may_be_new: Vec<String>,
+    /// The explicit options of each consumer, by its name.
+    explicit: HashMap<String, ExplicitOptions>,
 }
 
 /// The result of the checks against the entries of other runtimes.
@@ -53,10 +53,10 @@ impl<S: RuntimeStore> Registration<S> {
     pub(super) fn new(
         bus: &Bus<S>,
         description: ProcessDescription,
-        may_be_new: Vec<String>,
+        explicit: HashMap<String, ExplicitOptions>,
     ) -> Self {
         Self {
-            may_be_new,
+            explicit,
             id: Uuid::now_v7(),
             bus: bus.clone(),
             description,
@@ -74,7 +74,7 @@ impl<S: RuntimeStore> Registration<S> {
         if let Err(error) = rename::check(
             service,
             &self.description.consumers,
-            &self.may_be_new,
+            &self.explicit,
             &processes,
         ) {
             return Ok(RegistrationOutcome::Refused(error.into()));

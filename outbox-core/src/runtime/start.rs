@@ -90,10 +90,9 @@ impl<S: RuntimeStore> Runtime<S> {
             "the runtime starts"
         );
         let maintenance = self.maintenance(&consumers, &description);
-        let may_be_new = specs(&consumers, |built| built.settings.may_be_new)
-            .into_iter()
-            .map(|spec| spec.name);
-        let registration = Registration::new(&self.bus, description, may_be_new.collect());
+        let settings = consumers.iter().map(|(built, _)| &built.settings);
+        let explicit = settings.map(|settings| (settings.name.to_string(), settings.explicit));
+        let registration = Registration::new(&self.bus, description, explicit.collect());
         let waiting = wait_for_database(
             &self.bus,
             &self.broker,

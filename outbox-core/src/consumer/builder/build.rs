@@ -9,7 +9,10 @@ use crate::{
     broker::{ConsumerLimits, KeyLimit},
     bus::{Bus, SagaEvents},
     consumer::{
-        settings::{ConsumerError, ConsumerSettings, Grouping, HandlerSettings, saga_routing},
+        settings::{
+            ConsumerError, ConsumerSettings, ExplicitOptions, Grouping, HandlerSettings,
+            saga_routing,
+        },
         subjects::subscribed,
     },
     handler::StateMap,
@@ -157,7 +160,10 @@ impl Consumer {
             handlers: handlers.collect(),
             concurrency: concurrency.max(1),
             call_interval: self.call_intervals.iter().copied().max(),
-            may_be_new: self.name.is_some() || self.start_at.is_some(),
+            explicit: ExplicitOptions {
+                name: self.name.is_some(),
+                start_at: self.start_at.is_some(),
+            },
             ack_wait: self.ack_wait,
             unsupported_retry_delay: self
                 .unsupported_retry_delay

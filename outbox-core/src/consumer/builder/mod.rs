@@ -170,6 +170,9 @@ impl Consumer {
     ///
     /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1
     /// to 64 ASCII letters, digits, `-` and `_`.
+    ///
+    /// If another build or deployment of the program has these handlers under another name, a new name needs
+    /// [`start_at`](Self::start_at). Otherwise the runtime refuses it as a rename.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -372,8 +375,8 @@ impl Consumer {
     /// Where in the stream a new consumer starts. This also applies to a handler that is added to the consumer later.
     /// Default: the oldest message that the stream still has.
     ///
-    /// The runtime refuses a renamed consumer without this option, because a renamed consumer is a new one, and would
-    /// handle old messages again.
+    /// The runtime refuses a renamed consumer or a moved handler without this option, because it would handle old messages
+    /// again. With the option, the runtime refuses it only while a process runs the handler in its old consumer.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = Some(start);
         self
