@@ -31,7 +31,8 @@ async def main(url: str) -> None:
     # The SDK has no binding for NATS. That for HTTP has the same headers.
     event = http.from_http_event(http.HTTPMessage(message.headers, message.data))
     assert event.get_type() == SUBJECT and event.get_time().tzinfo, message.headers
-    assert message.headers["Nats-Msg-Id"] == f"{event.get_source()}/{SUBJECT}/{event.get_id()}", message.headers
+    source, event_type, _hash, event_id = message.headers["Nats-Msg-Id"].split("/")
+    assert (source, event_type, event_id) == (event.get_source(), SUBJECT, event.get_id()), message.headers
     print("read", event.get_data()["number"], flush=True)
     await message.ack()
 

@@ -266,10 +266,10 @@ on_every_database! {
         shop.bus.publish_with(&tx, &event(5), PublishOptions::new().id(id)).await.unwrap();
         tx.commit().await.unwrap();
         shop.order(6).await;
-        shop.await_published([1, 4, 6]).await;
+        shop.await_published(1..=6).await;
         shop.await_empty("outbox_event").await;
         relay.stop().await;
-        assert_eq!(shop.stream().await.len(), 4, "one of the id, two equal ones, and the last");
+        assert_eq!(shop.stream().await.len(), 7, "four with the id, two equal ones, and the last");
         assert_eq!(shop.count("outbox_held").await, 0);
     }
 
@@ -310,7 +310,8 @@ on_every_database! {
         relay.stop().await;
         let message = &shop.stream().await[0];
         let source = message.header("ce-source").unwrap();
-        assert_eq!(message.header("Nats-Msg-Id"), Some(format!("{source}/shop.orders.placed/{id}").as_str()));
+        let parts = Vec::from_iter(message.header("Nats-Msg-Id").unwrap().split('/'));
+        assert_eq!([parts[0], parts[1], parts[3]], [source, "shop.orders.placed", &id.to_string()]);
         assert_eq!(message.header("ce-id"), Some(id.to_string().as_str()));
         assert_eq!(message.header("ce-type"), Some("shop.orders.placed"));
         assert_eq!(message.header("ce-correlationid"), Some("c%201"));

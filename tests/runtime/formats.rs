@@ -24,7 +24,7 @@ const TIME: &str = "2026-01-02T03:04:05.678901Z";
 const MESSAGE: [(&str, &str); 10] = [
     (
         "Nats-Msg-Id",
-        "old%20shop/shop.orders.placed/01940000-0000-7000-8000-000000000007",
+        "old%20shop/shop.orders.placed/85f79d4664a95a3e/01940000-0000-7000-8000-000000000007",
     ),
     ("ce-specversion", "1.0"),
     ("ce-id", ID),

@@ -21,6 +21,7 @@ use outbox_core::{
 };
 use parking_lot::Mutex;
 use serde::Deserialize;
+use uuid::Uuid;
 
 use self::failure::{disconnected, from_refusal, from_request_error};
 use crate::{
@@ -178,12 +179,16 @@ fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<NatsMessag
 ///
 /// The message's id alone is not unique, because an application can choose it. Two services may use the same id, and
 /// one service may give `OrderPlaced` and `OrderPaid` the id of their purchase. So the value also contains the event's
-/// source and type.
+/// source and type. It also contains a hash of the payload: a second event with a used id must reach the inbox, which reports
+/// it.
 fn deduplication_id(message: &WireMessage) -> Option<String> {
     let id = message.id?;
     let headers = &message.headers;
     Some(match (headers.get("ce-source"), headers.get("ce-type")) {
-        (Some(source), Some(event_type)) => format!("{source}/{event_type}/{id}"),
+        (Some(source), Some(event_type)) => {
+            let (hash, _) = Uuid::new_v5(&Uuid::NAMESPACE_OID, &message.payload).as_u64_pair();
+            format!("{source}/{event_type}/{hash:016x}/{id}")
+        }
         _ => id.to_string(),
     })
 }

@@ -63,6 +63,25 @@ on_every_database! {
         relay.stop().await;
     }
 
+    /// The second event arrives within the stream's duplicate window, and must still reach the inbox.
+    async fn the_stream_keeps_two_events_with_one_id(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let options = PublishOptions::new().id(Uuid::now_v7());
+        for number in [1, 2, 1] {
+            let tx = shop.bus.begin().await.unwrap();
+            let order = OrderPlaced { number, customer: None };
+            shop.bus.publish_with(&tx, &order, options.clone()).await.unwrap();
+            tx.commit().await.unwrap();
+        }
+        let relay = shop.relay();
+        shop.await_empty("outbox_event").await;
+        assert_eq!(shop.stream().await.len(), 2, "only the third is a copy");
+        let consumer = shop.consumer(&Script::always_ship(), shipping());
+        assert_eq!(shop.await_dead_letters(1).await[0].reason, "reused-id");
+        consumer.stop().await;
+        relay.stop().await;
+    }
+
     /// A publisher that copies the headers of another event, its id included. The second event is not taken for a
     /// copy of the first: it ends in the dead letters, from where it can be replayed.
     async fn an_event_with_a_reused_id_is_dead_lettered(db: TestDatabase) {
