@@ -75,6 +75,9 @@ impl RabbitMqBuilder {
 
     /// The queue of a consumer. `consumer` is `{service}.{consumer}`, such as `shop.mails`. Default:
     /// `{exchange}.{service}.{consumer}`.
+    ///
+    /// If you name one queue, name those of all consumers. The runtime refuses a consumer without one, so that a misspelt
+    /// name is noticed. This does not apply with [`existing_topology`](Self::existing_topology).
     pub fn queue(mut self, consumer: impl Into<String>, name: impl Into<String>) -> Self {
         self.queues.insert(consumer.into(), name.into());
         self

@@ -31,6 +31,21 @@ impl RabbitMq {
             .map_err(BrokerError::configuration)
     }
 
+    /// Refuses to declare a default queue beside named queues. The consumer's name can be misspelt in `.queue(..)`, and nobody
+    /// would then read the queue that was meant.
+    fn check_queue_is_named(&self, consumer: &str) -> Result<(), BrokerError> {
+        let named = &self.endpoint.queues;
+        if self.endpoint.is_passive || named.is_empty() || named.contains_key(consumer) {
+            return Ok(());
+        }
+        Err(BrokerError::configuration(format!(
+            "`.queue(..)` names the queues of {:?}, and none for consumer `{consumer}`. Correct a misspelt name, or add \
+             `.queue({consumer:?}, {:?})`",
+            Vec::from_iter(named.keys()),
+            self.queue(consumer)?.as_str()
+        )))
+    }
+
     /// Returns the name of the exchange that records which database owns a consumer.
     fn owner_marker(&self, consumer: &str) -> Result<ShortString, BrokerError> {
         let name = format!("{}.owner", self.queue(consumer)?);
@@ -86,6 +101,7 @@ impl SourceBroker for RabbitMq {
     fn validate(&self, spec: &SourceSpec) -> Result<(), BrokerError> {
         let queue = self.queue(&spec.name)?;
         let keys = binding_keys(spec)?;
+        self.check_queue_is_named(&spec.name)?;
         if self.endpoint.is_passive {
             tracing::info!(
                 %queue,
@@ -183,6 +199,14 @@ impl SourceBroker for RabbitMq {
             .map_or(0, |queue| queue.message_count().into());
         backlog.readers = Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count));
         backlog.is_missing = queue.is_none();
+        // With an existing topology, RabbitMQ's operators can have bound the queue long before its handler was deployed.
+        if !self.endpoint.is_passive && !spec.published_before.is_empty() {
+            backlog.loss = Some(format!(
+                "events of `{}` were published before the consumer had their handler, and RabbitMQ has not kept them for \
+                 it; if it needs only new events, give it `.start_at(StartAt::Now)`",
+                spec.published_before.join("`, `")
+            ));
+        }
         Ok(backlog)
     }
 

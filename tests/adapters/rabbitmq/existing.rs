@@ -8,12 +8,12 @@ use outbox::{
     RabbitMq,
     admin::{Action, Component},
 };
-use outbox_tests::{Log, Operate, RabbitMqServer, WorkDir, chain, eventually, shared_rabbitmq};
+use outbox_tests::{Log, Operate, RabbitMqServer, WorkDir, eventually, shared_rabbitmq};
 use serde_json::{Value, json};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::support::{
-    PLACED, SOON, Service, await_health, await_problem, exchange, foreign_channel, mails,
+    PLACED, SOON, Service, await_health, await_problem, exchange, foreign_channel, mails, refusal,
 };
 
 /// Replaces the queue of `shop.mails` by a quorum queue with this delivery limit.
@@ -139,14 +139,6 @@ async fn the_definitions_of_the_guide_need_no_permission_to_configure() {
             .iter()
             .all(|word| it.contains(word))
     }));
-}
-
-async fn refusal(service: &Service, consumer: outbox::Consumer) -> String {
-    match service.runtime().consumer(consumer).start().await {
-        // On a busy machine, the start does not wait for the broker's answer.
-        Ok(running) => await_problem(&running, "queue").await,
-        Err(error) => chain(&error),
-    }
 }
 
 #[tokio::test]

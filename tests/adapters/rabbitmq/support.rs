@@ -173,6 +173,15 @@ pub(super) async fn await_problem(running: &Running, words: &str) -> String {
     .await
 }
 
+/// Returns the error with which the broker refuses a consumer.
+pub(super) async fn refusal(service: &Service, consumer: Consumer) -> String {
+    match service.runtime().consumer(consumer).start().await {
+        // On a busy machine, the start does not wait for the broker's answer.
+        Ok(running) => await_problem(&running, "queue").await,
+        Err(error) => outbox_tests::chain(&error),
+    }
+}
+
 pub(super) async fn await_health(running: &Running) {
     eventually("no problems", SOON, async || {
         let problems = sentences(&running.health().report());

@@ -20,10 +20,11 @@ use std::{sync::Arc, time::Duration};
 
 use outbox_core::{
     broker::{
-        Broker, BrokerError, ConsumerSpec, PublishingBroker, SourceBacklog, SourceBroker,
-        SourceSpec, StartAt,
+        Broker, BrokerError, BrokerInfo, ConsumerSpec, PublishingBroker, SourceBacklog,
+        SourceBroker, SourceSpec, StartAt,
     },
-    store::InboxStore,
+    store::{InboxStore, Process},
+    subject::covers,
 };
 
 use self::{bound::Bound, checks::Declared, reader::SourceReader};
@@ -36,6 +37,7 @@ use super::{
 use crate::{
     SeaOrm,
     dead_letter::resolve,
+    process::registry::{self, Statuses},
     queue::{self, broker_error},
 };
 
@@ -72,11 +74,15 @@ pub(super) async fn subscribe(
     } else {
         source.start = spec.start;
     }
+    if spec.start != StartAt::Now {
+        source.published_before = published_before(store, &info, &source).await?;
+    }
     let idle_before = source.idle_for.unwrap_or_default();
     // The checks run before the queue is opened, so that a refused consumer adds no subject to the queue of a running one.
     checks::prepare(store, broker, &mut source, declared).await?;
     source.start = StartAt::Beginning;
     source.checkpoint = None;
+    source.published_before.clear();
 
     let reader = SourceReader::new(
         store.clone(),
@@ -93,6 +99,34 @@ pub(super) async fn subscribe(
         upstream: Upstream::Source(Arc::clone(broker), source),
         problems,
     })
+}
+
+/// Returns the value for [`SourceSpec::published_before`], from the heartbeats of the service's relays.
+async fn published_before(
+    store: &SeaOrm,
+    broker: &BrokerInfo,
+    source: &SourceSpec,
+) -> Result<Vec<String>, BrokerError> {
+    // The heartbeats are read first. Otherwise another process could add a subject in between, and then publish it.
+    let processes = registry::list(store, Statuses::OfOwnService).await;
+    let processes = processes.map_err(broker_error)?;
+    let level = queue::level(store, &source.name, tokio::time::Instant::now()).await;
+    let known = level.map_err(broker_error)?.map(|level| level.subjects);
+    let known = known.unwrap_or_default();
+    let has_broker = |process: &&Process| {
+        let own_target = process.description.targets.first();
+        own_target.is_some_and(|target| target.broker.is_same(broker))
+    };
+    let published = processes
+        .iter()
+        .filter(has_broker)
+        .flat_map(|process| &process.status.subjects);
+    // A heartbeat has `*` for the value of a field. So it does not show whether a narrower filter has missed anything.
+    let is_missed = |subject: &&String| {
+        let is_added = !known.iter().any(|filter| covers(filter, subject));
+        is_added && published.clone().any(|other| covers(subject, other))
+    };
+    Ok(source.subjects.iter().filter(is_missed).cloned().collect())
 }
 
 /// Returns the value for [`SourceSpec::idle_for`]: the time since the consumer last handled a message.
