@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     Broker,
     internal::{counted, one_line},
+    store::ConsumerDescription,
 };
 
 use super::{
@@ -144,7 +145,38 @@ impl Admin {
         warn_of_waiting_sagas(&mut plan);
         warn_of_undropped(&mut plan);
         self.warn_of_extra_runs(&mut plan).await?;
+        self.warn_of_tenants(action, &mut plan).await?;
         Ok(plan)
+    }
+
+    /// Warns if `action` selects a key without a tenant, in consumers that have tenants. Two tenants can use one key.
+    async fn warn_of_tenants(&self, mut action: Action, plan: &mut Plan) -> Result<(), AdminError> {
+        let Some(Selection::Matching(filter)) = action.selection_mut() else {
+            return Ok(());
+        };
+        if filter.key.is_none() || filter.tenant.is_some() || plan.is_empty() {
+            return Ok(());
+        }
+        let consumers = self.latest_descriptions().await?;
+        let is_planned = |consumer: &&ConsumerDescription| {
+            // An event of the outbox has no consumer yet.
+            let mut names = plan
+                .messages
+                .iter()
+                .map(|message| message.consumer.as_ref());
+            names.any(|name| name.is_none_or(|name| *name == consumer.name))
+        };
+        let has_tenants = |consumer: &ConsumerDescription| {
+            let mut handlers = consumer.handlers.iter();
+            consumer.tenant_header.is_some()
+                || handlers.any(|handler| handler.tenant_token.is_some())
+        };
+        if consumers.values().filter(is_planned).any(has_tenants) {
+            plan.warnings.push(
+                "The filter selects this key in all tenants. If two tenants can use one key, add the tenant.".to_owned(),
+            );
+        }
+        Ok(())
     }
 
     /// Selects the one dead letter that `id` names, and warns about fields that the new `payload` lacks or changes.

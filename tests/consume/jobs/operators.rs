@@ -129,6 +129,41 @@ async fn publish_exports(bus: &Bus, format: &str) {
     tx.commit().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_warns_of_a_key_without_its_tenant() {
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.{tenant}.invoices.print", key = number)]
+    struct Print {
+        tenant: String,
+        number: i64,
+    }
+
+    #[handler(consumer = "printer")]
+    async fn print(_: Print) -> Result<(), HandlerError> {
+        Ok(())
+    }
+
+    let world = World::open(Cell::of(Mode::Plain, Database::Sqlite)).await;
+    let runtime = world.bus.runtime().consumer(handlers![print]);
+    world.start_as_it_is(runtime).await.stop().await.unwrap();
+    let jobs = ["a", "b"].map(|tenant| Print {
+        tenant: tenant.to_owned(),
+        number: 7,
+    });
+    world.publish(&jobs).await;
+
+    let mut filter = MessageFilter::default();
+    filter.key = Some("7".to_owned());
+    for (tenant, count) in [(None, 2), (Some("a".to_owned()), 1)] {
+        filter.tenant = tenant;
+        let cancel = Action::Cancel(filter.clone().into());
+        let plan = world.admin().plan(cancel).await.unwrap();
+        assert_eq!(plan.messages().len(), count);
+        let has_warning = plan.warnings().concat().contains("this key in all tenants");
+        assert_eq!(has_warning, filter.tenant.is_none(), "{plan:?}");
+    }
+}
+
 on_direct_brokers!(
     a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel,
     a_large_backlog_is_cancelled_and_takes_no_token,
