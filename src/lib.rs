@@ -220,7 +220,6 @@ pub mod __private {
     feature = "dashboard",
     feature = "kafka",
     feature = "nats",
-    feature = "prost",
     feature = "rabbitmq",
     feature = "replication",
     feature = "sagas",

@@ -165,3 +165,30 @@ fn content_types_are_compared_by_their_format() {
         assert_eq!(error.map(|it| it.kind()), expected, "{content_type}");
     }
 }
+
+/// The guide's example is compiled here, so that the quick start does not have to compile prost for a doc test.
+mod guide {
+    use outbox::{IntegrationEvent, codec::Prost};
+
+    #[derive(prost::Message, IntegrationEvent)]
+    #[event(subject = "shop.{tenant}.orders.placed", codec = Prost)]
+    struct OrderPlaced {
+        #[prost(string, tag = "1")]
+        tenant: String,
+        #[prost(uint64, tag = "2")]
+        order_id: u64,
+    }
+
+    #[test]
+    fn the_guides_protobuf_event_compiles() {
+        let page = include_str!("../../../docs/guide/publish.md");
+        let (_, section) = page.split_once("## Protobuf").unwrap();
+        let block = section.split("```").nth(1).unwrap();
+        let own = include_str!("codecs.rs");
+        assert!(
+            block.lines().skip(1).all(|line| own.contains(line)),
+            "{block}"
+        );
+        assert_eq!(OrderPlaced::SUBJECT, "shop.*.orders.placed");
+    }
+}
