@@ -108,7 +108,7 @@ pub mod internal {
             taken_request::{RequestFailure, TakenRequest},
         },
         name::check as check_name,
-        problem::{retries, stage, subjects},
+        problem::{Circumstance, retries, stage, subjects},
         runtime::{HandledMessages, ReadServiceState, ServiceState},
         telemetry::Chain,
         text::{counted, one_line, rough},

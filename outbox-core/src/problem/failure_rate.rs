@@ -8,12 +8,14 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{Problem, ProblemKind, retries::REPEATED};
+use super::{Circumstance, Problem, ProblemKind, retries::REPEATED};
 use crate::periods::Periods;
 
 /// The rule "more than half of the recent calls have failed" applies only if at least this many calls have failed. A
 /// smaller sample proves nothing.
 const MIN_FAILURES: u64 = 5;
+/// Fewer successes than this can be calls that began before an outage.
+const MIN_SUCCESSES: u64 = 3;
 /// If the last calls have failed and no call follows, the problem stays for this time.
 const REMEMBERED: Duration = Duration::from_mins(10);
 
@@ -55,6 +57,16 @@ struct FailureStreak {
     failures: u64,
     /// The time at which the first of the failed calls began.
     began: Instant,
+    /// The time in which at least one of the failed calls was running.
+    spent: Duration,
+}
+
+impl FailureStreak {
+    /// Returns whether the failures are a problem. Two slow calls are enough, because a third can take minutes or hours.
+    fn is_long(&self) -> bool {
+        let is_slow = self.spent >= Periods::current().late * 2;
+        self.failures >= REPEATED.into() || self.failures > 1 && is_slow
+    }
 }
 
 #[derive(Debug)]
@@ -93,10 +105,14 @@ impl FailureRate {
                 succeeded: 0,
             }),
         }
-        let streak = self
-            .streak
-            .get_or_insert(FailureStreak { failures: 0, began });
+        let streak = self.streak.get_or_insert(FailureStreak {
+            failures: 0,
+            began,
+            spent: Duration::ZERO,
+        });
         streak.failures += 1;
+        let previous = self.last.as_ref().filter(|_| streak.failures > 1);
+        streak.spent += previous.map_or(took, |previous| took.min(now - previous.at));
         self.last = Some(LastFailure {
             at: now,
             window: Periods::current().late + took,
@@ -138,8 +154,11 @@ impl FailureRate {
             _ => format!("{who} has failed {failed} of the last {all} times"),
         };
         let lasts = last.at - since >= Periods::current().failing;
+        let succeeded = all - failed;
+        let is_partial = succeeded >= MIN_SUCCESSES && succeeded * 10 >= all;
         Some(
             Problem::new(kind, summary)
+                .with_circumstance(is_partial.then_some(Circumstance::PartialFailure))
                 .with_error(&*last.error)
                 .lasting(now - since)
                 .notice_if(!(lasts && is_current)),
@@ -154,8 +173,7 @@ impl FailureRate {
 
     /// Returns the failures in a row, if there are enough of them to be a problem.
     fn long_streak(&self) -> Option<FailureStreak> {
-        self.streak
-            .filter(|streak| streak.failures >= REPEATED.into())
+        self.streak.filter(FailureStreak::is_long)
     }
 
     /// Forgets old calls, ends the problem if few enough recent calls have failed, and counts the recent calls.
@@ -224,6 +242,22 @@ mod tests {
             reports(10, "xxxx..xx...xx.......", NextCall::Retry),
             "--nEEEEEEEEEEEEEEE--"
         );
+    }
+
+    #[test]
+    fn two_default_timeouts_need_a_person_unless_they_overlap() {
+        let timeout = Duration::from_mins(1);
+        let needs_a_person = |interval| {
+            let mut rate = FailureRate::default();
+            let first = Instant::now() + timeout;
+            let second = first + interval;
+            rate.failed(first, timeout, "too slow");
+            rate.failed(second, timeout, "too slow");
+            let problem = rate.problem(second, ProblemKind::HandlersFailing, "it", NextCall::Retry);
+            problem.is_some_and(|problem| !problem.is_notice())
+        };
+        assert!(needs_a_person(timeout));
+        assert!(!needs_a_person(timeout / 2));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A problem's summary states what was observed, and guesses no cause. Only the problem's error, which a server or a
 //! handler has written, names a cause. The rules are pure functions.
 
+mod circumstance;
 mod debounce;
 mod failure_rate;
 mod kind;
@@ -27,14 +28,15 @@ use crate::{
     text::{counted, one_line},
 };
 
+pub use self::{
+    circumstance::Circumstance,
+    kind::{ProblemKind, Severity},
+    scope::FailureScope,
+};
 pub(crate) use self::{
     debounce::Debounce,
     failure_rate::{FailureRate, NextCall},
     scope::{FailedMessage, ScopeTracker},
-};
-pub use self::{
-    kind::{ProblemKind, Severity},
-    scope::FailureScope,
 };
 
 /// An observation that operators should know. A person must act, unless it is a [notice](Self::is_notice).
@@ -42,7 +44,7 @@ pub use self::{
 /// As text, a problem is its [summary](Self::summary) and its [error](Self::error). As JSON, it has the fields `code`,
 /// `severity`, `summary`, `error`, `component`, `about`, `count`, `dead_letter` and `since`. Only the first three are
 /// never `null`. A problem with a [scope](Self::scope) also has the field `scope`, and a problem of a saga has the
-/// field `saga`.
+/// field `saga`. The field `circumstance` serves outbox's advice, and can change in each version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     #[serde(rename = "code")]
@@ -63,12 +65,8 @@ pub struct Problem {
     saga: Option<Box<SagaAddress>>,
     #[serde(default, with = "serde_time")]
     since: Option<SystemTime>,
-    /// Whether the consumer is known to refuse `messages_per_transaction`.
-    #[serde(skip)]
-    refuses_shared_transactions: bool,
-    /// Whether single messages of the consumer are known to fail in normal operation.
-    #[serde(skip)]
-    tolerates_failures: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    circumstance: Option<Circumstance>,
 }
 
 impl Problem {
@@ -168,8 +166,7 @@ impl Problem {
             scope: None,
             saga: None,
             since: None,
-            refuses_shared_transactions: false,
-            tolerates_failures: false,
+            circumstance: None,
         }
     }
 
@@ -242,24 +239,13 @@ impl Problem {
         self.saga.as_deref()
     }
 
-    /// Leaves shared transactions out of the advice.
-    pub const fn without_shared_transactions(mut self) -> Self {
-        self.refuses_shared_transactions = true;
+    pub const fn with_circumstance(mut self, circumstance: Option<Circumstance>) -> Self {
+        self.circumstance = circumstance;
         self
     }
 
-    pub const fn may_share_transactions(&self) -> bool {
-        matches!(self.component, Some(Component::Consumer(_))) && !self.refuses_shared_transactions
-    }
-
-    /// Leaves a pause out of the advice, because the consumer expects failures.
-    pub const fn with_tolerated_failures(mut self) -> Self {
-        self.tolerates_failures = true;
-        self
-    }
-
-    pub const fn tolerates_failures(&self) -> bool {
-        self.tolerates_failures
+    pub const fn circumstance(&self) -> Option<Circumstance> {
+        self.circumstance
     }
 
     pub fn about(mut self, about: &str) -> Self {

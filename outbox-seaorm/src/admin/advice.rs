@@ -1,6 +1,6 @@
 //! Recommends an operator's first step for each problem.
 
-use outbox_core::{FailureScope, Problem, ProblemKind, store::Component};
+use outbox_core::{FailureScope, Problem, ProblemKind, internal::Circumstance, store::Component};
 use serde::Serialize;
 
 use super::{
@@ -90,8 +90,35 @@ impl Advice {
             );
         }
         let details = consumer.clone().map_or(View::Processes, View::Consumer);
-        Self::for_kind(problem, consumer, details.clone())
+        Self::for_circumstance(problem, consumer.clone(), details.clone())
+            .or_else(|| Self::for_kind(problem, consumer, details.clone()))
             .unwrap_or_else(|| Self::fallback(problem, details))
+    }
+
+    /// Returns the advice for a problem whose kind's usual remedy would do harm, or would not help.
+    fn for_circumstance(
+        problem: &Problem,
+        consumer: Option<String>,
+        details: View,
+    ) -> Option<Self> {
+        Some(match problem.circumstance()? {
+            Circumstance::AnnouncedLetter => Self::show(
+                "Look at the causes of the dead letters, and remove them. The latest letter was announced, so a saga may \
+                 have compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted.",
+                View::DeadLetters(consumer),
+            ),
+            Circumstance::LockContention if !problem.is_notice() => Self::show(
+                "If this consumer's handlers wait for each other's locks, more processes or concurrency do not help. Let a \
+                 handler do its slow work before it locks the rows.",
+                details,
+            ),
+            Circumstance::Loop => Self::show(
+                "If handlers answer each other's events by mistake, pause the consumer, and deploy a handler that ends the \
+                 loop. If the chain is intended, publish one of its events with a delay, which starts the count again.",
+                details,
+            ),
+            _ => return None,
+        })
     }
 
     /// Returns the advice for the kinds of problems that have a specific remedy.
@@ -179,9 +206,14 @@ impl Advice {
                 ),
                 View::Processes,
             ),
-            _ if problem.tolerates_failures() => Self::show(
+            _ if problem.circumstance() == Some(Circumstance::ToleratedFailures) => Self::show(
                 "This consumer expects single failures. Look at the errors of the failed messages, and remove a cause \
                  that they share.",
+                details,
+            ),
+            _ if problem.circumstance() == Some(Circumstance::PartialFailure) => Self::show(
+                "Other messages succeed, and a pause would stop them, too. Trace a failed message to see what sets it \
+                 apart, and remove the cause of its error.",
                 details,
             ),
             _ => Self::apply(
@@ -225,7 +257,8 @@ impl Advice {
              If only the traffic has grown, raise the concurrency, or add processes.",
             details,
         );
-        if problem.may_share_transactions() {
+        let is_of_consumer = matches!(problem.component(), Some(Component::Consumer(_)));
+        if is_of_consumer && problem.circumstance() != Some(Circumstance::NoSharedTransactions) {
             advice.text.push_str(
                 " If the handlers are short, and each takes one event and the transaction, \
                  let them share transactions with `messages_per_transaction`.",

@@ -18,7 +18,8 @@ const COUNT: &str = "count the unexpected dead letters";
 pub(crate) struct UnexpectedLetters {
     /// The count stops at [`Backlog::COUNT_LIMIT`].
     pub(crate) count: u64,
-    pub(crate) last_error: Option<String>,
+    /// The number of the latest letter.
+    pub(crate) latest: u64,
 }
 
 /// Counts the letters of other consumers than `tolerant`, and the letters that no handler has caused. Returns `None` if
@@ -49,7 +50,7 @@ pub(crate) async fn unexpected(
     }
 
     let mut count = 0;
-    let mut latest: Option<i64> = None;
+    let mut latest: Option<u64> = None;
     for rows in parts {
         let select = sql!(
             "SELECT COUNT(*) AS letters, MAX(number) AS latest FROM (SELECT number FROM {rows} {count_limit(store)}) AS found"
@@ -61,13 +62,8 @@ pub(crate) async fn unexpected(
         count += letters;
         latest = latest.max(latest_of_part);
     }
-    let Some(latest) = latest else {
-        return Ok(None);
-    };
-    let select = sql!("SELECT error FROM {table} WHERE number = ${latest}");
-    let last_error = store.fetch_one(COUNT, store.statement(select), |row| row.get("error"));
-    Ok(Some(UnexpectedLetters {
+    Ok(latest.map(|latest| UnexpectedLetters {
         count: count.min(Backlog::COUNT_LIMIT),
-        last_error: last_error.await?,
+        latest,
     }))
 }

@@ -3,12 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use outbox::{
-    Bus, Context, HandlerError, IntegrationEvent, PublishOptions, State, Tenant,
-    admin::Advice,
-    handler, handlers,
-    health::ProblemKind,
+    Bus, Context, Dead, HandlerError, IntegrationEvent, PublishOptions, State, Tenant, handler,
+    handlers,
     saga::{NewSaga, Saga, SagaState},
 };
+use outbox_core::periods::Periods;
 use outbox_tests::eventually;
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
@@ -72,19 +71,8 @@ pub(super) async fn a_publisher_renames_the_header_of_the_tenant(broker: Broker)
         import(&scene.producer, number, options).await;
     }
     scene.expect_notice("lack the header `tenant`").await;
-
-    // The notice becomes an error when the backlog has grown for ten minutes.
-    let mut admin = scene.producer.admin();
-    if let Some((_, nats)) = &scene.nats {
-        admin = admin.broker(nats.clone());
-    }
-    let behind = eventually("the backlog", DEADLINE, async || {
-        let mut problems = admin.overview().await.problems.into_iter();
-        problems.find(|problem| problem.kind() == ProblemKind::Behind)
-    })
-    .await;
-    assert_eq!(Advice::of(&behind).text, "This alone needs no action yet.");
-    let advice = Advice::of(&behind.notice_if(false)).text;
+    scene.expect_notice("This alone needs no action yet.").await;
+    let advice = scene.advice_as_error("lack the header `tenant`").await;
     assert!(advice.contains("more processes do not help"), "{advice}");
 }
 
@@ -151,5 +139,60 @@ pub(super) async fn the_bank_answers_after_the_deadline_of_a_saga(broker: Broker
         &["`booking`: let its handler take `maybeended`"],
         &["needs no compensation"],
     ];
+    scene.watch(&cause, Course::Idles).await;
+}
+
+/// The bank rejects each charge, and the saga gives its booking up. A replay would charge the card for nothing.
+pub(super) async fn a_saga_compensates_each_rejected_step(broker: Broker) {
+    #[handler(consumer = "bookings")]
+    async fn book(
+        _: Import,
+        new: NewSaga<Booking>,
+        tx: &DatabaseTransaction,
+        cx: Context,
+    ) -> Result<(), HandlerError> {
+        new.start(Booking {});
+        cx.publish(tx, &ChargeCard {}).await?;
+        Ok(())
+    }
+
+    #[handler(consumer = "bookings")]
+    async fn give_up(_: Dead<ChargeCard>, mut booking: Saga<Booking>) -> Result<(), HandlerError> {
+        booking.complete();
+        Ok(())
+    }
+
+    #[handler(consumer = "cards")]
+    async fn charge(_: ChargeCard) -> Result<CardCharged, HandlerError> {
+        Err(HandlerError::reject("401 Unauthorized: invalid API key"))
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.runtime().consumer(handlers![book, give_up]);
+    scene.deploy(runtime.consumer(handlers![charge])).await;
+    scene.publish(&[Import { number: 1 }]).await;
+    let cause: [&[&str]; 2] = [&["invalid api key"], &["a saga may have compensated"]];
+    scene.watch(&cause, Course::Idles).await;
+    let printed = scene.cli.run("check").await.stdout;
+    assert!(!printed.contains("replay"), "{printed}");
+}
+
+/// With the real periods, the time-out is the default one. Its third attempt would end only after three minutes.
+pub(super) async fn a_job_outgrows_its_timeout(broker: Broker) {
+    #[handler(consumer = "reports", timeout = Periods::current().late)]
+    async fn build_report(_: Import) -> Result<(), HandlerError> {
+        std::future::pending().await
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.runtime().consumer(handlers![build_report]);
+    scene.deploy(runtime).await;
+    scene.publish(&[Import { number: 1 }]).await;
+    let failed = "outbox_attempt WHERE attempts > 0";
+    eventually("the first time-out", 2 * DEADLINE, async || {
+        scene.count(failed).await > 0
+    })
+    .await;
+    let cause: [&[&str]; 2] = [&["has failed 2 times in a row"], &["raise `timeout`"]];
     scene.watch(&cause, Course::Idles).await;
 }

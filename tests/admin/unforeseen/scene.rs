@@ -7,7 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{Bus, Consumer, HandlerError, JetStream, Runtime, State, handler, handlers};
+use outbox::{
+    Bus, Consumer, HandlerError, IntegrationEvent, JetStream, Runtime, State, admin::Advice,
+    handler, handlers,
+};
 use outbox_tests::{
     Database, NatsServer, Postgres, Proxy, TestDatabase, connect, eventually, unique,
 };
@@ -317,6 +320,26 @@ impl Scene {
             looks_since_named += u32::from(is_named || looks_since_named > 0);
             tokio::time::sleep(PACE).await;
         }
+    }
+
+    pub(super) async fn publish<E: IntegrationEvent>(&self, events: &[E]) {
+        let tx = self.producer.begin().await.unwrap();
+        self.producer.publish_all(&tx, events).await.unwrap();
+        tx.commit().await.unwrap();
+    }
+
+    /// Returns the advice that the notice with `text` gets when it becomes an error, which takes ten minutes or more.
+    pub(super) async fn advice_as_error(&self, text: &str) -> String {
+        let mut admin = self.producer.admin();
+        if let Some((_, nats)) = &self.nats {
+            admin = admin.broker(nats.clone());
+        }
+        let notice = eventually(text, DEADLINE, async || {
+            let mut problems = admin.overview().await.problems.into_iter();
+            problems.find(|problem| problem.to_string().contains(text))
+        })
+        .await;
+        Advice::of(&notice.notice_if(false)).text
     }
 
     /// Looks until the output has `text`. No look may fail.

@@ -1,17 +1,17 @@
-//! Explains a backlog that a limit across processes holds back. More processes would not shrink such a backlog.
+//! Explains a backlog that a limit across processes, or a locked row, holds back. More processes would not shrink such a backlog.
 
 use outbox_core::{
     Problem, ProblemKind,
     broker::{ConsumerProgress, WireMessage},
     error::StoreError,
-    internal::one_line,
+    internal::{Circumstance, one_line},
     periods::Periods,
     store::{Component, ConsumerDescription},
     wire,
 };
 
 use crate::{
-    admin::{Admin, ConsumerOverview, Overview},
+    admin::{Admin, ConsumerOverview, Overview, sql::obstacles::describe_contention},
     queue::blocked,
 };
 
@@ -19,7 +19,7 @@ use crate::{
 const SAMPLE: u32 = 50;
 
 impl Admin {
-    /// Adds the limit that holds a consumer back to the error of `problem`, if that consumer is behind.
+    /// Adds the limit or the locks that hold a consumer back to the error of `problem`, if that consumer is behind.
     pub(super) async fn explain_backlog(
         &self,
         overview: &Overview,
@@ -42,8 +42,13 @@ impl Admin {
             None if consumer.has_chains() => self.shared_chain(consumer).await?,
             limit => limit,
         };
-        Ok(match cause {
-            Some(cause) => problem.with_error(cause.as_str()),
+        if let Some(cause) = cause {
+            return Ok(problem.with_error(cause.as_str()));
+        }
+        Ok(match describe_contention(self.store()).await? {
+            Some(waits) => problem
+                .with_error(waits.as_str())
+                .with_circumstance(Some(Circumstance::LockContention)),
             None => problem,
         })
     }

@@ -14,9 +14,10 @@ use outbox_core::{
     Problem, ProblemKind,
     broker::DeadLetterId,
     error::StoreError,
-    internal::counted,
+    internal::{Circumstance, counted},
     periods::Periods,
     store::{Component, HeldFilter, HeldReason, PeriodState, RuntimeStore, Store},
+    wire,
 };
 use tokio::time::timeout;
 
@@ -131,18 +132,27 @@ impl Admin {
             .iter()
             .filter(|consumer| consumer.tolerates_failures());
         let tolerant = Vec::from_iter(tolerant.map(|consumer| consumer.name.as_str()));
+        let mut unexpected = None;
         if !tolerant.is_empty() {
-            let unexpected = tolerated::unexpected(self.store(), &tolerant).await?;
-            if let Some(UnexpectedLetters { count, last_error }) = unexpected {
-                return Ok(
-                    dead_letters(count, "message", "handled").with_error(last_error.as_deref())
-                );
-            }
+            unexpected = tolerated::unexpected(self.store(), &tolerant).await?;
         }
-        let latest = read::latest(self.store(), 1).await?.pop();
-        let error = latest.as_ref().map(|(_, letter)| &*letter.error);
-        let problem = dead_letters(count, "message", "handled").with_error(error);
-        Ok(problem.notice_if(!tolerant.is_empty()))
+        let is_tolerated = !tolerant.is_empty() && unexpected.is_none();
+        let (count, latest) = match unexpected {
+            Some(UnexpectedLetters { count, latest }) => {
+                (count, read::get(self.store(), latest).await?)
+            }
+            None => {
+                let latest = read::latest(self.store(), 1).await?.pop();
+                (count, latest.map(|(_, letter)| letter))
+            }
+        };
+        let is_announced = latest
+            .as_ref()
+            .is_some_and(|letter| letter.message.headers.get(wire::ANNOUNCEMENT).is_some());
+        Ok(dead_letters(count, "message", "handled")
+            .with_error(latest.as_ref().map(|letter| &*letter.error))
+            .with_circumstance(is_announced.then_some(Circumstance::AnnouncedLetter))
+            .notice_if(is_tolerated))
     }
 
     /// Reports the events that the relay retries or has given up, and the ordering keys that dead events block.

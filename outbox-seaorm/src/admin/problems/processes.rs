@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_core::{
     FailureScope, Problem, ProblemKind,
-    internal::one_line,
+    internal::{Circumstance, one_line},
     periods::Periods,
     store::{Component, Process},
 };
@@ -67,8 +67,10 @@ pub(super) fn reported(overview: &Overview) -> Vec<Problem> {
                         .collect();
                     let process_count = consumer.map_or(live.len(), |consumer| consumer.processes);
                     let mut problem = across_processes(problem, process, &reports, process_count);
-                    if consumer.is_some_and(ConsumerOverview::tolerates_failures) {
-                        problem = problem.with_tolerated_failures();
+                    if problem.kind() == K::HandlersFailing
+                        && consumer.is_some_and(ConsumerOverview::tolerates_failures)
+                    {
+                        problem = problem.with_circumstance(Some(Circumstance::ToleratedFailures));
                     }
                     problems.push(problem);
                 }

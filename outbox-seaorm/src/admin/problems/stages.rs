@@ -7,7 +7,7 @@ use outbox_core::{
     FailureScope, Problem, ProblemKind,
     broker::{BrokerInfo, ConsumerProgress},
     internal::{
-        expiry, one_line,
+        Circumstance, expiry, one_line,
         retries::{self, Retried},
         stage::{Flow, MINUTES, Stage},
         subjects,
@@ -138,11 +138,8 @@ pub(super) fn of_consumer(
         .description
         .as_ref()
         .is_some_and(refuses_shared_transactions);
-    problems.extend(if is_refused {
-        backlog.map(Problem::without_shared_transactions)
-    } else {
-        backlog
-    });
+    let circumstance = is_refused.then_some(Circumstance::NoSharedTransactions);
+    problems.extend(backlog.map(|problem| problem.with_circumstance(circumstance)));
     problems
 }
 

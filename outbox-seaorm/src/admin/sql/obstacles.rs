@@ -51,6 +51,26 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
     Ok(obstacles)
 }
 
+/// Describes the handlers that wait for the rows of other handlers at this moment. A single wait is ordinary, and gives
+/// `None`.
+pub(crate) async fn describe_contention(store: &SeaOrm) -> Result<Option<String>, StoreError> {
+    let Some(sql) = store.dialect().contention_query() else {
+        return Ok(None);
+    };
+    let found = store.fetch_one(FIND_LOCKS, store.sql(sql, vec![]), |row| {
+        let waiting: u64 = row.get("waiting")?;
+        let table: Option<String> = row.get("name")?;
+        let place = table.map(|table| format!(", such as in `{table}`"));
+        Ok((waiting > 1).then(|| {
+            format!(
+                "{waiting} handlers in this database wait for rows that other handlers have locked{}",
+                place.unwrap_or_default()
+            )
+        }))
+    });
+    Ok(found.await?.flatten())
+}
+
 /// Asks the database why `process` cannot write its heartbeat. If the server's views show no reason, tries an `UPDATE`
 /// of the process's row that changes nothing. Returns the reason, or `None` if none is found.
 pub(crate) async fn explain_silence(

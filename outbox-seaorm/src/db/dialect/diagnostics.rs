@@ -41,6 +41,12 @@ pub(crate) trait DiagnosticSql {
         None
     }
 
+    /// Returns the query for the number of handlers that are `waiting` for rows of other handlers, and for the `name` of one
+    /// table of these rows, or NULL. `None` if the database does not show such waits to each user.
+    fn contention_query(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Returns the queries that can explain why another process writes no heartbeats. Each returns a `reason`, or no row.
     fn silence_queries(&self, _tables: &Tables) -> Vec<String> {
         Vec::new()

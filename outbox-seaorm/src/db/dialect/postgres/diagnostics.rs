@@ -68,6 +68,10 @@ impl DiagnosticSql for Postgres {
         Some(portable(DbBackend::Postgres, &query.sql, query.values))
     }
 
+    fn contention_query(&self) -> Option<&'static str> {
+        Some(CONTENTION)
+    }
+
     fn silence_queries(&self, tables: &Tables) -> Vec<String> {
         vec![REACHED_LIMIT.to_owned(), missing_privilege(tables)]
     }
@@ -114,6 +118,15 @@ const PUBLIC_GRANTS: &str = "SELECT grantee, string_agg(c.oid::regclass::text, '
     AND (has_any_column_privilege(grantee::name, c.oid, 'SELECT, INSERT, UPDATE') OR \
     has_table_privilege(grantee::name, c.oid, 'DELETE')) \
     AND (NOT c.relrowsecurity OR EXISTS (SELECT 1 FROM pg_policy WHERE polrelid = c.oid)) GROUP BY grantee";
+
+/// The query for the handlers that wait for each other's rows. Only a lock of the type `tuple` names the row's table.
+const CONTENTION: &str = "\
+    WITH handlers AS (SELECT pid FROM pg_stat_activity \
+      WHERE datname = current_database() AND application_name ~ 'outbox handlers'), \
+    locks AS (SELECT pid, locktype, relation, granted FROM pg_locks WHERE pid IN (SELECT pid FROM handlers)) \
+    SELECT COUNT(*) AS waiting, (SELECT MIN(relation::regclass::text) FROM locks WHERE locktype = 'tuple') AS name \
+    FROM locks WHERE NOT granted AND locktype IN ('tuple', 'transactionid') \
+      AND pg_blocking_pids(pid) <@ ARRAY(SELECT pid FROM handlers)";
 
 /// The query for a connection limit that is reached: of a role with sessions in this database, of the database, or of
 /// the server.
