@@ -34,7 +34,7 @@ use crate::{
 
 /// The bytes that the size check reserves for the headers that the relay adds later: the `ce-` headers and
 /// `Nats-Msg-Id`. The event's type and ordering key vary in length, and are counted separately.
-const ADDED_HEADERS: usize = 320;
+const ADDED_HEADERS: usize = 340;
 /// Percent-encoding turns one byte of an ordering key into at most three bytes of its header.
 const MAX_KEY_EXPANSION: usize = 3;
 
@@ -234,6 +234,12 @@ impl EventEncoder {
             headers::push_line(&mut headers, &format!("ce-{name}"), &percent::encode(value));
         }
         let delay = options.due.map(|due| due.delay(self.now()));
+        let delay = delay.filter(|delay| !delay.is_zero());
+        if delay.is_none()
+            && let Some(count) = provenance.next_hop_count()
+        {
+            headers::push_line(&mut headers, wire::HOP_COUNT, &count.to_string());
+        }
         let record = OutboxRecord {
             id,
             event_type: event.event_type.to_owned(),
@@ -242,7 +248,7 @@ impl EventEncoder {
             key: event.key,
             headers,
             payload: event.payload,
-            delay: delay.filter(|delay| !delay.is_zero()),
+            delay,
             name: options.name,
             tracking,
         };

@@ -69,6 +69,12 @@ impl Provenance {
         self.messages.first().map(Arc::as_ref)
     }
 
+    /// Returns the [hop count](Envelope::hop_count) of a published event without a delay, if the event needs the attribute.
+    pub(super) fn next_hop_count(&self) -> Option<u32> {
+        let count = self.cause()?.hop_count().saturating_add(1);
+        (count > 1 && self.saga().is_none()).then_some(count)
+    }
+
     pub(super) fn note_publish(&self) {
         if let Some(observers) = &self.observers {
             observers.has_published.store(true, Ordering::Relaxed);

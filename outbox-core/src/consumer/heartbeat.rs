@@ -3,6 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use futures_util::future::{join, join_all};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -25,6 +26,7 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
     let consumer = &running.settings.name;
     let period = running.settings.ack_wait / 3;
     let overdue = Instant::now() + running.settings.longest_timeout() + GRACE;
+    let watch = &LapseWatch::new(running);
     sleep(period).await;
     // The broker and the attempt log have separate loops. In one loop, a broker that hangs would delay the renewal of
     // the exclusive attempts (`attempt_log.rs`), and these locks would expire.
@@ -33,11 +35,14 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
         // process, which may be able to use the database.
         let is_stuck = Instant::now() > overdue && !running.can_write();
         let settled = in_flight.settled.lock().await;
-        if !*settled
-            && !is_stuck
-            && let Err(error) = in_flight.delivered.handle.in_progress().await
-        {
-            tracing::debug!(%consumer, error = %Chain(&error), "a heartbeat could not be sent");
+        if *settled || is_stuck {
+            return;
+        }
+        match in_flight.delivered.handle.in_progress().await {
+            Ok(()) => watch.renew(),
+            Err(error) => {
+                tracing::debug!(%consumer, error = %Chain(&error), "a heartbeat could not be sent");
+            }
         }
     });
     let attempt_log = repeat(period, deliveries, |in_flight| async move {
@@ -49,6 +54,50 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
         }
     });
     Box::pin(join(broker, attempt_log)).await.0
+}
+
+/// Reports a time without heartbeats in which the slots of an executor's messages have expired.
+///
+/// The handler is not ended in such a lapse. On SQLite, its own transaction can delay the heartbeats, so it would never
+/// finish.
+struct LapseWatch<'a, S: RuntimeStore> {
+    running: &'a RunningConsumer<S>,
+    renewed_at: Mutex<Instant>,
+}
+
+impl<'a, S: RuntimeStore> LapseWatch<'a, S> {
+    fn new(running: &'a RunningConsumer<S>) -> Self {
+        Self {
+            running,
+            renewed_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Ends the time without a heartbeat, and reports it if it was too long.
+    fn renew(&self) {
+        let settings = &self.running.settings;
+        let limits = &settings.consumer_limits;
+        if limits.key_limit.is_none() && limits.global_concurrency.is_none() {
+            return;
+        }
+        let previous = std::mem::replace(&mut *self.renewed_at.lock(), Instant::now());
+        let lapse = previous.elapsed();
+        if lapse > settings.ack_wait {
+            self.running.status.record_lapse(lapse);
+            tracing::warn!(
+                consumer = %settings.name, ?lapse,
+                "a message in flight had no heartbeat for longer than `ack_wait`, so the consumer may have exceeded its \
+                 concurrency limit"
+            );
+        }
+    }
+}
+
+/// A handler can finish before the first heartbeat after a lapse.
+impl<S: RuntimeStore> Drop for LapseWatch<'_, S> {
+    fn drop(&mut self) {
+        self.renew();
+    }
 }
 
 /// Calls `send` for all items once per `period`, without end.

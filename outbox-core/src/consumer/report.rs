@@ -23,6 +23,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let envelope = &attempt.message.envelope;
         let event_type = self.type_label(attempt);
         self.retries().succeeded(attempt.log_id());
+        if let hop_count @ 2.. = envelope.hop_count() {
+            self.status.loops().handled(envelope.id, hop_count);
+        }
         self.bus.metrics().handled(consumer, event_type, "ok", 1);
         if let Ok(age) = envelope.occurred_at.elapsed() {
             self.bus.metrics().end_to_end_latency(consumer, age);

@@ -100,6 +100,16 @@ impl<T> Envelope<T> {
         self.attributes.iter()
     }
 
+    /// Returns the number of handlers in a row that have each published the next event, up to this one. A delay or a saga
+    /// starts the count again. The first hop needs no attribute, because the causation id shows it.
+    pub(crate) fn hop_count(&self) -> u32 {
+        if self.causation_id.is_none() {
+            return 0;
+        }
+        let count = self.attribute("hopcount");
+        count.and_then(|count| count.parse().ok()).unwrap_or(1)
+    }
+
     /// Replaces the payload.
     pub fn map<U>(self, f: impl FnOnce(T) -> U) -> Envelope<U> {
         let Self {

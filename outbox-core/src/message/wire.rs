@@ -12,12 +12,13 @@
 //! | `ce-partitionkey` | the ordering key | if it has one |
 //! | `ce-correlationid` | the id that all messages with the same original cause share | unless it is the message's own id |
 //! | `ce-causationid` | the id of the message whose handler published it | in handlers |
+//! | `ce-hopcount` | the number of handlers in a row that have led to it, without a delay or a saga | from 2 |
 //! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
 //! | `traceparent`, `tracestate` | the same values, where other programs look for them | if known |
 //! | `ce-replyto` | the asker: a service, or the address of a saga | on a request of `Bus::request`, and on a step |
 //! | `ce-inreplyto` | the asker, a slash, and the request's id | on the reply or the failure of a request |
 //! | `ce-sagadeadline` | the address of a saga: its service, name and key, joined by blanks | on a deadline |
-//! | `Nats-Msg-Id` | `ce-source`, `ce-type` and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
+//! | `Nats-Msg-Id` | `ce-source`, `ce-type`, a hash of the payload and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
 //! The values of `ce-` headers are percent-encoded. Their names are written in lower case and read in any case.
@@ -59,6 +60,7 @@ pub(crate) const SAGA: &str = "outbox-saga";
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";
 pub(crate) const CAUSATION_ID: &str = "ce-causationid";
+pub(crate) const HOP_COUNT: &str = "ce-hopcount";
 pub(crate) const TRACEPARENT: &str = "ce-traceparent";
 pub(crate) const TRACESTATE: &str = "ce-tracestate";
 pub(crate) const SOURCE: &str = "ce-source";

@@ -1,6 +1,7 @@
 //! Describes the state of consumers: in a few words, in sentences, and as a table.
 
 use maud::{Markup, html};
+use outbox_core::internal::Circumstance;
 
 use super::{
     curves, links,
@@ -62,6 +63,9 @@ pub(in crate::dashboard) fn state(overview: &Overview, consumer: &ConsumerOvervi
             ProblemKind::HandlersFailing => "has failing handlers",
             ProblemKind::NoProcess if problem.subject().is_some() => "lacks a handler",
             ProblemKind::NoProcess => absence(overview, consumer),
+            ProblemKind::Stalled if problem.circumstance() == Some(Circumstance::Loop) => {
+                "may be in a loop"
+            }
             ProblemKind::Stalled => "makes no progress",
             ProblemKind::Paused => "is paused",
             ProblemKind::Retrying => "retries messages",

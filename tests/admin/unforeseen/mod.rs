@@ -6,6 +6,7 @@ mod administration;
 mod application;
 mod database;
 mod deploys;
+mod handlers;
 mod healthy;
 mod jobs;
 mod operations;
@@ -66,6 +67,12 @@ on_both_brokers!(
     deploys::one_replica_has_a_stale_secret,
     deploys::a_rollback_meets_newer_events,
     deploys::all_workers_are_scaled_to_zero,
+    handlers::a_delay_starts_the_count_of_hops_again,
+    handlers::a_publisher_sends_each_event_twice,
+    handlers::all_handlers_wait_for_one_row,
+    handlers::two_handlers_echo_each_other,
+    jobs::a_job_outgrows_its_timeout,
+    jobs::a_saga_compensates_each_rejected_step,
     jobs::a_deploy_cannot_read_a_checkpoint,
     jobs::a_publisher_renames_the_header_of_the_tenant,
     jobs::the_bank_answers_after_the_deadline_of_a_saga,

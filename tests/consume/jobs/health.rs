@@ -202,3 +202,47 @@ test_on!(waiting_for_a_slot_is_no_stall: postgres, mariadb, sqlite);
 test_on!(waiting_for_a_token_is_no_stall: postgres, mariadb, sqlite);
 test_on!(a_slot_that_nobody_frees_is_a_stall: postgres, mariadb, sqlite);
 test_on!(a_long_job_alone_is_no_backlog: postgres, sqlite);
+
+/// A lock delays the heartbeats, as an outage or a frozen process would.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slot_that_expires_under_its_handler_is_reported() {
+    use sea_orm::{ConnectionTrait, TransactionTrait};
+
+    let mut workers = open(Database::Postgres).await;
+    let limited = || {
+        worker()
+            .global_concurrency(1)
+            .ack_wait(Duration::from_secs(3))
+    };
+    workers.start(1, limited).await;
+    let hanging = job(0, "first", &[Step::Hang]);
+    workers.world.publish(&[hanging]).await;
+    workers.until_started(0).await;
+
+    let lock = workers.world.db.connection.begin().await.unwrap();
+    let expired =
+        "SELECT 1 FROM outbox_queue_claim WHERE running_until < clock_timestamp() - INTERVAL '1 s'";
+    lock.execute_unprepared("SELECT 1 FROM outbox_queue_claim FOR UPDATE")
+        .await
+        .unwrap();
+    eventually("the slot has expired", DEADLINE, async || {
+        lock.execute_unprepared(expired)
+            .await
+            .unwrap()
+            .rows_affected()
+            > 0
+    })
+    .await;
+    lock.rollback().await.unwrap();
+
+    let admin = workers.world.real_clock_bus().admin();
+    let problem = eventually("the report", DEADLINE, async || {
+        let mut problems = admin.overview().await.problems.into_iter();
+        problems.find(|it| {
+            it.summary()
+                .contains("may have exceeded its concurrency limit")
+        })
+    })
+    .await;
+    assert!(problem.is_notice(), "{problem}");
+}

@@ -2,6 +2,8 @@
 
 pub(super) mod handler_samples;
 mod instance;
+mod lapse;
+mod loops;
 pub(super) mod retries;
 mod running;
 
@@ -17,6 +19,8 @@ use uuid::Uuid;
 use self::{
     handler_samples::HandlerSamples,
     instance::InstanceProblems,
+    lapse::HeartbeatLapse,
+    loops::LoopWatch,
     retries::{Retries, Totals},
     running::RunningCalls,
 };
@@ -88,6 +92,8 @@ pub(crate) struct SharedConsumerStatus {
     running: Arc<RunningCalls>,
     samples: Arc<Mutex<HandlerSamples>>,
     activity: Arc<Mutex<ConsumerActivity>>,
+    loops: Arc<Mutex<LoopWatch>>,
+    lapse: Arc<Mutex<Option<HeartbeatLapse>>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -108,6 +114,8 @@ impl SharedConsumerStatus {
             running: Arc::default(),
             samples: Arc::default(),
             activity: Arc::default(),
+            loops: Arc::default(),
+            lapse: Arc::default(),
             status: Arc::new(Mutex::new(ConsumerStatus {
                 name: name.to_owned(),
                 ..ConsumerStatus::default()
@@ -140,6 +148,8 @@ impl SharedConsumerStatus {
             (None, false) => self.retries().problems(name),
         };
         problems.extend(self.running.overdue(name));
+        problems.extend(self.loops().problem(name));
+        problems.extend(self.lapse.lock().and_then(|lapse| lapse.problem(name)));
         if let Some(id) = status.isolated.first() {
             let summary = format!(
                 "message {id} was running during two crashes, so all other handlers wait while consumer `{name}` runs it"
@@ -201,6 +211,16 @@ impl SharedConsumerStatus {
 
     pub(super) fn retries(&self) -> MutexGuard<'_, Retries> {
         self.retries.lock()
+    }
+
+    pub(super) fn loops(&self) -> MutexGuard<'_, LoopWatch> {
+        self.loops.lock()
+    }
+
+    /// Records that a message which has a slot had no heartbeat for the time `length`.
+    pub(super) fn record_lapse(&self, length: Duration) {
+        let ended_at = Instant::now();
+        *self.lapse.lock() = Some(HeartbeatLapse { length, ended_at });
     }
 
     pub(super) fn samples(&self) -> MutexGuard<'_, HandlerSamples> {
