@@ -286,7 +286,9 @@ mod tests {
             (F::Early(1),                    19, Unchanged, Charge::Wait(8)),
             (F::Early(1),                    19, Advanced,  Charge::Wait(1)),
             (F::Failed(None),                0,  Unchanged, Charge::Attempt),
+            (F::Failed(None),                0,  Advanced,  Charge::Wait(7)),
             (F::TimedOut,                    0,  Unchanged, Charge::Attempt),
+            (F::TimedOut,                    0,  Advanced,  Charge::Wait(7)),
             (F::Fatal(R::TransactionEnded),  0,  Unchanged, Charge::TransactionEnded),
         ];
         for (failure, uncounted, progress, expected) in table {
