@@ -103,8 +103,8 @@ impl Advice {
     ) -> Option<Self> {
         Some(match problem.circumstance()? {
             Circumstance::AnnouncedLetter => Self::show(
-                "Look at the causes of the dead letters, and remove them. The latest letter was announced, so a saga may \
-                 have compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted.",
+                "Look at the dead letters, and correct their causes. The latest letter was announced, so a saga may have \
+                 compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted.",
                 View::DeadLetters(consumer),
             ),
             Circumstance::LockContention if !problem.is_notice() => Self::show(
