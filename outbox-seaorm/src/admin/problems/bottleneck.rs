@@ -9,6 +9,7 @@ use outbox_core::{
     store::{Component, ConsumerDescription},
     wire,
 };
+use tokio::sync::OnceCell;
 
 use crate::{
     admin::{Admin, ConsumerOverview, Overview, sql::obstacles::describe_contention},
@@ -19,38 +20,46 @@ use crate::{
 const SAMPLE: u32 = 50;
 
 impl Admin {
-    /// Adds the limit or the locks that hold a consumer back to the error of `problem`, if that consumer is behind.
-    pub(super) async fn explain_backlog(
+    /// Adds the limit or the locks that hold a consumer back to the error of each problem that says it is behind.
+    pub(super) async fn explain_backlogs(
         &self,
         overview: &Overview,
-        problem: Problem,
-    ) -> Result<Problem, StoreError> {
-        let (ProblemKind::Behind, Some(Component::Consumer(name))) =
-            (problem.kind(), problem.component())
-        else {
-            return Ok(problem);
-        };
-        let Some(ConsumerOverview {
-            description: Some(consumer),
-            progress: Some(progress),
-            ..
-        }) = overview.consumer(&name)
-        else {
-            return Ok(problem);
-        };
-        let cause = match reached_limit(consumer, progress) {
-            None if consumer.has_chains() => self.shared_chain(consumer).await?,
-            limit => limit,
-        };
-        if let Some(cause) = cause {
-            return Ok(problem.with_error(cause.as_str()));
+        problems: Vec<Problem>,
+    ) -> Result<Vec<Problem>, StoreError> {
+        // The locks are those of the whole database, so one query serves all consumers.
+        let contention = OnceCell::new();
+        let mut explained = Vec::new();
+        for mut problem in problems {
+            if let Some(consumer) = behind(overview, &problem) {
+                if let Some(limit) = self.limit(consumer).await? {
+                    problem = problem.with_error(limit.as_str());
+                } else if let Some(waits) = contention.get_or_init(|| self.contention()).await {
+                    problem = problem
+                        .with_error(waits.as_str())
+                        .with_circumstance(Some(Circumstance::LockContention));
+                }
+            }
+            explained.push(problem);
         }
-        Ok(match describe_contention(self.store()).await? {
-            Some(waits) => problem
-                .with_error(waits.as_str())
-                .with_circumstance(Some(Circumstance::LockContention)),
-            None => problem,
-        })
+        Ok(explained)
+    }
+
+    /// Describes the limit that holds `consumer` back, if there is one.
+    async fn limit(&self, consumer: &ConsumerOverview) -> Result<Option<String>, StoreError> {
+        let (Some(description), Some(progress)) = (&consumer.description, &consumer.progress)
+        else {
+            return Ok(None);
+        };
+        match reached_limit(description, progress) {
+            None if description.has_chains() => self.shared_chain(description).await,
+            limit => Ok(limit),
+        }
+    }
+
+    /// Describes the handlers that wait for each other's locks. The result only adds a detail, so a failure must not hide the
+    /// problems.
+    async fn contention(&self) -> Option<String> {
+        describe_contention(self.store()).await.unwrap_or_default()
     }
 
     /// Describes the key or tenant that the oldest blocked messages of `consumer` share.
@@ -69,6 +78,14 @@ impl Admin {
             .next()
             .filter(|first| groups.all(|group| group == *first));
         Ok(shared.map(|group| format!("the oldest {SAMPLE} blocked messages all {group}")))
+    }
+}
+
+/// Returns the consumer of `problem`, if the problem says that this consumer is behind.
+fn behind<'a>(overview: &'a Overview, problem: &Problem) -> Option<&'a ConsumerOverview> {
+    match (problem.kind(), problem.component()?) {
+        (ProblemKind::Behind, Component::Consumer(name)) => overview.consumer(&name),
+        _ => None,
     }
 }
 

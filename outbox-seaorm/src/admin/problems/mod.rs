@@ -87,14 +87,11 @@ impl Admin {
             let error = explained.ok().and_then(Result::ok).flatten();
             found.push(silence.problem.with_error(error.as_deref()));
         }
-        let mut problems = Vec::new();
-        for problem in found
+        let distinct = found
             .iter()
-            .filter(|problem| !repeats_failures(problem, &found))
-        {
-            problems.push(self.explain_backlog(overview, problem.clone()).await?);
-        }
-        Ok(problems)
+            .filter(|problem| !repeats_failures(problem, &found));
+        self.explain_backlogs(overview, distinct.cloned().collect())
+            .await
     }
 
     /// Reports the consumers' dead letters, and the ordering keys that these dead letters block.
