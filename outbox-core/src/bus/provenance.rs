@@ -72,7 +72,7 @@ impl Provenance {
     /// Returns the [hop count](Envelope::hop_count) of a published event without a delay, if the event needs the attribute.
     pub(super) fn next_hop_count(&self) -> Option<u32> {
         let count = self.cause()?.hop_count().saturating_add(1);
-        (count > 1 && self.saga().is_none()).then_some(count)
+        (count > 1).then_some(count)
     }
 
     pub(super) fn note_publish(&self) {

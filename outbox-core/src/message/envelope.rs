@@ -100,8 +100,8 @@ impl<T> Envelope<T> {
         self.attributes.iter()
     }
 
-    /// Returns the number of handlers in a row that have each published the next event, up to this one. A delay or a saga
-    /// starts the count again. The first hop needs no attribute, because the causation id shows it.
+    /// Returns the number of handlers in a row that have each published the next event, up to this one. A delay starts
+    /// the count again. The first hop needs no attribute, because the causation id shows it.
     pub(crate) fn hop_count(&self) -> u32 {
         if self.causation_id.is_none() {
             return 0;

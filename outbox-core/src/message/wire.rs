@@ -12,7 +12,7 @@
 //! | `ce-partitionkey` | the ordering key | if it has one |
 //! | `ce-correlationid` | the id that all messages with the same original cause share | unless it is the message's own id |
 //! | `ce-causationid` | the id of the message whose handler published it | in handlers |
-//! | `ce-hopcount` | the number of handlers in a row that have led to it, without a delay or a saga | from 2 |
+//! | `ce-hopcount` | the number of handlers in a row that have led to it, without a delay | from 2 |
 //! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
 //! | `traceparent`, `tracestate` | the same values, where other programs look for them | if known |
 //! | `ce-replyto` | the asker: a service, or the address of a saga | on a request of `Bus::request`, and on a step |

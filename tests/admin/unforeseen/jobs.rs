@@ -177,6 +177,43 @@ pub(super) async fn a_saga_compensates_each_rejected_step(broker: Broker) {
     assert!(!printed.contains("replay"), "{printed}");
 }
 
+/// The saga answers each reply with the same step, and never completes.
+pub(super) async fn a_saga_repeats_its_step_without_end(broker: Broker) {
+    #[handler(consumer = "bookings")]
+    async fn book(
+        _: Import,
+        new: NewSaga<Booking>,
+        tx: &DatabaseTransaction,
+        cx: Context,
+    ) -> Result<(), HandlerError> {
+        new.start(Booking {});
+        cx.publish(tx, &ChargeCard {}).await?;
+        Ok(())
+    }
+
+    #[handler(consumer = "bookings")]
+    async fn try_again(
+        _: CardCharged,
+        _: Saga<Booking>,
+        tx: &DatabaseTransaction,
+        cx: Context,
+    ) -> Result<(), HandlerError> {
+        cx.publish(tx, &ChargeCard {}).await?;
+        Ok(())
+    }
+
+    #[handler(consumer = "cards")]
+    async fn charge(_: ChargeCard) -> Result<CardCharged, HandlerError> {
+        Ok(CardCharged {})
+    }
+
+    let mut scene = Scene::open(broker).await;
+    let runtime = scene.runtime().consumer(handlers![book, try_again]);
+    scene.deploy(runtime.consumer(handlers![charge])).await;
+    scene.publish(&[Import { number: 1 }]).await;
+    scene.expect_notice("`bookings` may be in a loop").await;
+}
+
 /// With the real periods, the time-out is the default one. Its third attempt would end only after three minutes.
 pub(super) async fn a_job_outgrows_its_timeout(broker: Broker) {
     #[handler(consumer = "reports", timeout = Periods::current().late)]

@@ -73,6 +73,7 @@ on_both_brokers!(
     handlers::two_handlers_echo_each_other,
     jobs::a_job_outgrows_its_timeout,
     jobs::a_saga_compensates_each_rejected_step,
+    jobs::a_saga_repeats_its_step_without_end,
     jobs::a_deploy_cannot_read_a_checkpoint,
     jobs::a_publisher_renames_the_header_of_the_tenant,
     jobs::the_bank_answers_after_the_deadline_of_a_saga,
