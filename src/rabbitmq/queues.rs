@@ -31,8 +31,8 @@ impl RabbitMq {
             .map_err(BrokerError::configuration)
     }
 
-    /// Refuses to declare a default queue beside named queues. The consumer's name can be misspelt in `.queue(..)`, and nobody
-    /// would then read the queue that was meant.
+    /// Refuses to declare a default queue beside named queues. The consumer's name can be misspelt in `.queue(..)`. The
+    /// queue that was meant would then have no reader.
     fn check_queue_is_named(&self, consumer: &str) -> Result<(), BrokerError> {
         let named = &self.endpoint.queues;
         if self.endpoint.is_passive || named.is_empty() || named.contains_key(consumer) {
@@ -199,11 +199,11 @@ impl SourceBroker for RabbitMq {
             .map_or(0, |queue| queue.message_count().into());
         backlog.readers = Some(queue.as_ref().map_or(0, lapin::Queue::consumer_count));
         backlog.is_missing = queue.is_none();
-        // With an existing topology, RabbitMQ's operators can have bound the queue long before its handler was deployed.
-        if !self.endpoint.is_passive && !spec.published_before.is_empty() {
+        // With an existing topology, RabbitMQ's operators may have bound the queue earlier. AMQP does not show that.
+        if !spec.published_before.is_empty() {
             backlog.loss = Some(format!(
-                "events of `{}` were published before the consumer had their handler, and RabbitMQ has not kept them for \
-                 it; if it needs only new events, give it `.start_at(StartAt::Now)`",
+                "events of `{}` may have been published before the consumer had their handler, and RabbitMQ keeps none for a \
+                 queue that is bound later; if the consumer needs only new events, give it `.start_at(StartAt::Now)`",
                 spec.published_before.join("`, `")
             ));
         }

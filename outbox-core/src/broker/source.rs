@@ -151,9 +151,9 @@ pub struct SourceSpec {
     /// Which messages a handler starts with, if a release adds it to the consumer. With `Now`, it is no loss that the
     /// consumer has skipped the earlier messages of that handler.
     pub start_of_added: StartAt,
-    /// The subjects that this runtime adds to the consumer, and that the service has published before. A broker that has not
-    /// kept their messages returns a [loss](SourceBacklog::loss). The list is empty after the runtime's start, and with
-    /// [`StartAt::Now`].
+    /// The subjects that this runtime adds to the consumer, and that the service may have published before. A broker that
+    /// has not kept their messages returns a [loss](SourceBacklog::loss). The list is empty after the runtime's start, and
+    /// with [`StartAt::Now`].
     pub published_before: Vec<String>,
     /// Which messages a new consumer starts with. The value is always `Beginning` if the database knows the consumer
     /// from an earlier run. So no message is skipped if the broker has forgotten the consumer's position.

@@ -6,6 +6,7 @@ mod conformance;
 mod existing;
 mod hostile;
 mod interop;
+mod late_handlers;
 mod outages;
 mod publishing;
 mod queues;

@@ -191,37 +191,3 @@ async fn a_misspelt_consumer_of_a_named_queue_is_refused() {
     shop.await_mails(0..3).await;
     running.stop().await.unwrap();
 }
-
-/// Another consumer's queue has taken the earlier events, so the relay has not held them.
-#[tokio::test]
-async fn a_handler_that_comes_after_its_events_is_told_so() {
-    let (broker, _) = exchange().await;
-    let shop = Service::new("shop", &broker).await;
-    let first = shop.start(mails()).await;
-    shop.place(0..3).await;
-    let admin = shop.bus.admin().broker(broker.clone());
-    eventually("a heartbeat with the subject", SOON, async || {
-        let processes = admin.overview().await.processes;
-        processes
-            .iter()
-            .any(|it| it.status.subjects.contains(PLACED))
-    })
-    .await;
-
-    let from_now = mails().named("new").start_at(outbox::StartAt::Now);
-    let mut running = vec![first];
-    for consumer in [mails(), from_now, mails().named("late")] {
-        running.push(shop.start(consumer).await);
-    }
-    let problems = admin.overview().await.problems;
-    let losses = problems.iter().filter(|it| it.code() == "messages-lost");
-    let losses = Vec::from_iter(losses.map(ToString::to_string));
-    assert_eq!(losses.len(), 1, "{losses:?}");
-    assert!(
-        losses[0].contains("`late`") && losses[0].contains(PLACED),
-        "{losses:?}"
-    );
-    for running in running {
-        running.stop().await.unwrap();
-    }
-}

@@ -24,7 +24,7 @@ use outbox_core::{
         SourceBroker, SourceSpec, StartAt,
     },
     store::{InboxStore, Process},
-    subject::covers,
+    subject::{covers, overlaps},
 };
 
 use self::{bound::Bound, checks::Declared, reader::SourceReader};
@@ -121,10 +121,10 @@ async fn published_before(
         .iter()
         .filter(has_broker)
         .flat_map(|process| &process.status.subjects);
-    // A heartbeat has `*` for the value of a field. So it does not show whether a narrower filter has missed anything.
+    // A heartbeat has `*` for the value of a field. So a filter on one value may have missed an event, too.
     let is_missed = |subject: &&String| {
         let is_added = !known.iter().any(|filter| covers(filter, subject));
-        is_added && published.clone().any(|other| covers(subject, other))
+        is_added && published.clone().any(|other| overlaps(subject, other))
     };
     Ok(source.subjects.iter().filter(is_missed).cloned().collect())
 }
