@@ -171,8 +171,9 @@ impl Consumer {
     /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1
     /// to 64 ASCII letters, digits, `-` and `_`.
     ///
-    /// If another build or deployment of the program has these handlers under another name, a new name needs
-    /// [`start_at`](Self::start_at). Otherwise the runtime refuses it as a rename.
+    /// A new name has an empty inbox. So if another build has these handlers under another name, and both builds have a
+    /// further consumer in common, the runtime refuses the new name without [`start_at`](Self::start_at). Without a
+    /// common consumer, the runtime cannot tell a rename from a second deployment, and only logs a warning.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -376,7 +377,8 @@ impl Consumer {
     /// Default: the oldest message that the stream still has.
     ///
     /// The runtime refuses a renamed consumer or a moved handler without this option, because it would handle old messages
-    /// again. With the option, the runtime refuses it only while a process runs the handler in its old consumer.
+    /// again. With the option, the runtime refuses it only while a process runs the handler in its old consumer. The
+    /// exception is a second name from [`named`](Self::named): both consumers then run, and each gets every message.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = Some(start);
         self
