@@ -22,6 +22,7 @@ use crate::{
 async fn open(database: Database) -> Workers {
     set_periods(|periods| {
         periods.heartbeat = Duration::from_secs(1);
+        periods.early_heartbeat = periods.heartbeat;
         periods.consumer_backlog = Duration::from_secs(1);
         periods.failing = Duration::from_secs(4);
         periods.late = Duration::from_secs(8);
