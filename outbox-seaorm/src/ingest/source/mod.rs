@@ -121,12 +121,27 @@ async fn published_before(
         .iter()
         .filter(has_broker)
         .flat_map(|process| &process.status.subjects);
-    // A heartbeat has `*` for the value of a field. So a filter on one value may have missed an event, too.
     let is_missed = |subject: &&String| {
-        let is_added = !known.iter().any(|filter| covers(filter, subject));
-        is_added && published.clone().any(|other| overlaps(subject, other))
+        let mut published = published.clone();
+        published.any(|published| may_have_missed(subject, published, &known))
     };
     Ok(source.subjects.iter().filter(is_missed).cloned().collect())
+}
+
+/// Returns whether a consumer that had the subjects `known` may have missed events of `subject`. `published` is a subject
+/// from a heartbeat, which has `*` for the value of a field.
+fn may_have_missed(subject: &str, published: &str, known: &[String]) -> bool {
+    if known.iter().any(|filter| covers(filter, subject)) {
+        return false;
+    }
+    // A further value of a field, such as a new tenant, usually has no events yet. A report would make each such deploy
+    // a false alarm.
+    let has_other_values = known.iter().any(|filter| overlaps(filter, published));
+    if has_other_values {
+        covers(subject, published)
+    } else {
+        overlaps(subject, published)
+    }
 }
 
 /// Returns the value for [`SourceSpec::idle_for`]: the time since the consumer last handled a message.
