@@ -31,7 +31,7 @@ impl Admin {
         let mut explained = Vec::new();
         for mut problem in problems {
             if let Some(consumer) = behind(overview, &problem) {
-                if let Some(limit) = self.limit(consumer).await? {
+                if let Some(limit) = self.describe_limit(consumer).await? {
                     problem = problem.with_error(limit.as_str());
                 } else if let Some(waits) = contention.get_or_init(|| self.contention()).await {
                     problem = problem
@@ -45,7 +45,10 @@ impl Admin {
     }
 
     /// Describes the limit that holds `consumer` back, if there is one.
-    async fn limit(&self, consumer: &ConsumerOverview) -> Result<Option<String>, StoreError> {
+    async fn describe_limit(
+        &self,
+        consumer: &ConsumerOverview,
+    ) -> Result<Option<String>, StoreError> {
         let (Some(description), Some(progress)) = (&consumer.description, &consumer.progress)
         else {
             return Ok(None);
