@@ -212,6 +212,10 @@ impl Health {
             .consumers
             .into_iter()
             .flat_map(|consumer| consumer.running);
+        let published = report
+            .relay
+            .map(|relay| (relay.subjects, relay.field_values));
+        let (subjects, field_values) = published.unwrap_or_default();
         ProcessStatus {
             problems: report.problems,
             idle,
@@ -219,7 +223,8 @@ impl Health {
             running: running.collect(),
             samples: state.samples.last_hour(),
             handlers,
-            subjects: report.relay.map(|relay| relay.subjects).unwrap_or_default(),
+            subjects,
+            field_values,
         }
     }
 

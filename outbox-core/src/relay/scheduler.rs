@@ -53,7 +53,7 @@ use super::{
 use crate::{
     broker::{FailureKind, PublishAck, PublishFailure},
     policy::{Backoff, DeadKeyPolicy},
-    store::{ConfirmedRow, HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns},
+    store::{ConfirmedRow, FieldValues, HeldReason, HeldSummary, HoldMove, OutboxRow, SeqRuns},
 };
 
 /// How many waiting rows each open circuit may keep in memory when memory is full. The other rows move to the held
@@ -197,6 +197,8 @@ pub(super) struct RelayScheduler {
     pub(super) counts: PublishCounts,
     /// The subject filters of the rows that were confirmed since the engine's last report, by the rows' event types.
     pub(super) confirmed_subjects: HashMap<String, HashSet<String>>,
+    /// The values of the fields in the subjects of those rows.
+    pub(super) confirmed_values: FieldValues,
 }
 
 impl RelayScheduler {
@@ -224,6 +226,7 @@ impl RelayScheduler {
             freed_keys: Vec::new(),
             counts: PublishCounts::default(),
             confirmed_subjects: HashMap::new(),
+            confirmed_values: FieldValues::default(),
         }
     }
 
@@ -475,6 +478,7 @@ impl RelayScheduler {
             let of_type = self.confirmed_subjects.entry(event_type.clone());
             of_type.or_default().insert(filter.to_owned());
         }
+        self.confirmed_values.add(filter, &row.data.subject);
         self.broken_connections.remove(&seq);
         if let Some(key) = &row.key {
             self.keys_with_dead_event.remove(key);

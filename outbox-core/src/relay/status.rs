@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 
+use crate::store::FieldValues;
+
 /// The most subjects in a status. The list is limited, because each heartbeat of the process stores it.
 const MAX_SUBJECTS: usize = 100;
 /// The most pairs of a type and a subject that wait for their comparison with the handlers.
@@ -47,6 +49,8 @@ pub struct RelayStatus {
     pub store_error: Option<String>,
     /// What the relay has published since the runtime last compared that with the handlers.
     pub(crate) unchecked: BTreeSet<PublishedKind>,
+    /// The values for which `subjects` has `*`.
+    pub(crate) field_values: FieldValues,
 }
 
 impl RelayStatus {
@@ -90,6 +94,7 @@ impl Default for SharedStatus {
             problem: None,
             store_error: None,
             unchecked: BTreeSet::new(),
+            field_values: FieldValues::default(),
         })))
     }
 }

@@ -17,6 +17,7 @@
 mod attempts;
 mod backlog;
 mod budget;
+mod field_values;
 mod held;
 mod inbox;
 mod inbox_writer;
@@ -64,6 +65,7 @@ pub use self::{
 };
 pub(crate) use self::{
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
+    field_values::FieldValues,
     processes::DEFAULT_TENANT,
     publishing::{AnyTxGuard, TxGuard},
 };

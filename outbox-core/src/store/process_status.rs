@@ -8,7 +8,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{problem::Problem, serde_time};
+use super::field_values::FieldValues;
+use crate::{
+    problem::Problem,
+    serde_time,
+    subject::{intersection, overlaps},
+};
 
 /// The state of a runtime at its last heartbeat. A change of its problems or running messages causes a heartbeat within
 /// five seconds.
@@ -31,6 +36,22 @@ pub struct ProcessStatus {
     pub handlers: Vec<HandlerSample>,
     /// The first 100 subjects that the relay of the bus's own target has published in this process.
     pub subjects: BTreeSet<String>,
+    /// The values for which `subjects` has `*`.
+    pub(crate) field_values: FieldValues,
+}
+
+impl ProcessStatus {
+    /// Returns the parts of `filter` on which the relay may have published in this process. Each part is a filter.
+    ///
+    /// The status knows 100 values of the subjects' fields. If there were more, each value counts as published.
+    pub fn published_within(&self, filter: &str) -> impl Iterator<Item = String> {
+        let templates = self.subjects.iter();
+        let templates = templates.filter(move |template| overlaps(filter, template));
+        templates.filter_map(move |template| {
+            let part = intersection(filter, template);
+            self.field_values.may_match(template, &part).then_some(part)
+        })
+    }
 }
 
 /// The time at which a consumer has last received a message in one process. Retries and replays count, too.

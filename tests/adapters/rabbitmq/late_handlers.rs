@@ -1,10 +1,42 @@
 //! A handler that is deployed after its events. Another consumer's queue has taken them, so the relay has not held them.
 
-use outbox::{HandlerError, IntegrationEvent, RabbitMq, Running, StartAt, handler, handlers};
+use outbox::{
+    Consumer, HandlerError, IntegrationEvent, RabbitMq, Running, StartAt, handler, handlers,
+};
 use outbox_tests::{eventually, shared_rabbitmq};
 use serde::{Deserialize, Serialize};
 
 use super::support::{PLACED, SOON, Service, exchange, mails};
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.parcels.{region}")]
+struct ParcelSent {
+    region: String,
+}
+
+#[handler(consumer = "tracking")]
+async fn track(_: ParcelSent) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+/// Returns a consumer of the parcels of some regions.
+fn tracking(name: &str, regions: &[&str]) -> Consumer {
+    let subjects = regions
+        .iter()
+        .map(|region| format!("shop.parcels.{region}"));
+    handlers![track].named(name).subjects(subjects)
+}
+
+/// Returns a service that has published a parcel of the region `eu`, and the runtime with its consumer of all regions.
+async fn shop_with_parcel_in_europe() -> (Service, Running) {
+    let (broker, _) = exchange().await;
+    let shop = Service::new("shop", &broker).await;
+    let running = shop.start(handlers![track]).await;
+    let region = "eu".to_owned();
+    shop.publish(&[ParcelSent { region }]).await;
+    await_heartbeat(&shop, "shop.parcels.*").await;
+    (shop, running)
+}
 
 /// Waits until a heartbeat says that the service has published the subject.
 async fn await_heartbeat(service: &Service, subject: &str) {
@@ -48,28 +80,28 @@ async fn a_handler_that_comes_after_its_events_is_told_so() {
 
 #[tokio::test]
 async fn a_late_handler_with_a_filter_on_a_field_is_told_so() {
-    #[derive(Serialize, Deserialize, IntegrationEvent)]
-    #[event(subject = "shop.parcels.{region}")]
-    struct ParcelSent {
-        region: String,
-    }
-
-    #[handler(consumer = "tracking")]
-    async fn track(_: ParcelSent) -> Result<(), HandlerError> {
-        Ok(())
-    }
-
-    let (broker, _) = exchange().await;
-    let shop = Service::new("shop", &broker).await;
-    let first = shop.start(handlers![track]).await;
-    let region = "eu".to_owned();
-    shop.publish(&[ParcelSent { region }]).await;
-    await_heartbeat(&shop, "shop.parcels.*").await;
-
-    let europe = handlers![track].named("eu").subjects(["shop.parcels.eu"]);
-    let late = shop.start(europe).await;
-    let loss = only_loss(&shop, [first, late]).await;
+    let (shop, first) = shop_with_parcel_in_europe().await;
+    let early = shop.start(tracking("us", &["us"])).await;
+    let late = shop.start(tracking("eu", &["eu"])).await;
+    let loss = only_loss(&shop, [first, early, late]).await;
     assert!(loss.contains("`shop.parcels.eu`"), "{loss}");
+}
+
+#[tokio::test]
+async fn a_filter_that_gains_a_value_after_its_events_is_told_so() {
+    let (shop, first) = shop_with_parcel_in_europe().await;
+    let mut running = vec![first];
+    for consumer in [
+        tracking("early", &["us"]),
+        tracking("early", &["us", "asia"]),
+        tracking("late", &["us"]),
+        tracking("late", &["us", "asia", "eu"]),
+    ] {
+        running.push(shop.start(consumer).await);
+    }
+    let loss = only_loss(&shop, running).await;
+    assert!(loss.contains("`late`"), "{loss}");
+    assert!(loss.contains("events of `shop.parcels.eu` may"), "{loss}");
 }
 
 #[tokio::test]

@@ -148,6 +148,11 @@ async fn a_narrowed_consumer_handles_no_other_subject(cell: Cell) {
     );
 
     let wider = start(&world, &[1, 2]).await;
+    if !cell.broker.keeps_all_messages() {
+        // The tenant has had events, and RabbitMQ has kept none since the removal. outbox cannot tell whether any are missing.
+        let acknowledge = Action::AcknowledgeLoss("worker".to_owned());
+        world.admin().run(acknowledge, "ann", "").await.unwrap();
+    }
     world.replay(&letter).await;
     finish(&world, wider, &[1, 2, 11, 12, 21, 31]).await;
 }

@@ -27,7 +27,7 @@ mod slow_start;
 mod statements;
 mod throughput;
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{mem, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{
@@ -409,6 +409,8 @@ impl<S: RelayStore> Engine<S> {
             self.parts.status.update(|status| {
                 status.last_published = Some(std::time::Instant::now());
                 status.broker_error = None;
+                let values = mem::take(&mut self.scheduler.confirmed_values);
+                status.field_values.merge(&values);
                 for (event_type, subjects) in self.scheduler.confirmed_subjects.drain() {
                     for subject in subjects {
                         status.add_published(PublishedKind {

@@ -24,7 +24,7 @@ use outbox_core::{
         SourceBroker, SourceSpec, StartAt,
     },
     store::{InboxStore, Process},
-    subject::{covers, overlaps},
+    subject::covers,
 };
 
 use self::{bound::Bound, checks::Declared, reader::SourceReader};
@@ -117,31 +117,13 @@ async fn published_before(
         let own_target = process.description.targets.first();
         own_target.is_some_and(|target| target.broker.is_same(broker))
     };
-    let published = processes
-        .iter()
-        .filter(has_broker)
-        .flat_map(|process| &process.status.subjects);
+    let is_new = |part: String| !known.iter().any(|filter| covers(filter, &part));
     let is_missed = |subject: &&String| {
-        let mut published = published.clone();
-        published.any(|published| may_have_missed(subject, published, &known))
+        let relays = processes.iter().filter(has_broker);
+        let mut published = relays.flat_map(|process| process.status.published_within(subject));
+        published.any(is_new)
     };
     Ok(source.subjects.iter().filter(is_missed).cloned().collect())
-}
-
-/// Returns whether a consumer that had the subjects `known` may have missed events of `subject`. `published` is a subject
-/// from a heartbeat, which has `*` for the value of a field.
-fn may_have_missed(subject: &str, published: &str, known: &[String]) -> bool {
-    if known.iter().any(|filter| covers(filter, subject)) {
-        return false;
-    }
-    // A further value of a field, such as a new tenant, usually has no events yet. A report would make each such deploy
-    // a false alarm.
-    let has_other_values = known.iter().any(|filter| overlaps(filter, published));
-    if has_other_values {
-        covers(subject, published)
-    } else {
-        overlaps(subject, published)
-    }
 }
 
 /// Returns the value for [`SourceSpec::idle_for`]: the time since the consumer last handled a message.
