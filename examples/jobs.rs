@@ -18,10 +18,9 @@ use outbox::{
     BoxError, Bus, Context, HandlerError, IntegrationEvent, Runtime, State, Tenant, handler,
     handlers, job::JobState,
 };
-use sea_orm::Database;
+use sea_orm::{Database, prelude::Uuid};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Semaphore, time::sleep};
-use uuid::Uuid;
 
 /// The time that each job takes.
 const WORK: Duration = Duration::from_millis(300);
