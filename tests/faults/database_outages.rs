@@ -129,7 +129,7 @@ on_servers! {
     async fn a_database_outage_spends_no_attempt(kind: Database) {
         let (server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
-        let script = Script::new(|_, _| Act::Take(Duration::from_millis(200)));
+        let script = Script::new(|number, _| if number <= 8 { Act::Ship } else { Act::AwaitRelease });
         let relay = shop.relay();
         let consumer = shop.consumer(&script, shipping().options(|options| options.max_attempts(1)));
         for number in 1..=60 {
@@ -137,7 +137,9 @@ on_servers! {
         }
         shop.await_published(1..=60).await;
         eventually("some are handled", DEADLINE, async || shop.effects().await.len() >= 8).await;
+        eventually("a handler runs", DEADLINE, async || script.starts(9) == 1).await;
         server.kill();
+        script.release();
         consumer.await_pause().await;
         server.restart().await;
         eventually("all shipped", Duration::from_secs(60), async || {
@@ -158,14 +160,14 @@ on_servers! {
     async fn a_restart_while_a_handler_runs_spends_no_attempt(kind: Database) {
         let (server, db) = Server::start(kind).await;
         let shop = Shop::open(db).await;
-        // Longer than a restart takes.
-        let script = Script::new(|_, before| if before == 0 { Act::Take(Duration::from_secs(4)) } else { Act::Ship });
+        let script = Script::new(|_, _| Act::AwaitRelease);
         let relay = shop.relay();
         let consumer = shop.consumer(&script, shipping().options(|options| options.max_attempts(1)));
         shop.order(1).await;
         eventually("the handler runs", DEADLINE, async || script.starts(1) == 1).await;
         server.kill();
         server.restart().await;
+        script.release();
         eventually("shipped", DEADLINE, async || shop.try_effects().await.is_ok_and(|found| found == [1])).await;
         assert!(shop.dead_letters().await.is_empty());
         consumer.stop().await;

@@ -53,6 +53,8 @@ pub(crate) enum Act {
     CommitItself,
     KillTheConnection,
     Take(Duration),
+    /// Ships after [`Script::release`].
+    AwaitRelease,
 }
 
 type Plan = dyn Fn(i64, u32) -> Act + Send + Sync;
@@ -63,6 +65,7 @@ pub(crate) struct Script {
     plan: Arc<Plan>,
     starts: Arc<Mutex<HashMap<i64, u32>>>,
     hangs: Arc<Notify>,
+    released: CancellationToken,
 }
 
 impl Script {
@@ -71,6 +74,7 @@ impl Script {
             plan: Arc::new(plan),
             starts: Arc::default(),
             hangs: Arc::default(),
+            released: CancellationToken::new(),
         }
     }
 
@@ -89,6 +93,11 @@ impl Script {
     /// Notified each time a handler begins to hang.
     pub(crate) fn hangs(&self) -> Arc<Notify> {
         Arc::clone(&self.hangs)
+    }
+
+    /// Lets the handlers of [`Act::AwaitRelease`] continue, now and later.
+    pub(crate) fn release(&self) {
+        self.released.cancel();
     }
 
     pub(crate) fn starts(&self, number: i64) -> u32 {
@@ -126,6 +135,7 @@ pub(crate) async fn ship(
             let _ = tx.execute_unprepared(kill).await;
         }
         Act::Take(time) => tokio::time::sleep(time).await,
+        Act::AwaitRelease => script.released.cancelled().await,
         _ => {}
     }
     let insert = format!("INSERT INTO effects (number) VALUES ({})", order.number);
