@@ -98,16 +98,22 @@ pub(super) async fn classify<S: InboxStore>(
         class => class,
     };
     let class = if outage_can_cause(apparent) {
-        match Box::pin(store.ping()).await {
-            Err(_) => FailureClass::Outage,
-            Ok(now) if now != epoch && epoch != UNKNOWN_EPOCH => after_interruption(apparent),
-            Ok(_) => apparent,
-        }
+        after_ping(apparent, epoch, Box::pin(store.ping()).await.ok())
     } else {
         apparent
     };
     let text = one_line(&Chain(error.as_ref()).to_string(), ERROR_TEXT);
     AttemptFailure { class, text }
+}
+
+/// Returns the class of a failure that looks like `apparent`. `before` is the store's epoch from before the attempt. `now`
+/// is the epoch that a ping has returned, or `None` if the ping has failed.
+fn after_ping(apparent: FailureClass, before: u64, now: Option<u64>) -> FailureClass {
+    match now {
+        None => FailureClass::Outage,
+        Some(now) if now != before && before != UNKNOWN_EPOCH => after_interruption(apparent),
+        Some(_) => apparent,
+    }
 }
 
 /// Returns whether an outage of the database can be the real cause of an error that looks like `class`.
@@ -200,6 +206,15 @@ mod tests {
         };
         assert_eq!(after(3).progress(&log), Progress::Unchanged);
         assert_eq!(after(4).progress(&log), Progress::Advanced);
+    }
+
+    #[test]
+    fn a_ping_tells_an_outage_from_a_failure_of_the_message() {
+        let failed = FailureClass::Failed(None);
+        assert_eq!(after_ping(failed, 1, None), FailureClass::Outage);
+        assert_eq!(after_ping(failed, 1, Some(2)), FailureClass::Interrupted);
+        assert_eq!(after_ping(failed, 1, Some(1)), failed);
+        assert_eq!(after_ping(failed, UNKNOWN_EPOCH, Some(2)), failed);
     }
 
     #[test]
