@@ -130,7 +130,7 @@ impl StartingConsumer<'_> {
     /// Returns why the consumer would repeat the effects of the functions of its rival `old`, or `None` if it would not.
     fn shared_functions(&self, old: &RegisteredConsumer<'_>) -> Option<String> {
         let name = &old.consumer.name;
-        let given_up = self.given_up(old.consumer);
+        let given_up = self.given_up(old);
         let takes_over = share_a_signature(&given_up, &self.new)
             && (!self.explicit.name || self.is_successor(old));
         if takes_over && !self.explicit.start_at {
@@ -163,7 +163,7 @@ impl StartingConsumer<'_> {
         let name = &old.consumer.name;
         let replaces_old =
             self.has_new_name() && self.own(name).is_none() && self.is_successor(old);
-        let takes_its_events = share_a_route(&self.given_up(old.consumer), &self.new);
+        let takes_its_events = share_a_route(&self.given_up(old), &self.new);
         (replaces_old && takes_its_events && !self.explicit.start_at).then(|| {
             format!(
                 "it is new, and takes events of consumer `{name}`, which this runtime lacks. If this is a rename, it would \
@@ -180,13 +180,15 @@ impl StartingConsumer<'_> {
     /// Returns a copy of `old` with only the handlers that this runtime does not run under that name.
     ///
     /// The handlers of sagas are left out if they move on purpose, because a saga sees each message once, in any consumer.
-    fn given_up(&self, old: &ConsumerDescription) -> ConsumerDescription {
-        let own = self.own(&old.name);
-        let is_intended = own.is_some() || self.explicit.is_any();
+    /// A move is no rename by accident if one of the two builds has both consumers.
+    fn given_up(&self, old: &RegisteredConsumer<'_>) -> ConsumerDescription {
+        let own = self.own(&old.consumer.name);
+        let old_build_has_both = old.process.consumer(&self.consumer.name).is_some();
+        let is_intended = own.is_some() || old_build_has_both || self.explicit.is_any();
         // A consumer can keep its handlers, and leave a part of their subjects to this consumer.
         let sharing = own.filter(|own| share_a_subject(own, self.consumer));
         let kept = sharing.map_or(&[][..], |own| &own.handlers);
-        let mut given_up = old.clone();
+        let mut given_up = old.consumer.clone();
         given_up.handlers.retain(|handler| {
             let is_safe = is_intended && handler.saga.is_some();
             !is_safe && kept.iter().all(|kept| kept.route() != handler.route())
@@ -223,7 +225,7 @@ impl StartingConsumer<'_> {
             share_a_route(old.consumer, &self.new)
         } else {
             let may_have_moved = share_a_function(old.consumer, &self.new)
-                || share_a_route(&self.given_up(old.consumer), &self.new);
+                || share_a_route(&self.given_up(old), &self.new);
             may_have_moved && !self.explicit.is_any()
         }
     }

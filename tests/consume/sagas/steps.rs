@@ -29,6 +29,8 @@ on_direct_brokers!(
     a_step_has_one_outcome_and_a_later_reply_is_late,
     a_late_reply_is_a_dead_letter_if_its_handler_takes_only_an_open_saga,
     a_saga_sees_each_message_once_when_its_handlers_move,
+    a_handler_of_a_saga_moves_back_beside_the_newer_build,
+    a_handler_of_a_saga_moves_into_its_other_consumer,
     a_reply_that_is_only_published_is_a_dead_letter_that_names_the_fix,
     a_build_with_the_reply_handler_counts_the_steps_of_a_build_without_it,
     a_reply_for_another_asker_can_start_a_saga_again,
@@ -241,6 +243,37 @@ async fn a_saga_sees_each_message_once_when_its_handlers_move(cell: Cell) {
     assert_eq!(stage.world.effects().await, [999]);
     stage.assert_dead(&[]).await;
     stage.close([factory, second]).await;
+}
+
+async fn a_handler_of_a_saga_moves_back_beside_the_newer_build(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let first = stage.start("shop", [batches()]).await;
+    first.stop().await.unwrap();
+    merge_the_consumers(stage).await;
+}
+
+/// No process remembers that `batches` has had the handler, as in a rollback after some hours.
+async fn a_handler_of_a_saga_moves_into_its_other_consumer(cell: Cell) {
+    merge_the_consumers(Stage::open(cell).await).await;
+}
+
+/// Starts a build with one consumer beside a build that has `join` in a second consumer. Each part counts once.
+async fn merge_the_consumers(stage: Stage) {
+    let factory = stage.start("factory", [workshop()]).await;
+    let without_join = handlers![fork, count_failure, give_up, cancel];
+    let only_join = handlers![join].named("moved");
+    let divided = stage.start("shop", [without_join, only_join]).await;
+    let merged = stage.start("shop", [batches()]).await;
+    divided.stop().await.unwrap();
+
+    // The second consumer runs on, so that both consumers get each reply.
+    let both = [batches(), handlers![join].named("moved")];
+    let both = stage.start("shop", both).await;
+    stage.send(&ordered("7", &[2, 4])).await;
+    assert_eq!(stage.saga("7").await, (Batch::with(&[2, 4]), true));
+    assert!(stage.world.effects().await.is_empty());
+    stage.assert_dead(&[]).await;
+    stage.close([factory, merged, both]).await;
 }
 
 #[handler(consumer = "workshop")]
