@@ -767,6 +767,8 @@ fn disturbance(fault: Fault, slot: i64, kind: Database) -> Option<Disturbance> {
         // The other faults of a database do nothing to a file.
         _ if kind == Database::Sqlite => return None,
         Fault::KillDatabase | Fault::FillDatabase => Disturbance::Outage,
+        // MariaDB and MySQL wait for the transaction of a lost host before they turn read-only. Each write waits meanwhile.
+        Fault::TurnReadOnly if kind != Database::Postgres => Disturbance::Outage,
         Fault::PauseDatabase | Fault::LockTable if shares_database => Disturbance::Outage,
         _ => return None,
     })
