@@ -17,11 +17,22 @@ const PAGES: [&str; 6] = [
 const PLOT: &str = "docs/pictures/benchmarks.svg";
 const END: &str = "<!-- end -->";
 
+/// Returns the name of the current commit, with `-dirty` if a file has changed.
+///
+/// The pages and the plot do not count, because an earlier run of the same code writes them.
 pub(crate) fn commit() -> Outcome<String> {
-    let git = Command::new("git")
-        .args(["describe", "--always", "--dirty", "--exclude=*"])
+    let name = Command::new("git")
+        .args(["rev-parse", "--short", "HEAD"])
         .output()?;
-    Ok(String::from_utf8(git.stdout)?.trim().to_owned())
+    let name = String::from_utf8(name.stdout)?;
+    let written = PAGES.iter().chain([&PLOT]);
+    let changes = Command::new("git")
+        .args(["diff", "--name-only", "HEAD", "--"])
+        .args(written.map(|path| format!(":(top,exclude){path}")))
+        .output()?;
+    let is_clean = changes.stdout.is_empty();
+    let suffix = if is_clean { "" } else { "-dirty" };
+    Ok(format!("{}{suffix}", name.trim()))
 }
 
 pub(crate) fn write(report: &Report) -> Outcome {
