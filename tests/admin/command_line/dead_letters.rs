@@ -63,7 +63,9 @@ on_every_database! {
         let show = format!("replays show {}", replays[0]["id"]);
         eventually("all results", DEADLINE, async || column(&cli.json(&show, 0).await, "outcome") == ["done"; 10]).await;
 
-        assert_eq!(cli.json("check", 3).await[0]["code"], "dead-letters");
+        // If the handler has failed for long, that stays the first problem until those calls are no longer recent.
+        let has_recovered = async || cli.json("check", 3).await[0]["code"] == "dead-letters";
+        eventually("the dead letters as the first problem", DEADLINE, has_recovered).await;
         cli.says("dead discard --consumer shipping --yes", 0, "2 dead letters discarded").await;
         assert!(shop.dead_letters().await.is_empty());
         eventually("no problems", DEADLINE, async || cli.run("check").await.code == 0).await;
