@@ -29,6 +29,7 @@ pub(crate) const CODEC: &str = "codec";
 pub(crate) const UPCAST_FROM: &str = "upcast_from";
 pub(crate) const REPLY: &str = "reply";
 pub(crate) const DEAD_SUBJECT: &str = "dead_subject";
+pub(crate) const MAY_GO_UNREAD: &str = "may_go_unread";
 pub(crate) const CRATE: &str = "crate";
 
 /// All options of `#[event(..)]`.
@@ -41,6 +42,7 @@ pub(crate) const EVENT_OPTIONS: &[&str] = &[
     UPCAST_FROM,
     REPLY,
     DEAD_SUBJECT,
+    MAY_GO_UNREAD,
     CRATE,
 ];
 

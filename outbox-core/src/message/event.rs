@@ -49,6 +49,9 @@ pub trait IntegrationEvent: Sized + Send + Sync + 'static {
     /// The subject on which consumers [announce](crate::Dead) the dead letters of this event. With `None`, that is the
     /// event's subject followed by `.dead`.
     const DEAD_SUBJECT: Option<&'static str> = None;
+    /// Whether the event needs no consumer. Otherwise the broker in the database keeps an event that no consumer takes,
+    /// and reports it.
+    const MAY_GO_UNREAD: bool = false;
     /// The [`TYPE`](Self::TYPE) of the reply, if the event is a [`Request`](crate::Request). Only with this value can
     /// the event be the step of a saga.
     const REPLY_TYPE: Option<&'static str> = None;

@@ -1,7 +1,7 @@
 //! Parses `#[event(..)]`.
 
 use syn::{
-    Attribute, Data, DeriveInput, LitStr, Meta, Type,
+    Attribute, Data, DeriveInput, LitBool, LitStr, Meta, Type,
     parse::{ParseStream, Parser},
 };
 
@@ -11,7 +11,8 @@ use crate::{
     options::{self, Options},
     root::Root,
     symbol::{
-        CODEC, DEAD_SUBJECT, EVENT, EVENT_OPTIONS, KEY, REPLY, SUBJECT, TYPE, UPCAST_FROM, VERSION,
+        CODEC, DEAD_SUBJECT, EVENT, EVENT_OPTIONS, KEY, MAY_GO_UNREAD, REPLY, SUBJECT, TYPE,
+        UPCAST_FROM, VERSION,
     },
 };
 
@@ -28,6 +29,7 @@ pub(crate) struct EventAttr {
     pub(crate) upcast_from: Option<Type>,
     pub(crate) reply: Option<Type>,
     pub(crate) dead_subject: Option<String>,
+    pub(crate) may_go_unread: Option<LitBool>,
     pub(crate) root: Root,
 }
 
@@ -43,6 +45,7 @@ impl EventAttr {
             upcast_from: None,
             reply: None,
             dead_subject: None,
+            may_go_unread: None,
             root,
         };
         let mut options = Options::new(EVENT_OPTIONS);
@@ -88,6 +91,7 @@ impl EventAttr {
             DEAD_SUBJECT => {
                 self.dead_subject = Some(checked(&options::string(input)?, check::dead_subject)?)
             }
+            MAY_GO_UNREAD => self.may_go_unread = Some(input.parse()?),
             _ => self.root.read_path(input)?,
         }
         Ok(())

@@ -46,6 +46,7 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
         }
     });
     let dead_subject = attr.dead_subject.iter();
+    let may_go_unread = attr.may_go_unread.iter();
     // After an error, the user may have written a key that is invalid. An error about a missing key would then mislead.
     let has_key = attr.key.is_some() || !ctxt.is_clean();
     let request = attr.reply.as_ref().map(|reply| {
@@ -72,6 +73,7 @@ pub(crate) fn expand(input: &DeriveInput, attr: &EventAttr, ctxt: &Ctxt) -> Toke
                 const VERSION: #private::u16 = #version;
                 const HAS_KEY: #private::bool = #has_key;
                 #(const DEAD_SUBJECT: #private::Option<&'static #private::str> = #private::Some(#dead_subject);)*
+                #(const MAY_GO_UNREAD: #private::bool = #may_go_unread;)*
                 #reply_type
                 #subject
                 #key
