@@ -93,7 +93,7 @@ pub use self::{
     stream::{StoredMessage, count_messages, create_stream, read_stream},
     template::{TEMPLATES, templates},
     tools::{is_enabled, program},
-    upgrade::version_2,
+    upgrade::{run_scripts, version_2},
     workdir::{DATA_DIR, WorkDir},
 };
 pub use operate::{Operate, sentences};

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use outbox::{DeadKeyPolicy, SeaOrm, error::StoreErrorKind, migration_sql, store::SeaOrmBuilder};
 use outbox_core::store::{HeldReason, PoolKind, RelayStore, RuntimeStore, Store};
-use outbox_tests::{Database, SqliteFile, TestDatabase, connect, on_databases, on_every_database};
+use outbox_tests::{
+    Database, SqliteFile, TestDatabase, connect, on_databases, on_every_database, run_scripts,
+};
 use sea_orm::{ConnectionTrait, Statement, TransactionTrait};
 use uuid::Uuid;
 
@@ -215,6 +217,14 @@ on_every_database! {
             run(&db.connection, statement).await;
         }
         use_all(&store(&db).await).await;
+    }
+
+    async fn the_scripts_of_all_versions_do_the_same(db: TestDatabase) {
+        run_scripts(&db, &["v1", "v2", "sagas", "v3", "v3/sagas"]).await;
+        let other = db.kind.fresh().await;
+        store(&other).await;
+        assert_eq!(schema(&db).await, schema(&other).await);
+        SeaOrm::new(db.connection.clone()).check_schema().await.expect("it is up to date");
     }
 
     async fn the_script_does_the_same(db: TestDatabase) {

@@ -151,11 +151,11 @@ on_every_database! {
     async fn each_table_can_be_upgraded_under_traffic(db: TestDatabase) {
         let script = include_str!("../../outbox-seaorm/sql/v1/postgres.sql");
         let tables = script.lines().filter(|line| line.starts_with("CREATE TABLE")).filter_map(|line| line.split('"').nth(1));
-        let upgrades: Vec<_> = tables.map(|table| Upgrade { version: 3, ..version_2(table) }).collect();
+        let upgrades: Vec<_> = tables.map(|table| Upgrade { version: 99, ..version_2(table) }).collect();
         let store = SeaOrm::new(db.connection.clone());
         let shop = Shop::open(db).await;
         under_traffic(&shop, async { store.migrate_with_upgrades(&upgrades).await.expect("upgrade") }).await;
-        assert_eq!(shop.count("outbox_migration WHERE version = 3").await, 22);
+        assert_eq!(shop.count("outbox_migration WHERE version = 99").await, 22);
     }
 
     async fn an_upgrade_keeps_the_rows_and_this_build_continues(db: TestDatabase) {

@@ -108,7 +108,7 @@ fn join_statements(statements: impl Iterator<Item = String>) -> String {
 
 /// Returns the SQL script that creates the tables with their default names. `None` if the feature of `backend` is not
 /// enabled. The folder `sql` of this crate has the same statements as files: `v1` creates the tables, each further
-/// version upgrades them, and `sagas` adds the table of that feature.
+/// version upgrades them, and `sagas` adds the table of that feature, which `v3/sagas` upgrades.
 ///
 /// The script is for a database without outbox's tables. A second run fails, because `ADD COLUMN` cannot be repeated.
 /// `bus.migrate()` completes a script that was interrupted.
@@ -122,103 +122,108 @@ pub fn migration_sql(backend: DbBackend) -> Option<String> {
     Some(script(dialect, &tables, UPGRADES))
 }
 
-#[cfg(all(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+#[cfg(all(
+    feature = "postgres",
+    feature = "mysql",
+    feature = "sqlite",
+    feature = "sagas"
+))]
 #[cfg(test)]
 mod tests {
+    use std::{fs, path::PathBuf};
+
     use uuid::Uuid;
 
     use super::*;
 
-    /// Databases that have version 1 never run its statements again, so they would miss any edit of those statements.
-    #[test]
-    fn version_1_is_frozen() {
-        const ADVICE: &str = "version 1 is frozen: undo the change, and add it to `UPGRADES`";
-        for (backend, frozen, hash) in [
-            (
-                DbBackend::Postgres,
-                include_str!("../../sql/v1/postgres.sql"),
-                "2e8abd0d-9c11-5bc4-9ee6-4b686a9b35a8",
-            ),
-            (
-                DbBackend::MySql,
-                include_str!("../../sql/v1/mysql.sql"),
-                "f70286fa-f36a-58fd-a00d-aadbe1e7d804",
-            ),
-            (
-                DbBackend::Sqlite,
-                include_str!("../../sql/v1/sqlite.sql"),
-                "1dfe2c1c-cb0e-500f-9aa5-2fa1f4ff028e",
-            ),
-        ] {
-            let dialect = dialect::of(backend).unwrap();
-            let naming = TableNaming {
-                omits_sagas: true,
-                ..TableNaming::default()
-            };
-            let tables = Tables::new(&naming, dialect.name_rules()).unwrap();
-            let setup = dialect.migration_setup().map(str::to_owned).into_iter();
-            let steps = all(dialect, &tables, &[]).into_iter();
-            let first = steps.filter(|step| *step.table != tables.job);
-            let script = join_statements(setup.chain(first.flat_map(|step| step.sql.statements)));
-            assert!(script == frozen, "{backend:?}: {ADVICE}");
-            assert_eq!(
-                Uuid::new_v5(&Uuid::nil(), frozen.as_bytes()).to_string(),
-                hash,
-                "{ADVICE}"
-            );
+    const DATABASES: [(DbBackend, &str); 3] = [
+        (DbBackend::Postgres, "postgres"),
+        (DbBackend::MySql, "mysql"),
+        (DbBackend::Sqlite, "sqlite"),
+    ];
+    /// The released folders of `sql`, each with the hash of its three scripts.
+    const RELEASED: [(&str, &str); 3] = [
+        ("v1", "ad601c20-1120-5753-a05a-45fd9647836b"),
+        ("v2", "670542e1-4909-5cec-94a1-55082cd99dcc"),
+        ("sagas", "ba3cbbdf-3787-5c6e-9290-591dcec6fffb"),
+    ];
+    const UNRELEASED: [&str; 2] = ["v3", "v3/sagas"];
+
+    /// Returns the folder of `sql` whose scripts have `step`. Only some databases have the table of sagas, so that table
+    /// has separate scripts.
+    fn folder_of(step: &MigrationStep<'_>) -> String {
+        match (step.table.kind, step.version) {
+            ("outbox_saga", 1) => "sagas".to_owned(),
+            ("outbox_saga", version) => format!("v{version}/sagas"),
+            ("outbox_job", 1) => "v2".to_owned(),
+            (_, version) => format!("v{version}"),
         }
     }
 
-    #[cfg(feature = "sagas")]
-    #[test]
-    fn the_scripts_for_sagas_create_their_table() {
-        for (backend, file) in [
-            (
-                DbBackend::Postgres,
-                include_str!("../../sql/sagas/postgres.sql"),
-            ),
-            (DbBackend::MySql, include_str!("../../sql/sagas/mysql.sql")),
-            (
-                DbBackend::Sqlite,
-                include_str!("../../sql/sagas/sqlite.sql"),
-            ),
-        ] {
-            let dialect = dialect::of(backend).unwrap();
-            let tables = Tables::new(&TableNaming::default(), dialect.name_rules()).unwrap();
-            let steps = all(dialect, &tables, UPGRADES).into_iter();
-            let own = steps.filter(|step| *step.table == tables.saga);
-            let script = join_statements(own.flat_map(|step| step.sql.statements));
+    fn expected_script(backend: DbBackend, folder: &str) -> String {
+        let dialect = dialect::of(backend).unwrap();
+        let tables = Tables::new(&TableNaming::default(), dialect.name_rules()).unwrap();
+        let mut statements = Vec::new();
+        if folder == "v1" {
+            statements.extend(dialect.migration_setup().map(str::to_owned));
+        }
+        for step in all(dialect, &tables, UPGRADES) {
+            let own = folder_of(&step);
+            let is_released = RELEASED.iter().any(|(released, _)| *released == own);
             assert!(
-                script == file,
-                "{backend:?}: the file in `sql/sagas` must be:\n{script}"
+                is_released || UNRELEASED.contains(&&*own),
+                "add `{own}` to `UNRELEASED`"
             );
+            if own == folder {
+                statements.extend(step.sql.statements);
+            }
+        }
+        if statements.is_empty() {
+            return "-- This version needs no change here.\n".to_owned();
+        }
+        join_statements(statements.into_iter())
+    }
+
+    fn path(folder: &str, database: &str) -> PathBuf {
+        format!("{}/sql/{folder}/{database}.sql", env!("CARGO_MANIFEST_DIR")).into()
+    }
+
+    /// A database never runs the statements of its version again, so it would miss any edit of those statements.
+    #[test]
+    fn released_scripts_are_frozen() {
+        const ADVICE: &str =
+            "is frozen: undo the change, and add it to `UPGRADES` with the newest version";
+        for (folder, hash) in RELEASED {
+            let mut scripts = String::new();
+            for (backend, database) in DATABASES {
+                let frozen = fs::read_to_string(path(folder, database)).unwrap();
+                assert!(
+                    expected_script(backend, folder) == frozen,
+                    "{folder}/{database} {ADVICE}"
+                );
+                scripts += &frozen;
+            }
+            let found = Uuid::new_v5(&Uuid::nil(), scripts.as_bytes());
+            assert_eq!(found.to_string(), hash, "{folder} {ADVICE}");
         }
     }
 
-    /// Users who do not call `migrate` run these scripts after those of version 1.
+    /// Users who do not call `migrate` run these scripts.
     #[test]
-    fn the_scripts_of_version_2_have_the_statements_of_the_upgrade() {
-        for (backend, file) in [
-            (
-                DbBackend::Postgres,
-                include_str!("../../sql/v2/postgres.sql"),
-            ),
-            (DbBackend::MySql, include_str!("../../sql/v2/mysql.sql")),
-            (DbBackend::Sqlite, include_str!("../../sql/v2/sqlite.sql")),
-        ] {
-            let dialect = dialect::of(backend).unwrap();
-            let tables = Tables::new(&TableNaming::default(), dialect.name_rules()).unwrap();
-            let steps = all(dialect, &tables, UPGRADES).into_iter();
-            let upgrade = steps.filter(|step| step.version == 2 || *step.table == tables.job);
-            let script = join_statements(upgrade.flat_map(|step| step.sql.statements));
-            assert!(
-                script == file,
-                "{backend:?}: the file in `sql/v2` must be:\n{script}"
-            );
+    fn the_newest_scripts_have_the_statements_of_the_upgrade() {
+        for folder in UNRELEASED {
+            for (backend, database) in DATABASES {
+                let path = path(folder, database);
+                let script = expected_script(backend, folder);
+                if std::env::var_os("OUTBOX_WRITE_SCRIPTS").is_some() {
+                    fs::write(&path, &script).unwrap();
+                }
+                assert!(
+                    fs::read_to_string(&path).unwrap() == script,
+                    "{} is out of date: run this test with OUTBOX_WRITE_SCRIPTS=1",
+                    path.display()
+                );
+            }
         }
-        assert!(
-            UPGRADES.iter().all(|upgrade| upgrade.version == 2),
-            "add the scripts of the new version to `sql`, and compare them here"
-        );
     }
 }

@@ -8,7 +8,7 @@ use outbox::{
     handler, handlers,
     saga::{Saga, SagaState},
 };
-use outbox_tests::{Database, TestDatabase, chain, eventually, on_every_database};
+use outbox_tests::{TestDatabase, chain, eventually, on_every_database, run_scripts};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use serde::{Deserialize, Serialize};
 
@@ -98,15 +98,7 @@ on_every_database! {
     }
 
     async fn the_script_adds_the_table(db: TestDatabase) {
-        let script = match db.kind {
-            Database::Postgres => include_str!("../../../outbox-seaorm/sql/sagas/postgres.sql"),
-            Database::Sqlite => include_str!("../../../outbox-seaorm/sql/sagas/sqlite.sql"),
-            _ => include_str!("../../../outbox-seaorm/sql/sagas/mysql.sql"),
-        };
-        add_the_table(&db, async |_| {
-            db.connection.execute_unprepared(script).await.unwrap();
-        })
-        .await;
+        add_the_table(&db, async |_| run_scripts(&db, &["sagas", "v3/sagas"]).await).await;
     }
 }
 

@@ -1,0 +1,1 @@
+-- This version needs no change here.
