@@ -94,7 +94,7 @@ async fn import(job: Import, bus: State<Bus>, cx: Context) -> Result<(), Handler
         sleep(WORK).await;
         let tx = bus.begin().await?;
         // A real import inserts the chunk's rows with `tx`.
-        cx.save_checkpoint(&tx, &chunk).await?;
+        cx.save_checkpoint(&tx, chunk.into(), &chunk).await?;
         tx.commit().await?;
         println!("   imports: chunk {chunk} of {}", job.chunks);
     }

@@ -34,10 +34,21 @@ pub(super) struct ReadyCall<'a> {
     access: LockAccess,
     isolation: Option<IsolationGuard<'a>>,
     /// Shows an isolated message in the consumer's status.
-    _report: Option<IsolationReport<'a>>,
+    report: Option<IsolationReport<'a>>,
 }
 
 impl ReadyCall<'_> {
+    pub(super) fn is_isolated(&self) -> bool {
+        self.access == LockAccess::Isolated
+    }
+
+    /// Lets other messages run beside this call.
+    pub(super) fn end_isolation(&mut self) {
+        self.access = LockAccess::Shared;
+        self.isolation = self.isolation.take().map(IsolationGuard::into_shared);
+        self.report = None;
+    }
+
     /// Releases the isolation lock after the call, unless the message is isolated.
     ///
     /// An isolated message keeps the lock until the end of its attempt is recorded in the attempt log. Otherwise
@@ -104,6 +115,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if log.running {
             return Admission::Settle(Settlement::blocked(attempt.in_flight));
         }
+        let log = match log.open_attempts {
+            0 => Some(log),
+            _ => Box::pin(self.forgive_crashes(attempt, log)).await,
+        };
+        let Some(log) = log else {
+            return Admission::Settle(Settlement::REDELIVER_NOW);
+        };
         attempt.adopt_log(log);
         if let Some(cause) = dead_letter_cause(&attempt.log, handler.ok()) {
             return Admission::Settle(Settlement::DeadLetter(cause));
@@ -186,7 +204,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 began,
                 access,
                 isolation: Some(guard),
-                _report: report,
+                report,
             }),
             Some(Err(_elapsed)) => Admission::Settle(Settlement::blocked(attempt.in_flight)),
             None => Admission::STOPPED,

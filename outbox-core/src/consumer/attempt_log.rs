@@ -7,9 +7,10 @@
 //!
 //! Opening an attempt costs a commit, so it happens only where [`OpenPolicy`] asks for it.
 
-use std::time::Duration;
+use std::{convert::Infallible, future::pending, time::Duration};
 
 use futures_util::future::join_all;
+use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
@@ -32,6 +33,10 @@ const LOOK_UP_PAGE: usize = 128;
 
 /// The text that the attempt log gets if the database refuses the text of an error.
 const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
+
+/// The time from the beginning of a stop until the attempts that still run are excused. Most handlers end earlier, and
+/// need no such statement.
+const EXCUSE_AFTER: Duration = Duration::from_secs(1);
 
 /// Which attempts are opened in the attempt log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,30 +145,41 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         OpenOutcome::Refused(Settlement::blocked(attempt.in_flight))
     }
 
-    /// Records the end of an attempt whose `Context::run_blocking` work still runs when the runtime stops. Without an
-    /// end, the exit of the process would count as a crash.
+    /// Excuses the attempts that outlast the beginning of a stop. A supervisor can kill the process before `stop_timeout`,
+    /// and that kill says nothing about the messages.
+    pub(super) async fn excuse_at_stop(&self, deliveries: &[InFlightDelivery]) -> Infallible {
+        self.stop.cancelled().await;
+        Box::pin(async {
+            sleep(EXCUSE_AFTER).await;
+            join_all(deliveries.iter().map(|in_flight| self.excuse(in_flight))).await;
+        })
+        .await;
+        pending().await
+    }
+
+    /// Records the end of an attempt that still runs while the runtime stops. Without an end, the exit of the process
+    /// would count as a crash.
     ///
     /// An exclusive attempt keeps its lock, because the work still runs.
-    pub(super) async fn record_graceful_stop(&self, attempt: &Attempt<'_>) {
-        let own = attempt.in_flight.own_attempt.lock().await;
-        let Some(OwnAttempt { open, .. }) = &*own else {
+    pub(super) async fn excuse(&self, in_flight: &InFlightDelivery) {
+        let mut own = in_flight.own_attempt.lock().await;
+        let Some(own) = own.as_mut().filter(|own| !own.is_excused) else {
             return;
         };
         let end = AttemptEnd {
             // The end gets a new id. With the id of the open attempt, it would release the lock of an exclusive attempt.
             attempt_id: Uuid::now_v7(),
             opened: true,
-            isolated: open.isolated,
+            isolated: own.open.isolated,
             charge: Charge::Nothing,
             error: None,
         };
         let consumer = &self.settings.name;
-        if let Err(error) = self
-            .store
-            .finish_attempt(consumer, attempt.log_id(), &end)
-            .await
-        {
-            tracing::debug!(%consumer, error = %Chain(&error), "a stop could not be recorded, and counts as a crash");
+        match self.store.finish_attempt(consumer, own.id, &end).await {
+            Ok(_) => own.is_excused = true,
+            Err(error) => {
+                tracing::debug!(%consumer, error = %Chain(&error), "a stop could not be recorded, and a kill would count as a crash");
+            }
         }
     }
 
@@ -173,13 +189,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         attempt: &Attempt<'_>,
         failure: &AttemptFailure,
     ) -> Option<AttemptLog> {
-        let open = attempt
-            .in_flight
-            .own_attempt
-            .lock()
-            .await
-            .take()
-            .map(|own| own.open);
+        let own = attempt.in_flight.own_attempt.lock().await.take();
+        let opened = own.as_ref().is_some_and(|own| !own.is_excused);
+        let open = own.map(|own| own.open);
         let progress = match attempt.progress {
             Progress::Advanced => Progress::Advanced,
             Progress::Unchanged => failure.progress(&attempt.log),
@@ -190,7 +202,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
         let end = AttemptEnd {
             attempt_id: open.map_or_else(Uuid::now_v7, |open| open.attempt_id),
-            opened: open.is_some(),
+            opened,
             isolated: open.is_some_and(|open| open.isolated),
             charge,
             error: (charge != Charge::Nothing).then(|| failure.text.clone()),

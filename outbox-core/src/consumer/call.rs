@@ -134,7 +134,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if ended.is_none() {
             // The process will probably exit before the work ends. That exit must not count as a crash.
             for attempt in group {
-                self.record_graceful_stop(attempt).await;
+                self.excuse(attempt.in_flight).await;
             }
             call_state.threads.wait().await;
         }

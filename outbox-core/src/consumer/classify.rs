@@ -37,7 +37,7 @@ impl AttemptFailure {
         Self {
             class: match reason {
                 Interruption::Cancelled => FailureClass::Cancelled,
-                Interruption::Superseded => FailureClass::Stopped,
+                Interruption::Superseded | Interruption::Stopped => FailureClass::Stopped,
             },
             text: reason.to_string(),
         }

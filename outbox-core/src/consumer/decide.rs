@@ -80,8 +80,8 @@ impl FailureClass {
 /// Whether a failed message has come closer to its success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// The attempt has committed a new checkpoint. Or an early message waits for another predecessor than at its last
-    /// attempt, or waits for the first time.
+    /// The attempt has committed a checkpoint with a higher number. Or an early message waits for another predecessor than
+    /// at its last attempt, or waits for the first time.
     Advanced,
     Unchanged,
 }
@@ -119,7 +119,7 @@ pub(super) fn charge(failure: FailureClass, log: &AttemptLog, progress: Progress
         // `Charge::Wait` sets the count of waits. With the current count, only the error's text is recorded.
         F::NotStarted | F::PartialOutage | F::GroupDelayed(_) => Charge::Wait(log.waits),
         F::Unavailable(_) | F::Early(_) => Charge::Wait(log.waits + 1),
-        // A job that has committed a checkpoint will finish if it is tried often enough.
+        // A job that advances will finish if it is tried often enough.
         F::Failed(_) | F::TimedOut if progress == Progress::Advanced => Charge::Wait(log.waits),
         F::Fatal(DeadReason::TransactionEnded) => Charge::TransactionEnded,
         F::Failed(_) | F::TimedOut | F::Fatal(_) => Charge::Attempt,

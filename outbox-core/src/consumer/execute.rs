@@ -39,7 +39,6 @@ use super::{
     outcome::{FinishedCall, GroupOutcome, evaluate},
     permits::{FetchPermit, Permits},
     running_consumer::RunningConsumer,
-    settings::HandlerSettings,
     settlement::Admission,
 };
 use crate::{
@@ -77,6 +76,7 @@ pub(super) async fn execute<S: RuntimeStore>(
             );
         },
         never = heartbeats(&consumer, &deliveries) => match never {},
+        never = consumer.excuse_at_stop(&deliveries) => match never {},
     }
 }
 
@@ -179,10 +179,14 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         mut ready: ReadyCall<'_>,
         fetch_permit: Option<FetchPermit>,
     ) -> PendingGroups<'a> {
-        let call_state = CallState::new(ready.handler.options.timeout, self.connections.clone());
+        let call_state = CallState::new(
+            ready.handler.options.timeout,
+            self.connections.clone(),
+            self.stop.clone(),
+        );
         call_state.hold_fetch_permit(fetch_permit);
         let result = self
-            .call_and_roll_back(&mut group, ready.handler, &call_state)
+            .call_and_roll_back(&mut group, &mut ready, &call_state)
             .await;
         let mut report = call_state.finish();
         ready.end_call();
@@ -219,16 +223,21 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     async fn call_and_roll_back(
         &self,
         group: &mut AttemptGroup<'_>,
-        handler: &HandlerSettings,
+        ready: &mut ReadyCall<'_>,
         call_state: &Arc<CallState>,
     ) -> Result<DeliveryOutcome, AttemptFailure> {
+        let handler = ready.handler;
         let messages = group.iter().map(|attempt| &attempt.message);
         let listed =
             self.status
                 .running()
                 .enter(messages, handler.options.timeout, Arc::clone(call_state));
         let listed = listed.ok_or(AttemptFailure::STOPPED)?;
-        let result = self.call(group, handler, call_state).await;
+        let result = tokio::select! {
+            biased;
+            result = self.call(group, handler, call_state) => result,
+            never = self.watch_job(&call_state.job, ready) => match never {},
+        };
         drop(listed);
         let wait = match result.as_ref().map_err(|failure| failure.class) {
             Err(FailureClass::Outage | FailureClass::Stopped) => SHORT_ROLLBACK_WAIT,
@@ -239,7 +248,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         {
             match result {
                 Ok(_) => Box::pin(self.delete_checkpoint(&checkpoint)).await,
-                Err(_) => attempt.progress = Box::pin(self.progress_since(&checkpoint)).await,
+                Err(_) => Box::pin(self.record_progress(attempt, &checkpoint)).await,
             }
         }
         result

@@ -54,7 +54,7 @@ pub(super) struct Attempt<'a> {
     pub(super) rejoins_batch: bool,
     /// The message has taken over the attempt log of a message that it replaces.
     pub(super) has_inherited_log: bool,
-    /// Whether the last call has committed a new checkpoint.
+    /// Whether the last call has committed a checkpoint with a higher number.
     pub(super) progress: Progress,
 }
 
@@ -94,6 +94,8 @@ pub(super) struct OwnAttempt {
     /// The message's id in the attempt log.
     pub(super) id: Uuid,
     pub(super) open: OpenAttempt,
+    /// The log no longer counts the attempt as open, because the runtime stops. The handler can still run.
+    pub(super) is_excused: bool,
     /// For an exclusive attempt, the set that contains `id`. Dropping this value removes `id` from the set.
     exclusive: Option<ExclusiveAttempts>,
 }
@@ -111,6 +113,7 @@ impl OwnAttempt {
         Some(Self {
             id,
             open,
+            is_excused: false,
             exclusive,
         })
     }

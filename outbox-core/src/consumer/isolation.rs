@@ -4,6 +4,7 @@
 //! shows as an attempt that stays open in the attempt log (`attempt_log.rs`).
 //!
 //! During a long isolation, the runtime fetches nothing and returns its other messages, so that other processes handle them.
+//! A job with a checkpoint neither stays isolated nor delays an isolation beyond its next chunk (`checkpoint.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -61,8 +62,22 @@ pub(super) enum LockAccess {
 }
 
 pub(super) struct IsolationGuard<'a> {
-    _guard: Option<Either<RwLockReadGuard<'a, ()>, RwLockWriteGuard<'a, ()>>>,
+    guard: Option<Either<RwLockReadGuard<'a, ()>, RwLockWriteGuard<'a, ()>>>,
     _isolated: Option<IsolatedMessage<'a>>,
+}
+
+impl IsolationGuard<'_> {
+    /// Ends the isolation of the message, which keeps running.
+    pub(super) fn into_shared(self) -> Self {
+        let shared = self.guard.map(|guard| match guard {
+            Either::Left(shared) => shared,
+            Either::Right(exclusive) => exclusive.downgrade(),
+        });
+        Self {
+            guard: shared.map(Either::Left),
+            _isolated: None,
+        }
+    }
 }
 
 impl IsolationLock {
@@ -137,7 +152,7 @@ impl IsolationLock {
             }
         };
         Ok(IsolationGuard {
-            _guard: guard,
+            guard,
             _isolated: isolated,
         })
     }

@@ -1,11 +1,14 @@
 //! A long job saves a checkpoint with each chunk of its work, and continues there in its next attempt.
 
+use std::{any::type_name, collections::BTreeMap, time::Duration};
+
 use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::sleep;
 
 use super::{
     Context,
-    job::{ClaimedCheckpoint, JobControl, UsedCheckpoint},
+    job::{ClaimedCheckpoint, Ending, JobControl, UsedCheckpoint},
 };
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
@@ -16,6 +19,9 @@ const READ: &str = "read the job's checkpoint";
 const SAVE: &str = "save the job's checkpoint";
 /// The largest checkpoint, in bytes of JSON.
 const MAX_SIZE: usize = 64 << 10;
+/// A save after the last chunk waits this long for the executor, which ends the call when it has seen that chunk's commit. If
+/// the call is still running then, both saves belong to one chunk.
+const UNTIL_COMMIT_IS_SEEN: Duration = Duration::from_secs(1);
 
 impl Context {
     /// Returns the last checkpoint that an attempt at this message has committed, or `None` if there is none.
@@ -38,22 +44,32 @@ impl Context {
             return Err(misuse(READ, why));
         };
         let ClaimedCheckpoint { claim, value } = claim_checkpoint().await?;
-        let value = value.map_err(|reason| interrupt(job, READ, reason))?;
+        let found = value.map_err(|reason| interrupt(job, READ, reason))?;
         {
             let mut used = job.checkpoint.lock();
-            let first_value = match used.take() {
-                Some(earlier) => earlier.first_value,
-                None => value.clone(),
-            };
-            *used = Some(UsedCheckpoint { claim, first_value });
+            let used = used.get_or_insert_with(|| UsedCheckpoint {
+                claim: claim.clone(),
+                first_number: found.number,
+                readers: BTreeMap::new(),
+                has_advanced: false,
+                ending: Ending::No,
+            });
+            used.claim = claim;
+            used.readers.insert(type_name::<T>(), |json| {
+                serde_json::from_slice::<T>(json).is_ok()
+            });
         }
-        let decoded = value.map(|json| serde_json::from_slice(&json)).transpose();
+        job.checkpoint_changed.notify_one();
+        let decoded = found
+            .value
+            .map(|json| serde_json::from_slice(&json))
+            .transpose();
         // The error of serde can quote the checkpoint, which is as confidential as a payload.
         decoded.map_err(|_| {
             let why = format!(
                 "the saved checkpoint cannot be read as `{}`: deploy a build that can read it, or roll back. The job then \
                  continues at its checkpoint",
-                std::any::type_name::<T>()
+                type_name::<T>()
             );
             StoreError::new(StoreErrorKind::Configuration, READ, why)
         })
@@ -61,28 +77,39 @@ impl Context {
 
     /// Saves `value` as this message's checkpoint, in the transaction `tx` of one chunk. Its JSON can have 64 KiB.
     ///
-    /// The checkpoint commits with the chunk, so no chunk commits twice. A failure or a time-out uses no attempt if the
-    /// attempt has committed another checkpoint than it has found. With [`Context::test`], this saves nothing.
+    /// `number` says how far the job has come, such as the count of imported lines. The job has *advanced* if it commits a higher
+    /// number than ever before. That forgives its earlier failures and crashes, and the attempt does not count if it fails later.
+    ///
+    /// The checkpoint commits with the chunk, so no chunk commits twice. While the runtime stops, the handler ends after that
+    /// commit, and another process continues the job. With [`Context::test`], this saves nothing.
     ///
     /// # Errors
     ///
     /// - [`Busy`](StoreErrorKind::Busy): the message is cancelled, or another attempt has taken it over. outbox has then
     ///   rolled `tx` back, and the call ends.
     /// - [`Configuration`](StoreErrorKind::Configuration): the handler has not called [`checkpoint`](Self::checkpoint),
-    ///   has begun the inbox's transaction, or `value` is too large or cannot be serialised. Do not commit `tx`.
+    ///   has begun the inbox's transaction, `number` exceeds `i64::MAX`, or `value` is too large. Or `checkpoint` could not read
+    ///   `value` back, for example because it has a NaN. Do not commit `tx`.
     pub fn save_checkpoint<'a, S: InboxStore>(
         &'a self,
         tx: impl PublishTx<'a, S>,
+        number: u64,
         value: &impl Serialize,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         let json = encode(value);
         let tx = tx.into_bus_tx();
         Box::pin(async move {
             let json = json?;
+            let number = i64::try_from(number).map_err(|_| {
+                misuse(
+                    SAVE,
+                    "its number exceeds `i64::MAX`: pass a count of the finished work",
+                )
+            })?;
             let Some((store, job)) = self.store::<S>()?.zip(self.job()) else {
                 return Ok(());
             };
-            let Some(UsedCheckpoint { claim, .. }) = job.used_checkpoint() else {
+            let Some(used) = job.used_checkpoint() else {
                 return Err(misuse(
                     SAVE,
                     "call `cx.checkpoint()` before the first chunk",
@@ -93,11 +120,21 @@ impl Context {
                            transaction for each chunk, and call `cx.begin()` after the last one";
                 return Err(misuse(SAVE, why));
             }
+            check_readable(&used, &json)?;
             let tx = tx?;
-            let written = tx.watch(store.write_checkpoint(tx.writer.clone(), &claim, &json));
-            written
+            if let Ending::AtCommit {
+                is_latest: true, ..
+            } = used.ending
+            {
+                sleep(UNTIL_COMMIT_IS_SEEN).await;
+            }
+            let written =
+                tx.watch(store.write_checkpoint(tx.writer.clone(), &used.claim, number, &json));
+            let saves = written
                 .await?
-                .map_err(|reason| interrupt(job, SAVE, reason))
+                .map_err(|reason| interrupt(job, SAVE, reason))?;
+            job.record_save(number, saves);
+            Ok(())
         })
     }
 }
@@ -112,6 +149,18 @@ fn encode(value: &impl Serialize) -> Result<Vec<u8>, StoreError> {
         return Err(misuse(SAVE, why));
     }
     Ok(json)
+}
+
+/// Refuses a checkpoint at which the next attempt could not continue.
+fn check_readable(used: &UsedCheckpoint, json: &[u8]) -> Result<(), StoreError> {
+    if used.readers.values().any(|accepts| accepts(json)) {
+        return Ok(());
+    }
+    let why = format!(
+        "`cx.checkpoint()` could not read it back as `{}`: save a value of that type, without a NaN or an infinite number",
+        Vec::from_iter(used.readers.keys().copied()).join("` or `")
+    );
+    Err(misuse(SAVE, why))
 }
 
 fn misuse(operation: &'static str, why: impl Into<BoxError>) -> StoreError {

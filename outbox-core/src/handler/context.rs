@@ -353,11 +353,15 @@ impl Context {
         self.job().map(|job| job.timer.remaining())
     }
 
-    /// Returns whether the handler's time-out has passed, or its message is cancelled. The handler's result is then
-    /// dropped. Blocking work calls this between its steps, to return early.
+    /// Returns whether the handler's time-out has passed, its message is cancelled, or the runtime stops. Long work calls this
+    /// between its steps, to return early.
+    ///
+    /// After `true`, the handler's result is dropped. During a stop, the handler can still commit a chunk with its
+    /// [checkpoint](Self::save_checkpoint), and the message is redelivered without using an attempt.
     #[must_use]
     pub fn should_stop(&self) -> bool {
-        self.time_remaining() == Some(Duration::ZERO)
+        self.job()
+            .is_some_and(|job| job.timer.remaining().is_zero() || job.tell_of_stop())
     }
 
     pub(super) fn job(&self) -> Option<&JobControl> {

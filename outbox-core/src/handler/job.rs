@@ -1,15 +1,17 @@
-//! This module has the state of one call that concerns cancellations and checkpoints. The executor, the inbox and the
+//! This module has the state of one call that concerns cancellations, stops and checkpoints. The executor, the inbox and the
 //! handler's `Context` share it.
 
-use std::{fmt, sync::OnceLock};
+use std::{collections::BTreeMap, fmt, sync::OnceLock};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use super::timer::Timer;
 use crate::{
     error::StoreError,
-    store::{CheckpointClaim, Interruption},
+    store::{CheckpointClaim, Interruption, SavedCheckpoint},
 };
 
 /// Claims the checkpoint, as `InboxStore::claim_checkpoint` does. The function hides the type of the store.
@@ -19,33 +21,98 @@ pub(crate) type ClaimCheckpoint =
 /// The result of a [`ClaimCheckpoint`].
 pub(crate) struct ClaimedCheckpoint {
     pub(crate) claim: CheckpointClaim,
-    pub(crate) value: Result<Option<Vec<u8>>, Interruption>,
+    pub(crate) value: Result<SavedCheckpoint, Interruption>,
 }
 
 /// A checkpoint that the handler has read.
 #[derive(Clone)]
 pub(crate) struct UsedCheckpoint {
     pub(crate) claim: CheckpointClaim,
-    /// The value at which this attempt has begun.
-    pub(crate) first_value: Option<Vec<u8>>,
+    /// The checkpoint's number when this attempt has begun.
+    pub(crate) first_number: Option<i64>,
+    /// The types as which the handler has read the checkpoint, by name. Each function says whether its type accepts a JSON.
+    pub(super) readers: BTreeMap<&'static str, fn(&[u8]) -> bool>,
+    /// This attempt has saved a higher number than `first_number`. The chunk need not have committed.
+    pub(crate) has_advanced: bool,
+    pub(crate) ending: Ending,
+}
+
+/// Whether a job with a checkpoint ends before its work is done, to continue in another attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    No,
+    AtNextSave,
+    /// The last chunk is saved. It has committed when the checkpoint has this many saves.
+    AtCommit {
+        saves: u64,
+        /// The handler has not saved again since.
+        is_latest: bool,
+    },
 }
 
 pub(crate) struct JobControl {
     pub(super) timer: Timer,
+    /// The token that is cancelled when the runtime stops.
+    pub(super) stop: CancellationToken,
     interruption: OnceLock<Interruption>,
     /// The cell stays empty if the handler cannot have a checkpoint.
     pub(super) claim_checkpoint: OnceLock<ClaimCheckpoint>,
     pub(super) checkpoint: Mutex<Option<UsedCheckpoint>>,
+    /// The signal to the executor that the handler has read or saved its checkpoint.
+    pub(crate) checkpoint_changed: Notify,
 }
 
 impl JobControl {
-    pub(crate) fn new(timer: Timer) -> Self {
+    pub(crate) fn new(timer: Timer, stop: CancellationToken) -> Self {
         Self {
             timer,
+            stop,
             interruption: OnceLock::new(),
             claim_checkpoint: OnceLock::new(),
             checkpoint: Mutex::default(),
+            checkpoint_changed: Notify::new(),
         }
+    }
+
+    /// Returns whether the runtime stops. A handler that has learnt this may return early, so its result is dropped. The
+    /// call continues, so that the handler can still commit a chunk.
+    pub(super) fn tell_of_stop(&self) -> bool {
+        let stops = self.stop.is_cancelled();
+        if stops {
+            self.interruption.get_or_init(|| Interruption::Stopped);
+        }
+        stops
+    }
+
+    /// Lets the job's next chunk be the last one of this attempt.
+    pub(crate) fn end_at_next_save(&self) {
+        if let Some(used) = &mut *self.checkpoint.lock()
+            && used.ending == Ending::No
+        {
+            used.ending = Ending::AtNextSave;
+        }
+    }
+
+    /// Records a save with `number`, after which the checkpoint has `saves` saves.
+    pub(super) fn record_save(&self, number: i64, saves: u64) {
+        if self.stop.is_cancelled() {
+            self.end_at_next_save();
+        }
+        if let Some(used) = &mut *self.checkpoint.lock() {
+            used.has_advanced |= Some(number) > used.first_number;
+            used.ending = match used.ending {
+                Ending::No => Ending::No,
+                Ending::AtNextSave => Ending::AtCommit {
+                    saves,
+                    is_latest: true,
+                },
+                Ending::AtCommit { saves, .. } => Ending::AtCommit {
+                    saves,
+                    is_latest: false,
+                },
+            };
+        }
+        self.checkpoint_changed.notify_one();
     }
 
     /// Ends the call as its time-out would. The first reason counts.

@@ -26,7 +26,7 @@ mod timer;
 mod transaction;
 mod versions;
 
-pub(crate) use self::job::{ClaimedCheckpoint, JobControl, UsedCheckpoint};
+pub(crate) use self::job::{ClaimedCheckpoint, Ending, JobControl, UsedCheckpoint};
 pub use argument::{BeforeCommit, HandlerArgument, LoadedArgument};
 pub use call::{HandlerCall, HandlerFuture};
 pub use context::Context;

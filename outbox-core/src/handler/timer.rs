@@ -4,7 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 
 /// The least time that the layers and the inbox get before the handler starts.
 const BEFORE_START: Duration = Duration::from_secs(30);
@@ -16,7 +19,14 @@ const LONGEST_TICK: Duration = Duration::from_secs(1);
 
 /// The time-out of one call of a consumer's stack. All clones share one deadline.
 #[derive(Debug, Clone)]
-pub(crate) struct Timer(Arc<Mutex<TimerState>>);
+pub(crate) struct Timer(Arc<SharedTimer>);
+
+#[derive(Debug)]
+struct SharedTimer {
+    state: Mutex<TimerState>,
+    /// The signal that shortens the current ticks when the call is interrupted.
+    ended: Notify,
+}
 
 #[derive(Debug)]
 struct TimerState {
@@ -34,19 +44,23 @@ struct TimerState {
 
 impl Timer {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self(Arc::new(Mutex::new(TimerState {
+        let state = Mutex::new(TimerState {
             timeout,
             deadline: Instant::now() + timeout.max(BEFORE_START),
             started: false,
             is_ended: false,
             paused_at: None,
             pauses: 0,
-        })))
+        });
+        Self(Arc::new(SharedTimer {
+            state,
+            ended: Notify::new(),
+        }))
     }
 
     /// Starts the handler's time-out. Only the first call has an effect, so a retry layer cannot extend the time-out.
     pub(crate) fn start(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if !state.started && !state.is_ended {
             state.started = true;
             state.deadline = Instant::now() + state.timeout;
@@ -55,7 +69,7 @@ impl Timer {
 
     /// Gives the layers at most `time` from now to start the handler. Does nothing after the handler has started.
     pub(crate) fn start_within(&self, time: Duration) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if !state.started {
             state.deadline = state.deadline.min(Instant::now() + time);
         }
@@ -63,7 +77,7 @@ impl Timer {
 
     /// Gives the next message of a shared transaction the whole time-out.
     pub(crate) fn restart(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if !state.is_ended {
             state.deadline = Instant::now() + state.timeout;
         }
@@ -71,26 +85,28 @@ impl Timer {
 
     /// Lets the timer expire now. Nothing can restart it.
     pub(crate) fn end(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.is_ended = true;
         state.deadline = state.deadline.min(Instant::now());
+        drop(state);
+        self.0.ended.notify_waiters();
     }
 
     /// Pauses the timer until the returned guard is dropped.
     pub(crate) fn pause(&self) -> TimerPause<'_> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.pauses += 1;
         state.paused_at.get_or_insert_with(Instant::now);
         TimerPause(self)
     }
 
     pub(crate) fn timeout(&self) -> Duration {
-        self.0.lock().timeout
+        self.0.state.lock().timeout
     }
 
     /// Returns whether the deadline has passed at least `margin` ago. A paused timer has not expired.
     pub(crate) fn has_expired(&self, margin: Duration) -> bool {
-        let state = self.0.lock();
+        let state = self.0.state.lock();
         state.paused_at.is_none() && Instant::now() >= state.deadline + margin
     }
 
@@ -99,7 +115,11 @@ impl Timer {
         // When the handler starts, the deadline is set to `timeout` from then, which can be earlier than the current
         // deadline. A sleep longer than `timeout` could miss the new deadline.
         let pause = self.remaining().min(self.timeout());
-        tokio::time::sleep(pause.clamp(SHORTEST_TICK, LONGEST_TICK)).await;
+        let _ = timeout(
+            pause.clamp(SHORTEST_TICK, LONGEST_TICK),
+            self.0.ended.notified(),
+        )
+        .await;
     }
 
     pub(crate) async fn until_expired(&self) {
@@ -109,7 +129,7 @@ impl Timer {
     }
 
     pub(crate) fn remaining(&self) -> Duration {
-        let state = self.0.lock();
+        let state = self.0.state.lock();
         let now = state.paused_at.unwrap_or_else(Instant::now);
         state.deadline.saturating_duration_since(now)
     }
@@ -120,7 +140,7 @@ pub(crate) struct TimerPause<'a>(&'a Timer);
 
 impl Drop for TimerPause<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.0.lock();
+        let mut state = self.0.0.state.lock();
         state.pauses -= 1;
         if state.pauses == 0
             && let Some(since) = state.paused_at.take()

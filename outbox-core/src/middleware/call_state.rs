@@ -15,7 +15,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::timeout};
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     handler::{JobControl, ReceivedMessage, Timer},
@@ -91,13 +91,17 @@ pub(crate) enum Phase {
 }
 
 impl CallState {
-    pub(crate) fn new(timeout: Duration, connections: Option<ConnectionShare>) -> Arc<Self> {
+    pub(crate) fn new(
+        timeout: Duration,
+        connections: Option<ConnectionShare>,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
         let threads = TaskTracker::new();
         // `TaskTracker::wait` returns only if the tracker is closed. A closed tracker still tracks new threads.
         threads.close();
         let timer = Timer::new(timeout);
         Arc::new(Self {
-            job: Arc::new(JobControl::new(timer.clone())),
+            job: Arc::new(JobControl::new(timer.clone(), stop)),
             timer,
             threads,
             connections,

@@ -78,7 +78,11 @@ impl Delivery {
             saga_events: Arc::default(),
             is_answered: false,
             takes_groups: false,
-            call_state: CallState::new(HandlerOptions::new().timeout, None),
+            call_state: CallState::new(
+                HandlerOptions::new().timeout,
+                None,
+                tokio_util::sync::CancellationToken::new(),
+            ),
         })
     }
 

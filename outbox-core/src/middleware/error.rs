@@ -33,7 +33,7 @@ pub enum DeliveryErrorKind {
     Store(StoreErrorKind),
     /// The consumer has already handled a different event with the same source and id.
     ReusedId,
-    /// The message is cancelled, or another process has taken over its checkpoint. It uses no attempt.
+    /// The message is cancelled, the runtime stops, or another process has taken over the checkpoint. It uses no attempt.
     Interrupted,
 }
 

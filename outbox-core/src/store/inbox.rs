@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    Announcement, AttemptEnd, AttemptLog, CheckpointClaim, Interruption, OpenAttempt, RetryNote,
-    Store,
+    Announcement, AttemptEnd, AttemptLog, CheckpointClaim, CheckpointCounts, Interruption,
+    OpenAttempt, RetryNote, SavedCheckpoint, Store,
     inbox_writer::InboxWriter,
     message_key::{MessageKey, Recorded},
 };
@@ -264,9 +264,10 @@ pub trait InboxStore: Store {
     async fn claim_checkpoint(
         &self,
         claim: &CheckpointClaim,
-    ) -> Result<Result<Option<Vec<u8>>, Interruption>, StoreError>;
+    ) -> Result<Result<SavedCheckpoint, Interruption>, StoreError>;
 
-    /// Replaces a claimed checkpoint in the user's transaction. With the inner error, that transaction is rolled back.
+    /// Replaces a claimed checkpoint in the user's transaction, and returns the number of saves including this one. With the
+    /// inner error, that transaction is rolled back.
     ///
     /// # Errors
     ///
@@ -276,17 +277,35 @@ pub trait InboxStore: Store {
         &self,
         tx: Self::Writer<'_>,
         claim: &CheckpointClaim,
+        number: i64,
         value: &[u8],
-    ) -> Result<Result<(), Interruption>, StoreError>;
+    ) -> Result<Result<u64, Interruption>, StoreError>;
 
-    /// Reads the committed value of a checkpoint. Returns `None` if there is none, or if another attempt has claimed it.
+    /// Reads how far the job of `message` has come.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     #[doc(hidden)]
-    async fn read_checkpoint(&self, claim: &CheckpointClaim)
-    -> Result<Option<Vec<u8>>, StoreError>;
+    async fn checkpoint_counts(
+        &self,
+        consumer: &str,
+        message: MessageKey,
+    ) -> Result<CheckpointCounts, StoreError>;
+
+    /// Removes the failures, waits and crashes from the log of the message `id`, whose job has committed a checkpoint with
+    /// `number`. Changes nothing if the log was already reset for such a number.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call is harmless.
+    #[doc(hidden)]
+    async fn forgive_attempts(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        number: i64,
+    ) -> Result<(), StoreError>;
 
     /// Deletes the checkpoint of a handled message.
     ///

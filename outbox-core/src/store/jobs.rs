@@ -17,6 +17,24 @@ pub struct CheckpointClaim {
     pub owner: Uuid,
 }
 
+/// A job's committed checkpoint.
+#[derive(Debug, Clone, Default)]
+pub struct SavedCheckpoint {
+    /// The JSON. It is `None` before the first save.
+    pub value: Option<Vec<u8>>,
+    /// The highest number that a save has had. Version 0.1 saves no number.
+    pub number: Option<i64>,
+}
+
+/// How far a job has come, by its committed saves.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CheckpointCounts {
+    /// The number of saves of all attempts.
+    pub saves: u64,
+    /// As [`SavedCheckpoint::number`].
+    pub number: Option<i64>,
+}
+
 /// Why an attempt must not continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Interruption {
@@ -26,4 +44,7 @@ pub enum Interruption {
     /// Another attempt has taken the message over, or has finished it.
     #[error("another process has taken the message over")]
     Superseded,
+    /// The runtime stops, or isolates another message. The next attempt continues the work.
+    #[error("the process stops, or must run another message alone")]
+    Stopped,
 }

@@ -71,7 +71,7 @@ pub(crate) use self::{
 };
 #[doc(hidden)]
 pub use self::{
-    jobs::{CheckpointClaim, Interruption},
+    jobs::{CheckpointClaim, CheckpointCounts, Interruption, SavedCheckpoint},
     runtime::OperatorState,
 };
 pub use crate::{

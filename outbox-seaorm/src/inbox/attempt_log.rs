@@ -27,6 +27,7 @@ const OPEN: &str = "open an attempt";
 const END: &str = "record an attempt's end";
 const NOTE: &str = "record when a message is retried";
 const COPY: &str = "pass the attempts at a replaced message on";
+const FORGIVE: &str = "forgive the attempts at a job that has advanced";
 const CLEAR: &str = "forget the attempts at a message";
 
 /// The primary key of the table.
@@ -141,6 +142,28 @@ pub(super) async fn copy_log(
     );
     store
         .insert_new(COPY, store.statement(insert), KEY)
+        .await
+        .map(drop)
+}
+
+/// Resets the counters of a job that has committed a checkpoint with `number`. An attempt that still runs stays open.
+///
+/// The chunk's own transaction cannot do this. It would lock the row that the heartbeats renew.
+pub(super) async fn forgive(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    number: i64,
+) -> Result<(), StoreError> {
+    let update = sql!(
+        "UPDATE {store.tables().attempt} SET attempts = 0, uncounted = 0, waits = NULL, waiting_since = NULL, \
+         first_error = NULL, first_failed_at = NULL, isolated_starts = 0, \
+         open_starts = CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END, forgiven_number = ${number} \
+         WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)} \
+         AND (forgiven_number IS NULL OR forgiven_number < ${number})"
+    );
+    store
+        .execute(FORGIVE, store.statement(update))
         .await
         .map(drop)
 }

@@ -4,13 +4,17 @@
 //! after another attempt has claimed the row, and after the row was deleted with the end of its message.
 //!
 //! `attempt_id` is the message's id in the attempt log, which tells apart two publishers with one message id. `progress` is
-//! the JSON of the checkpoint, and `saves` counts its changes.
+//! the JSON of the checkpoint, and `saves` counts its changes. `progress_number` is the highest number that a save has had,
+//! so a job that alternates between two numbers advances only once.
 
 use std::time::Duration;
 
 use outbox_core::{
     error::StoreError,
-    store::{CheckpointClaim, InboxStore, Interruption, MessageKey, Recorded},
+    store::{
+        CheckpointClaim, CheckpointCounts, InboxStore, Interruption, MessageKey, Recorded,
+        SavedCheckpoint,
+    },
 };
 use sea_orm::Statement;
 
@@ -52,7 +56,7 @@ fn is_owned_by(store: &SeaOrm, claim: &CheckpointClaim) -> Fragment {
 pub(super) async fn claim(
     store: &SeaOrm,
     claim: &CheckpointClaim,
-) -> Result<Result<Option<Vec<u8>>, Interruption>, StoreError> {
+) -> Result<Result<SavedCheckpoint, Interruption>, StoreError> {
     let CheckpointClaim {
         consumer,
         message,
@@ -80,22 +84,46 @@ pub(super) async fn claim(
     })
 }
 
-pub(super) async fn read(
+async fn read(store: &SeaOrm, claim: &CheckpointClaim) -> Result<SavedCheckpoint, StoreError> {
+    let select = sql!(
+        "SELECT progress, progress_number FROM {store.tables().job} WHERE {is_row_of(store, &claim.consumer, claim.message)}"
+    );
+    let checkpoint = store.fetch_one(READ, store.statement(select), |row| {
+        Ok(SavedCheckpoint {
+            value: row.get("progress")?,
+            number: row.get("progress_number")?,
+        })
+    });
+    Ok(checkpoint.await?.unwrap_or_default())
+}
+
+fn select_counts(store: &SeaOrm, consumer: &str, message: MessageKey) -> Statement {
+    store.statement(sql!(
+        "SELECT saves, progress_number FROM {store.tables().job} WHERE {is_row_of(store, consumer, message)}"
+    ))
+}
+
+pub(super) async fn counts(
     store: &SeaOrm,
-    claim: &CheckpointClaim,
-) -> Result<Option<Vec<u8>>, StoreError> {
-    let select =
-        sql!("SELECT progress FROM {store.tables().job} WHERE {is_owned_by(store, claim)}");
-    let value = store.fetch_one(READ, store.statement(select), |row| row.get("progress"));
-    Ok(value.await?.flatten())
+    consumer: &str,
+    message: MessageKey,
+) -> Result<CheckpointCounts, StoreError> {
+    let counts = store.fetch_one(READ, select_counts(store, consumer, message), |row| {
+        Ok(CheckpointCounts {
+            saves: row.get("saves")?,
+            number: row.get("progress_number")?,
+        })
+    });
+    Ok(counts.await?.unwrap_or_default())
 }
 
 pub(super) async fn write(
     store: &SeaOrm,
     writer: Writer<'_>,
     claim: &CheckpointClaim,
+    number: i64,
     value: &[u8],
-) -> Result<Result<(), Interruption>, StoreError> {
+) -> Result<Result<u64, Interruption>, StoreError> {
     let tx = CallerTransaction {
         store,
         tx: writer.transaction(store, SAVE).await?,
@@ -111,11 +139,14 @@ pub(super) async fn write(
         // MariaDB has no other way to notice that the transaction has ended.
         let one = store.dialect().fail_outside_transaction("1");
         let update = sql!(
-            "UPDATE {store.tables().job} SET progress = ${value}, saves = saves + {one}, changed_at = {store.now()} \
+            "UPDATE {store.tables().job} SET progress = ${value}, saves = saves + {one}, changed_at = {store.now()}, \
+             progress_number = CASE WHEN progress_number > ${number} THEN progress_number ELSE ${number} END \
              WHERE {is_owned_by(store, claim)}"
         );
         if tx.change_rows(store.statement(update)).await? > 0 {
-            return Ok(Ok(()));
+            let select = select_counts(store, &claim.consumer, claim.message);
+            let saves = tx.fetch(select, |row| row.get("saves")).await?;
+            return Ok(Ok(saves.first().copied().unwrap_or_default()));
         }
         Interruption::Superseded
     } else {

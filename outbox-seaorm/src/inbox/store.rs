@@ -7,9 +7,9 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
-        Aborted, Announcement, AttemptEnd, AttemptLog, CallFailure, CheckpointClaim, HandledAges,
-        InboxStore, InboxWriter, Interruption, MessageKey, OpenAttempt, PruneProgress, Recorded,
-        RetryNote, SqlStatement,
+        Aborted, Announcement, AttemptEnd, AttemptLog, CallFailure, CheckpointClaim,
+        CheckpointCounts, HandledAges, InboxStore, InboxWriter, Interruption, MessageKey,
+        OpenAttempt, PruneProgress, Recorded, RetryNote, SavedCheckpoint, SqlStatement,
     },
 };
 use uuid::Uuid;
@@ -207,7 +207,7 @@ impl InboxStore for SeaOrm {
     async fn claim_checkpoint(
         &self,
         claim: &CheckpointClaim,
-    ) -> Result<Result<Option<Vec<u8>>, Interruption>, StoreError> {
+    ) -> Result<Result<SavedCheckpoint, Interruption>, StoreError> {
         checkpoint::claim(self, claim).await
     }
 
@@ -215,16 +215,27 @@ impl InboxStore for SeaOrm {
         &self,
         tx: Writer<'_>,
         claim: &CheckpointClaim,
+        number: i64,
         value: &[u8],
-    ) -> Result<Result<(), Interruption>, StoreError> {
-        checkpoint::write(self, tx, claim, value).await
+    ) -> Result<Result<u64, Interruption>, StoreError> {
+        checkpoint::write(self, tx, claim, number, value).await
     }
 
-    async fn read_checkpoint(
+    async fn checkpoint_counts(
         &self,
-        claim: &CheckpointClaim,
-    ) -> Result<Option<Vec<u8>>, StoreError> {
-        checkpoint::read(self, claim).await
+        consumer: &str,
+        message: MessageKey,
+    ) -> Result<CheckpointCounts, StoreError> {
+        checkpoint::counts(self, consumer, message).await
+    }
+
+    async fn forgive_attempts(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        number: i64,
+    ) -> Result<(), StoreError> {
+        attempt_log::forgive(self, consumer, id, number).await
     }
 
     async fn delete_checkpoint(&self, claim: &CheckpointClaim) -> Result<(), StoreError> {

@@ -16,7 +16,14 @@ use crate::db::{
 };
 
 /// The upgrades of this release, in the order of their versions.
-pub(crate) const UPGRADES: &[Upgrade] = &[LIMITS, LETTER_SEARCH, LAST_RUN, RETRY_SEARCH];
+pub(crate) const UPGRADES: &[Upgrade] = &[
+    LIMITS,
+    LETTER_SEARCH,
+    LAST_RUN,
+    RETRY_SEARCH,
+    PROGRESS,
+    FORGIVEN,
+];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
 const LIMITS: Upgrade = Upgrade {
@@ -81,6 +88,30 @@ const RETRY_SEARCH: Upgrade = Upgrade {
         suffix: "event",
         columns: "event_id",
         condition: Some("event_id IS NOT NULL"),
+    }],
+};
+
+/// The highest number that a job has saved with its checkpoint.
+const PROGRESS: Upgrade = Upgrade {
+    table: "outbox_job",
+    version: 3,
+    changes: &[Change::AddColumn {
+        name: "progress_number",
+        postgres: "BIGINT",
+        mysql: "BIGINT",
+        sqlite: "INTEGER",
+    }],
+};
+
+/// The number of the checkpoint for which a job's failures and crashes were last forgiven.
+const FORGIVEN: Upgrade = Upgrade {
+    table: "outbox_attempt",
+    version: 3,
+    changes: &[Change::AddColumn {
+        name: "forgiven_number",
+        postgres: "BIGINT",
+        mysql: "BIGINT",
+        sqlite: "INTEGER",
     }],
 };
 

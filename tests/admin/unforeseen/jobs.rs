@@ -34,9 +34,13 @@ async fn import(bus: &Bus, number: i64, options: PublishOptions) {
 pub(super) async fn a_deploy_cannot_read_a_checkpoint(broker: Broker) {
     #[handler(consumer = "imports")]
     async fn by_line(_: Import, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
-        let _: Option<u64> = cx.checkpoint().await?;
+        // The first attempt stands for the old build.
+        if cx.deliveries() > 1 {
+            let _: Option<u64> = cx.checkpoint().await?;
+        }
+        let _: Option<String> = cx.checkpoint().await?;
         let tx = bus.begin().await?;
-        cx.save_checkpoint(&tx, &"the format of the old build")
+        cx.save_checkpoint(&tx, 1, &"the format of the old build")
             .await?;
         tx.commit().await?;
         Err(HandlerError::retry("the deploy has ended this attempt"))

@@ -80,7 +80,11 @@ async fn import(job: Job, importer: State<Arc<Importer>>, cx: Context) -> Result
         importer.permits.acquire().await?.forget();
         let tx = importer.bus.begin().await?;
         tx.execute_unprepared(&effect(chunk)).await?;
-        if cx.save_checkpoint(&tx, &chunk).await.is_err() {
+        if cx
+            .save_checkpoint(&tx, chunk.unsigned_abs(), &chunk)
+            .await
+            .is_err()
+        {
             importer.refused.fetch_add(1, SeqCst);
             return Ok(tx.commit().await?);
         }
@@ -162,7 +166,7 @@ outbox_tests::per_database! {
             importer.permits.acquire().await?.forget();
             let mut tx = importer.bus.begin_sqlx::<Db>().await?;
             tx.execute(AssertSqlSafe(effect(chunk))).await?;
-            if cx.save_checkpoint(&mut tx, &chunk).await.is_err() {
+            if cx.save_checkpoint(&mut tx, chunk.unsigned_abs(), &chunk).await.is_err() {
                 importer.refused.fetch_add(1, SeqCst);
                 return Ok(tx.commit().await?);
             }
@@ -239,7 +243,7 @@ async fn import_and_freeze(
     let _: Option<i64> = cx.checkpoint().await?;
     let tx = importer.bus.begin().await?;
     tx.execute_unprepared(&effect(1)).await?;
-    cx.save_checkpoint(&tx, &1).await?;
+    cx.save_checkpoint(&tx, 1, &1).await?;
     if importer
         .permits
         .try_acquire()

@@ -7,6 +7,7 @@ mod isolation;
 mod latest;
 mod limits;
 mod operators;
+mod progress;
 mod rate;
 mod replays;
 mod status;

@@ -341,9 +341,10 @@ async fn import(job: Job, bus: State<Bus>, cx: Context) -> Result<(), HandlerErr
         _ => return Ok(()),
     }
     let _: Option<String> = cx.checkpoint().await?;
-    for line in ["line 1000", "line 2000"] {
+    for line in [1000, 2000] {
         let tx = bus.begin().await?;
-        cx.save_checkpoint(&tx, &line).await?;
+        cx.save_checkpoint(&tx, line, &format!("line {line}"))
+            .await?;
         tx.commit().await?;
     }
     std::future::pending().await

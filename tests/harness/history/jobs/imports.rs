@@ -55,7 +55,8 @@ async fn import_chunks(number: i64, db: &DatabaseConnection, cx: &Context) -> Re
         let tx = db.begin().await?;
         let insert = format!("INSERT INTO chunks (number, chunk) VALUES ({number}, {chunk})");
         tx.execute_unprepared(&insert).await?;
-        cx.save_checkpoint(&tx, &chunk).await?;
+        cx.save_checkpoint(&tx, chunk.unsigned_abs(), &chunk)
+            .await?;
         tx.commit().await?;
     }
     Ok(())
