@@ -38,7 +38,9 @@ pub use outbox_core::Schedule;
 pub use bytes::Bytes;
 pub use outbox_core::{
     Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
-    InboxLayer, InboxRow, Json, SqlxGuard, State, Tenant, broker::StartAt, handlers, middleware,
+    InboxLayer, InboxRow, Json, SqlxGuard, State, Tenant,
+    broker::{Replace, StartAt},
+    handlers, middleware,
 };
 pub use outbox_macros::handler;
 pub use outbox_seaorm::AnyTransaction;

@@ -93,6 +93,7 @@ pub(crate) const CONSUMER_OPTIONS: &[&str] = &[
     "start_at",
     "unsupported_retry_delay",
     "announce_dead_letters",
+    "latest_per_key",
 ];
 
 /// The types of a handler's arguments that the macro recognises, by the last segment of their path.

@@ -301,6 +301,7 @@ impl SeaOrmBuilder {
             }),
             inner: Opaque::new(Inner {
                 is_mariadb: OnceLock::new(),
+                background: crate::state::background::Background::default(),
                 installation: tokio::sync::OnceCell::new(),
                 message_retention: self.message_retention,
                 held: AtomicU64::new(0),

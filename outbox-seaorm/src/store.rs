@@ -22,8 +22,8 @@ use uuid::Uuid;
 use crate::{
     db::{Db, batches::Batches, error::refused, guard, opaque::Opaque, service::ServiceScope},
     state::{
-        handled_counts::HandledCounts, in_flight::InFlightToken, job_usage::JobUsage,
-        notifier::Notifier, poll_rate::PollRate, subscriptions::Subscriptions,
+        background::Background, handled_counts::HandledCounts, in_flight::InFlightToken,
+        job_usage::JobUsage, notifier::Notifier, poll_rate::PollRate, subscriptions::Subscriptions,
     },
 };
 
@@ -119,6 +119,7 @@ pub(crate) struct Inner {
     /// This process's subscriptions to the broker in the database.
     pub(crate) subscriptions: Subscriptions,
     pub(crate) notifier: Notifier,
+    pub(crate) background: Background,
     pub(crate) poll_rate: PollRate,
     pub(crate) job_usage: JobUsage,
     #[cfg(feature = "sagas")]

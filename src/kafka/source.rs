@@ -134,7 +134,8 @@ impl Source for KafkaSource {
         let mut messages = Vec::new();
         let began = Instant::now();
         let mut records = self.consumer.stream();
-        while messages.len() < max && self.error.is_none() {
+        let mut bytes = 0;
+        while messages.len() < max && bytes < WireMessage::PAGE_BYTES && self.error.is_none() {
             // Nothing is awaited after the first message, so a dropped future loses none.
             let next = if messages.is_empty() {
                 consume_budget().await;
@@ -144,7 +145,10 @@ impl Source for KafkaSource {
             };
             match next {
                 Some(Ok(record)) => match record::message(&record, &self.spec) {
-                    Ok(message) => messages.push(message),
+                    Ok(message) => {
+                        bytes += message.size();
+                        messages.push(message);
+                    }
                     Err(SkippedRecord::Anonymous) if !self.has_warned => {
                         self.has_warned = true;
                         tracing::warn!(

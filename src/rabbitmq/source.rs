@@ -15,9 +15,9 @@ use super::{
     message,
 };
 
-/// The most unacknowledged messages that the server sends. The number is large enough that the next messages arrive
-/// while the current ones are committed to the database.
-const PREFETCH: u16 = 500;
+/// The most unacknowledged messages that the server sends. The client keeps them in memory, and RabbitMQ has no such limit in
+/// bytes. So the number is only as large as a commit to the database needs to be efficient.
+const PREFETCH: u16 = 64;
 
 /// Reads one queue of a [`RabbitMq`](super::RabbitMq) over its own connection. Dropping it closes the connection.
 pub(super) struct RabbitMqSource {
@@ -68,6 +68,7 @@ impl RabbitMqSource {
 impl Source for RabbitMqSource {
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
         let mut messages = Vec::new();
+        let mut bytes = 0;
         // This is the only `await`, so a dropped future has taken no message yet.
         let mut next = Some(self.consumer.next().await);
         while let Some(delivery) = next {
@@ -79,8 +80,10 @@ impl Source for RabbitMqSource {
                 self.error(&error)
             })?;
             self.unacknowledged = Some(delivery.delivery_tag);
-            messages.push(message::decode(delivery));
-            if messages.len() >= max {
+            let message = message::decode(delivery);
+            bytes += message.size();
+            messages.push(message);
+            if messages.len() >= max || bytes >= WireMessage::PAGE_BYTES {
                 break;
             }
             next = self.consumer.next().now_or_never();

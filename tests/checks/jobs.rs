@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use outbox::{
-    Consumer, HandlerError, IntegrationEvent, State, Tenant, handler, handlers, testing::Test,
+    Consumer, HandlerError, IntegrationEvent, Replace, State, Tenant, handler, handlers,
+    testing::Test,
 };
 use outbox_tests::eventually;
 use parking_lot::Mutex;
@@ -70,7 +71,11 @@ async fn calls_in(test: &Test, consumer: Consumer, jobs: &[(&str, u8)]) -> Vec<u
 #[tokio::test]
 async fn only_the_latest_job_runs_also_with_faults() {
     let jobs = [("a", 1), ("a", 1), ("b", 1), ("a", 2), ("a", 2), ("a", 1)];
-    let latest = || handlers![rebuild].latest_per_key().global_concurrency(1);
+    let latest = || {
+        handlers![rebuild]
+            .latest_per_key(Replace::AnyPayload)
+            .global_concurrency(1)
+    };
     let sorted = |mut calls: Vec<u16>| {
         calls.sort_unstable();
         calls
@@ -87,7 +92,7 @@ async fn only_the_latest_job_runs_also_with_faults() {
 #[tokio::test]
 async fn a_long_backlog_of_one_key_causes_one_run() {
     let test = new_test().await;
-    let latest = || handlers![rebuild].latest_per_key();
+    let latest = || handlers![rebuild].latest_per_key(Replace::AnyPayload);
     let subscribing = test.bus().runtime().state(Runs::default());
     let subscribed = subscribing.consumer(latest()).start().await.unwrap();
     test.settle().await.unwrap();

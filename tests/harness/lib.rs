@@ -13,6 +13,7 @@
 //! | a reverse proxy with TLS | [`Nginx::start`] |
 //! | a whole shop under random faults | [`history`] |
 //! | a broken network | [`Proxy::start`] |
+//! | the size of a database's answers | [`AnswerMeter::start`] |
 //! | the round trips to PostgreSQL | [`PostgresTap::start`] |
 //! | what is logged | [`Log::of_this_thread`] |
 //! | a process to kill | [`Child::spawn`] |
@@ -75,7 +76,7 @@ pub use self::{
     periods::{PERIODS, Periods, set_periods, shorten_periods, use_test_periods},
     ports::free_port,
     process::{Recipe, ServerProcess},
-    proxy::{Direction, Proxy, tap::PostgresTap},
+    proxy::{Direction, Proxy, meter::AnswerMeter, tap::PostgresTap},
     rotation::rotation,
     rustc::Rustc,
     servers::{

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, HandlerError, RelayOptions, Schedule, SeaOrm, Tenant, handler, handlers, relay::Relay,
+    Bus, HandlerError, RelayOptions, Replace, Schedule, SeaOrm, Tenant, handler, handlers,
+    relay::Relay,
 };
 use outbox_tests::{Database, Log, chain, test_on, unique};
 use sea_orm::ConnectionTrait;
@@ -53,10 +54,10 @@ async fn a_setting_that_cannot_apply_is_refused() {
         ("concurrency_per_key", with(handlers![mail].concurrency_per_key(2).ordered())),
         ("concurrency_per_key", with(handlers![ship].concurrency_per_key(2).messages_per_transaction(2))),
         ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2, Tenant::subject_field("tenant")))),
-        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2, Tenant::header("a")).latest_per_key())),
+        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2, Tenant::header("a")).latest_per_key(Replace::AnyPayload))),
         ("Tenant::header", with(handlers![mail].concurrency_per_tenant(2, Tenant::header("a b")))),
-        ("latest_per_key", with(handlers![mail].latest_per_key().without_inbox())),
-        ("latest_per_key", with(local().latest_per_key())),
+        ("latest_per_key", with(handlers![mail].latest_per_key(Replace::AnyPayload).without_inbox())),
+        ("latest_per_key", with(local().latest_per_key(Replace::AnyPayload))),
         ("unsupported_retry_delay", with(local().unsupported_retry_delay(DAY))),
         ("max_wait", with(local().options(|it| it.max_wait(2 * DAY)))),
         ("max_attempts", with(handlers![mail].options(|it| it.max_attempts(0)))),

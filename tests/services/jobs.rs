@@ -10,7 +10,7 @@ use std::{
 };
 
 use outbox::{
-    Broker, Consumer, Context, HandlerError, Running, Runtime, Schedule, State,
+    Broker, Consumer, Context, HandlerError, Replace, Running, Runtime, Schedule, State,
     admin::MessageFilter, handler, handlers,
 };
 use outbox_core::store::QueueStore;
@@ -238,7 +238,7 @@ async fn latest_per_key_runs_only_the_latest_period_of_a_schedule(
 
     running.extend(
         start(&pair.depot, 2, &calls, || {
-            handlers![synchronise].latest_per_key()
+            handlers![synchronise].latest_per_key(Replace::EqualPayload)
         })
         .await,
     );

@@ -32,11 +32,23 @@ pub enum DeliveryMode {
     KeyLimit,
 }
 
+/// Which older messages of its key a message replaces, with [`latest_per_key`](crate::Consumer::latest_per_key).
+///
+/// A replaced message never runs, so neither choice is a default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Replace {
+    /// Only messages with the same bytes as their payload replace each other. Choose this if the payload has only ids.
+    EqualPayload,
+    /// The payloads can differ. Choose this only if the key alone says what the job concerns, also across tenants.
+    AnyPayload,
+}
+
 /// A limit for the messages that share an ordering key or a tenant. It promises no order.
 #[derive(Debug, Clone)]
 pub enum KeyLimit {
     /// One message of a key runs at a time, and replaces the older messages of its key and type.
-    Latest,
+    Latest(Replace),
     /// This many messages of a key run at a time.
     PerKey(u32),
     /// This many messages of a tenant run at a time.
@@ -48,7 +60,7 @@ impl KeyLimit {
     #[must_use]
     pub const fn slots(&self) -> u32 {
         match self {
-            Self::Latest => 1,
+            Self::Latest(_) => 1,
             Self::PerKey(slots) | Self::PerTenant(slots, _) => *slots,
         }
     }

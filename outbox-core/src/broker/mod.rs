@@ -25,7 +25,7 @@ pub use self::{
     error::{BrokerError, BrokerErrorKind},
     identity::{BrokerInfo, Owner},
     inspect::{Inspect, ServerInfo},
-    limits::{ConsumerLimits, DeliveryMode, KeyLimit, TenantReader},
+    limits::{ConsumerLimits, DeliveryMode, KeyLimit, Replace, TenantReader},
     progress::{ConsumerProgress, StreamChange, StreamWindow},
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     reconnecting::{PublishRequest, PublishRequests, ReconnectingPublisher, Session},

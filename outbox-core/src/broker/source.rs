@@ -97,6 +97,8 @@ pub trait SourceBroker: PublishingBroker {
 pub trait Source: Send + 'static {
     /// Waits for a message, and returns it with those that have arrived after it: at most `max`, in the broker's order.
     ///
+    /// End the result when its messages have [`WireMessage::PAGE_BYTES`].
+    ///
     /// The headers must come from [`binding::import`](crate::message::binding::import). Set [`WireMessage::id`] if the
     /// broker identifies the message in the same way at each delivery. A message without an id and without CloudEvents
     /// attributes needs a handler with an `id` function.

@@ -6,7 +6,7 @@
 use tokio::time::Instant;
 
 use super::settings::Grouping;
-use crate::broker::{BrokerError, Delivered, Subscription};
+use crate::broker::{BrokerError, Delivered, Subscription, WireMessage};
 
 /// Gathers the messages for the next executor, up to the size of a batch or of a shared transaction.
 ///
@@ -49,7 +49,7 @@ impl Collector {
             self.was_full = false;
             self.deadline = Some(Instant::now() + linger);
         }
-        while self.collected.len() < size {
+        while !self.is_full() {
             let missing = size - self.collected.len();
             let pulled = match self.deadline {
                 None => subscription.pull(1).await?,
@@ -68,9 +68,18 @@ impl Collector {
                 break;
             }
         }
-        self.was_full = self.collected.len() >= size;
+        self.was_full = self.is_full();
         self.deadline = None;
         Ok(vec![std::mem::take(&mut self.collected)])
+    }
+
+    fn is_full(&self) -> bool {
+        let sizes = self
+            .collected
+            .iter()
+            .map(|delivered| delivered.message.size());
+        self.collected.len() >= self.grouping.size
+            || sizes.sum::<usize>() >= WireMessage::PAGE_BYTES
     }
 
     /// Returns the messages of the incomplete fetched batch.

@@ -113,6 +113,7 @@ impl<S: RuntimeStore> Fetcher<S> {
                             subscription,
                             Arc::clone(limiter),
                             processes,
+                            self.tasks.clone(),
                         ))
                     }
                     _ => subscription,

@@ -16,6 +16,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::TaskTracker;
 
 use super::{
     process_list::ProcessList,
@@ -35,6 +36,8 @@ pub(super) struct JustInTime<S> {
     inner: Box<dyn Subscription>,
     limiter: Arc<RateLimiter>,
     processes: ProcessList<S>,
+    /// The tasks for which a stop waits.
+    tasks: TaskTracker,
     /// The number of further tokens that may expire without a message. It is zero while the subscription is idle.
     tokens_until_idle: u8,
     /// The longest duration of the recent fetches.
@@ -50,11 +53,13 @@ impl<S: RuntimeStore> JustInTime<S> {
         inner: Box<dyn Subscription>,
         limiter: Arc<RateLimiter>,
         processes: ProcessList<S>,
+        tasks: TaskTracker,
     ) -> Self {
         Self {
             inner,
             limiter,
             processes,
+            tasks,
             tokens_until_idle: 0,
             fetch_time: Duration::ZERO,
             empty_until: Instant::now(),
@@ -87,7 +92,7 @@ impl<S: RuntimeStore> JustInTime<S> {
         if !self.needs_timing() || self.limiter.until_free_token() <= PREFETCH {
             return Ok(messages);
         }
-        tokio::spawn(nak_all(messages));
+        self.tasks.spawn(nak_all(messages));
         Ok(Vec::new())
     }
 

@@ -2,14 +2,14 @@
 
 use super::tenant::Tenant;
 use crate::{
-    broker::{ConsumerLimits, KeyLimit},
+    broker::{ConsumerLimits, KeyLimit, Replace},
     handler::HandlerInfo,
 };
 
 /// The limits as the user has set them.
 #[derive(Debug, Default)]
 pub(super) struct LimitOptions {
-    pub(super) latest_per_key: bool,
+    pub(super) latest_per_key: Option<Replace>,
     pub(super) per_key: Option<u32>,
     pub(super) per_tenant: Option<(u32, Tenant)>,
     pub(super) global: Option<u32>,
@@ -36,7 +36,7 @@ impl LimitOptions {
     /// Returns the names of the options that limit the messages of one key or tenant.
     pub(super) fn for_keys(&self) -> impl Iterator<Item = &'static str> {
         [
-            ("latest_per_key", self.latest_per_key),
+            ("latest_per_key", self.latest_per_key.is_some()),
             ("concurrency_per_key", self.per_key.is_some()),
             ("concurrency_per_tenant", self.per_tenant.is_some()),
         ]
@@ -54,7 +54,7 @@ impl LimitOptions {
                 Some(KeyLimit::PerTenant(*slots, tenant.reader(handlers)?))
             }
             (None, Some(slots)) => Some(KeyLimit::PerKey(slots)),
-            (None, None) => self.latest_per_key.then_some(KeyLimit::Latest),
+            (None, None) => self.latest_per_key.map(KeyLimit::Latest),
         };
         Ok(ConsumerLimits {
             key_limit,

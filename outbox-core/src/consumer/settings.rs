@@ -281,7 +281,7 @@ impl ConsumerSettings {
             without_inbox: !self.mode.has_inbox(),
             tolerates_failures: self.failures == ExpectedFailures::Some,
             concurrency: self.concurrency,
-            latest_per_key: matches!(key_limit, Some(KeyLimit::Latest)),
+            latest_per_key: matches!(key_limit, Some(KeyLimit::Latest(_))),
             concurrency_per_key: match key_limit {
                 Some(KeyLimit::PerKey(slots)) => Some(*slots),
                 _ => None,

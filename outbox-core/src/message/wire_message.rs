@@ -22,6 +22,18 @@ pub struct WireMessage {
     pub payload: Bytes,
 }
 
+impl WireMessage {
+    /// A read of several messages ends when their [sizes](Self::size) reach this sum, so that a backlog of large messages
+    /// cannot use up the memory.
+    pub const PAGE_BYTES: usize = 4 << 20;
+
+    /// Returns the number of bytes of the headers and the payload.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.headers.size() + self.payload.len()
+    }
+}
+
 /// The header that has the ordering key.
 pub(crate) const ORDERING_KEY: &str = "ce-partitionkey";
 /// The header that each CloudEvent in binary mode has.

@@ -36,7 +36,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
-    bus: Bus<S>,
+    pub(super) bus: Bus<S>,
     description: ProcessDescription,
     /// The explicit options of each consumer, by its name.
     explicit: HashMap<String, ExplicitOptions>,

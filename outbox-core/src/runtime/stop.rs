@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the program's server finishes its requests, if it runs in `serve` | after two fifths of `stop_timeout` |
 //! | running handlers finish | after four fifths of `stop_timeout` |
-//! | the relays stop, and release their leases | after `stop_timeout` |
+//! | the relays release their leases, and the store finishes its tasks | after `stop_timeout` |
 
 use std::{
     sync::{Arc, OnceLock},
@@ -22,6 +22,9 @@ use crate::{Health, consumer::ConsumerSet, store::RuntimeStore};
 
 /// How long a runtime whose start has failed waits for the relays to release their leases.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a stop waits for the store's tasks. Without them, messages wait for their ack wait or for a poll.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,7 +159,15 @@ impl<S: RuntimeStore> StartedParts<S> {
         };
         let mut relay_released = false;
         let last_steps = async {
-            let releasing = async { relay_released = relays_done.await };
+            let releasing = async {
+                relay_released = relays_done.await;
+                // A relay can have claimed messages for a consumer that has stopped since.
+                let _ = timeout(
+                    BACKGROUND_TIMEOUT,
+                    self.registration.bus.store().finish_background(),
+                )
+                .await;
+            };
             tokio::join!(releasing, self.registration.mark_stopped(&self.health));
         };
         tokio::select! {

@@ -108,6 +108,9 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
         min_age: Duration,
     ) -> Result<Vec<Uuid>, StoreError>;
 
+    /// Waits for the tasks that the store has begun in the background, such as the return of a claimed message.
+    async fn finish_background(&self);
+
     /// Counts the events that wait for a target.
     async fn backlog(&self, target: &str) -> Result<Backlog, StoreError>;
 

@@ -141,12 +141,11 @@ impl Admin {
                 found.extend(self.load(*id).await?.map(|stored| stored.summary()))
             }
             MessageRef::Message { id: message, .. } => {
-                let letters = read::of_message(self.store(), "dead", *message).await?;
-                found.extend(
-                    letters
-                        .iter()
-                        .map(|(number, letter)| of_letter(*number, letter)),
-                );
+                let letters = read::heads_of_message(self.store(), "dead", *message).await?;
+                for (number, _) in letters {
+                    let stored = self.load(DeadLetterId::Consumer(number)).await?;
+                    found.extend(stored.map(|stored| stored.summary()));
+                }
                 found.retain(|letter| letter.is_named(id));
             }
         }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::dead_letter::read;
 
-const PAGE: u32 = 32;
+const PAGE: u32 = 128;
 
 /// A discarded message that can be restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -116,7 +116,7 @@ impl Admin {
             MessageRef::Message { id, .. } => {
                 let events = DeadLetterId::Outbox(i64::MAX);
                 found = self.scan_discarded(events, usize::MAX, is_named).await?;
-                let letters = read::of_message(self.store(), "discarded", *id).await?;
+                let letters = read::heads_of_message(self.store(), "discarded", *id).await?;
                 Vec::from_iter(
                     letters
                         .iter()

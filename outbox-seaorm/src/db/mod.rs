@@ -18,6 +18,7 @@ pub(crate) mod index_scan;
 mod libraries;
 pub(crate) mod opaque;
 pub(crate) mod packet;
+pub(crate) mod page;
 mod pool_role;
 pub(crate) mod pooler;
 pub(crate) mod pools;

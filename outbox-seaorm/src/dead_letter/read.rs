@@ -14,14 +14,15 @@ use crate::{
     db::{
         dialect::{Fragment, sql},
         index_scan::{count_limit, unindexed},
+        page,
         rows::SqlRow,
     },
     queue::{message, prefilter},
 };
 
 const LIST: &str = "list dead letters";
-/// The largest number of letters in one page. It is small, because the payloads can be large.
-const PAGE: usize = 32;
+/// The largest number of letters in one page.
+const PAGE: usize = 256;
 /// The most letters that a search returns.
 const MAX_FOUND: usize = 1000;
 /// The number of the latest letters that a search for an ordering key covers. The headers have no index.
@@ -65,16 +66,35 @@ pub(crate) fn letter(store: &SeaOrm, row: SqlRow<'_>) -> Result<(u64, DeadLetter
     Ok((row.get("number")?, letter))
 }
 
-/// Reads the service's letters in `state` that meet `condition`. The condition can end with `ORDER BY` and `LIMIT`.
+/// Returns the SQL after `FROM` for the service's letters in `state` that meet `condition`.
+fn own_letters(store: &SeaOrm, state: &str, condition: &Fragment) -> Fragment {
+    let is_own = store.service.owns("service");
+    sql!("{store.tables().dead_letter} WHERE {is_own} AND state = '{state}' AND {condition}")
+}
+
+/// Reads a page of at most `most` of the service's letters in `state` that meet `condition`. The condition can end with
+/// `ORDER BY`.
 async fn select(
     store: &SeaOrm,
     state: &str,
     condition: Fragment,
+    most: usize,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let is_own = store.service.owns("service");
-    let select = sql!(
-        "SELECT {columns(store)} FROM {store.tables().dead_letter} WHERE {is_own} AND state = '{state}' AND {condition}"
-    );
+    let letters = own_letters(store, state, &condition);
+    let limit = page::limit(store, LIST, &letters, most.min(PAGE)).await?;
+    let select = sql!("SELECT {columns(store)} FROM {letters} LIMIT {limit}");
+    store
+        .fetch(LIST, store.statement(select), |row| letter(store, row))
+        .await
+}
+
+/// Reads up to [`MAX_FOUND`] letters without their payloads. `letters` is the SQL after `FROM`.
+async fn select_heads(
+    store: &SeaOrm,
+    letters: Fragment,
+) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
+    let columns = message::without_payload(&columns(store));
+    let select = sql!("SELECT {columns} FROM {letters} LIMIT {MAX_FOUND}");
     store
         .fetch(LIST, store.statement(select), |row| letter(store, row))
         .await
@@ -90,8 +110,8 @@ pub(crate) async fn list(
     let of_consumer = consumer
         .map(|consumer| sql!(" AND consumer = ${store.service.qualify(consumer)}"))
         .unwrap_or_default();
-    let page = sql!("number > ${after}{of_consumer} ORDER BY number LIMIT {limit.min(PAGE)}");
-    select(store, "dead", page).await
+    let page = sql!("number > ${after}{of_consumer} ORDER BY number");
+    select(store, "dead", page, limit).await
 }
 
 /// Lists one page of the letters that are being replayed, as [`list`] does.
@@ -102,7 +122,8 @@ pub(crate) async fn list_replaying(
     select(
         store,
         "replaying",
-        sql!("number > ${after} ORDER BY number LIMIT {PAGE}"),
+        sql!("number > ${after} ORDER BY number"),
+        PAGE,
     )
     .await
 }
@@ -113,32 +134,29 @@ pub(crate) fn is_own_unindexed(store: &SeaOrm, state: &str) -> Fragment {
     unindexed(&sql!("{is_own} AND state = '{state}'"))
 }
 
-/// Finds the letters of the message `id` that are in `state`, the latest first.
-pub(crate) async fn of_message(
+/// Finds the letters of the message `id` that are in `state`, the latest first. Their payloads are left out.
+pub(crate) async fn heads_of_message(
     store: &SeaOrm,
     state: &str,
     id: Uuid,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
     // With `ORDER BY number`, the planner could read the whole primary key.
-    let select = sql!(
-        "SELECT {columns(store)} FROM {store.tables().dead_letter} \
-         WHERE message_id = ${id} AND {is_own_unindexed(store, state)} LIMIT {MAX_FOUND}"
+    let letters = sql!(
+        "{store.tables().dead_letter} WHERE message_id = ${id} AND {is_own_unindexed(store, state)}"
     );
-    let mut found = store
-        .fetch(LIST, store.statement(select), |row| letter(store, row))
-        .await?;
+    let mut found = select_heads(store, letters).await?;
     found.sort_by_key(|(number, _)| std::cmp::Reverse(*number));
     Ok(found)
 }
 
-/// Finds the latest dead letters that may match `wanted`. A search by a header can return letters that do not match.
+/// Finds the latest dead letters that may match `wanted`, without their payloads. A search by a header can return letters that do not match.
 pub(crate) async fn search(
     store: &SeaOrm,
     wanted: &MessageQuery,
 ) -> Result<SearchResult<(u64, DeadLetter)>, StoreError> {
     let mut result = SearchResult::default();
     if let MessageQuery::Id(id) = wanted {
-        result.messages = of_message(store, "dead", *id).await?;
+        result.messages = heads_of_message(store, "dead", *id).await?;
     } else {
         let searched = match wanted {
             MessageQuery::Key(_) => SEARCHED_FOR_KEY,
@@ -149,10 +167,8 @@ pub(crate) async fn search(
             omitted.map(|_| format!("only the latest {searched} dead letters were searched")),
         );
         let may_match = prefilter::of(wanted);
-        let latest = sql!(
-            "number > ${omitted.unwrap_or(0)} AND {may_match} ORDER BY number DESC LIMIT {MAX_FOUND}"
-        );
-        result.messages = select(store, "dead", latest).await?;
+        let latest = sql!("number > ${omitted.unwrap_or(0)} AND {may_match} ORDER BY number DESC");
+        result.messages = select_heads(store, own_letters(store, "dead", &latest)).await?;
     }
     if result.messages.len() == MAX_FOUND {
         let gap = format!("the search of the dead letters has stopped after {MAX_FOUND} matches");
@@ -174,7 +190,7 @@ async fn number_before_latest(store: &SeaOrm, count: u64) -> Result<Option<u64>,
 }
 
 pub(crate) async fn get(store: &SeaOrm, number: u64) -> Result<Option<DeadLetter>, StoreError> {
-    let mut found = select(store, "dead", sql!("number = ${number}")).await?;
+    let mut found = select(store, "dead", sql!("number = ${number}"), 1).await?;
     Ok(found.pop().map(|(_, letter)| letter))
 }
 
@@ -183,8 +199,8 @@ pub(crate) async fn latest(
     store: &SeaOrm,
     limit: usize,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let page = sql!("number > 0 ORDER BY number DESC LIMIT {limit.min(PAGE)}");
-    select(store, "dead", page).await
+    let page = sql!("number > 0 ORDER BY number DESC");
+    select(store, "dead", page, limit).await
 }
 
 /// Counts the dead letters. The count stops at a limit, because each runtime repeats it every few seconds.

@@ -46,6 +46,7 @@ const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration
 
 /// The transfer of one consumer in this process.
 pub(super) struct Transfer {
+    store: SeaOrm,
     /// The worker while it is not running. It is `None` while the task owns the worker, and after the input has ended.
     idle: Option<TransferWorker>,
     task: Option<AbortOnDropHandle<WorkerExit>>,
@@ -83,6 +84,7 @@ impl Transfer {
             input: Box::new(input),
         };
         Self {
+            store: store.clone(),
             idle: Some(worker),
             task: None,
             stop: CancellationToken::new(),
@@ -138,7 +140,8 @@ impl Drop for Transfer {
             && let Some(task) = self.task.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(async { timeout(LEASE_LENGTH, task).await.is_ok() });
+            let ending = async { timeout(LEASE_LENGTH, task).await.is_ok() };
+            runtime.spawn(self.store.inner.background.track(ending));
         }
     }
 }

@@ -61,7 +61,7 @@ impl SeaOrm {
             return;
         };
         let store = self.clone();
-        runtime.spawn(async move {
+        runtime.spawn(self.inner.background.track(async move {
             let outgoing = store.inner.notifier.outgoing(notification);
             let _in_flight = outgoing.in_flight.lock().await;
             // A commit after this point may be too late for this notification. Releasing the permit lets that commit
@@ -73,7 +73,7 @@ impl SeaOrm {
                 tracing::debug!(%error, "other processes are not told, and find out when they look");
             }
             interval.await;
-        });
+        }));
     }
 
     /// Calls `wake` each time a notification says that events may have been committed. Runs until it is dropped.

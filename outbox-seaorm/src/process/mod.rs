@@ -90,6 +90,10 @@ impl RuntimeStore for SeaOrm {
         loss::save_checkpoint(self, old, new).await
     }
 
+    async fn finish_background(&self) {
+        self.inner.background.finish().await;
+    }
+
     async fn broker_retries(
         &self,
         consumer: &str,

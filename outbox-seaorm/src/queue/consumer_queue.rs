@@ -10,12 +10,14 @@ use outbox_core::{
     foreign::KeyFunctions,
 };
 use parking_lot::Mutex;
+use sea_orm::{DbErr, Statement};
 
 use super::chain_watermarks::ChainWatermarks;
 use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        rows::SqlRow,
         system_transaction::SystemTransaction,
     },
 };
@@ -49,6 +51,21 @@ pub(crate) struct Queue {
 /// The queue calls it through a function pointer, because `dead_letter` imports this module and the reverse import
 /// would be a cycle.
 pub(crate) type ResolveReplay = fn(&Queue, Replayed) -> BoxFuture<'_, Result<(), StoreError>>;
+
+/// The number of bytes that a read of one message takes.
+pub(crate) struct MessageSize {
+    pub(crate) seq: i64,
+    pub(crate) bytes: u64,
+}
+
+impl MessageSize {
+    pub(crate) fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {
+        Ok(Self {
+            seq: row.get("seq")?,
+            bytes: row.get("size")?,
+        })
+    }
+}
 
 impl Queue {
     /// Returns a handle that knows only the queue's name. It suffices for statements, but not for a subscription.
@@ -95,6 +112,13 @@ impl Queue {
             delete(&tables.queue_claim),
         ])
         .await
+    }
+
+    /// Returns the query for the [`MessageSize`] of each of the messages `seqs`, in their order. `size` is an SQL expression.
+    pub(crate) fn select_sizes(&self, seqs: &[i64], size: &str) -> Statement {
+        self.store.statement(sql!(
+            "SELECT seq, {size} AS size FROM {self.store.tables().queue_message} WHERE {self.has_seq(seqs)} ORDER BY seq"
+        ))
     }
 
     /// Returns the condition for the messages with the numbers `seqs`.

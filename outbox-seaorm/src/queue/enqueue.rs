@@ -99,7 +99,7 @@ pub(super) fn claimed_message(
             replay: None,
         },
         in_flight: store.inner.in_flight.clone(),
-        has_older: false,
+        replaced_series: None,
     }
 }
 

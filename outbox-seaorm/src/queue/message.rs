@@ -76,7 +76,11 @@ pub(crate) fn origin(row: SqlRow<'_>) -> Result<StreamPosition, DbErr> {
 
 /// Changes a list of columns so that the query returns empty payloads.
 pub(crate) fn without_payload(columns: &str) -> String {
-    columns.replace("payload", "SUBSTR(payload, 1, 0) AS payload")
+    // In SQLite, a part of an empty payload is NULL.
+    columns.replace(
+        "payload",
+        "COALESCE(SUBSTR(payload, 1, 0), payload) AS payload",
+    )
 }
 
 /// Reads a message for an operator's search. Returns `None` if the message's headers cannot be read.

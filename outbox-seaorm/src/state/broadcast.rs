@@ -19,6 +19,8 @@ use crate::Clock;
 
 /// The task that reads the stream pauses while this number of messages wait for their retry, which bounds the memory.
 const MAX_RETRIES: usize = 10_000;
+/// The same bound in bytes.
+const MAX_RETRY_BYTES: usize = 32 << 20;
 /// The longest delay of a retry, so that adding the delay to a time cannot overflow.
 const LONGEST_DELAY: Duration = Duration::from_hours(24 * 365);
 
@@ -48,6 +50,7 @@ pub(crate) struct BroadcastState {
     /// The error of the last read, if that read has failed.
     pub(crate) error: Option<String>,
     retries: BTreeMap<RetryKey, BroadcastMessage>,
+    retry_bytes: usize,
     /// The number of deliveries whose handle still exists.
     running: u64,
 }
@@ -68,7 +71,16 @@ struct BroadcastMessage {
 
 impl BroadcastState {
     pub(crate) fn has_room(&self) -> bool {
-        self.undelivered.is_empty() && self.retries.len() < MAX_RETRIES
+        self.undelivered.is_empty()
+            && self.retries.len() < MAX_RETRIES
+            && self.retry_bytes < MAX_RETRY_BYTES
+    }
+
+    fn add_retry(&mut self, key: RetryKey, retry: BroadcastMessage) {
+        let size = retry.stored.message.size();
+        if self.retries.insert(key, retry).is_none() {
+            self.retry_bytes += size;
+        }
     }
 
     /// Removes the first retry that is due, or else the first new message.
@@ -76,7 +88,9 @@ impl BroadcastState {
         if let Some(retry) = self.retries.first_entry()
             && retry.key().due_at <= now
         {
-            return Some(retry.remove());
+            let retry = retry.remove();
+            self.retry_bytes -= retry.stored.message.size();
+            return Some(retry);
         }
         let stored = self.undelivered.pop_front()?;
         Some(BroadcastMessage {
@@ -183,7 +197,7 @@ impl DeliveryHandle for BroadcastDelivery {
             sequence: self.message.stored.origin.sequence,
         };
         let retry = self.message.clone();
-        self.buffer.state.lock().retries.insert(key, retry);
+        self.buffer.state.lock().add_retry(key, retry);
         self.buffer.added.notify_one();
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The state that the clones of one `SeaOrm` value share in memory. No file in this folder runs a statement.
 
+pub(crate) mod background;
 pub(crate) mod broadcast;
 #[cfg(feature = "testing")]
 pub(crate) mod faults;

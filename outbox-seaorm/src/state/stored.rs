@@ -23,8 +23,8 @@ pub(crate) struct ClaimedMessage {
     pub(crate) deliveries: u64,
     pub(crate) stored: StoredMessage,
     pub(crate) in_flight: InFlightToken,
-    /// With `latest_per_key`, the queue has older messages that this message can replace.
-    pub(crate) has_older: bool,
+    /// With `latest_per_key`, the `job_hash` of the older messages that this message can replace, if the queue has any.
+    pub(crate) replaced_series: Option<i64>,
 }
 
 impl ClaimedMessage {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Consumer, Tenant,
+    Consumer, Replace, Tenant,
     admin::{Action, MessageFilter},
 };
 use outbox_tests::Operate;
@@ -35,7 +35,9 @@ async fn latest_per_key_replaces_the_backlog_of_an_ordered_consumer(cell: Cell) 
     workers.until_started(0).await;
     workers.stop().await;
 
-    workers.start(1, || worker().latest_per_key()).await;
+    workers
+        .start(1, || worker().latest_per_key(Replace::AnyPayload))
+        .await;
     workers.settle().await;
     assert_eq!(workers.calls.started(), [0, 20]);
     workers.stop().await;

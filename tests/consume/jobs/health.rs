@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Backoff, HandlerError,
+    Backoff, HandlerError, Replace,
     admin::Advice,
     handler, handlers,
     health::{Problem, ProblemKind},
@@ -47,7 +47,11 @@ const OF_BACKLOGS: &[ProblemKind] = &[ProblemKind::Behind, ProblemKind::Stalled]
 async fn waiting_for_a_slot_is_no_stall(database: Database) {
     let mut workers = open(database).await;
     workers
-        .start(2, || worker().latest_per_key().global_concurrency(1))
+        .start(2, || {
+            worker()
+                .latest_per_key(Replace::AnyPayload)
+                .global_concurrency(1)
+        })
         .await;
     workers
         .world
@@ -94,7 +98,11 @@ async fn waiting_for_a_token_is_no_stall(database: Database) {
     let mut workers = open(database).await;
     let rarely = Duration::from_hours(24 * 365 * 100);
     workers
-        .start(1, || worker().latest_per_key().rate_limit(1, rarely))
+        .start(1, || {
+            worker()
+                .latest_per_key(Replace::AnyPayload)
+                .rate_limit(1, rarely)
+        })
         .await;
     workers.world.publish(&of_one_key(1..5)).await;
     let problem = verdict(&workers, OF_BACKLOGS).await;

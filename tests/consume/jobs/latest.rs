@@ -1,7 +1,7 @@
 //! With `latest_per_key`, only the newest waiting message of a key and type runs.
 
 use outbox::{
-    Consumer, IntegrationEvent,
+    Consumer, IntegrationEvent, Replace,
     admin::{Action, Component, EntryKind, MessageRef},
     handlers,
 };
@@ -21,6 +21,7 @@ use crate::{
 on_each_broker!(
     only_the_newest_of_a_key_and_type_runs,
     jobs_of_two_tenants_and_different_jobs_without_a_key_all_run,
+    different_payloads_of_a_key_all_run_unless_any_may_be_replaced,
     a_copy_replaces_nothing,
     a_newer_message_replaces_one_that_waits_for_its_retry,
     a_job_that_always_fails_becomes_a_dead_letter_although_it_is_replaced,
@@ -30,14 +31,16 @@ on_each_broker!(
 );
 
 fn latest() -> Consumer {
-    worker().latest_per_key()
+    worker().latest_per_key(Replace::AnyPayload)
 }
 
 async fn only_the_newest_of_a_key_and_type_runs(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers.world.declare("worker", Redo::SUBJECT).await;
     workers
-        .start(3, || handlers![run_job, run_redo].latest_per_key())
+        .start(3, || {
+            handlers![run_job, run_redo].latest_per_key(Replace::AnyPayload)
+        })
         .await;
     let world = &workers.world;
     world.publish(&[job(1, "one", &[Step::Hang])]).await;
@@ -111,6 +114,41 @@ async fn jobs_of_two_tenants_and_different_jobs_without_a_key_all_run(cell: Cell
     workers.calls.release([1, 10]);
     workers.settle().await;
     assert_eq!(workers.calls.sorted(), [1, 3, 4, 10, 11, 12]);
+    workers.stop().await;
+}
+
+/// Stores a job of the key `7` with a new id. Its number stands for a tenant in the payload.
+async fn store_for_tenant(workers: &Workers, tenant: i64) {
+    let unique = Step::FailWith(Uuid::now_v7().to_string());
+    let mut stored = message(&job(tenant, "7", &[unique]));
+    stored.payload = message(&job(tenant, "7", &[])).payload;
+    assert!(workers.world.store(stored).await);
+}
+
+/// The first build leaves claims whose hash ignores the payload, as version 0.1 does.
+async fn different_payloads_of_a_key_all_run_unless_any_may_be_replaced(cell: Cell) {
+    let mut workers = Workers::open(cell).await;
+    workers.stop_timeout = Some(std::time::Duration::from_secs(2));
+    workers.start(1, latest).await;
+    workers.world.publish(&[job(0, "7", &[Step::Hang])]).await;
+    workers.until_started(0).await;
+    for tenant in [1, 2] {
+        store_for_tenant(&workers, tenant).await;
+    }
+    workers.until_rows("outbox_queue_claim", 3).await;
+    workers.stop().await;
+
+    workers
+        .start(1, || worker().latest_per_key(Replace::EqualPayload))
+        .await;
+    workers.until_calls(2).await;
+    for tenant in [3, 4, 3, 4, 3] {
+        store_for_tenant(&workers, tenant).await;
+    }
+    workers.until_rows("outbox_queue_claim", 8).await;
+    workers.calls.release([0]);
+    workers.settle().await;
+    assert_eq!(workers.calls.sorted(), [0, 0, 1, 2, 3, 4]);
     workers.stop().await;
 }
 

@@ -4,6 +4,7 @@ mod checkpoints;
 mod deploys;
 mod health;
 mod isolation;
+mod large;
 mod latest;
 mod limits;
 mod operators;

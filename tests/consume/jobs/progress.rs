@@ -352,3 +352,26 @@ async fn a_checkpoint_that_cannot_be_read_back_is_refused() {
     assert!(error.contains("could not read it back as `f64`"), "{error}");
     running.stop().await.unwrap();
 }
+
+/// The fetch outlasts the closing of its subscription, and the process exits right after its stop.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_leaves_no_message_claimed() {
+    let world = World::open(Cell::of(Mode::Plain, Database::Postgres)).await;
+    world
+        .run(
+            "CREATE FUNCTION slowly() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(2); RETURN NEW; END'; \
+             CREATE TRIGGER slowly BEFORE INSERT ON outbox_queue_claim FOR EACH ROW EXECUTE FUNCTION slowly()",
+        )
+        .await;
+    publish(&world, 2, &[]).await;
+    let process = Process::start(&world, &Script::new(0)).await;
+    let claiming = "pg_stat_activity WHERE wait_event = 'PgSleep' AND datname = current_database()";
+    await_count("the fetch", 1, async || world.count(claiming).await).await;
+    process.stop().await;
+    assert_eq!(
+        world
+            .count("outbox_queue_claim WHERE due_at <= now()")
+            .await,
+        1
+    );
+}

@@ -78,7 +78,11 @@ async fn a_copy_uses_no_token(cell: Cell) {
 async fn a_message_is_replaced_while_it_waits_for_its_token(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers
-        .start(1, || worker().latest_per_key().rate_limit(1, 6 * SECOND))
+        .start(1, || {
+            worker()
+                .latest_per_key(outbox::Replace::AnyPayload)
+                .rate_limit(1, 6 * SECOND)
+        })
         .await;
     workers.world.publish(&of_one_key([1])).await;
     workers.until_started(1).await;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use outbox::{
-    Context, HandlerError, PublishOptions, State,
+    Context, HandlerError, PublishOptions, Replace, State,
     admin::{Action, EntryKind},
     handler, handlers,
     job::JobState,
@@ -59,7 +59,9 @@ async fn a_cancelled_job_frees_its_slot(cell: Cell) {
 
 async fn a_job_shows_each_state(database: Database) {
     let mut workers = Workers::open(Cell::of(Mode::Plain, database)).await;
-    workers.start(1, || worker().latest_per_key()).await;
+    workers
+        .start(1, || worker().latest_per_key(Replace::AnyPayload))
+        .await;
     let world = &workers.world;
     let long = job(1, "a", &[Step::Hang]);
     assert_eq!(world.status(&long).await.state, JobState::Pending);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, Consumer, Context, HandlerError, IntegrationEvent, PendingReply, PublishOptions,
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, PendingReply, PublishOptions, Replace,
     ReplyError, ReplyTo, State,
     admin::MessageFilter,
     handler, handlers, replies,
@@ -354,7 +354,10 @@ async fn options_that_would_lose_a_reply_are_refused_by_name() {
     let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     for (consumer, advice) in [
-        (credit().latest_per_key(), "remove `latest_per_key`"),
+        (
+            credit().latest_per_key(Replace::AnyPayload),
+            "remove `latest_per_key`",
+        ),
         (credit().without_inbox(), "remove `without_inbox`"),
         (credit().on_every_instance(), "`on_every_instance`"),
     ] {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, Consumer, Context, HandlerError, IntegrationEvent,
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, Replace,
     admin::MessageFilter,
     handler, handlers,
     saga::{Saga, SagaEntry, SagaState},
@@ -268,7 +268,7 @@ async fn options_that_would_break_a_saga_are_refused_by_name() {
             "remove `messages_per_transaction`",
         ),
         (
-            handlers![change].latest_per_key(),
+            handlers![change].latest_per_key(Replace::AnyPayload),
             "remove `latest_per_key`",
         ),
         (handlers![change].without_inbox(), "`.without_inbox()`"),

@@ -1,5 +1,6 @@
 //! A TCP proxy that breaks the network between a client and a server.
 
+pub(crate) mod meter;
 mod relay;
 pub(crate) mod tap;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use outbox::{Consumer, HandlerError, IntegrationEvent, State, Tenant, handler, handlers};
+use outbox::{Consumer, HandlerError, IntegrationEvent, Replace, State, Tenant, handler, handlers};
 use outbox_tests::Database;
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
@@ -36,9 +36,11 @@ const VARIANTS: [Variant; 5] = [
     ("`concurrency_per_tenant(8, ..)`", |consumer| {
         consumer.concurrency_per_tenant(8, Tenant::subject_field("tenant"))
     }),
-    ("`latest_per_key()`", Consumer::latest_per_key),
+    ("`latest_per_key(..)`", |consumer| {
+        consumer.latest_per_key(Replace::AnyPayload)
+    }),
 ];
-const REPLACING: &str = "`latest_per_key()`, with replaced messages";
+const REPLACING: &str = "`latest_per_key(..)`, with replaced messages";
 
 /// Jobs with different values of `batch` have different subjects, so they do not replace each other.
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
@@ -151,7 +153,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
         replacing.publish(&world).await?;
         let mut rates = Vec::new();
         for _ in 0..plan.close_rounds {
-            let consumer = handlers![run_job].latest_per_key();
+            let consumer = handlers![run_job].latest_per_key(Replace::AnyPayload);
             rates.push(replacing.drain(&world, consumer).await?);
         }
         replacing.add_row(report, REPLACING, &rates, "not comparable".to_owned());

@@ -79,7 +79,7 @@ impl Consumer {
                 "it sets `{first}` and `{second}`, and a consumer can have only one rule for its keys: remove one of them"
             ));
         }
-        if self.limits.latest_per_key && !self.mode.has_inbox() {
+        if self.limits.latest_per_key.is_some() && !self.mode.has_inbox() {
             return Err(
                 "it sets `latest_per_key`, which needs the inbox to recognise copies: remove `without_inbox`".to_owned(),
             );
@@ -168,11 +168,11 @@ impl Consumer {
                 "takes a saga, and a shared transaction would lock several sagas: remove `messages_per_transaction`",
             ),
             (
-                has_saga && self.limits.latest_per_key,
+                has_saga && self.limits.latest_per_key.is_some(),
                 "takes a saga, which would never see the replaced messages: remove `latest_per_key`",
             ),
             (
-                info.replies() && self.limits.latest_per_key,
+                info.replies() && self.limits.latest_per_key.is_some(),
                 "replies, and a replaced request would get no reply: remove `latest_per_key`",
             ),
             (

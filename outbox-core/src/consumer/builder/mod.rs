@@ -17,7 +17,7 @@ use super::{
     tenant::Tenant,
 };
 use crate::{
-    broker::StartAt,
+    broker::{Replace, StartAt},
     handler::{Handler, HandlerInfo, HandlerOptions, Requirements},
     middleware::{
         BoxedService, BuiltStack, DeliveryLayer, Router, Stack, TransactionLayer,
@@ -287,7 +287,8 @@ impl Consumer {
     }
 
     /// Handles one message of each ordering key at a time, in all processes together. Of the waiting messages of one
-    /// key and type, only the newest runs.
+    /// key and type, only the newest runs. `replace` says whether their payloads must be equal: write `Replace::EqualPayload` or
+    /// `Replace::AnyPayload`.
     ///
     /// After each commit of an event, a run for its key and type begins. Use this for a job that brings something up
     /// to date, such as a search index. The handler must read the current state from the database, because the newest
@@ -295,8 +296,8 @@ impl Consumer {
     ///
     /// - The newest message is the last one in the consumer's queue. It also replaces a message that waits for a retry.
     /// - Messages with different subjects, versions or headers do not replace each other. The types of a key have no order.
-    /// - Events without a key run one at a time per type. They replace each other only if their payloads are equal, and
-    ///   have at most 1 KiB.
+    /// - Events without a key run one at a time per type. They replace each other only if their payloads are equal.
+    ///   With `AnyPayload`, these payloads must also have at most 1 KiB.
     /// - A copy of a message replaces nothing. A replayed dead letter always runs, and replaces nothing.
     /// - The history of a replaced message says so, and the metric `outbox_deliveries_total` counts it as `replaced`.
     ///
@@ -304,8 +305,8 @@ impl Consumer {
     /// [`ordered`](Self::ordered), [`concurrency_per_key`](Self::concurrency_per_key),
     /// [`concurrency_per_tenant`](Self::concurrency_per_tenant), [`without_inbox`](Self::without_inbox) or
     /// [`on_every_instance`](Self::on_every_instance).
-    pub const fn latest_per_key(mut self) -> Self {
-        self.limits.latest_per_key = true;
+    pub const fn latest_per_key(mut self, replace: Replace) -> Self {
+        self.limits.latest_per_key = Some(replace);
         self
     }
 

@@ -12,9 +12,10 @@ use crate::{
         error::AdminError,
         handle::Admin,
         plan::{ChangeResult, MessageLocation, PlannedMessage},
-        sql::settled::Settlements,
+        sql::{queued, settled::Settlements},
         waiting::BacklogPlace,
     },
+    db::page::{self, PAGE_BYTES},
     job::{JobState, discard::OperatorCancellation},
     outbox::cancellation::ALL_CONSUMERS,
     queue::{self, consumer_queue::Queue},
@@ -45,9 +46,17 @@ impl Admin {
         }
         for (consumer, own) in &by_consumer {
             for chunk in own.chunks(LOADED) {
-                let ids = Vec::from_iter(chunk.iter().filter_map(|message| message.message_id));
-                let letters = self.letters_of_waiting(consumer, chunk).await?;
-                in_consumer(consumer).cancel(&ids, &letters).await?;
+                let seqs = Vec::from_iter(chunk.iter().copied().filter_map(queue_seq));
+                let sizes = queued::sizes(store, consumer, &seqs).await?;
+                let pages = page::split(chunk, PAGE_BYTES, |message| {
+                    let size = queue_seq(message).and_then(|seq| sizes.get(&seq));
+                    size.copied().unwrap_or_default()
+                });
+                for page in pages {
+                    let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
+                    let letters = self.letters_of_waiting(consumer, page).await?;
+                    in_consumer(consumer).cancel(&ids, &letters).await?;
+                }
             }
         }
 
@@ -87,12 +96,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let queued = cancelled
             .iter()
-            .filter_map(|message| match message.location {
-                MessageLocation::Waiting(BacklogPlace::Queue(seq)) => {
-                    Some((seq, message.message_id?))
-                }
-                _ => None,
-            });
+            .filter_map(|message| queue_seq(message).zip(message.message_id));
         let queued: HashMap<_, _> = queued.collect();
         if queued.is_empty() {
             return Ok(());
@@ -147,5 +151,13 @@ impl Admin {
             });
         }
         Ok(letters)
+    }
+}
+
+/// Returns the number of a message that waits in its consumer's queue.
+fn queue_seq(message: &PlannedMessage) -> Option<i64> {
+    match message.location {
+        MessageLocation::Waiting(BacklogPlace::Queue(seq)) => Some(seq),
+        _ => None,
     }
 }

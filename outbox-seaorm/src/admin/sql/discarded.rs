@@ -8,7 +8,7 @@ use sea_orm::Value;
 use crate::{
     SeaOrm,
     admin::summary::LoadedMessage,
-    db::rows::signed,
+    db::{dialect::Fragment, page, rows::signed},
     dead_letter::{read, retention::expired_before},
     outbox::{held, rows},
 };
@@ -60,7 +60,7 @@ impl RetainingTable {
     }
 }
 
-/// Reads up to `limit` rows, from the id `last` downwards. `state` is `discarded`, or `superseded` for the payloads
+/// Reads a page of up to `limit` rows, from the id `last` downwards. `state` is `discarded`, or `superseded` for the payloads
 /// from before edits. The variant of `last` chooses the table: held events or the consumers' dead letters. With an
 /// `entry` of the audit log, reads only the rows of that action.
 pub(crate) async fn page(
@@ -87,18 +87,24 @@ pub(crate) async fn page(
             tables.audit_log
         )
     };
+    let retained = Fragment {
+        sql: format!(
+            "{from} = '{state}' AND {at} > {} AND {id} <= ?{} ORDER BY {id} DESC",
+            expired_before(store),
+            entry.map_or("", |_| " AND entry = ?")
+        ),
+        values: [number].into_iter().chain(entry.map(Value::from)).collect(),
+    };
+    let limit = page::limit(store, READ, &retained, limit as usize).await?;
     let sql = format!(
-        "SELECT {columns}, {}, {}, {} AS kept_at FROM {from} = '{state}' AND {at} > {} AND {id} <= ?{} \
-         ORDER BY {id} DESC LIMIT {limit}",
+        "SELECT {columns}, {}, {}, {} AS kept_at FROM {} LIMIT {limit}",
         of_action("operator"),
         of_action("reason"),
         store.micros(at),
-        expired_before(store),
-        entry.map_or("", |_| " AND entry = ?")
+        retained.sql
     );
-    let values = [number].into_iter().chain(entry.map(Value::from)).collect();
     store
-        .fetch(READ, store.sql(&sql, values), |row| {
+        .fetch(READ, store.sql(&sql, retained.values), |row| {
             let stored = match last {
                 DeadLetterId::Outbox(_) => LoadedMessage::Event(rows::held(row)?),
                 DeadLetterId::Consumer(_) => read::letter(store, row)

@@ -10,9 +10,12 @@ use outbox_core::{
 use super::extent::has_more_rows;
 use crate::{
     SeaOrm,
-    db::dialect::{Fragment, sql},
+    db::{
+        dialect::{Fragment, sql},
+        page::message_size,
+    },
     queue::{
-        consumer_queue::Queue,
+        consumer_queue::{MessageSize, Queue},
         message, prefilter,
         queue_row::{self, QueueRow, QueueState},
     },
@@ -102,6 +105,24 @@ pub(crate) async fn load(
         Ok((row.get("seq")?, message::read(row)?))
     });
     Ok(rows.await?.into_iter().collect())
+}
+
+/// Reads the sizes of the messages `seqs` of a consumer's queue, by their numbers.
+pub(crate) async fn sizes(
+    store: &SeaOrm,
+    consumer: &str,
+    seqs: &[i64],
+) -> Result<HashMap<i64, u64>, StoreError> {
+    if seqs.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let queue = Queue::named(store, store.service.qualify(consumer));
+    let select = queue.select_sizes(seqs, &message_size(store));
+    let sizes = store.fetch(READ, select, MessageSize::read).await?;
+    Ok(sizes
+        .into_iter()
+        .map(|size| (size.seq, size.bytes))
+        .collect())
 }
 
 struct ConsumerQueue {

@@ -130,7 +130,7 @@ async fn consumer_waits(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerWait>, S
         })
     });
     let mut waits = queued.await?;
-    let replays = read::of_message(store, "replaying", id).await?;
+    let replays = read::heads_of_message(store, "replaying", id).await?;
     waits.extend(replays.into_iter().map(|(_, letter)| ConsumerWait {
         consumer: letter.consumer,
         since: letter.dead_at,

@@ -13,7 +13,12 @@ use outbox_core::{
 use super::delivery::ReplayDelivery;
 use crate::{
     SeaOrm,
-    db::{Db, dialect::sql, system_transaction::SystemTransaction},
+    db::{
+        Db,
+        dialect::{Fragment, sql},
+        page,
+        system_transaction::SystemTransaction,
+    },
     queue::{message, replays},
     state::stored::StoredMessage,
 };
@@ -23,6 +28,13 @@ const CLAIM: &str = "fetch replayed dead letters";
 /// Returns the SQL condition for a letter whose replay is due.
 pub(super) fn is_due(db: &Db) -> String {
     format!("paced_by = 0 AND replay_at <= {}", db.statement_time())
+}
+
+/// Returns the SQL after `FROM` for the due letters of `consumer`, in the order of their replays.
+pub(super) fn due_letters(db: &Db, consumer: &str) -> Fragment {
+    sql!(
+        "{db.tables().dead_letter} WHERE consumer = ${consumer} AND {is_due(db)} ORDER BY replay_at, number"
+    )
 }
 
 /// A due letter as a query has read it, without a lock.
@@ -42,11 +54,12 @@ pub(super) async fn claim(
     let table = &store.tables().dead_letter;
     let consumer = store.service.qualify(&spec.name);
     let in_flight = store.inner.in_flight.clone();
+    let letters = due_letters(store, &consumer);
+    let limit = page::limit(store, CLAIM, &letters, demand).await?;
     let tx = SystemTransaction::begin_volatile(store, CLAIM).await?;
     let is_due = is_due(store);
     let select = sql!(
-        "SELECT {message::columns(store)}, {replays::COLUMNS}, replay_deliveries FROM {table} \
-         WHERE consumer = ${consumer} AND {is_due} ORDER BY replay_at, number LIMIT ${demand as u64}"
+        "SELECT {message::columns(store)}, {replays::COLUMNS}, replay_deliveries FROM {letters} LIMIT ${limit as u64}"
     );
     let due = tx.fetch(store.statement(select), |row| {
         Ok(ClaimCandidate {

@@ -12,6 +12,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        page,
         system_transaction::SystemTransaction,
     },
     queue::{
@@ -25,7 +26,7 @@ use crate::{
 
 const REQUEUE: &str = "move replayed dead letters into their queue";
 
-/// The largest number of letters that one transaction moves. It is small, because the payloads can be large.
+/// The largest number of letters that one transaction moves.
 const PAGE: usize = 32;
 
 struct DueLetter {
@@ -89,10 +90,11 @@ pub(super) async fn repair(store: &SeaOrm, consumer: &str) -> Result<(), StoreEr
 /// Reads one page of due letters, and sorts them into the order in which their messages were first stored.
 async fn read_due(queue: &Queue) -> Result<Vec<DueLetter>, StoreError> {
     let store = &queue.store;
+    let due = claim::due_letters(store, &queue.name);
+    let limit = page::limit(store, REQUEUE, &due, PAGE).await?;
     let statement = store.statement(sql!(
         "SELECT {message::columns(store)}, {replays::COLUMNS}, {store.dialect().micros(&store.now())} AS read_at \
-         FROM {store.tables().dead_letter} WHERE consumer = ${queue.name} AND {claim::is_due(store)} \
-         ORDER BY replay_at, number LIMIT {PAGE}"
+         FROM {due} LIMIT {limit}"
     ));
     let due = store.fetch(REQUEUE, statement, |row| {
         Ok(DueLetter {

@@ -5,7 +5,7 @@
 
 use outbox_core::{
     Bytes,
-    broker::{KeyLimit, WireMessage},
+    broker::{KeyLimit, Replace, WireMessage},
     error::StoreError,
     foreign,
     internal::SagaAddress,
@@ -16,11 +16,12 @@ use super::series::{self, MAX_COMPARED_PAYLOAD};
 use crate::{
     db::{
         dialect::{Fragment, Items, sql},
+        page::{self, PAGE_BYTES, message_size},
         system_transaction::SystemTransaction,
     },
     queue::{
         claims::{ChainLink, MAX_MARK},
-        consumer_queue::Queue,
+        consumer_queue::{MessageSize, Queue},
         message::{self, LETTERS},
         watermark::{self, low_seq},
     },
@@ -29,8 +30,8 @@ use crate::{
 
 /// The largest number of messages that one transaction scans for deliverable ones, or that one statement releases.
 pub(super) const MAX_SCAN: i64 = 500;
-/// The number of messages that one statement of a scan reads, if `key` functions need the payloads.
-const PAGE_WITH_PAYLOADS: i64 = 32;
+/// The number of messages of one scan, if it reads their payloads. The queue is locked meanwhile.
+const PAGE_WITH_PAYLOADS: i64 = 64;
 
 /// Returns the id of the chain of a message's ordering key. Returns `None` if the message has no ordering key.
 ///
@@ -91,7 +92,7 @@ impl Queue {
             Some(KeyLimit::PerTenant(_, tenant)) => {
                 Some(hash(&[name, "tenant", tenant.read(message)]))
             }
-            Some(KeyLimit::Latest | KeyLimit::PerKey(_)) => {
+            Some(KeyLimit::Latest(_) | KeyLimit::PerKey(_)) => {
                 by_key().or_else(|| Some(hash(&[name, "type", &type_or_subject(message)])))
             }
             None => self.order.and_then(|_| by_key()),
@@ -111,11 +112,21 @@ impl Queue {
     }
 
     /// Returns the largest number of messages that one call of [`scan`] should read.
-    pub(super) const fn scan_page_size(&self) -> i64 {
-        match self.keys {
-            Some(_) => PAGE_WITH_PAYLOADS,
-            None => MAX_SCAN,
+    pub(super) fn scan_page_size(&self) -> i64 {
+        if self.scans_payloads() {
+            PAGE_WITH_PAYLOADS
+        } else {
+            MAX_SCAN
         }
+    }
+
+    /// Returns whether a scan needs each whole payload.
+    fn scans_payloads(&self) -> bool {
+        self.keys.is_some()
+            || matches!(
+                self.limits.key_limit,
+                Some(KeyLimit::Latest(Replace::EqualPayload))
+            )
     }
 }
 
@@ -135,21 +146,56 @@ pub(super) async fn scan(
     tx: &SystemTransaction<'_>,
     seqs: &[i64],
 ) -> Result<Vec<ScannedMessage>, StoreError> {
+    let size = if queue.scans_payloads() {
+        message_size(&queue.store)
+    } else {
+        "LENGTH(headers)".to_owned()
+    };
+    let share = PAGE_BYTES / seqs.len().max(1);
+    let small = sql!("{queue.has_seq(seqs)} AND {size} <= ${share as u64}");
+    let mut scanned = scan_where(queue, tx, small).await?;
+    scanned.sort_by_key(|message| message.seq);
+    let mut others = seqs.to_vec();
+    others.retain(|seq| {
+        scanned
+            .binary_search_by_key(seq, |message| message.seq)
+            .is_err()
+    });
+    if others.is_empty() {
+        return Ok(scanned);
+    }
+    let large = tx
+        .fetch(queue.select_sizes(&others, &size), MessageSize::read)
+        .await?;
+    for page in page::split(&large, PAGE_BYTES, |size| size.bytes) {
+        let seqs = Vec::from_iter(page.iter().map(|size| size.seq));
+        scanned.extend(scan_where(queue, tx, queue.has_seq(&seqs)).await?);
+    }
+    scanned.sort_by_key(|message| message.seq);
+    Ok(scanned)
+}
+
+async fn scan_where(
+    queue: &Queue,
+    tx: &SystemTransaction<'_>,
+    condition: Fragment,
+) -> Result<Vec<ScannedMessage>, StoreError> {
     let store = &queue.store;
     let size = store.dialect().payload_size();
-    let compares_payloads = matches!(queue.limits.key_limit, Some(KeyLimit::Latest));
-    let columns = match queue.keys {
-        Some(_) => message::columns(store),
-        None if compares_payloads => format!(
-            "subject, headers, origin_stream, \
-             CASE WHEN {size} <= {MAX_COMPARED_PAYLOAD} THEN payload END AS payload"
-        ),
-        None => "subject, headers, origin_stream".to_owned(),
+    let limit = queue.limits.key_limit.as_ref();
+    let compares_payloads = matches!(limit, Some(KeyLimit::Latest(_)));
+    let columns = if queue.scans_payloads() {
+        message::columns(store)
+    } else if compares_payloads {
+        format!(
+            "subject, headers, origin_stream, CASE WHEN {size} <= {MAX_COMPARED_PAYLOAD} THEN payload END AS payload"
+        )
+    } else {
+        "subject, headers, origin_stream".to_owned()
     };
-    let has_seq = queue.has_seq(seqs);
     let sql = sql!(
         "SELECT seq, CAST({size} AS {store.dialect().bigint_type()}) AS size, {columns} \
-         FROM {store.tables().queue_message} WHERE {has_seq} ORDER BY seq"
+         FROM {store.tables().queue_message} WHERE {condition}"
     );
     let page = tx.fetch(store.statement(sql), |row| {
         let message = match queue.keys {
@@ -175,7 +221,7 @@ pub(super) async fn scan(
                 return start.map(|handler| saga_mark(handler.saga));
             }
             // Each other consumer with chains stores the series' hash, so that a later deploy with `latest_per_key` finds it.
-            series::hash(&message, payload.as_deref()).filter(|_| !is_replay)
+            series::hash(&message, payload.as_deref(), limit).filter(|_| !is_replay)
         };
         let link = queue.chain_of(&message).map(|chain| ChainLink {
             chain,

@@ -13,7 +13,7 @@ use std::{
 use outbox_core::{broker::DeliveryMode, error::StoreError};
 use tokio::time::Instant;
 
-use super::{fetch::read_claimed, key_limit, ordering, path, saga_start};
+use super::{key_limit, ordering, path, read::read_claimed, saga_start};
 use crate::{
     db::{batches::Batches, system_transaction::SystemTransaction},
     queue::{

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     ordering::{self, Advance},
+    read::{FETCH, read_claimed},
     saga_start, slots,
 };
 use crate::{
@@ -19,9 +20,7 @@ use crate::{
     queue::{
         claims::{self, Claim, first_due},
         consumer_queue::Queue,
-        message,
         queue_row::{self, QueuePosition, QueueRow, QueueState},
-        replays,
         stream::backfill,
         watermark,
     },
@@ -29,7 +28,6 @@ use crate::{
 };
 
 const READ_STATUS: &str = "look into a queue";
-pub(super) const FETCH: &str = "fetch the messages of a queue";
 /// A process prefetches at most one sixteenth of the unread messages, so that other processes get messages too.
 pub(super) const PREFETCH_DIVISOR: i64 = 16;
 /// Messages with more bytes of payload are not prefetched, which bounds the memory of the buffer.
@@ -346,60 +344,4 @@ fn advance_unordered(queue: &Queue, row: &QueueRow, room: i64) -> Advance {
         claim_inserts: claims::inserts(&queue.store, &new_claims),
         chains_with_starts: Vec::new(),
     }
-}
-
-/// Reads claimed messages. `deliveries` maps the `seq` of each message to its count of deliveries.
-///
-/// A claim can outlive its message, if the message was settled or cancelled meanwhile. Such a claim is deleted.
-pub(super) async fn read_claimed(
-    queue: &Queue,
-    deliveries: &HashMap<i64, i64>,
-) -> Result<Vec<ClaimedMessage>, StoreError> {
-    if deliveries.is_empty() {
-        return Ok(Vec::new());
-    }
-    let store = &queue.store;
-    let seqs: Vec<_> = deliveries.keys().copied().collect();
-    let has_seq = queue.has_seq(&seqs);
-    let sql = sql!(
-        "SELECT {message::columns(store)}, seq FROM {store.tables().queue_message} WHERE {has_seq} ORDER BY seq"
-    );
-    let mut messages = store
-        .fetch(FETCH, store.statement(sql), |row| {
-            let seq = row.get("seq")?;
-            let deliveries = deliveries.get(&seq).copied().unwrap_or(1);
-            Ok(ClaimedMessage {
-                seq,
-                deliveries: deliveries.try_into().unwrap_or(1),
-                stored: queue.with_key(message::read(row)?),
-                in_flight: store.inner.in_flight.clone(),
-                has_older: false,
-            })
-        })
-        .await?;
-    replays::identify(store, &mut messages).await?;
-
-    let missing: Vec<_> = seqs
-        .into_iter()
-        .filter(|seq| messages.iter().all(|message| message.seq != *seq))
-        .collect();
-    if !missing.is_empty() {
-        delete_orphaned_claims(queue, &missing).await?;
-    }
-    Ok(messages)
-}
-
-/// Deletes the claims of messages that a read has not found.
-async fn delete_orphaned_claims(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
-    let store = &queue.store;
-    let claims = &store.tables().queue_claim;
-    let has_seq = queue.has_seq(seqs);
-    // The statement checks again that each message is missing, because the read can have run on a lagging replica.
-    let sql = sql!(
-        "DELETE FROM {claims} WHERE {has_seq} AND NOT EXISTS (\
-           SELECT 1 FROM {store.tables().queue_message} AS message \
-           WHERE message.queue = {claims}.queue AND message.seq = {claims}.seq)"
-    );
-    store.execute(FETCH, store.statement(sql)).await?;
-    Ok(())
 }

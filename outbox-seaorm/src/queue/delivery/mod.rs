@@ -22,6 +22,7 @@ mod key_limit;
 mod lease;
 mod ordering;
 pub(super) mod path;
+mod read;
 mod redelivery;
 mod repair;
 mod saga_start;

@@ -34,24 +34,26 @@ impl Queue {
             return;
         }
         let queue = self.clone();
-        tokio::spawn(async move {
+        let in_flight = self.store.inner.in_flight.clone();
+        tokio::spawn(self.store.inner.background.track(async move {
+            let _in_flight = in_flight;
             match queue.unclaim(&seqs).await {
                 Ok(()) => queue.notify(),
                 Err(error) => {
                     tracing::debug!(queue = %queue.name, %error, "messages are delivered again after the ack wait");
                 }
             }
-        });
+        }));
     }
 
-    /// Makes claimed messages due now, and subtracts 1 from their `deliveries`, because no handler has got them.
+    /// Makes claimed messages due now, frees their slots, and subtracts 1 from their `deliveries`, because no handler has got them.
     ///
     /// The statement can run twice after a lost connection. Its condition on `due_at` prevents a second subtraction.
     async fn unclaim(&self, seqs: &[i64]) -> Result<(), StoreError> {
         let has_seq = self.has_seq(seqs);
         let now = self.store.now();
         let sql = sql!(
-            "UPDATE {self.store.tables().queue_claim} SET due_at = {now}, deliveries = deliveries - 1 \
+            "UPDATE {self.store.tables().queue_claim} SET due_at = {now}, running_until = NULL, deliveries = deliveries - 1 \
              WHERE {has_seq} AND due_at > {now}"
         );
         let statement = self.store.statement(sql);

@@ -2,18 +2,28 @@
 //!
 //! A message that is replaced by mistake is lost without a report. A message that is not replaced costs only a run. So each
 //! difference that can mean another job separates two series.
+//!
+//! A claim keeps the hash of the build that has created the claim. The hashes of the two kinds of [`Replace`] differ, so a claim
+//! of the other kind belongs to no series of this build, and runs.
 
-use outbox_core::{broker::WireMessage, wire};
+use outbox_core::{
+    broker::{KeyLimit, Replace, WireMessage},
+    wire,
+};
 use uuid::Uuid;
 
-/// The largest payload that is compared, in bytes. A scan holds hundreds of payloads in memory.
+/// With [`Replace::AnyPayload`], the largest payload of a message without a key that is compared, in bytes.
 pub(super) const MAX_COMPARED_PAYLOAD: usize = 1024;
 /// These headers differ per message, and say nothing about its job.
 const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
 /// Returns the hash that is equal for the messages of a series, or `None` if the message is never replaced. `payload` is
 /// `None` if it was not read.
-pub(super) fn hash(message: &WireMessage, payload: Option<&[u8]>) -> Option<i64> {
+pub(super) fn hash(
+    message: &WireMessage,
+    payload: Option<&[u8]>,
+    limit: Option<&KeyLimit>,
+) -> Option<i64> {
     // The subject is the default key of a message that is no CloudEvent.
     let key = wire::ordering_key(message).ok().flatten();
     let key = key.filter(|key| *key != message.subject);
@@ -39,8 +49,11 @@ pub(super) fn hash(message: &WireMessage, payload: Option<&[u8]>) -> Option<i64>
         identity.extend(format!("\0{name}: {value}").bytes());
     }
 
-    // Without a key, only the payload tells what the job concerns.
-    if key.is_none() {
+    if matches!(limit, Some(KeyLimit::Latest(Replace::EqualPayload))) {
+        identity.extend(b"\0\0");
+        identity.extend(payload?);
+    } else if key.is_none() {
+        // Without a key, only the payload tells what the job concerns.
         identity.extend(b"\0\0");
         identity.extend(payload.filter(|payload| payload.len() <= MAX_COMPARED_PAYLOAD)?);
     }

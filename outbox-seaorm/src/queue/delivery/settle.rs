@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 
 use super::{
     deletion::{Deletions, QueueEntry},
-    key_limit,
+    key_limit::{self, OlderCursor},
     lease::ClaimLease,
     saga_start,
 };
@@ -51,8 +51,8 @@ struct QueueDelivery {
     /// The name of the saga that the message finds by its key, if the consumer keeps that saga's order.
     saga: Option<&'static str>,
     replay: Option<Replayed>,
-    /// The number after which `next_older` continues. It is `None` if no older message is left to read.
-    older_after: Mutex<Option<i64>>,
+    /// The messages with which `next_older` continues.
+    older: Mutex<Option<OlderCursor>>,
     _in_flight: InFlightToken,
 }
 
@@ -80,7 +80,10 @@ pub(super) fn delivery(
             lease: ClaimLease::new(claimed.seq, claimed.deliveries),
             saga: saga.map(|handler| handler.saga),
             replay: stored.replay,
-            older_after: Mutex::new(claimed.has_older.then_some(0)),
+            older: Mutex::new(claimed.replaced_series.map(|job_hash| OlderCursor {
+                job_hash,
+                after_seq: 0,
+            })),
             _in_flight: claimed.in_flight,
         }),
         message: stored.message,
@@ -100,17 +103,16 @@ impl DeliveryHandle for QueueDelivery {
     }
 
     async fn next_older(&self) -> Result<Vec<Delivered>, BrokerError> {
-        let older_after = *self.older_after.lock();
-        let Some((after_seq, chain)) = older_after.zip(self.entry.chain) else {
+        let older = *self.older.lock();
+        let Some((older, chain)) = older.zip(self.entry.chain) else {
             return Ok(Vec::new());
         };
-        let page = key_limit::older_than(&self.queue, chain, self.entry.seq, after_seq).await;
+        let page = key_limit::older_than(&self.queue, chain, self.entry.seq, older).await;
         let page = page.map_err(broker_error)?;
-        let is_full = page.len() == key_limit::OLDER_PAGE;
-        *self.older_after.lock() = page.last().filter(|_| is_full).map(|last| last.seq);
+        *self.older.lock() = page.rest;
         // An older message has no slot, so its settlement must release no message of the chain.
         let deliver = |older| delivery(&self.queue, &self.deletions, older, None);
-        Ok(page.into_iter().map(deliver).collect())
+        Ok(page.messages.into_iter().map(deliver).collect())
     }
 
     async fn ack(&self) -> Result<(), BrokerError> {

@@ -307,7 +307,9 @@ impl QueueSubscription {
             changed_at,
             wakes: self.wakes.clone(),
         };
-        self.fetching = Some(tokio::spawn(task.run()));
+        self.fetching = Some(tokio::spawn(
+            self.queue.store.inner.background.track(task.run()),
+        ));
     }
 
     fn adopt(&mut self, plan: FetchPlan) {

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use outbox::{
-    Backoff, Consumer, Context, HandlerError, IntegrationEvent, State, Tenant, handler, handlers,
+    Backoff, Consumer, Context, HandlerError, IntegrationEvent, Replace, State, Tenant, handler,
+    handlers,
 };
 use sea_orm::{ConnectionTrait, DatabaseConnection};
 use serde::{Deserialize, Serialize};
@@ -109,7 +110,9 @@ pub(crate) fn consumers(seed: u64, limits: JobLimits) -> [Consumer; 2] {
             exporting.concurrency_per_tenant(slots, Tenant::subject_field("tenant"))
         }
     };
-    let refreshing = refreshing.latest_per_key().global_concurrency(REFRESHES);
+    let refreshing = refreshing
+        .latest_per_key(Replace::AnyPayload)
+        .global_concurrency(REFRESHES);
     [refreshing, exporting]
 }
 

@@ -1,6 +1,6 @@
 //! The fetch of a consumer with a key limit. It reads the backlog into the chains, and then claims messages.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use outbox_core::{broker::KeyLimit, error::StoreError};
 use tokio::time::Instant;
@@ -13,9 +13,10 @@ use crate::{
         consumer_queue::Queue,
         delivery::{
             fetch::{
-                FETCH, FetchOutcome, FetchRequest, PREFETCH_DIVISOR, QueueStatus, nothing_to_claim,
-                read_claimed, read_status,
+                FetchOutcome, FetchRequest, PREFETCH_DIVISOR, QueueStatus, nothing_to_claim,
+                read_status,
             },
+            read::{FETCH, read_claimed},
             slots,
         },
         queue_row::{self, QueueState},
@@ -66,8 +67,8 @@ pub(crate) async fn fetch(
     has_more |= !admitter.room.is_left();
     let mut admitted = admitter.admitted;
     let replacing = match limit {
-        KeyLimit::Latest => latest::choose_newest(queue, &tx, &mut admitted).await?,
-        _ => Vec::new(),
+        KeyLimit::Latest(_) => latest::choose_newest(queue, &tx, &mut admitted).await?,
+        _ => HashMap::new(),
     };
     tx.commit().await?;
 
@@ -76,7 +77,7 @@ pub(crate) async fn fetch(
         .map(|message| (message.seq, message.deliveries));
     let mut messages = read_claimed(queue, &deliveries.collect()).await?;
     for message in &mut messages {
-        message.has_older = replacing.contains(&message.seq);
+        message.replaced_series = replacing.get(&message.seq).copied();
     }
     Ok(FetchOutcome {
         full_for: free.full_for(admitted.len()),
@@ -114,7 +115,7 @@ fn admitter<'a>(
 /// Each page has its own transaction, because the relay waits for the queue's lock.
 async fn read_ahead(queue: &Queue, limit: &KeyLimit) -> Result<QueueStatus, StoreError> {
     let time = match limit {
-        KeyLimit::Latest => READ_AHEAD_FOR_LATEST,
+        KeyLimit::Latest(_) => READ_AHEAD_FOR_LATEST,
         _ => READ_AHEAD,
     };
     let deadline = Instant::now() + time;

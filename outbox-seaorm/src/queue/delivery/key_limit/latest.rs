@@ -17,15 +17,30 @@ use crate::{
     queue::{
         claims,
         consumer_queue::Queue,
-        delivery::{chain, fetch::read_claimed},
+        delivery::{chain, read::read_page},
         watermark,
     },
     state::stored::ClaimedMessage,
 };
 
 const READ_OLDER: &str = "read the messages that a newer one replaces";
-/// The number of older messages that one call reads, with their payloads.
-pub(crate) const OLDER_PAGE: usize = 128;
+/// The most older messages that one call reads.
+const OLDER_PAGE: usize = 128;
+/// The bound of such a page in bytes. It is small, because each running message reads its own pages.
+const OLDER_PAGE_BYTES: usize = 1 << 20;
+
+/// The older messages of a series that are not read yet.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OlderCursor {
+    /// The hash that this build has computed for the series. The claim of the newest message can have that of another build.
+    pub(crate) job_hash: i64,
+    pub(crate) after_seq: i64,
+}
+
+pub(crate) struct OlderPage {
+    pub(crate) messages: Vec<ClaimedMessage>,
+    pub(crate) rest: Option<OlderCursor>,
+}
 
 /// An admitted message that belongs to a series.
 struct SeriesMessage {
@@ -50,14 +65,14 @@ fn claims_of_series(queue: &Queue, chain: &Fragment, job_hash: &Fragment) -> Fra
 }
 
 /// Exchanges each admitted message for the newest message of its series. Returns the numbers of those resulting messages
-/// that have older ones to replace.
+/// that have older ones to replace, each with the hash of its series.
 pub(super) async fn choose_newest(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     admitted: &mut [AdmittedMessage],
-) -> Result<Vec<i64>, StoreError> {
+) -> Result<HashMap<i64, i64>, StoreError> {
     let extents = read_extents(queue, tx, admitted).await?;
-    let mut replacing = Vec::new();
+    let mut replacing = HashMap::new();
     let mut overtaken = Vec::new();
     let mut newest = Vec::new();
     for message in admitted.iter_mut() {
@@ -69,8 +84,10 @@ pub(super) async fn choose_newest(
             newest.push(extent.newest);
             message.seq = extent.newest;
         }
-        if extent.oldest < message.seq {
-            replacing.push(message.seq);
+        if extent.oldest < message.seq
+            && let Some(job_hash) = message.link.and_then(|link| link.job_hash)
+        {
+            replacing.insert(message.seq, job_hash);
         }
     }
     if newest.is_empty() {
@@ -152,22 +169,20 @@ async fn read_extents(
     Ok(extents.await?.into_iter().collect())
 }
 
-/// Reads a page of the older messages of the series of the message `newest` in `chain`. The page begins after `after_seq`.
+/// Reads a page of the `older` messages of the series of the message `newest` in `chain`.
 pub(crate) async fn older_than(
     queue: &Queue,
     chain: i64,
     newest: i64,
-    after_seq: i64,
-) -> Result<Vec<ClaimedMessage>, StoreError> {
+    older: OlderCursor,
+) -> Result<OlderPage, StoreError> {
     let store = &queue.store;
-    let job_hash = sql!(
-        "(SELECT job_hash FROM {store.tables().queue_claim} WHERE queue = ${queue.name} AND seq = ${newest})"
-    );
+    let job_hash = sql!("${older.job_hash}");
     let page_of = |chain: i64| {
         let of_series = claims_of_series(queue, &sql!("${chain}"), &job_hash);
         sql!(
             "SELECT * FROM (\
-               SELECT claim.seq, claim.deliveries FROM {of_series} AND claim.seq > ${after_seq} AND claim.seq < ${newest} \
+               SELECT claim.seq, claim.deliveries FROM {of_series} AND claim.seq > ${older.after_seq} AND claim.seq < ${newest} \
                ORDER BY claim.chain, claim.seq LIMIT {OLDER_PAGE}\
              ) AS older"
         )
@@ -178,5 +193,15 @@ pub(crate) async fn older_than(
     let claims = store.fetch(READ_OLDER, watermark::query(queue, sql), |row| {
         Ok((row.get("seq")?, row.get("deliveries")?))
     });
-    read_claimed(queue, &claims.await?.into_iter().collect()).await
+    let deliveries: HashMap<i64, i64> = claims.await?.into_iter().collect();
+    let page = read_page(queue, &deliveries, OLDER_PAGE_BYTES).await?;
+    let read_through = match page.unread.first() {
+        Some(first_unread) => Some(first_unread - 1),
+        None if deliveries.len() == OLDER_PAGE => deliveries.keys().max().copied(),
+        None => None,
+    };
+    Ok(OlderPage {
+        messages: page.messages,
+        rest: read_through.map(|after_seq| OlderCursor { after_seq, ..older }),
+    })
 }

@@ -29,6 +29,6 @@ mod release;
 
 pub(super) use self::{
     fetch::fetch,
-    latest::{OLDER_PAGE, older_than},
+    latest::{OlderCursor, older_than},
     release::{first_blocked, next_blocked, step_aside},
 };

@@ -21,8 +21,9 @@ use crate::{
     queue::{
         claims::first_due,
         consumer_queue::Queue,
-        delivery::fetch::{
-            FETCH, FetchOutcome, FetchRequest, MAX_PREFETCH_PAYLOAD, PREFETCH_DIVISOR, read_claimed,
+        delivery::{
+            fetch::{FetchOutcome, FetchRequest, MAX_PREFETCH_PAYLOAD, PREFETCH_DIVISOR},
+            read::{FETCH, read_claimed},
         },
         message, replays,
     },
@@ -83,7 +84,7 @@ pub(crate) async fn fetch(
                 deliveries: 1,
                 stored: message::read(row)?,
                 in_flight: in_flight.clone(),
-                has_older: false,
+                replaced_series: None,
             });
         }
         ClaimedRange::read(row)
