@@ -38,7 +38,7 @@ pub use outbox_core::Schedule;
 pub use bytes::Bytes;
 pub use outbox_core::{
     Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
-    InboxLayer, InboxRow, Json, SqlxGuard, State, Tenant,
+    InboxLayer, InboxRow, Json, MayRepeat, SqlxGuard, State, Tenant,
     broker::{Replace, StartAt},
     handlers, middleware,
 };

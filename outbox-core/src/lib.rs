@@ -55,8 +55,8 @@ pub use error::BoxError;
 pub use handler::SqlxGuard;
 pub use handler::{
     Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, InboxRow,
-    Json, MissingVersions, Payload, Rejection, ReplyTo, Requirements, State, Unavailable,
-    VersionError,
+    Json, MayRepeat, MissingVersions, Payload, Rejection, ReplyTo, Requirements, State,
+    Unavailable, VersionError,
 };
 pub use health::{Health, HealthReport};
 pub use message::{

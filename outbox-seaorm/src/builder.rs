@@ -309,6 +309,7 @@ impl SeaOrmBuilder {
                 notifier: Notifier::default(),
                 poll_rate: crate::state::poll_rate::PollRate::default(),
                 job_usage: JobUsage::default(),
+                lent_transactions: Default::default(),
                 #[cfg(feature = "sagas")]
                 reply_waiters: crate::state::reply_waiters::ReplyWaiters::default(),
                 coalesced: parking_lot::Mutex::default(),

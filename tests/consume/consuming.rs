@@ -6,8 +6,8 @@ use std::{
 };
 
 use outbox::{
-    Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, SeaOrm, State,
-    StreamSpec, handler, handlers,
+    Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, MayRepeat, SeaOrm,
+    State, StreamSpec, handler, handlers,
 };
 use outbox_tests::{
     Database, Direction, Log, Operate, Proxy, TestDatabase, eventually, on_every_database,
@@ -56,7 +56,7 @@ async fn bill(
 async fn ship_greedily(
     order: OrderPlaced,
     tx: &DatabaseTransaction,
-    db: State<DatabaseConnection>,
+    db: MayRepeat<DatabaseConnection>,
 ) -> Result<(), HandlerError> {
     let insert = format!("INSERT INTO effects (number) VALUES ({})", order.number);
     tx.execute_unprepared(&insert).await?;

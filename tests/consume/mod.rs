@@ -30,6 +30,7 @@ mod publish;
 #[cfg(feature = "all")]
 mod retries;
 pub(crate) mod sagas;
+mod second_transaction;
 mod service;
 mod services;
 mod side_paths;

@@ -1,6 +1,7 @@
 //! Services that do not use SeaORM: those with sqlx, and those that run outbox's statements with another library.
 
 mod combined;
+mod in_step;
 mod kit;
 mod poolers;
 mod sqlx_handlers;

@@ -9,18 +9,15 @@ use outbox::{
     Bus, Context, Envelope, HandlerError, InboxRow, PublishOptions, SeaOrm, SqlStatement, SqlValue,
     State, handler, handlers, testing::Test,
 };
-use outbox_tests::{Database, TestDatabase, chain, on_every_database};
-use sea_orm::{
-    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, Statement, TransactionTrait,
-    Value,
-};
+use outbox_tests::{Database, TestDatabase, chain, on_databases, on_every_database};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement, TransactionTrait, Value};
 use uuid::Uuid;
 
 use super::support::{Placed, Shipped, effect, effects, open, place, shipped};
 use crate::support::shop::numbers;
 
 async fn run(
-    tx: &DatabaseTransaction,
+    tx: &impl ConnectionTrait,
     statements: impl IntoIterator<Item = SqlStatement>,
 ) -> Result<(), DbErr> {
     for SqlStatement { sql, values } in statements {
@@ -208,6 +205,17 @@ on_every_database! {
             tx.rollback().await.unwrap();
         }
         running.stop().await.unwrap();
+    }
+}
+
+on_databases! { [postgres, mariadb]
+    async fn the_statements_of_an_event_fail_outside_a_transaction(db: TestDatabase) {
+        let test = open(&db).await;
+        for options in [PublishOptions::new(), PublishOptions::new().delay(Duration::from_hours(1))] {
+            let statements = test.bus().statements_with(&Shipped(1), options).unwrap();
+            run(&db.connection, statements).await.unwrap_err();
+        }
+        assert_eq!(count(&db, &test, "outbox_event").await + count(&db, &test, "outbox_held").await, 0);
     }
 }
 

@@ -53,13 +53,22 @@ async fn the_outbox_event_router_finds_its_columns() {
     let id = shop.order_for(7, Some("ann")).await;
     let changes =
         query("SELECT data FROM pg_logical_slot_get_changes('debezium', NULL, NULL)").await;
-    let row = changes
+    let changes = changes
         .iter()
-        .map(|row| row.try_get_by_index::<String>(0).unwrap())
-        .find(|row| row.starts_with("table public.outbox_event: INSERT:"))
-        .expect("the row of the outbox");
+        .map(|row| row.try_get_by_index::<String>(0).unwrap());
+    let changes =
+        Vec::from_iter(changes.filter(|row| row.starts_with("table public.outbox_event:")));
+    // The commit has renumbered the event. The connector skips that change, and so publishes the event once.
+    let [row, renumbered] = &changes[..] else {
+        panic!("{changes:#?}")
+    };
+    assert!(
+        row.contains(": INSERT:") && renumbered.contains(": UPDATE:"),
+        "{changes:#?}"
+    );
+    assert!(block("properties").contains("skipped.operations=u,"));
     let options = options();
-    let routed = |option: &str| value(&row, &options[option]);
+    let routed = |option: &str| value(row, &options[option]);
     assert_eq!(routed("table.field.event.id"), id.to_string());
     assert_eq!(routed("table.field.event.key"), "ann");
     assert_eq!(routed("route.by.field"), "shop.orders.placed");
@@ -75,7 +84,7 @@ async fn the_outbox_event_router_finds_its_columns() {
     assert_eq!(routed("table.field.event.payload"), format!("\\x{payload}"));
     for placement in options["table.fields.additional.placement"].split(',') {
         let (column, header) = placement.split_once(':').expect("a column and its place");
-        let found = value(&row, column);
+        let found = value(row, column);
         let is_right = match header {
             "header:ce_id" => found == id.to_string(),
             "header:ce_source" => found == shop.bus.service(),

@@ -1,5 +1,6 @@
 //! The relay, from the outbox to the broker.
 
+mod commit_order;
 #[cfg(feature = "all")]
 mod debezium;
 mod key_order;

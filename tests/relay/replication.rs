@@ -60,6 +60,36 @@ impl Replicated {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overtaken_transaction_is_received_once_and_after_the_other() {
+    let replicated = Replicated::open(PostgresConfig::default()).await;
+    let shop = &replicated.shop;
+    let overtake = async |number| {
+        let tx = shop.bus.begin().await.unwrap();
+        shop.order_in(&tx, number + 1, Some("ann")).await;
+        shop.order_for(number, Some("ann")).await;
+        tx.commit().await.unwrap();
+    };
+    let relay = replicated.relay();
+    replicated.await_stream().await;
+    for number in (1..40).step_by(2) {
+        overtake(number).await;
+        shop.await_messages(number + 1).await;
+    }
+    relay.stop().await;
+    assert_eq!(
+        shop.count("outbox_event").await,
+        0,
+        "the relay has known each row's number"
+    );
+    // The publication remains, and the next relay begins with the table.
+    overtake(41).await;
+    let relay = replicated.relay();
+    shop.await_messages(42).await;
+    relay.stop().await;
+    assert_eq!(shop.published().await, Vec::from_iter(1..=42));
+}
+
 /// The events come in order, each once, and the relay hardly ever reads the table.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_events_are_received() {

@@ -132,6 +132,7 @@ impl<S: Store> BusBuilder<S> {
         // A process without a runtime has metrics, too.
         describe_metrics();
         Bus {
+            may_repeat: false,
             own: signals.outbox(self.target),
             routes: Arc::new(TargetRoutes::new(
                 self.routes,

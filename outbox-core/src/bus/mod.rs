@@ -29,8 +29,8 @@ use crate::{
         taken_request::{RequestFailure, TakenRequest},
     },
     store::{
-        BusTx, Cancellation, ConnectionBudget, InboxStore, OutboxRecord, PublishTx, Store,
-        TimerRef, Tracked, UnitOfWork,
+        BeginRule, BusTx, Cancellation, ConnectionBudget, InboxStore, OutboxRecord, PublishTx,
+        Store, TimerRef, Tracked, UnitOfWork,
     },
     telemetry::Metrics,
     wake::{
@@ -60,6 +60,8 @@ pub struct Bus<S: Store> {
     /// The outbox for the events that no route matches.
     own: TargetOutbox,
     routes: Arc<TargetRoutes>,
+    /// Whether a handler may begin transactions on this bus without the [`BeginRule`].
+    may_repeat: bool,
 }
 
 struct Inner<S> {
@@ -90,6 +92,16 @@ impl<S: Store> Bus<S> {
             inner: Arc::clone(&self.inner),
             own: self.inner.signals.outbox(name.into()),
             routes: Arc::default(),
+            may_repeat: self.may_repeat,
+        }
+    }
+
+    /// Returns a bus whose transactions can commit beside a handler's.
+    #[must_use]
+    pub fn may_repeat(&self) -> Self {
+        Self {
+            may_repeat: true,
+            ..self.clone()
         }
     }
 
@@ -496,11 +508,16 @@ impl<S: Store> Bus<S> {
         &self,
         begin: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<(T, UnitOfWork), StoreError> {
+        let chunk = if self.may_repeat {
+            None
+        } else {
+            BeginRule::check_begin()?
+        };
         let writes_at_begin = WriteSnapshot::take(self.outboxes().map(|outbox| &outbox.signal));
         let tx = self.calls().begin.start().end(begin.await)?;
         Ok((
             tx,
-            UnitOfWork::new(writes_at_begin, Arc::clone(self.calls())),
+            UnitOfWork::new(writes_at_begin, Arc::clone(self.calls()), chunk),
         ))
     }
 
@@ -519,6 +536,7 @@ impl<S: Store> Clone for Bus<S> {
             inner: Arc::clone(&self.inner),
             own: self.own.clone(),
             routes: Arc::clone(&self.routes),
+            may_repeat: self.may_repeat,
         }
     }
 }

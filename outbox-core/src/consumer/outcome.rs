@@ -14,6 +14,7 @@ use crate::{
     broker::DeadReason,
     handler::ReceivedMessage,
     middleware::{CallReport, DeliveryOutcome, TransactionEnded},
+    store::EarlyEnd,
 };
 
 /// Everything that is known about a call of the stack after its end.
@@ -82,7 +83,7 @@ pub(super) fn evaluate<'a>(
     // A handler may have ended its transaction, for example with COMMIT. That is checked before `result`, because a
     // layer can have replaced or ignored the error.
     if !report.ended_transaction.is_empty() {
-        return after_ended_transaction(group, &report.ended_transaction, result.err());
+        return after_ended_transaction(group, &report, result.err());
     }
     match result {
         Ok(outcome) => GroupOutcome::Succeeded { group, outcome },
@@ -93,16 +94,24 @@ pub(super) fn evaluate<'a>(
 /// Fails the messages whose handler has ended its transaction, without a retry. A retry could repeat an effect.
 fn after_ended_transaction<'a>(
     group: AttemptGroup<'a>,
-    ended: &[ReceivedMessage],
+    report: &CallReport,
     cause: Option<AttemptFailure>,
 ) -> GroupOutcome<'a> {
     let class = FailureClass::Fatal(DeadReason::TransactionEnded);
+    let end = match report.early_end {
+        EarlyEnd::Statement => TransactionEnded.to_string(),
+        EarlyEnd::NestedBegin => format!(
+            "{}. The handler's later statements have committed one by one",
+            EarlyEnd::NESTED_BEGIN
+        ),
+    };
     let text = match cause.filter(|cause| cause.class != class && !cause.text.is_empty()) {
-        Some(cause) => format!("{TransactionEnded}. Then: {}", cause.text),
-        None => TransactionEnded.to_string(),
+        Some(cause) => format!("{end}. Then: {}", cause.text),
+        None => end,
     };
     let (failed, others) = group.into_iter().partition(|attempt| {
-        ended
+        report
+            .ended_transaction
             .iter()
             .any(|message| message.is_same_delivery(&attempt.message))
     });

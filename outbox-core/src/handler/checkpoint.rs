@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
-    store::{InboxStore, Interruption, PublishTx},
+    store::{Caller, Chunk, InboxStore, Interruption, PublishTx},
 };
 
 const READ: &str = "read the job's checkpoint";
@@ -59,6 +59,7 @@ impl Context {
                 serde_json::from_slice::<T>(json).is_ok()
             });
         }
+        job.begin_rule.note_caller(Caller::LongJob);
         job.checkpoint_changed.notify_one();
         let decoded = found
             .value
@@ -133,6 +134,10 @@ impl Context {
             let saves = written
                 .await?
                 .map_err(|reason| interrupt(job, SAVE, reason))?;
+            match tx.unit {
+                Some(unit) => unit.chunk.iter().for_each(Chunk::note_save),
+                None => job.begin_rule.note_unwatched_save(),
+            }
             job.record_save(number, saves);
             Ok(())
         })

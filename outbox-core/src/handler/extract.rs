@@ -132,12 +132,38 @@ impl<T> Deref for State<T> {
     }
 }
 
-impl<T: Clone + 'static> FromDelivery<'_> for State<T> {
+/// A handler argument like [`State`], for a pool of connections beside the handler's transaction.
+///
+/// A write through the pool commits at once, and **repeats** with each attempt of the message. So the start refuses a handler that
+/// takes a transaction and a pool as `State`. Take the pool as `MayRepeat` if the handler only reads through it, or if its writes
+/// must outlast a failed attempt.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MayRepeat<T>(pub T);
+
+impl<T> Deref for MayRepeat<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T: Clone + 'static> FromDelivery<'_> for MayRepeat<T> {
     fn from_delivery(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
         call.state().cloned().map(Self)
     }
 
     fn requirements(required: &mut Requirements) {
         required.state::<T>();
+    }
+}
+
+impl<T: Clone + 'static> FromDelivery<'_> for State<T> {
+    fn from_delivery(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
+        call.state().cloned().map(Self)
+    }
+
+    fn requirements(required: &mut Requirements) {
+        required.state_argument::<T>();
     }
 }

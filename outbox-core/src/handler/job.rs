@@ -1,7 +1,11 @@
 //! This module has the state of one call that concerns cancellations, stops and checkpoints. The executor, the inbox and the
 //! handler's `Context` share it.
 
-use std::{collections::BTreeMap, fmt, sync::OnceLock};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -11,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::timer::Timer;
 use crate::{
     error::StoreError,
-    store::{CheckpointClaim, Interruption, SavedCheckpoint},
+    store::{BeginRule, CheckpointClaim, Interruption, SavedCheckpoint},
 };
 
 /// Claims the checkpoint, as `InboxStore::claim_checkpoint` does. The function hides the type of the store.
@@ -60,6 +64,7 @@ pub(crate) struct JobControl {
     pub(super) checkpoint: Mutex<Option<UsedCheckpoint>>,
     /// The signal to the executor that the handler has read or saved its checkpoint.
     pub(crate) checkpoint_changed: Notify,
+    pub(crate) begin_rule: Arc<BeginRule>,
 }
 
 impl JobControl {
@@ -71,6 +76,7 @@ impl JobControl {
             claim_checkpoint: OnceLock::new(),
             checkpoint: Mutex::default(),
             checkpoint_changed: Notify::new(),
+            begin_rule: Arc::default(),
         }
     }
 

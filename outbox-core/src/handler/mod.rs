@@ -31,7 +31,7 @@ pub use argument::{BeforeCommit, HandlerArgument, LoadedArgument};
 pub use call::{HandlerCall, HandlerFuture};
 pub use context::Context;
 pub use error::{HandlerError, HandlerErrorKind, MissingVersions, Rejection, Unavailable};
-pub use extract::{BorrowedTransaction, EventArgument, FromDelivery, State};
+pub use extract::{BorrowedTransaction, EventArgument, FromDelivery, MayRepeat, State};
 pub use function::{Handler, check};
 pub use inbox_row::InboxRow;
 pub use info::{ArgumentRole, EventRole, HandlerInfo, ObservedReplies, SagaArgument, StartsSaga};

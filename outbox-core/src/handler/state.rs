@@ -65,6 +65,8 @@ impl fmt::Debug for StateMap {
 #[derive(Debug, Default)]
 pub struct Requirements {
     state: Vec<RequiredType>,
+    /// The part of `state` that the handler takes as `State`, where a pool would be a mistake.
+    state_arguments: Vec<RequiredType>,
     transaction: Vec<RequiredType>,
 }
 
@@ -87,6 +89,11 @@ impl Requirements {
     /// Requires a `T` that was passed to [`Runtime::state`](../struct.Runtime.html#method.state).
     pub fn state<T: 'static>(&mut self) {
         self.state.push(RequiredType::of::<T>());
+    }
+
+    pub(super) fn state_argument<T: 'static>(&mut self) {
+        self.state::<T>();
+        self.state_arguments.push(RequiredType::of::<T>());
     }
 
     /// Requires a transaction of type `T`.
@@ -118,6 +125,15 @@ impl Requirements {
 
     /// Checks that one transaction of `store` serves all arguments. The error continues "the handler ..".
     pub(crate) fn check_transaction<S: InboxStore>(&self, store: &S) -> Result<(), String> {
+        let mut arguments = self.state_arguments.iter();
+        if !self.transaction.is_empty()
+            && let Some(RequiredType { name, .. }) = arguments.find(|state| S::is_pool(state.id))
+        {
+            return Err(format!(
+                "takes a transaction and `State<{name}>`, and a retry would repeat each write through that pool: use the \
+                 transaction. If the handler only reads through the pool, or its writes may repeat, take `MayRepeat<{name}>`"
+            ));
+        }
         let mut specific = self.specific::<S>();
         let Some(RequiredType { id, name }) = specific.next() else {
             return Ok(());

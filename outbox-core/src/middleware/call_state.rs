@@ -19,7 +19,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     handler::{JobControl, ReceivedMessage, Timer},
-    store::{Aborted, ConnectionPermit, ConnectionShare},
+    store::{Aborted, ConnectionPermit, ConnectionShare, EarlyEnd},
 };
 
 /// The database server ends a transaction that is idle for this much longer than its handler's time-out.
@@ -70,6 +70,8 @@ pub(crate) struct CallReport {
     /// An error cannot report this. Often only the rollback finds it out, after the call's future was dropped. A retry
     /// layer could also hide the error.
     pub(crate) ended_transaction: Vec<ReceivedMessage>,
+    /// What has ended the transaction, if `ended_transaction` has a message.
+    pub(crate) early_end: EarlyEnd,
     /// The handler was cancelled while its statement waited for a lock. The rollback finds this out after the call.
     pub(crate) waited_for_lock: bool,
     /// The message whose call has failed in a shared transaction.
@@ -163,17 +165,17 @@ impl CallState {
     }
 
     /// Records that the handler of `messages` has ended its transaction.
-    pub(super) fn record_ended_transaction(&self, messages: &[ReceivedMessage]) {
+    pub(super) fn record_ended_transaction(&self, end: EarlyEnd, messages: &[ReceivedMessage]) {
         let report = &mut self.inner.lock().report;
+        report.early_end = end;
         report.ended_transaction.extend_from_slice(messages);
     }
 
     /// Records what the rollback has found after the handler of `messages` failed.
     pub(super) fn record_rollback(&self, aborted: Aborted, messages: &[ReceivedMessage]) {
-        let report = &mut self.inner.lock().report;
-        report.waited_for_lock = aborted.waited_for_lock;
-        if aborted.had_ended {
-            report.ended_transaction.extend_from_slice(messages);
+        self.inner.lock().report.waited_for_lock = aborted.waited_for_lock;
+        if let Some(end) = aborted.early_end {
+            self.record_ended_transaction(end, messages);
         }
     }
 

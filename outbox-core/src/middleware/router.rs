@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     error::BoxError,
-    handler::{Handler, HandlerCall},
+    handler::{Handler, HandlerCall, HandlerError},
     message::route::Routes,
 };
 
@@ -58,10 +58,12 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
             None => Ok(()),
         };
         let handling = AssertUnwindSafe(async { H::default().handle(call).await });
+        let begin_rule = &call_state.job.begin_rule;
+        let handling = Arc::clone(begin_rule).scope(handling.catch_unwind());
         let provenance = request.context.provenance();
         let result = tokio::select! {
             biased;
-            result = provenance.scope(handling.catch_unwind()) => result,
+            result = provenance.scope(handling) => result,
             () = call_state.timer.until_expired() => {
                 check_uninterrupted()?;
                 return Err(timed_out());
@@ -70,6 +72,9 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
         call_state.enter_phase(Phase::Returned);
         // A handler that has returned early for `should_stop`, or has ignored an error, has not done its work.
         check_uninterrupted()?;
+        if let Some(why) = begin_rule.refusal() {
+            return Err(HandlerError::reject(why).into());
+        }
         let returned = result.map_err(|panic| DeliveryError::panicked(panic.as_ref()))?;
         returned?;
         Ok(HandledDelivery(request))

@@ -61,10 +61,26 @@ pub enum CallFailure {
 /// What the rollback after a failed call has found.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Aborted {
-    /// The handler had ended the transaction, so its later statements have committed one by one.
-    pub had_ended: bool,
+    /// What had ended the transaction, if the handler's later statements can have committed one by one.
+    pub early_end: Option<EarlyEnd>,
     /// The handler's last statement was still waiting for a lock.
     pub waited_for_lock: bool,
+}
+
+/// What has ended a handler's transaction before the handler returned.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EarlyEnd {
+    /// A statement of the handler, such as `COMMIT`.
+    #[default]
+    Statement,
+    /// The driver, as [`NESTED_BEGIN`](Self::NESTED_BEGIN) describes.
+    NestedBegin,
+}
+
+impl EarlyEnd {
+    /// The message for a transaction that sqlx has rolled back unasked.
+    pub const NESTED_BEGIN: &str = "the `begin` of a nested transaction was cancelled or has failed, and sqlx has then \
+        rolled back the whole transaction: begin the nested transaction outside the time-out or the `select!`, and return its error";
 }
 
 /// A [`Store`] that also records handled messages, in the transactions of their handlers.
@@ -158,10 +174,14 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
-    /// Returns whether an `error` of `checkpoint` or `commit_recorded` shows that the handler has ended its
-    /// transaction, so that its last statements have committed one by one.
+    /// Returns the cause if an `error` of `checkpoint` or `commit_recorded` shows that the handler's transaction has
+    /// ended, so that its last statements have committed one by one.
     #[doc(hidden)]
-    fn shows_ended_transaction(&self, error: &StoreError) -> bool;
+    fn shows_ended_transaction(&self, error: &StoreError) -> Option<EarlyEnd>;
+
+    /// Returns whether `state` is the type of a pool of connections.
+    #[doc(hidden)]
+    fn is_pool(state: TypeId) -> bool;
 
     /// Tries to insert the inbox rows of handled messages without a transaction, for a handler that has begun none.
     /// Returns `true` if all messages were new and are recorded. After `false`, some messages may be recorded, and the

@@ -16,6 +16,7 @@
 
 mod attempts;
 mod backlog;
+mod begin_rule;
 mod budget;
 mod field_values;
 mod held;
@@ -42,7 +43,7 @@ pub use self::{
     attempts::{AttemptEnd, AttemptLog, Charge, OpenAttempt, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
     held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, UnknownHeldReason},
-    inbox::{Aborted, CallFailure, HandledAges, InboxStore, PruneCursor, PruneProgress},
+    inbox::{Aborted, CallFailure, EarlyEnd, HandledAges, InboxStore, PruneCursor, PruneProgress},
     inbox_writer::InboxWriter,
     lease::Lease,
     loss::Loss,
@@ -64,6 +65,7 @@ pub use self::{
     unit_of_work::{Coverage, UnitOfWork},
 };
 pub(crate) use self::{
+    begin_rule::{BeginRule, Caller, Chunk},
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
     field_values::FieldValues,
     processes::DEFAULT_TENANT,

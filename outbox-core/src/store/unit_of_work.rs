@@ -11,6 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 
+use super::begin_rule::Chunk;
 use crate::{
     calls::BusCalls,
     error::StoreError,
@@ -33,6 +34,8 @@ pub struct UnitOfWork {
     inserts: Mutex<Vec<Insert>>,
     /// The value behind [`while_open`](Self::while_open). Most transactions never create it.
     open: OnceLock<Arc<()>>,
+    /// This is `None` unless a long job has begun the transaction.
+    pub(crate) chunk: Option<Chunk>,
 }
 
 /// An INSERT into the outbox of one relay.
@@ -53,13 +56,18 @@ pub enum Coverage {
 }
 
 impl UnitOfWork {
-    pub(crate) fn new(writes_at_begin: WriteSnapshot, calls: Arc<BusCalls>) -> Self {
+    pub(crate) fn new(
+        writes_at_begin: WriteSnapshot,
+        calls: Arc<BusCalls>,
+        chunk: Option<Chunk>,
+    ) -> Self {
         Self {
             writes_at_begin,
             calls,
             unfinished: AtomicUsize::new(0),
             inserts: Mutex::default(),
             open: OnceLock::new(),
+            chunk,
         }
     }
 
@@ -97,6 +105,11 @@ impl UnitOfWork {
     pub(crate) fn inserted(&self, signal: &Arc<WakeSignal>, row: Option<OutboxRow>) {
         let signal = Arc::clone(signal);
         self.inserts.lock().push(Insert { signal, row });
+    }
+
+    /// Fails if the transaction belongs to a long job, and has saved no checkpoint. It must then roll back.
+    pub fn check_commit(&self) -> Result<(), StoreError> {
+        self.chunk.as_ref().map_or(Ok(()), Chunk::check_commit)
     }
 
     /// Awaits the store's `commit`, and wakes the relays of this process. Calls `notify` if the leading relay of a

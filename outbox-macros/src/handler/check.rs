@@ -204,7 +204,7 @@ fn argument<'a>(argument: &'a PatType, ctxt: &Ctxt) -> Option<Argument<'a>> {
             ctxt.error(
                 ty,
                 "a handler works in a transaction: take `&DatabaseTransaction`; if you need a connection, too, take it \
-                 as `State<DatabaseConnection>`",
+                 as `MayRepeat<DatabaseConnection>`",
             );
             return None;
         }
@@ -250,7 +250,7 @@ fn sqlx_mistake(ty: &Type) -> Option<&'static str> {
         return Some(
             "a write through the pool would commit separately, and a retry would repeat it: take \
              `tx: &mut sqlx::Transaction<'_, Postgres>`, or the same for your database. That transaction also records \
-             that the message is handled. To only read through the pool, take it as `State<PgPool>`",
+             that the message is handled. To only read through the pool, take it as `MayRepeat<PgPool>`",
         );
     }
     (is_sqlx_transaction(inner) && !is_mutable)

@@ -59,6 +59,15 @@ impl Bus {
         Self(self.0.with_target(name))
     }
 
+    /// Returns a bus whose transactions can commit beside a handler's, and **repeat** with each attempt of its message.
+    ///
+    /// In a handler, [`begin`](Self::begin) refuses such a transaction. Use `bus.may_repeat().begin()` for writes that must
+    /// outlast a failed attempt, such as a count of failures, and for a transaction that only reads.
+    #[must_use]
+    pub fn may_repeat(&self) -> Self {
+        Self(self.0.may_repeat())
+    }
+
     /// The target whose outbox this bus writes to, unless a [route](crate::BusBuilder::route) names others.
     #[must_use]
     pub fn target(&self) -> &str {
@@ -206,14 +215,14 @@ impl Bus {
     }
 
     /// Returns the statements that publish `event`, for a transaction of another library, such as Diesel, tokio-postgres
-    /// or an older sqlx. There is one INSERT per target of the event, so usually one.
+    /// or an older sqlx. There is one INSERT per target of the event.
     ///
     /// Run each statement in your transaction, on the database of this bus. After the commit, call
     /// [`notify_relay`](Self::notify_relay). In a handler, the event inherits from the handled message, as with
     /// [`publish`](Self::publish).
     ///
-    /// outbox cannot check that a transaction is open. On PostgreSQL, MySQL and SQLite, a statement that runs outside a
-    /// transaction publishes the event at once.
+    /// On PostgreSQL and MariaDB, the first statement fails outside a transaction. MySQL and SQLite have no such check in SQL,
+    /// so there the event would be published at once.
     ///
     /// # Errors
     ///
@@ -283,9 +292,18 @@ impl Bus {
     /// Its `commit()` returns an error if the database has already ended the transaction, for example after an error
     /// that the program ignored. After the commit it notifies the relay, so that events are published at once.
     ///
+    /// # In a handler
+    ///
+    /// A second transaction would commit although the handler fails, and the next attempt would repeat its writes. So this
+    /// method fails in a handler and in the functions that it calls, and the message becomes a dead letter. Pass the
+    /// handler's `tx` to those functions, or call [`may_repeat`](Self::may_repeat).
+    ///
+    /// A long job can begin a transaction after it has read its [checkpoint](outbox_core::Context::checkpoint). That
+    /// transaction commits only if it has saved a checkpoint. Consumers without an inbox and spawned tasks have no such rules.
+    ///
     /// # Errors
     ///
-    /// [`StoreError`] if the database cannot begin a transaction.
+    /// [`StoreError`] if the database cannot begin a transaction, or if a handler must not.
     pub async fn begin(&self) -> Result<Transaction, StoreError> {
         Transaction::start(&self.0).await
     }

@@ -5,6 +5,7 @@ use std::{error::Error, fmt};
 use outbox_core::{
     HandlerError,
     error::{BoxError, StoreError, StoreErrorKind},
+    store::EarlyEnd,
 };
 use sea_orm::{ConnAcquireErr, DbErr, RuntimeErr, TransactionError};
 
@@ -13,6 +14,12 @@ use crate::db::{code::POOLER_ADVICE, text::clip};
 /// The message for a pool's time-out. It lists the possible causes, because sqlx hides why it could not connect.
 const NO_CONNECTION: &str = "no connection of the pool became free in time: all are in use, or the database is down or \
     at its connection limit (`max_connections`, `CONNECTION LIMIT`)";
+
+/// The message for an answer that belongs to another statement.
+pub(crate) const OUT_OF_STEP: &str = "the connection is out of step with its server, as after a `COPY` or a statement that \
+    was abandoned half way: run each operation of the transaction to its end";
+
+pub(crate) const NESTED_BEGIN: &str = EarlyEnd::NESTED_BEGIN;
 
 /// An error of the database or its driver, as the source of a
 /// [`StoreError`](outbox_core::error::StoreError).
@@ -44,6 +51,11 @@ impl DatabaseError {
     /// Returns whether a unique key refused the row.
     pub(crate) const fn is_duplicate(&self) -> bool {
         self.duplicate
+    }
+
+    /// Returns whether the error is one of outbox's own, with this `message`.
+    pub(crate) fn says(&self, message: &str) -> bool {
+        self.message == message
     }
 
     /// The database's own code: PostgreSQL's SQLSTATE, MySQL's number, SQLite's extended code.
@@ -108,9 +120,7 @@ impl DatabaseError {
             }
             sqlx::Error::Io(error) => Self::text(format!("connection: {error}")),
             sqlx::Error::Tls(_) => Self::text("TLS with the database failed"),
-            sqlx::Error::Protocol(_) => {
-                Self::text("the connection is out of step with its protocol")
-            }
+            sqlx::Error::Protocol(_) => Self::text(OUT_OF_STEP),
             sqlx::Error::PoolTimedOut => Self::text(NO_CONNECTION),
             sqlx::Error::PoolClosed => Self::text("the pool is closed"),
             sqlx::Error::WorkerCrashed => Self::text("the connection's thread ended"),
@@ -322,6 +332,16 @@ pub(crate) fn was_answered(error: &DbErr) -> bool {
     database_error(error).is_some()
 }
 
+/// Returns whether the server has sent the error, with `text` in its message.
+pub(crate) fn has_message(error: &DbErr, text: &str) -> bool {
+    database_error(error).is_some_and(|error| error.message().contains(text))
+}
+
+/// Returns whether the driver has read another answer than it expected.
+pub(crate) fn is_out_of_step(error: &DbErr) -> bool {
+    matches!(driver_error(error), Some(sqlx::Error::Protocol(_)))
+}
+
 /// Returns whether the server has refused a query, and the connection still works.
 pub(crate) fn is_refusal(error: &DbErr) -> bool {
     matches!(error, DbErr::Query(_)) && kind(error) != Some(StoreErrorKind::Unavailable)
@@ -342,10 +362,14 @@ pub(crate) fn code(error: &DbErr) -> Option<Code> {
 }
 
 fn database_error(error: &DbErr) -> Option<&dyn sqlx::error::DatabaseError> {
+    driver_error(error)?.as_database_error()
+}
+
+fn driver_error(error: &DbErr) -> Option<&sqlx::Error> {
     match error {
         DbErr::Conn(RuntimeErr::SqlxError(error))
         | DbErr::Exec(RuntimeErr::SqlxError(error))
-        | DbErr::Query(RuntimeErr::SqlxError(error)) => error.as_database_error(),
+        | DbErr::Query(RuntimeErr::SqlxError(error)) => Some(error),
         _ => None,
     }
 }

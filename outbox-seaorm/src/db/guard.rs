@@ -12,6 +12,8 @@
 //! | the handler committed, rolled back, or ran DDL on MySQL | RELEASE |
 //! | a nested transaction is still alive | SeaORM's `commit()`, because RELEASE has also removed the nested savepoint |
 //!
+//! The RELEASE travels with an [echo], so that its success cannot be the answer to an earlier statement.
+//!
 //! Most transactions of `bus.begin()` need no guard: see [`unguarded`](super::unguarded).
 //!
 //! BEGIN and COMMIT run to completion even if their caller is cancelled. A cancelled BEGIN would leave a pooled connection
@@ -33,9 +35,10 @@ use sea_orm::{
 use crate::db::{
     auto_rollback, dialect,
     driver::{AnyTransaction, Nesting, SqlLibrary},
-    error::{Code, DatabaseError, code, failed, kind, was_answered},
+    echo,
+    error::{Code, DatabaseError, NESTED_BEGIN, code, failed, is_out_of_step, kind, was_answered},
     pools::{PoolRole, Pools, SessionFilter},
-    rollback,
+    rollback::{self, StateAtRollback},
     uncancelled::{DriverPanic, run_to_completion},
     upstream::NestedSavepoint,
 };
@@ -185,50 +188,67 @@ fn panic_as_error<T>(done: Result<Result<T, DbErr>, DriverPanic>) -> Result<T, D
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: AnyTransaction,
-    last_statements: String,
+    last_statements: Vec<String>,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
-    // Only sqlx says whether a nested transaction is open, which a combined COMMIT would commit too.
-    if pools.dialect().combines_boundaries() && matches!(tx.nesting().await, Nesting::Depth(1)) {
-        return complete_commit(pools, release_and_commit(tx, last_statements)).await;
-    }
-    let released = async move {
+    let can_combine = pools.dialect().combines_boundaries();
+    let work = async move {
+        // Only sqlx says whether a nested transaction is open, which a combined COMMIT would commit too.
+        if can_combine && matches!(tx.nesting().await, Nesting::Depth(1)) {
+            return release_and_commit(tx, &last_statements.join("; ")).await;
+        }
         let tx = release(tx, &last_statements, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
-        Ok(tx)
+        send_commit(tx, reset).await
     };
-    commit_after(pools, released, reset).await
+    complete_commit(pools, work).await
 }
 
 /// Runs `check`, and commits the transaction that it returns. Both steps continue if the caller is cancelled.
 pub(super) async fn commit_after(
     pools: &Arc<Pools>,
     check: impl Future<Output = Result<AnyTransaction, StoreError>> + Send + 'static,
-    reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
-    let work = async move {
-        let tx = check.await?;
-        send_commit(tx, reset)
-            .await
-            .map_err(|error| commit_failed(&error))
-    };
-    complete_commit(pools, work).await
+    complete_commit(pools, async move { send_commit(check.await?, None).await }).await
 }
 
 /// Releases the guard and commits, in one round trip. The server skips the COMMIT if an earlier statement fails.
 ///
 /// sqlx still counts the transaction as open, and sends a ROLLBACK with the ping that returns the connection to its pool.
 /// `AND CHAIN` begins an empty transaction for that ROLLBACK, which would otherwise cause a warning in the server's log.
-async fn release_and_commit(tx: AnyTransaction, last_statements: String) -> Result<(), StoreError> {
-    let sql = format!("{last_statements}; COMMIT AND CHAIN");
-    let Err(error) = tx.execute_unprepared(&sql).await else {
+async fn release_and_commit(tx: AnyTransaction, last_statements: &str) -> Result<(), StoreError> {
+    let Err(error) = echo::run_before(&tx, last_statements, "; COMMIT AND CHAIN").await else {
         return Ok(());
     };
-    if code(&error).is_some_and(|code| code.is_failure_of_guard()) {
-        let _ = rollback::end(tx, None).await;
-        return Err(not_released(&error));
+    let (failure, ended) = if code(&error).is_some_and(|code| code.is_failure_of_guard()) {
+        let ended = rollback::end(tx, None).await;
+        (guard_failed(&error, &ended), ended.map(drop))
+    } else {
+        (commit_failed(&error), echo::catch_up(&tx).await.map(drop))
+    };
+    match ended {
+        // The error may belong to an earlier statement, so the server may have committed.
+        Err(error) if is_out_of_step(&error) => Err(commit_unknown(&error)),
+        _ => Err(failure),
     }
-    Err(commit_failed(&error))
+}
+
+/// Runs the last statements before a COMMIT, with an [echo]. They take one round trip, unless their text is very long.
+pub(super) async fn run_last(tx: &AnyTransaction, statements: &[String]) -> Result<(), DbErr> {
+    /// The length of a text, in bytes, above which it takes no further statement. MySQL limits the size of a packet.
+    const LONG_TEXT: usize = 256 << 10;
+    let mut text = String::new();
+    for statement in statements {
+        if text.len() > LONG_TEXT {
+            echo::run(tx, &std::mem::take(&mut text)).await?;
+        }
+        let separator = if text.is_empty() { "" } else { "; " };
+        text.extend([separator, statement]);
+    }
+    if text.is_empty() {
+        return Ok(());
+    }
+    echo::run(tx, &text).await
 }
 
 /// Runs `commit` to completion, even if the caller is cancelled.
@@ -248,15 +268,14 @@ async fn complete_commit(
     }
 }
 
-/// Runs `sql`, which releases the guard. Rolls back and fails if the guarded transaction has ended, or cannot be committed.
+/// Runs `statements`, which release the guard. Rolls back and fails if the guarded transaction has ended, or cannot be committed.
 async fn release(
     tx: AnyTransaction,
-    sql: &str,
+    statements: &[String],
     reset: Option<&str>,
 ) -> Result<AnyTransaction, StoreError> {
-    if let Err(error) = tx.execute_unprepared(sql).await {
-        let _ = rollback::end(tx, reset).await;
-        return Err(not_released(&error));
+    if let Err(error) = run_last(&tx, statements).await {
+        return Err(guard_failed(&error, &rollback::end(tx, reset).await));
     }
     // Usually SeaORM's `commit()` detects an open nested transaction. Two cases need an earlier check. With a `reset`,
     // outbox sends the COMMIT itself, which would also commit the nested transaction. With a single writer, a nested
@@ -274,6 +293,14 @@ async fn release(
     };
     let _ = rollback::end(tx, reset).await;
     Err(error)
+}
+
+/// Converts the `error` of the guard's release, with the cause that the rollback has found.
+fn guard_failed(error: &DbErr, rollback: &Result<StateAtRollback, DbErr>) -> StoreError {
+    match rollback {
+        Ok(StateAtRollback::EndedByDriver) => lost(NESTED_BEGIN),
+        _ => not_released(error),
+    }
 }
 
 /// Converts the error of the check that precedes a COMMIT, such as the release of the guard. A broken connection stays
@@ -304,13 +331,15 @@ async fn has_nested(tx: &DatabaseTransaction) -> Result<bool, DbErr> {
     Ok(!probe_is_outermost)
 }
 
-async fn send_commit(tx: AnyTransaction, reset: Option<&str>) -> Result<(), DbErr> {
+async fn send_commit(tx: AnyTransaction, reset: Option<&str>) -> Result<(), StoreError> {
     // The reset removes the time-out for idle transactions, so it goes in one round trip with the COMMIT. Otherwise a
     // process that froze between the two would keep its locks forever.
     if let Some(reset) = reset {
-        tx.execute_unprepared(&format!("{reset}; COMMIT")).await?;
+        let committed = tx.execute_unprepared(&format!("{reset}; COMMIT")).await;
+        committed.map_err(|error| commit_failed(&error))?;
     }
-    auto_rollback::commit(tx).await
+    let committed = auto_rollback::commit(tx).await;
+    committed.map_err(|error| commit_failed(&error))
 }
 
 /// Converts the error of a COMMIT. The outcome is known only if the server has refused the COMMIT.
@@ -334,6 +363,14 @@ fn commit_unknown(error: &DbErr) -> StoreError {
 }
 
 fn nested_still_alive() -> StoreError {
-    let cause = DatabaseError::text("a nested transaction was still alive");
-    StoreError::new(StoreErrorKind::TransactionLost, COMMIT, cause)
+    lost("a nested transaction was still alive")
+}
+
+/// Returns the error for a transaction that has not committed, for the reason `why`.
+pub(crate) fn lost(why: &str) -> StoreError {
+    StoreError::new(
+        StoreErrorKind::TransactionLost,
+        COMMIT,
+        DatabaseError::text(why),
+    )
 }

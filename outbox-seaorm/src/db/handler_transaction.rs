@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{
     Db,
     driver::{AnyTransaction, SqlLibrary},
+    echo,
     error::{overdue, refused},
     guard,
     pools::Pools,
@@ -19,8 +20,8 @@ use super::{
 };
 use crate::db::dialect::ConnectionOwner;
 
-/// A transaction that has not reached its handler yet. Dropping it rolls it back, and removes the idle time-out that
-/// outbox has set. On MySQL, that time-out would otherwise stay on a connection of the user's pool.
+/// A transaction that has not reached its handler yet. Dropping it rolls it back. On MySQL, the rollback also
+/// reads the answers of a cancelled statement, and removes the idle time-out from a connection of the user's pool.
 pub(crate) struct ResetOnDrop<'a> {
     db: &'a Db,
     tx: Option<AnyTransaction>,
@@ -50,11 +51,12 @@ fn ended() -> StoreError {
 
 impl Drop for ResetOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(reset) = self.db.handling_reset()
-            && let Some(tx) = self.tx.take()
+        let reset = self.db.handling_reset();
+        if let Some(tx) = self.tx.take()
+            && echo::can_hang(&tx)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(rollback::end(tx, Some(reset)));
+            runtime.spawn(rollback::end(tx, reset));
         }
     }
 }

@@ -6,6 +6,8 @@
 //! So this module sends `ROLLBACK` itself. The driver still counts the transaction and its nested ones as open, and will
 //! send statements to end them. To give those statements something to end, this module begins an empty transaction with
 //! the driver's savepoints: the *placeholder*.
+//!
+//! A rollback succeeds only if the connection is [in step](echo). Otherwise the pool closes the connection.
 
 use outbox_core::error::StoreErrorKind;
 use sea_orm::{ConnectionTrait, DbErr, TransactionTrait};
@@ -13,7 +15,8 @@ use sea_orm::{ConnectionTrait, DbErr, TransactionTrait};
 use crate::db::{
     dialect,
     driver::{AnyTransaction, Nesting},
-    error::{kind, was_answered},
+    echo,
+    error::{is_out_of_step, kind, was_answered},
     upstream::NestedSavepoint,
 };
 
@@ -29,8 +32,10 @@ const DEEPEST_SAVEPOINT: NestedSavepoint = NestedSavepoint { depth: 8 };
 pub(crate) enum StateAtRollback {
     /// The transaction was still open, with its guard.
     Open,
-    /// A statement was cancelled, and then the driver or a deadlock ended the transaction.
+    /// A statement was cancelled, and then a deadlock ended the transaction.
     Interrupted,
+    /// The driver had rolled the transaction back, as it does if a nested `begin` is cancelled or fails.
+    EndedByDriver,
     /// A statement had ended the transaction.
     Ended,
 }
@@ -66,17 +71,19 @@ async fn replace_guarded(tx: &AnyTransaction) -> Result<StateAtRollback, DbErr> 
     // A late error of the kind `Busy` shows that a cancelled statement has met a conflict, such as a deadlock.
     let mut was_interrupted = skip_unread_answers(tx).await? == Some(StoreErrorKind::Busy);
     for _ in 0..=LATE_ERRORS {
-        let Some(error) = try_execute(tx, &replace_if_open).await? else {
+        let Some(error) = refusal(echo::run(tx, &replace_if_open).await)? else {
             return Ok(StateAtRollback::Open);
         };
         was_interrupted |= kind(&error) == Some(StoreErrorKind::Busy);
     }
     let placeholder = force_placeholder(tx).await?;
-    if was_interrupted || placeholder == Placeholder::Ended {
-        Ok(StateAtRollback::Interrupted)
-    } else {
-        Ok(StateAtRollback::Ended)
-    }
+    // The errors say something about the transaction only if they were the answers to these statements.
+    echo::catch_up(tx).await?;
+    Ok(match placeholder {
+        Placeholder::Ended => StateAtRollback::EndedByDriver,
+        Placeholder::Open if was_interrupted => StateAtRollback::Interrupted,
+        Placeholder::Open => StateAtRollback::Ended,
+    })
 }
 
 /// Rolls a transaction without a guard back on the server. Then begins the placeholder: an empty transaction for the
@@ -113,20 +120,24 @@ pub(super) async fn read_late_error(tx: &AnyTransaction) -> Result<(), DbErr> {
     try_execute(tx, "ROLLBACK; BEGIN").await.map(drop)
 }
 
-/// Brings the driver back in step with its server after a cancelled statement, on databases that need this. Returns the
-/// kind of the error that the driver has read, which can be a late error of the cancelled statement.
+/// Reads the answers of a cancelled statement, on databases where the next statement could otherwise hang. Returns the
+/// kind of that statement's error.
 async fn skip_unread_answers(tx: &AnyTransaction) -> Result<Option<StoreErrorKind>, DbErr> {
-    let Some(failing) = dialect::of_usable(tx).resynchronizing_statement() else {
-        return Ok(None);
-    };
-    let error = try_execute(tx, failing).await?;
-    Ok(error.as_ref().and_then(kind))
+    if echo::can_hang(tx) {
+        return echo::catch_up(tx).await;
+    }
+    Ok(None)
 }
 
-/// Runs `sql`. Returns the database's error as a value, and fails only if the connection fails.
+/// Runs `sql`, and returns its [`refusal`].
 async fn try_execute(tx: &AnyTransaction, sql: &str) -> Result<Option<DbErr>, DbErr> {
-    match tx.execute_unprepared(sql).await {
-        Err(error) if !was_answered(&error) => Err(error),
+    refusal(tx.execute_unprepared(sql).await)
+}
+
+/// Returns the error of a statement as a value, and fails only if the connection is broken.
+fn refusal<T>(result: Result<T, DbErr>) -> Result<Option<DbErr>, DbErr> {
+    match result {
+        Err(error) if !was_answered(&error) && !is_out_of_step(&error) => Err(error),
         result => Ok(result.err()),
     }
 }

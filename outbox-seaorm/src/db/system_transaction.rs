@@ -8,6 +8,8 @@ use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
 use super::{
     auto_rollback,
+    driver::AnyTransaction,
+    echo,
     rows::{SqlRow, read_all},
 };
 use crate::db::{
@@ -168,27 +170,30 @@ impl ResettingTransaction {
     }
 
     async fn rollback(mut self) -> Result<(), DbErr> {
-        rollback(self.tx.take().ok_or_else(ended)?, self.reset).await
+        rollback(self.tx.take().ok_or_else(ended)?.into(), self.reset).await
     }
 }
 
 impl Drop for ResettingTransaction {
     fn drop(&mut self) {
-        // SeaORM rolls a dropped transaction back. That is enough unless settings must be reset, or SQLite may already
-        // have rolled the transaction back.
+        // SeaORM rolls a dropped transaction back. That is not enough on MySQL, which has settings to reset and may
+        // have unread answers, or if SQLite may already have rolled the transaction back.
         if let Some(tx) = self.tx.take()
             && let Ok(runtime) = Handle::try_current()
             && (self.reset.is_some() || auto_rollback::is_possible(&tx))
         {
-            let rollback = self
-                .pools
-                .bounded_detached(Some(IDLE_LIMIT), rollback(tx, self.reset));
+            let reset = self.reset;
+            let rollback = self.pools.bounded_detached(Some(IDLE_LIMIT), async move {
+                let tx = AnyTransaction::from(tx);
+                echo::catch_up(&tx).await?;
+                rollback(tx, reset).await
+            });
             runtime.spawn(timeout(RESET_TIMEOUT, rollback));
         }
     }
 }
 
-async fn rollback(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), DbErr> {
+async fn rollback(tx: AnyTransaction, reset: Option<&str>) -> Result<(), DbErr> {
     if let Some(reset) = reset {
         let sql = format!("ROLLBACK; {reset}");
         // The statement gets a second try, because the first error can be the unread answer of a cancelled statement.
@@ -196,7 +201,7 @@ async fn rollback(tx: DatabaseTransaction, reset: Option<&str>) -> Result<(), Db
             tx.execute_unprepared(&sql).await?;
         }
     }
-    auto_rollback::rollback(tx.into()).await
+    auto_rollback::rollback(tx).await
 }
 
 fn ended() -> DbErr {

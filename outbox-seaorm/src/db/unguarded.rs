@@ -9,7 +9,8 @@ use outbox_core::error::StoreError;
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, TransactionTrait};
 
 use super::{
-    driver::AnyTransaction,
+    driver::{AnyTransaction, Nesting},
+    echo,
     guard::{self, RELEASE, SAVEPOINT},
     pools::Pools,
     rollback,
@@ -36,62 +37,71 @@ pub(crate) fn is_plain(sql: &str) -> bool {
     VERBS.iter().any(|plain| plain.eq_ignore_ascii_case(verb)) && !statement.contains(';')
 }
 
-/// Commits, unless the transaction has ended or has an open nested one.
+/// Runs `last_statements` and commits, unless the transaction has ended or has an open nested one.
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: DatabaseTransaction,
     history: TransactionHistory,
+    last_statements: Vec<String>,
 ) -> Result<(), StoreError> {
     let checked = async move {
-        match probe(&tx, history).await {
-            Ok(()) => Ok(tx.into()),
+        let tx = AnyTransaction::from(tx);
+        match probe(&tx, history, last_statements).await {
+            Ok(()) => Ok(tx),
             Err(error) => {
                 let _ = roll_back(tx, history).await;
                 Err(guard::not_released(&error))
             }
         }
     };
-    guard::commit_after(pools, checked, None).await
+    guard::commit_after(pools, checked).await
 }
 
-/// Fails if the transaction cannot be committed.
+/// Fails if the transaction cannot be committed. The last round trip of the check also has `last_statements`.
 ///
 /// Setting and releasing a savepoint shows that the transaction is alive. PostgreSQL refuses a savepoint in a transaction
 /// that has failed. MySQL forgets a savepoint at once if no transaction is open.
-async fn probe(tx: &DatabaseTransaction, history: TransactionHistory) -> Result<(), DbErr> {
+async fn probe(
+    tx: &AnyTransaction,
+    history: TransactionHistory,
+    mut last_statements: Vec<String>,
+) -> Result<(), DbErr> {
     match history {
-        TransactionHistory::Intact => Ok(()),
-        TransactionHistory::Interrupted => tx
-            .execute_unprepared(&format!("{SAVEPOINT}; {RELEASE}"))
-            .await
-            .map(drop),
-        TransactionHistory::Lent => probe_with_nested(tx).await,
+        TransactionHistory::Intact => {}
+        TransactionHistory::Interrupted => {
+            last_statements.insert(0, format!("{SAVEPOINT}; {RELEASE}"))
+        }
+        TransactionHistory::Lent => {
+            probe_with_nested(tx).await?;
+            last_statements.insert(0, RELEASE.to_owned());
+        }
     }
+    guard::run_last(tx, &last_statements).await
 }
 
-/// Fails if the transaction has ended, or if a nested transaction is open.
+/// Sets the guard, whose release fails if the transaction has ended. Fails if a nested transaction is open.
 ///
 /// sqlx names the savepoint of a nested transaction by its depth. This function sets a decoy savepoint with the name
 /// for depth 1, begins `nested`, and rolls back to that name. If no other nested transaction is open, `nested` has that
 /// name too, and the rollback goes back only to `nested`. Otherwise the rollback goes back to the decoy and removes the
 /// savepoint of `nested`, whose commit then fails.
-async fn probe_with_nested(tx: &DatabaseTransaction) -> Result<(), DbErr> {
+async fn probe_with_nested(tx: &AnyTransaction) -> Result<(), DbErr> {
     let decoy = NestedSavepoint::OUTERMOST;
-    tx.execute_unprepared(&format!("SAVEPOINT {decoy}; {SAVEPOINT}"))
-        .await?;
+    echo::run(tx, &format!("SAVEPOINT {decoy}; {SAVEPOINT}")).await?;
+    let Nesting::Hidden(tx) = tx.nesting().await else {
+        return Ok(());
+    };
     let nested = tx.begin().await?;
     tx.execute_unprepared(NestedSavepoint::ROLL_BACK_TO_OUTERMOST)
         .await?;
-    nested.commit().await?;
-    tx.execute_unprepared(RELEASE).await.map(drop)
+    nested.commit().await
 }
 
 /// Rolls back, and leaves the connection outside any transaction.
 pub(crate) async fn roll_back(
-    tx: DatabaseTransaction,
+    tx: AnyTransaction,
     history: TransactionHistory,
 ) -> Result<(), DbErr> {
-    let tx = AnyTransaction::from(tx);
     match history {
         TransactionHistory::Intact => {}
         TransactionHistory::Interrupted => rollback::read_late_error(&tx).await?,

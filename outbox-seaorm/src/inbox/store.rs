@@ -1,6 +1,6 @@
 //! Implements the engine's `InboxStore`, through which consumers record messages and attempts.
 
-use std::{any::TypeId, time::Duration};
+use std::{any::TypeId, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -8,10 +8,11 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
         Aborted, Announcement, AttemptEnd, AttemptLog, CallFailure, CheckpointClaim,
-        CheckpointCounts, HandledAges, InboxStore, InboxWriter, Interruption, MessageKey,
+        CheckpointCounts, EarlyEnd, HandledAges, InboxStore, InboxWriter, Interruption, MessageKey,
         OpenAttempt, PruneProgress, Recorded, RetryNote, SavedCheckpoint, SqlStatement,
     },
 };
+use sea_orm::DatabaseConnection;
 use uuid::Uuid;
 
 use super::{
@@ -28,8 +29,8 @@ use crate::{
     db::{
         connection_limit,
         dialect::{Query, sql},
-        driver::SqlLibrary,
-        error::{DatabaseError, cause, find_code},
+        driver::{SqlLibrary, for_each_database},
+        error::{NESTED_BEGIN, OUT_OF_STEP, cause, find_code},
         guard,
         pools::SessionFilter,
         rollback::StateAtRollback,
@@ -78,7 +79,8 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
-        begin(self, None, writer, messages, messages).await
+        let (tx, recorded) = begin(self, None, writer, messages, messages).await?;
+        Ok((for_handler(self, tx), recorded))
     }
 
     async fn commit_recorded(
@@ -86,14 +88,25 @@ impl InboxStore for SeaOrm {
         tx: AnyTransaction,
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
-        let last_statements = handler_commit::before_commit(self, writer);
+        let mut last_statements = vec![handler_commit::before_commit(self, writer)];
+        if let Some(events) = &tx.keyed_events {
+            // outbox does not see the handler's statements.
+            events.note_statement();
+            last_statements.extend(events.renumbering(self.dialect()));
+        }
         let commit = guard::commit(
             &self.connections,
             tx,
             last_statements,
             self.handling_reset(),
         );
-        self.committed(commit).await
+        match self.committed(commit).await {
+            // The handler is the cause, so the failure uses an attempt. The next attempt finds out whether it has committed.
+            Err(error) if cause(&error).is_some_and(|cause| cause.says(OUT_OF_STEP)) => {
+                Err(guard::lost(OUT_OF_STEP))
+            }
+            committed => committed,
+        }
     }
 
     async fn abort(
@@ -121,7 +134,7 @@ impl InboxStore for SeaOrm {
             None => rollback.await?,
         };
         Ok(Aborted {
-            had_ended: handler_had_ended(self, state, failure),
+            early_end: early_end(self, state, failure),
             waited_for_lock,
         })
     }
@@ -130,11 +143,37 @@ impl InboxStore for SeaOrm {
         find_code(error).is_some_and(|code| code.is_partial_outage())
     }
 
-    fn shows_ended_transaction(&self, error: &StoreError) -> bool {
-        let code = cause(error).and_then(DatabaseError::code);
+    fn shows_ended_transaction(&self, error: &StoreError) -> Option<EarlyEnd> {
+        if error.kind() != StoreErrorKind::TransactionLost || !self.has_autocommit() {
+            return None;
+        }
+        let cause = cause(error)?;
+        if cause.says(NESTED_BEGIN) {
+            return Some(EarlyEnd::NestedBegin);
+        }
         // PostgreSQL, MySQL and SQLite report with these codes that a savepoint does not exist.
-        let is_guard_missing = matches!(code, Some("25P01" | "3B001" | "1305" | "1"));
-        is_guard_missing && error.kind() == StoreErrorKind::TransactionLost && self.has_autocommit()
+        matches!(cause.code(), Some("25P01" | "3B001" | "1305" | "1"))
+            .then_some(EarlyEnd::Statement)
+    }
+
+    fn is_pool(state: TypeId) -> bool {
+        fn is<Pool: 'static>(state: TypeId) -> bool {
+            [
+                TypeId::of::<Pool>(),
+                TypeId::of::<Arc<Pool>>(),
+                TypeId::of::<&Pool>(),
+            ]
+            .contains(&state)
+        }
+        macro_rules! check {
+            ($database:ident, $($other:ident),*) => {
+                if is::<sqlx::Pool<sqlx::$database>>(state) {
+                    return true;
+                }
+            };
+        }
+        for_each_database!(check);
+        is::<DatabaseConnection>(state)
     }
 
     async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
@@ -295,7 +334,8 @@ impl InboxStore for SeaOrm {
         writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
-        shared_transaction::begin_shared(self, writer, messages).await
+        let (tx, recorded) = shared_transaction::begin_shared(self, writer, messages).await?;
+        Ok((for_handler(self, tx), recorded))
     }
 
     async fn checkpoint(
@@ -391,17 +431,33 @@ impl InboxStore for SeaOrm {
     }
 }
 
-/// Decides whether a failed handler had ended its transaction itself, so that some of its statements may have committed.
-fn handler_had_ended(store: &SeaOrm, state: StateAtRollback, failure: CallFailure) -> bool {
-    match (state, failure) {
+/// Lets the commit of `tx` renumber the events that the handler publishes.
+fn for_handler(store: &SeaOrm, mut tx: AnyTransaction) -> AnyTransaction {
+    store
+        .inner
+        .lent_transactions
+        .add(tx.keyed_events.insert(Arc::default()));
+    tx
+}
+
+/// Decides whether a failed handler's transaction had ended, so that some of its statements may have committed.
+fn early_end(store: &SeaOrm, state: StateAtRollback, failure: CallFailure) -> Option<EarlyEnd> {
+    let may_have_committed = match (state, failure) {
         (StateAtRollback::Open, _) => false,
         // The transaction has ended because a statement was cancelled. A cancelled handler has sent nothing afterwards.
-        (StateAtRollback::Interrupted, CallFailure::Cancelled) => false,
+        (StateAtRollback::Interrupted | StateAtRollback::EndedByDriver, CallFailure::Cancelled) => {
+            false
+        }
+        (StateAtRollback::EndedByDriver, _) => store.has_autocommit(),
         // The database has probably ended the transaction at the handler's error. But on a database where errors never
         // do that, the handler must have ended the transaction.
         (_, CallFailure::Database) => !store.dialect().errors_can_end_transaction(),
         _ => store.has_autocommit(),
-    }
+    };
+    may_have_committed.then_some(match state {
+        StateAtRollback::EndedByDriver => EarlyEnd::NestedBegin,
+        _ => EarlyEnd::Statement,
+    })
 }
 
 fn coalesced_rows(messages: &[MessageKey]) -> Vec<CoalescedRow> {

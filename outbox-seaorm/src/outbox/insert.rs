@@ -5,9 +5,12 @@ use outbox_core::{
     failpoint::Failpoint,
     store::{OutboxRecord, OutboxRow, SqlStatement},
 };
-use sea_orm::{DbErr, ExecResult, Statement};
+use sea_orm::{DbErr, Statement};
 
-use super::open_check::{check_open, write_failed};
+use super::{
+    open_check::{check_open, write_failed},
+    owners::Owners,
+};
 use crate::{
     SeaOrm,
     db::{
@@ -25,12 +28,23 @@ const INSERT: &str = "write to the outbox";
 /// because a queue adds headers, and a dead letter adds two errors.
 const HEADROOM: usize = 16 << 10;
 
-/// Writes `records` for `target`. If one record is not valid, nothing is written.
-///
-/// The statement time-out applies to each INSERT, so it does not limit the number of records.
+/// Works like [`insert_for`], in one of outbox's own transactions.
 pub(crate) async fn insert(
     store: &SeaOrm,
     tx: &dyn Query,
+    target: &str,
+    records: &[OutboxRecord],
+) -> Result<(), StoreError> {
+    insert_for(store, tx, &Owners::None, target, records).await
+}
+
+/// Writes `records` for `target`. If one record is not valid, nothing is written.
+///
+/// The statement time-out applies to each INSERT, so it does not limit the number of records.
+pub(super) async fn insert_for(
+    store: &SeaOrm,
+    tx: &dyn Query,
+    owners: &Owners<'_>,
     target: &str,
     records: &[OutboxRecord],
 ) -> Result<(), StoreError> {
@@ -42,11 +56,18 @@ pub(crate) async fn insert(
     let (scheduled, immediate): (Vec<_>, Vec<_>) =
         records.iter().partition(|record| record.delay.is_some());
     write(store, tx, &immediate, |rows| {
-        dialect.insert(table, &message(store, rows), rows.len())
+        let insert = dialect.insert(table, &message(store, rows), rows.len());
+        owners.insert(
+            store,
+            tx,
+            table,
+            rows,
+            store.connections.always_tagged(insert),
+        )
     })
     .await?;
     write(store, tx, &scheduled, |rows| {
-        insert_scheduled(store, target, rows, 1)
+        tx.run(insert_scheduled(store, target, rows, 1))
     })
     .await?;
     Ok(())
@@ -57,6 +78,7 @@ pub(crate) async fn insert(
 pub(super) async fn insert_returning(
     store: &SeaOrm,
     tx: &dyn Query,
+    owners: &Owners<'_>,
     target: &str,
     record: &OutboxRecord,
 ) -> Result<Option<OutboxRow>, StoreError> {
@@ -67,7 +89,7 @@ pub(super) async fn insert_returning(
         .inserted_seq(table)
         .filter(|_| !store.has_replication());
     let Some(seq) = seq else {
-        insert(store, tx, target, std::slice::from_ref(record)).await?;
+        insert_for(store, tx, owners, target, std::slice::from_ref(record)).await?;
         return Ok(None);
     };
     check(record)?;
@@ -79,6 +101,7 @@ pub(super) async fn insert_returning(
         .and_then(|rows| read_all(&rows, |row| inserted_row(record, row)))
         .map_err(|error| failed(INSERT, &error))?;
     Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
+    owners.note(table, &[record], 0, None);
     Ok(rows.pop().flatten())
 }
 
@@ -112,7 +135,7 @@ pub(super) async fn insert_copy(
     copies: usize,
 ) -> Result<i64, StoreError> {
     let written = write(store, tx, &[record], |rows| {
-        insert_scheduled(store, target, rows, copies)
+        tx.run(insert_scheduled(store, target, rows, copies))
     })
     .await?;
     if store.dialect().reports_inserted_id() {
@@ -137,7 +160,8 @@ pub(super) async fn insert_copy(
     id.map_err(|error| failed(INSERT, &error))
 }
 
-/// Returns the statements with which the application writes an event without a name, one per target.
+/// Returns the statements with which the application writes an event without a name: one per target, after a statement that
+/// fails outside a transaction, if the database has one.
 pub(super) fn statements(
     store: &SeaOrm,
     targets: &[&str],
@@ -164,7 +188,16 @@ pub(super) fn statements(
             1,
         )))
     };
-    targets.iter().map(statement).collect()
+    let table = match (record.delay, targets.first()) {
+        (None, Some(target)) => store.outbox(target, INSERT)?,
+        _ => &store.tables().held,
+    };
+    let requirement = dialect.require_transaction(table).map(|sql| {
+        let values = Vec::new();
+        Ok(SqlStatement { sql, values })
+    });
+    let inserts = targets.iter().map(statement);
+    requirement.into_iter().chain(inserts).collect()
 }
 
 /// Returns the INSERT of delayed events into the held table.
@@ -175,9 +208,10 @@ fn insert_scheduled(
     copies: usize,
 ) -> Statement {
     let columns = scheduled_message(store, target, rows, copies);
-    store
+    let insert = store
         .dialect()
-        .insert(&store.tables().held, &columns, rows.len())
+        .insert(&store.tables().held, &columns, rows.len());
+    store.connections.always_tagged(insert)
 }
 
 /// Returns the columns of delayed events in the held table.
@@ -254,37 +288,31 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7]
 }
 
 /// Inserts `rows` with as few statements as the database's limits allow. Returns the result of the last statement.
-async fn write(
+async fn write<'r, T, F: Future<Output = Result<T, DbErr>>>(
     store: &SeaOrm,
     tx: &dyn Query,
-    mut rows: &[&OutboxRecord],
-    build_insert: impl Fn(&[&OutboxRecord]) -> Statement,
-) -> Result<Option<ExecResult>, StoreError> {
+    mut rows: &'r [&'r OutboxRecord],
+    insert: impl Fn(&'r [&'r OutboxRecord]) -> F,
+) -> Result<Option<T>, StoreError> {
     let reading_limit = max_statement_bytes(store, tx, rows);
     let max_bytes = store.within_timeout(INSERT, reading_limit).await?;
     let mut last = None;
     while !rows.is_empty() {
         let (chunk, rest) = rows.split_at(next_chunk_size(store, rows, max_bytes));
-        let inserting = run_if_open(store, tx, build_insert(chunk));
-        let written = store.within_timeout(INSERT, inserting).await?;
+        let inserting = insert(chunk);
+        let if_open = async {
+            // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
+            check_open(store, tx, INSERT).await?;
+            inserting
+                .await
+                .map_err(|error| write_failed(INSERT, &error))
+        };
+        let written = store.within_timeout(INSERT, if_open).await?;
         Failpoint::after(|| format!("{INSERT}: INSERT")).passed();
         rows = rest;
         last = Some(written);
     }
     Ok(last)
-}
-
-/// Runs one INSERT. Fails if the database has ended the transaction.
-async fn run_if_open(
-    store: &SeaOrm,
-    tx: &dyn Query,
-    statement: Statement,
-) -> Result<ExecResult, StoreError> {
-    // Await nothing between the check and the INSERT: a concurrent statement of the caller could end the transaction.
-    check_open(store, tx, INSERT).await?;
-    tx.run(store.connections.always_tagged(statement))
-        .await
-        .map_err(|error| write_failed(INSERT, &error))
 }
 
 /// Returns how many of `rows` the next INSERT takes. The INSERT takes at least one row, even one above `max_bytes`.

@@ -147,11 +147,16 @@ impl LazyGuard {
         }
     }
 
-    pub(super) async fn commit(self, seen: TransactionHistory) -> Result<(), StoreError> {
+    /// Runs the statements of `renumbering`, and commits.
+    pub(super) async fn commit(
+        self,
+        seen: TransactionHistory,
+        renumbering: Vec<String>,
+    ) -> Result<(), StoreError> {
         let Some(history) = self.unguarded_history(seen) else {
-            return self.store.commit(self.tx.into()).await;
+            return self.store.commit_guarded(self.tx.into(), renumbering).await;
         };
-        let commit = unguarded::commit(&self.store.connections, self.tx, history);
+        let commit = unguarded::commit(&self.store.connections, self.tx, history, renumbering);
         self.store.committed(commit).await
     }
 
@@ -160,7 +165,7 @@ impl LazyGuard {
             return self.store.rollback(self.tx.into()).await;
         };
         self.store
-            .roll_back_with(unguarded::roll_back(self.tx, history))
+            .roll_back_with(unguarded::roll_back(self.tx.into(), history))
             .await
     }
 }

@@ -25,6 +25,7 @@ mod low_watermark;
 pub(crate) mod maybe_transaction;
 mod open_check;
 mod ordering_key;
+mod owners;
 mod publishing;
 mod read;
 mod reinsert;

@@ -8,7 +8,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{EndDetection, ProbeFailure, Query},
-        error::{Code, code, failed, refused},
+        error::{Code, NESTED_BEGIN, code, failed, refused},
     },
 };
 
@@ -35,8 +35,10 @@ pub(super) async fn check_in_transaction(
             operation,
             NO_TRANSACTION,
         )),
-        // A transaction of `Bus::begin` refuses each statement with this text, once it has seen a deadlock.
-        Err(DbErr::Custom(text)) if text == ENDED => Err(ended(operation)),
+        // A transaction of `Bus::begin` refuses each statement with this text, once it is rolled back.
+        Err(DbErr::Custom(text)) if [ENDED, NESTED_BEGIN].contains(&text.as_str()) => {
+            Err(refused(StoreErrorKind::TransactionLost, operation, text))
+        }
         Err(error) => Err(failed(operation, &error)),
     }
 }

@@ -21,7 +21,9 @@ use uuid::Uuid;
 
 use super::{
     caller_transaction::CallerTransaction,
-    cancellation, insert, requests,
+    cancellation, insert,
+    owners::Owners,
+    requests,
     timers::{EarlierEvent, Timers},
     writer::Writer,
 };
@@ -64,9 +66,10 @@ impl Store for SeaOrm {
         target: &str,
         records: &[OutboxRecord],
     ) -> Result<(), StoreError> {
-        let checking = writer.transaction(self, WRITE);
+        let checking = writer.for_insert(self, WRITE);
         let tx = self.within_timeout(WRITE, checking).await?;
-        insert::insert(self, tx, target, records).await
+        let owners = Owners::of(self, &writer, records);
+        insert::insert_for(self, tx, &owners, target, records).await
     }
 
     async fn insert_returning(
@@ -76,8 +79,9 @@ impl Store for SeaOrm {
         record: &OutboxRecord,
     ) -> Result<Option<OutboxRow>, StoreError> {
         let insert = async {
-            let tx = writer.transaction(self, WRITE).await?;
-            insert::insert_returning(self, tx, target, record).await
+            let tx = writer.for_insert(self, WRITE).await?;
+            let owners = Owners::of(self, &writer, std::slice::from_ref(record));
+            insert::insert_returning(self, tx, &owners, target, record).await
         };
         self.within_timeout(WRITE, insert).await
     }
@@ -165,13 +169,7 @@ impl Store for SeaOrm {
     }
 
     async fn commit(&self, tx: AnyTransaction) -> Result<(), StoreError> {
-        self.committed(guard::commit(
-            &self.connections,
-            tx,
-            guard::RELEASE.to_owned(),
-            None,
-        ))
-        .await
+        self.commit_guarded(tx, Vec::new()).await
     }
 
     async fn rollback(&self, tx: AnyTransaction) -> Result<(), StoreError> {
@@ -220,6 +218,19 @@ impl Store for SeaOrm {
             .bounded(connections.acquire_timeout(), check)
             .await;
         checked.unwrap_or_else(|| Err(overdue("check the tables")))
+    }
+}
+
+impl SeaOrm {
+    /// Commits a transaction of the application that has the guard. `renumbering` follows the guard's release.
+    pub(super) async fn commit_guarded(
+        &self,
+        tx: AnyTransaction,
+        mut renumbering: Vec<String>,
+    ) -> Result<(), StoreError> {
+        renumbering.insert(0, guard::RELEASE.to_owned());
+        self.committed(guard::commit(&self.connections, tx, renumbering, None))
+            .await
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     fmt,
     ops::{Deref, DerefMut},
+    sync::Arc,
 };
 
 use outbox_core::{
@@ -24,6 +25,7 @@ use crate::{
         driver::{AnyTransaction, SqlLibrary, SqlxDatabase},
         error::{failed, refused},
         guard::BEGIN,
+        keyed_events::KeyedEvents,
     },
 };
 
@@ -56,6 +58,7 @@ pub struct SqlxTransaction<D: SqlxDatabase> {
     open: Option<Transaction<'static, D>>,
     store: SeaOrm,
     unit: UnitOfWork,
+    keyed_events: Arc<KeyedEvents>,
     /// The Tokio runtime for the rollback after a drop. The drop can happen on a thread outside any runtime.
     runtime: Handle,
 }
@@ -83,6 +86,7 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
             open: Some(open),
             store: store.clone(),
             unit,
+            keyed_events: Arc::default(),
             runtime: Handle::current(),
         })
     }
@@ -99,11 +103,16 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
     /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its
     /// outcome is unknown.
     pub async fn commit(mut self) -> Result<(), StoreError> {
+        if let Err(refusal) = self.unit.check_commit() {
+            let _ = self.rollback().await;
+            return Err(refusal);
+        }
         let Some(tx) = self.take() else {
             return Ok(());
         };
+        let renumbering = self.keyed_events.renumbering(self.store.dialect());
         // outbox has not seen the application's statements, which can have rolled back to a savepoint.
-        let commit = self.store.commit(tx);
+        let commit = self.store.commit_guarded(tx, renumbering);
         self.unit
             .commit(Coverage::Partial, commit, || self.store.notify())
             .await
@@ -145,6 +154,9 @@ impl<D: SqlxDatabase> Deref for SqlxTransaction<D> {
 
 impl<D: SqlxDatabase> DerefMut for SqlxTransaction<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
+        // Each statement of the application begins here.
+        self.keyed_events.note_statement();
+        self.store.inner.lent_transactions.add(&self.keyed_events);
         still_open(self.open.as_mut())
     }
 }
@@ -157,9 +169,10 @@ impl<D: SqlxDatabase> fmt::Debug for SqlxTransaction<D> {
 
 impl<'a, D: SqlxDatabase> PublishTx<'a, SeaOrm> for &'a mut SqlxTransaction<D> {
     fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
+        let BusTx { writer, .. } = still_open(self.open.as_mut()).into_bus_tx()?;
         Ok(BusTx {
+            writer: writer.recording(&self.keyed_events),
             unit: Some(&self.unit),
-            ..still_open(self.open.as_mut()).into_bus_tx()?
         })
     }
 }

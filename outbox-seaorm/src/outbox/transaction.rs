@@ -7,13 +7,13 @@ use std::{
     fmt,
     ops::Deref,
     pin::Pin,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{Arc, OnceLock},
 };
 
 use async_trait::async_trait;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::{BusTx, OpenTx, Store, UnitOfWork},
+    store::{BusTx, Coverage, OpenTx, Store, UnitOfWork},
 };
 use sea_orm::{
     AccessMode, ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, ExecResult, IsolationLevel,
@@ -21,12 +21,13 @@ use sea_orm::{
 };
 use tokio::runtime::Handle;
 
-use super::{lazy_guard::LazyGuard, open_check::ENDED};
+use super::{lazy_guard::LazyGuard, open_check::ENDED, writer::Writer};
 use crate::{
     SeaOrm,
     db::{
-        error::{Code, code, refused},
+        error::{Code, NESTED_BEGIN, code, refused},
         guard::COMMIT,
+        keyed_events::KeyedEvents,
         unguarded::TransactionHistory,
     },
 };
@@ -67,7 +68,8 @@ use crate::{
 /// # Round trips
 ///
 /// A transaction of `SELECT`, `INSERT`, `UPDATE`, `DELETE` and `WITH` statements takes as many round trips as one of
-/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint.
+/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint. A statement after an event with a key adds
+/// one, which gives the event its position in the order of the commits. So publish last.
 ///
 /// A transaction that is used as a `&DatabaseTransaction` can lack that savepoint. If code then sends `ROLLBACK` and `BEGIN`
 /// through the `&DatabaseTransaction`, `commit` reports success although the earlier work is lost. Take
@@ -76,9 +78,10 @@ pub struct Transaction {
     /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
     open: Option<LazyGuard>,
     unit: UnitOfWork,
-    /// Whether MySQL has rolled the transaction back, as it does at a deadlock. Later statements are then refused, because
-    /// each would commit separately.
-    ended: AtomicBool,
+    keyed_events: Arc<KeyedEvents>,
+    /// Why the transaction is known to be rolled back: MySQL does that at a deadlock, and the driver if a nested `begin`
+    /// does not succeed. Later statements are then refused, because each would commit separately.
+    ended: OnceLock<&'static str>,
     /// The Tokio runtime for the rollback after a drop. The drop can happen on a thread outside any runtime.
     runtime: Handle,
 }
@@ -89,7 +92,8 @@ impl Transaction {
         Ok(Self {
             open: Some(open),
             unit,
-            ended: AtomicBool::new(false),
+            keyed_events: Arc::default(),
+            ended: OnceLock::new(),
             runtime: Handle::current(),
         })
     }
@@ -106,20 +110,32 @@ impl Transaction {
     /// A commit that has begun continues even if the future is dropped. After the store's statement time-out, its
     /// outcome is unknown.
     pub async fn commit(mut self) -> Result<(), StoreError> {
+        if let Err(refusal) = self.unit.check_commit() {
+            let _ = self.rollback().await;
+            return Err(refusal);
+        }
         let Some(open) = self.open.take() else {
             return Ok(());
         };
         let store = open.store().clone();
-        let coverage = open.coverage();
+        let mut coverage = open.coverage();
+        if coverage == Coverage::Partial {
+            self.keyed_events.note_statement();
+        }
+        let renumbering = self.keyed_events.renumbering(store.dialect());
+        if !renumbering.is_empty() {
+            // The rows in memory have their old numbers.
+            coverage = Coverage::Partial;
+        }
         let commit = async {
-            if !self.ended.load(Ordering::Relaxed) {
-                return open.commit(self.history()).await;
-            }
-            // MySQL has rolled the transaction back, so the commit fails without asking the database. With
+            let Some(&why) = self.ended.get() else {
+                return open.commit(self.history(), renumbering).await;
+            };
+            // The transaction is rolled back, so the commit fails without asking the database. With
             // `autocommit = 0`, a later statement can have begun a new transaction, which would pass for the original
             // one.
             let _ = open.rollback(self.history()).await;
-            Err(refused(StoreErrorKind::TransactionLost, COMMIT, ENDED))
+            Err(refused(StoreErrorKind::TransactionLost, COMMIT, why))
         };
         self.unit.commit(coverage, commit, || store.notify()).await
     }
@@ -151,11 +167,11 @@ impl Transaction {
 
     /// Returns the open transaction, or an error if the database is known to have rolled it back.
     fn open_unless_ended(&self) -> Result<&LazyGuard, StoreError> {
-        if self.ended.load(Ordering::Relaxed) {
+        if let Some(&why) = self.ended.get() {
             return Err(refused(
                 StoreErrorKind::TransactionLost,
                 "write an event",
-                ENDED,
+                why,
             ));
         }
         Ok(self.open())
@@ -163,20 +179,47 @@ impl Transaction {
 
     /// Runs a statement of the application, and records whether the statement fails.
     async fn watch<T>(&self, work: impl Future<Output = Result<T, DbErr>>) -> Result<T, DbErr> {
-        if self.ended.load(Ordering::Relaxed) {
-            return Err(DbErr::Custom(ENDED.to_owned()));
+        if let Some(&why) = self.ended.get() {
+            return Err(DbErr::Custom(why.to_owned()));
         }
+        // A concurrent `publish` can run before `work`, and a cancelled statement can still wait on the server.
+        self.keyed_events.note_statement();
         let result = self.unit.watch(work).await;
+        self.keyed_events.note_statement();
         if result.as_ref().is_err_and(ends_transaction) {
-            self.ended.store(true, Ordering::Relaxed);
+            self.ended.get_or_init(|| ENDED);
         }
         result
     }
 
-    /// Sets the [guard savepoint](crate::db::guard), and returns SeaORM's transaction, on which a nested transaction
-    /// can then begin.
-    async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
-        self.watch(self.open().guarded()).await
+    /// Lets an INSERT on SeaORM's own transaction find this one.
+    fn note_lent(&self) {
+        let store = self.open().store();
+        store.inner.lent_transactions.add(&self.keyed_events);
+    }
+
+    /// Sets the [guard savepoint](crate::db::guard), and begins a nested transaction.
+    async fn begin_nested(
+        &self,
+        options: TransactionOptions,
+    ) -> Result<DatabaseTransaction, DbErr> {
+        let tx = self.watch(self.open().guarded()).await?;
+        self.note_lent();
+        let mut unfinished = UnfinishedBegin(Some(&self.ended));
+        let nested = tx.begin_with_options(options).await?;
+        unfinished.0 = None;
+        Ok(nested)
+    }
+}
+
+/// Records the end of a transaction whose nested `begin` has failed or was cancelled.
+struct UnfinishedBegin<'a>(Option<&'a OnceLock<&'static str>>);
+
+impl Drop for UnfinishedBegin<'_> {
+    fn drop(&mut self) {
+        if let Some(ended) = self.0 {
+            ended.get_or_init(|| NESTED_BEGIN);
+        }
     }
 }
 
@@ -215,8 +258,9 @@ pub(super) fn still_open<T>(open: Option<T>) -> T {
 
 impl OpenTx<SeaOrm> for Transaction {
     fn for_bus(&self) -> Result<BusTx<'_, SeaOrm>, StoreError> {
+        let writer = Writer::from(self.open_unless_ended()?.plain());
         Ok(BusTx {
-            writer: self.open_unless_ended()?.plain().into(),
+            writer: writer.recording(&self.keyed_events),
             unit: Some(&self.unit),
         })
     }
@@ -226,6 +270,7 @@ impl Deref for Transaction {
     type Target = DatabaseTransaction;
 
     fn deref(&self) -> &DatabaseTransaction {
+        self.note_lent();
         self.open().lend()
     }
 }
@@ -245,6 +290,8 @@ impl ConnectionTrait for Transaction {
     }
 
     async fn execute_unprepared(&self, sql: &str) -> Result<ExecResult, DbErr> {
+        // `publish_checked` begins with such a statement, and then does not know this transaction.
+        self.note_lent();
         self.watch(async {
             let tx = self.open().for_statement(sql).await?;
             tx.execute_unprepared(sql).await
@@ -279,7 +326,7 @@ impl TransactionTrait for Transaction {
     type Transaction = DatabaseTransaction;
 
     async fn begin(&self) -> Result<DatabaseTransaction, DbErr> {
-        self.guarded().await?.begin().await
+        self.begin_with_config(None, None).await
     }
 
     async fn begin_with_config(
@@ -287,15 +334,19 @@ impl TransactionTrait for Transaction {
         isolation_level: Option<IsolationLevel>,
         access_mode: Option<AccessMode>,
     ) -> Result<DatabaseTransaction, DbErr> {
-        let tx = self.guarded().await?;
-        tx.begin_with_config(isolation_level, access_mode).await
+        let options = TransactionOptions {
+            isolation_level,
+            access_mode,
+            sqlite_transaction_mode: None,
+        };
+        self.begin_nested(options).await
     }
 
     async fn begin_with_options(
         &self,
         options: TransactionOptions,
     ) -> Result<DatabaseTransaction, DbErr> {
-        self.guarded().await?.begin_with_options(options).await
+        self.begin_nested(options).await
     }
 
     async fn transaction<F, T, E>(&self, callback: F) -> Result<T, TransactionError<E>>
@@ -307,8 +358,7 @@ impl TransactionTrait for Transaction {
         T: Send,
         E: fmt::Display + fmt::Debug + Send,
     {
-        let tx = self.guarded().await.map_err(TransactionError::Connection)?;
-        tx.transaction(callback).await
+        self.transaction_with_config(callback, None, None).await
     }
 
     async fn transaction_with_config<F, T, E>(
@@ -325,9 +375,13 @@ impl TransactionTrait for Transaction {
         T: Send,
         E: fmt::Display + fmt::Debug + Send,
     {
-        let tx = self.guarded().await.map_err(TransactionError::Connection)?;
-        tx.transaction_with_config(callback, isolation_level, access_mode)
-            .await
+        let nested = self.begin_with_config(isolation_level, access_mode).await?;
+        let result = callback(&nested).await;
+        match result {
+            Ok(_) => nested.commit().await?,
+            Err(_) => nested.rollback().await?,
+        }
+        result.map_err(TransactionError::Transaction)
     }
 }
 

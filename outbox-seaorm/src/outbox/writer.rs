@@ -12,6 +12,7 @@ use crate::{
         dialect::Query,
         driver::{AnyTransaction, SqlxConnection, SqlxDatabase},
         error::refused,
+        keyed_events::KeyedEvents,
     },
 };
 
@@ -20,6 +21,8 @@ use crate::{
 pub struct Writer<'a> {
     connection: Connection<'a>,
     state: TransactionState,
+    /// The record of the transaction's events with a key. `None` for a transaction of SeaORM or sqlx.
+    pub(super) keyed_events: Option<&'a KeyedEvents>,
 }
 
 #[derive(Clone)]
@@ -40,7 +43,11 @@ pub(super) enum TransactionState {
 impl<'a> Writer<'a> {
     pub(super) const fn of_sea_orm(connection: &'a dyn Query, state: TransactionState) -> Self {
         let connection = Connection::Shared(connection);
-        Self { connection, state }
+        Self {
+            connection,
+            state,
+            keyed_events: None,
+        }
     }
 
     pub(super) fn of_sqlx<D: SqlxDatabase>(
@@ -48,12 +55,31 @@ impl<'a> Writer<'a> {
         state: TransactionState,
     ) -> Self {
         let connection = Connection::Exclusive(Arc::new(SqlxConnection::<D, _>::new(connection)));
-        Self { connection, state }
+        Self {
+            connection,
+            state,
+            keyed_events: None,
+        }
+    }
+
+    pub(super) fn recording(mut self, keyed_events: &'a KeyedEvents) -> Self {
+        self.keyed_events = Some(keyed_events);
+        self
+    }
+
+    /// Works like [`for_insert`](Self::for_insert), for statements that can wait for another transaction.
+    pub(crate) async fn transaction(
+        &self,
+        store: &SeaOrm,
+        operation: &'static str,
+    ) -> Result<&dyn Query, StoreError> {
+        self.keyed_events.inspect(|events| events.note_statement());
+        self.for_insert(store, operation).await
     }
 
     /// Returns the transaction. Fails if the connection has none, or belongs to another kind of database, which would
     /// not understand the store's SQL.
-    pub(crate) async fn transaction(
+    pub(super) async fn for_insert(
         &self,
         store: &SeaOrm,
         operation: &'static str,
@@ -82,7 +108,10 @@ impl<'a> From<&'a DatabaseTransaction> for Writer<'a> {
 
 impl<'a> From<&'a AnyTransaction> for Writer<'a> {
     fn from(tx: &'a AnyTransaction) -> Self {
-        Self::of_sea_orm(tx, TransactionState::Open)
+        Self {
+            keyed_events: tx.keyed_events.as_deref(),
+            ..Self::of_sea_orm(tx, TransactionState::Open)
+        }
     }
 }
 

@@ -5,8 +5,13 @@
 //! Without confirmations, the replication slot keeps more and more of the log. So the relay replaces the slot from time
 //! to time.
 
-use std::{collections::HashMap, fmt, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    fmt,
+    time::Duration,
+};
 
+use outbox_core::store::OutboxRow;
 use percent_encoding::percent_decode_str;
 use pgwire_replication::{
     PgWireError, ReplicationClient, ReplicationConfig, ReplicationEvent, SslMode, TlsConfig,
@@ -215,8 +220,7 @@ fn with_advice(error: &PgWireError) -> String {
     }
 }
 
-/// Remembers what the replication stream sends ahead of the inserted rows: the columns of each table, and the current
-/// transaction.
+/// Remembers the columns of each table, and collects the rows of the current transaction.
 #[derive(Default)]
 struct RowDecoder {
     /// The names of each table's columns, by the table's id.
@@ -224,10 +228,13 @@ struct RowDecoder {
     /// The position of the current transaction's commit in the log.
     commit: u64,
     transaction: u32,
+    /// The rows that the feeds have not got yet, each with the id of its table.
+    inserted: Vec<(u32, OutboxRow)>,
+    inserted_bytes: usize,
 }
 
 impl RowDecoder {
-    /// Remembers the columns of a table, or adds an inserted row to the feed of its outbox.
+    /// Remembers the columns of a table, or an inserted row.
     fn apply(&mut self, message: PgOutput, outboxes: &[ReplicatedOutbox], feeds: &Feeds) {
         match message {
             PgOutput::Table { id, columns } => {
@@ -237,21 +244,41 @@ impl RowDecoder {
                 let Some(columns) = self.columns.get(&table) else {
                     return;
                 };
-                let Some(outbox) = outboxes.iter().find(|outbox| outbox.id == table) else {
-                    return;
-                };
-                let mut open = feeds.lock();
-                let feed = open.feeds.entry(outbox.target.clone()).or_default();
-                feed.push(ReceivedRow {
-                    commit: self.commit,
-                    transaction: self.transaction,
-                    row: pgoutput::row(columns, &values),
-                });
-                if feed.bytes() > MAX_BYTES {
-                    feed.drop_all();
+                let row = pgoutput::row(columns, &values);
+                self.inserted_bytes += row.size();
+                self.inserted.push((table, row));
+                if self.inserted_bytes > MAX_BYTES {
+                    self.flush(outboxes, feeds);
                 }
             }
             PgOutput::Other => {}
+        }
+    }
+
+    /// Adds the collected rows to the feeds of their outboxes.
+    fn flush(&mut self, outboxes: &[ReplicatedOutbox], feeds: &Feeds) {
+        let mut rows = std::mem::take(&mut self.inserted);
+        self.inserted_bytes = 0;
+        // A transaction that renumbers an event deletes its row, and inserts it again. The stream has only the inserts.
+        let mut later = HashSet::new();
+        rows.reverse();
+        rows.retain(|(table, row)| {
+            row.key.is_none() || later.insert((*table, row.id, row.payload.clone()))
+        });
+        let mut open = feeds.lock();
+        for (table, row) in rows.into_iter().rev() {
+            let Some(outbox) = outboxes.iter().find(|outbox| outbox.id == table) else {
+                continue;
+            };
+            let feed = open.feeds.entry(outbox.target.clone()).or_default();
+            feed.push(ReceivedRow {
+                commit: self.commit,
+                transaction: self.transaction,
+                row,
+            });
+            if feed.bytes() > MAX_BYTES {
+                feed.drop_all();
+            }
         }
     }
 }
@@ -294,6 +321,7 @@ async fn receive(
             }
             Some(ReplicationEvent::Commit { end_lsn, .. }) => {
                 position = end_lsn.0;
+                decoder.flush(outboxes, feeds);
                 feeds.lock().reached(end_lsn.0);
                 wake.send_replace(());
             }

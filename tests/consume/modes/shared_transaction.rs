@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{BoxError, State, handler, handlers};
+use outbox::{BoxError, MayRepeat, handler, handlers};
 use outbox_tests::{Database, test_on};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement, TransactionTrait,
@@ -78,7 +78,7 @@ async fn a_handler_does_not_read_the_snapshot_of_an_earlier_one(database: Databa
     async fn copy(
         job: Job,
         tx: &DatabaseTransaction,
-        db: State<DatabaseConnection>,
+        db: MayRepeat<DatabaseConnection>,
     ) -> Result<(), BoxError> {
         let read = format!("SELECT number FROM mails WHERE id = {}", job.number);
         let row = tx

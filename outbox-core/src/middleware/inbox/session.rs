@@ -13,7 +13,7 @@ use crate::{
         CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
         TransactionOwner, TransactionService, TransactionalDelivery,
     },
-    store::{CallFailure, InboxStore, InboxWriter, Recorded, TxGuard},
+    store::{CallFailure, Caller, InboxStore, InboxWriter, Recorded, TxGuard},
 };
 
 const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to another delivery";
@@ -45,6 +45,11 @@ impl<S: InboxStore> InboxSession<S> {
             .timer
             .timeout()
             .saturating_add(IDLE_MARGIN);
+        delivery
+            .call_state
+            .job
+            .begin_rule
+            .note_caller(Caller::Handler);
         let writer = InboxWriter::new(Arc::clone(&delivery.consumer));
         if let TransactionOwner::Inbox { borrowed } = delivery.owner {
             writer.set_borrowed(borrowed);
@@ -199,8 +204,8 @@ impl<S: InboxStore> InboxSession<S> {
         error: StoreError,
         called: &[ReceivedMessage],
     ) -> DeliveryError {
-        if self.store().shows_ended_transaction(&error) {
-            self.call_state.record_ended_transaction(called);
+        if let Some(end) = self.store().shows_ended_transaction(&error) {
+            self.call_state.record_ended_transaction(end, called);
         }
         error.into()
     }

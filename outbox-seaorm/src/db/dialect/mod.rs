@@ -38,7 +38,7 @@ use sea_orm::{
 pub(crate) use connections::NotificationMethod;
 pub(crate) use fragment::Fragment;
 pub(crate) use interface::Dialect;
-pub(crate) use outbox::{EndDetection, MESSAGE, OutboxKey, ProbeFailure};
+pub(crate) use outbox::{EndDetection, KeyedInsert, KeyedRow, MESSAGE, OutboxKey, ProbeFailure};
 pub(crate) use outbox_macros::sql;
 pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padded};
 pub(crate) use planner::SESSION_FITS;
@@ -46,7 +46,7 @@ pub(crate) use query::Query;
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify};
 pub(crate) use statement::{portable, together};
-pub(crate) use transactions::{ConnectionOwner, Durability, ProbeQueries};
+pub(crate) use transactions::{ConnectionOwner, Durability, Echo, ProbeQueries};
 pub(crate) use types::Types;
 
 /// Returns the dialect of `backend`, if its feature is enabled.

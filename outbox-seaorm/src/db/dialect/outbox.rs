@@ -25,6 +25,17 @@ pub(crate) trait OutboxSql {
         None
     }
 
+    /// Returns how a transaction [renumbers](crate::db::keyed_events) its events. `None` if the database has a single
+    /// writer, whose numbers already have the order of the commits.
+    fn renumbering(&self) -> Option<Renumbering> {
+        None
+    }
+
+    /// Returns a statement that fails outside a transaction, and otherwise changes nothing for an INSERT into `table`.
+    fn require_transaction(&self, _table: &Table) -> Option<String> {
+        None
+    }
+
     /// Returns whether the result of an INSERT contains the generated id.
     fn reports_inserted_id(&self) -> bool {
         true
@@ -69,6 +80,37 @@ pub(crate) trait OutboxSql {
     fn has_logical_replication(&self) -> bool {
         false
     }
+}
+
+/// The SQL that gives the events of a transaction new numbers, in their order.
+#[derive(Clone, Copy)]
+pub(crate) struct Renumbering {
+    /// The expression for a number that no other open transaction has.
+    pub(crate) owner: &'static str,
+    /// Returns the statements for the INSERTs into one table. The statements return no row, and skip a row that a savepoint
+    /// has rolled back.
+    pub(crate) statements: fn(&[KeyedInsert]) -> Vec<String>,
+}
+
+/// An INSERT into an outbox that has written events with a key.
+#[derive(Debug, Clone)]
+#[allow(dead_code, reason = "depends on the features")]
+pub(crate) struct KeyedInsert {
+    pub(crate) table: Table,
+    /// The `seq` of the INSERT's first row, if the database [reports it](OutboxSql::reports_inserted_id).
+    pub(crate) first_seq: u64,
+    pub(crate) rows: Vec<KeyedRow>,
+    /// The value of [`Renumbering::owner`] at the INSERT. `None` if the INSERT is known to belong to the transaction.
+    pub(crate) owner: Option<i64>,
+}
+
+/// A row of a [`KeyedInsert`].
+#[derive(Debug, Clone, Copy)]
+#[allow(dead_code, reason = "depends on the features")]
+pub(crate) struct KeyedRow {
+    pub(crate) id: Uuid,
+    /// The number of rows before this one in the INSERT.
+    pub(crate) offset: usize,
 }
 
 /// The identity of a row in an outbox. The `seq` alone is not enough, because a reset sequence generates it again.

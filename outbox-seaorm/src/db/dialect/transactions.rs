@@ -59,8 +59,8 @@ pub(crate) trait TransactionSql {
         false
     }
 
-    /// Returns a statement that always fails, if the driver needs an error to recover from a cancelled statement.
-    fn resynchronizing_statement(&self) -> Option<&'static str> {
+    /// Returns how the server [echoes](crate::db::echo) a value. `None` if the driver cannot lose count of its answers.
+    fn echo(&self) -> Option<Echo> {
         None
     }
 
@@ -96,6 +96,35 @@ pub(crate) trait TransactionSql {
     /// [`limit_idle`](Self::limit_idle). `None` if the end of the transaction undoes them.
     fn reset_settings(&self) -> Option<&'static str> {
         None
+    }
+}
+
+/// The way in which a server returns a value that outbox has chosen. The value has no quote and no backslash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(dead_code, reason = "depends on the features")]
+pub(crate) enum Echo {
+    /// The value is a row. On PostgreSQL, an error would end the transaction.
+    Row,
+    /// The value is the message of an error. SeaORM returns no rows of a text with several statements. An error also ends
+    /// each result that the driver for MySQL believes to be reading, where it would wait forever for the end of a row.
+    Error,
+}
+
+impl Echo {
+    pub(crate) fn statement(self, value: &str) -> String {
+        match self {
+            Self::Row => format!("SELECT '{value}'"),
+            Self::Error => self.failing_statement(value),
+        }
+    }
+
+    /// Returns a statement that always fails, with `value` in its message.
+    pub(crate) fn failing_statement(self, value: &str) -> String {
+        match self {
+            // PostgreSQL reports a syntax error also in a transaction that has failed.
+            Self::Row => format!("'{value}'"),
+            Self::Error => format!("SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = '{value}'"),
+        }
     }
 }
 

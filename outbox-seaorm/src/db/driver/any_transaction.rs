@@ -3,6 +3,7 @@
 use std::{
     any::{Any, TypeId},
     fmt,
+    sync::Arc,
 };
 
 use async_trait::async_trait;
@@ -17,13 +18,20 @@ use super::{
     SqlxConnection, SqlxDatabase, for_each_database,
     sqlx_transaction::{ErasedTransaction, OwnedTransaction},
 };
-use crate::db::dialect::{self, Query, backend_of_driver};
+use crate::db::{
+    dialect::{self, Query, backend_of_driver},
+    keyed_events::KeyedEvents,
+};
 
 /// The transaction of a handler, whether the handler uses SeaORM or sqlx.
 ///
 /// A layer that serves both kinds of handler gets it from `delivery.tx::<AnyTransaction>()`. SeaORM's entities and
 /// queries accept it, and so does `publish`.
-pub struct AnyTransaction(Inner);
+pub struct AnyTransaction {
+    inner: Inner,
+    /// The events that the commit may have to renumber. `None` unless the transaction is a handler's.
+    pub(crate) keyed_events: Option<Arc<KeyedEvents>>,
+}
 
 enum Inner {
     SeaOrm(DatabaseTransaction),
@@ -58,6 +66,13 @@ impl SqlLibrary {
 }
 
 impl AnyTransaction {
+    const fn new(inner: Inner) -> Self {
+        Self {
+            inner,
+            keyed_events: None,
+        }
+    }
+
     /// Begins a transaction on `db`. Dropping the future can leave the connection inside a transaction.
     pub(crate) async fn begin(
         db: DatabaseConnection,
@@ -82,7 +97,7 @@ impl AnyTransaction {
             ($database:ident, $($other:ident),*) => {
                 if let Some(pool) = sqlx::$database::pool(&db).cloned() {
                     let begin: BoxFuture<'_, _> = Box::pin(OwnedTransaction::begin(db, pool, text));
-                    return Ok(Self(Inner::Sqlx(Box::new(begin.await?))));
+                    return Ok(Self::new(Inner::Sqlx(Box::new(begin.await?))));
                 }
             };
         }
@@ -98,12 +113,12 @@ impl AnyTransaction {
             connection: SqlxConnection::<D, _>::new(tx),
             _db: None,
         };
-        Self(Inner::Sqlx(Box::new(owned)))
+        Self::new(Inner::Sqlx(Box::new(owned)))
     }
 
     /// Returns this transaction as the type `wanted`, or `None` if another library has begun it.
     pub(crate) fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
-        let inner: &(dyn Any + Send + Sync) = match &self.0 {
+        let inner: &(dyn Any + Send + Sync) = match &self.inner {
             Inner::SeaOrm(tx) => tx,
             Inner::Sqlx(tx) => tx.cell(),
         };
@@ -115,7 +130,7 @@ impl AnyTransaction {
     /// Returns SeaORM's transaction. Fails if sqlx has begun this transaction.
     #[doc(hidden)]
     pub fn into_sea_orm(self) -> Result<DatabaseTransaction, DbErr> {
-        match self.0 {
+        match self.inner {
             Inner::SeaOrm(tx) => Ok(tx),
             Inner::Sqlx(_) => Err(of_other_driver()),
         }
@@ -123,7 +138,7 @@ impl AnyTransaction {
 
     /// Returns sqlx's transaction. Fails if SeaORM has begun this transaction, or if `D` is not its database.
     pub(crate) fn into_sqlx<D: SqlxDatabase>(self) -> Result<sqlx::Transaction<'static, D>, DbErr> {
-        let Inner::Sqlx(tx) = self.0 else {
+        let Inner::Sqlx(tx) = self.inner else {
             return Err(of_other_driver());
         };
         let tx: Box<dyn Any> = tx;
@@ -135,15 +150,27 @@ impl AnyTransaction {
 
     /// Returns the means to find out which nested transactions are open.
     pub(crate) async fn nesting(&self) -> Nesting<'_> {
-        match &self.0 {
+        match &self.inner {
             Inner::SeaOrm(tx) => Nesting::Hidden(tx),
             Inner::Sqlx(tx) => Nesting::Depth(tx.depth().await),
         }
     }
 
+    pub(crate) const fn is_of_sqlx(&self) -> bool {
+        matches!(self.inner, Inner::Sqlx(_))
+    }
+
+    /// Returns the rows of a text with several statements. Fails if SeaORM has begun this transaction.
+    pub(crate) async fn query_unprepared(&self, sql: String) -> Result<Vec<QueryResult>, DbErr> {
+        match &self.inner {
+            Inner::SeaOrm(_) => Err(of_other_driver()),
+            Inner::Sqlx(tx) => tx.query_unprepared(sql).await,
+        }
+    }
+
     /// Lets the driver commit. Unlike outbox's [guard](crate::db::guard), the driver checks nothing.
     pub(crate) async fn commit(self) -> Result<(), DbErr> {
-        match self.0 {
+        match self.inner {
             Inner::SeaOrm(tx) => tx.commit().await,
             Inner::Sqlx(tx) => tx.commit().await,
         }
@@ -151,14 +178,14 @@ impl AnyTransaction {
 
     /// Lets the driver roll back.
     pub(crate) async fn rollback(self) -> Result<(), DbErr> {
-        match self.0 {
+        match self.inner {
             Inner::SeaOrm(tx) => tx.rollback().await,
             Inner::Sqlx(tx) => tx.rollback().await,
         }
     }
 
     fn connection(&self) -> &dyn Query {
-        match &self.0 {
+        match &self.inner {
             Inner::SeaOrm(tx) => tx,
             Inner::Sqlx(tx) => tx.connection(),
         }
@@ -180,7 +207,7 @@ fn of_other_driver() -> DbErr {
 #[doc(hidden)]
 impl From<DatabaseTransaction> for AnyTransaction {
     fn from(tx: DatabaseTransaction) -> Self {
-        Self(Inner::SeaOrm(tx))
+        Self::new(Inner::SeaOrm(tx))
     }
 }
 

@@ -10,8 +10,6 @@ mod sqlx_transaction;
 
 pub use any_transaction::AnyTransaction;
 pub(crate) use any_transaction::{Nesting, SqlLibrary};
-pub(crate) use sqlx_connection::SqlxConnection;
-#[cfg(feature = "postgres")]
-pub(crate) use sqlx_connection::db_error;
+pub(crate) use sqlx_connection::{SqlxConnection, db_error};
 pub use sqlx_database::SqlxDatabase;
 pub(crate) use sqlx_database::for_each_database;

@@ -37,6 +37,12 @@ pub trait SqlxDatabase: Database {
         connection: &mut Self::Connection,
         sql: String,
     ) -> BoxFuture<'_, sqlx::Result<ExecResult>>;
+
+    #[doc(hidden)]
+    fn query_unprepared(
+        connection: &mut Self::Connection,
+        sql: String,
+    ) -> BoxFuture<'_, sqlx::Result<Vec<QueryResult>>>;
 }
 
 /// Calls the macro `$each` once per enabled database. It gets sqlx's names of the database and of its connection, and
@@ -101,6 +107,15 @@ macro_rules! implement {
                 connection
                     .execute(AssertSqlSafe(sql))
                     .map_ok(ExecResult::from)
+                    .boxed()
+            }
+
+            fn query_unprepared(
+                connection: &mut Self::Connection,
+                sql: String,
+            ) -> BoxFuture<'_, sqlx::Result<Vec<QueryResult>>> {
+                let rows = connection.fetch_all(AssertSqlSafe(sql));
+                rows.map_ok(|rows| rows.into_iter().map(QueryResult::from).collect())
                     .boxed()
             }
         }

@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use async_trait::async_trait;
-use sea_orm::{ConnAcquireErr, DatabaseConnection, DbErr};
+use sea_orm::{ConnAcquireErr, DatabaseConnection, DbErr, QueryResult};
 use sqlx::{AssertSqlSafe, Pool, Transaction};
 use sqlx_core::transaction::TransactionManager;
 
@@ -27,6 +27,8 @@ pub(super) trait ErasedTransaction: Any + Send + Sync {
 
     /// Returns the number of transactions that the driver counts as open: this one, and its nested ones.
     async fn depth(&self) -> usize;
+
+    async fn query_unprepared(&self, sql: String) -> Result<Vec<QueryResult>, DbErr>;
 
     async fn commit(self: Box<Self>) -> Result<(), DbErr>;
 
@@ -70,6 +72,11 @@ impl<D: SqlxDatabase> ErasedTransaction for OwnedTransaction<D> {
 
     async fn depth(&self) -> usize {
         D::TransactionManager::get_transaction_depth(&*self.connection.cell.lock().await)
+    }
+
+    async fn query_unprepared(&self, sql: String) -> Result<Vec<QueryResult>, DbErr> {
+        let mut tx = self.connection.cell.lock().await;
+        D::query_unprepared(&mut tx, sql).await.map_err(db_error)
     }
 
     async fn commit(self: Box<Self>) -> Result<(), DbErr> {

@@ -22,6 +22,8 @@
 //! |---|---|---|---|
 //! | sqlx's `get_transaction_depth` counts nested transactions | `guard` | commit half of the nested work | `tests/publish/sqlx_traps.rs` |
 //! | sqlx rolls a dropped transaction back before it reuses the connection | `guard`, after `COMMIT AND CHAIN` | leave a connection inside a transaction | `tests/drivers/combined.rs` |
+//! | sqlx closes a returning connection that has an unread error | `echo` | leave a connection out of step | `tests/drivers/in_step.rs` |
+//! | The driver for PostgreSQL counts the answers of each operation of SeaORM | `echo`, which SeaORM's transactions skip there | take another statement's answer for a commit | `tests/drivers/in_step.rs` |
 //! | A clone of a pool's options keeps the hooks | [`sqlx_pool::derive`] | run without the user's role or search path | unit: `a_derived_pool_keeps_the_hooks` |
 //! | A connection becomes idle only after its statement has ended | [`sqlx_pool::returned`] | leave abandoned statements running | server: `a_connection_is_idle_only_after_its_statement` |
 //! | A returning connection wakes a queued `acquire` | [`sqlx_pool::returned`] | close each connection after a wait | unit: `a_returning_connection_wakes_its_waiter`, `a_closing_connection_wakes_its_waiter` |
@@ -49,7 +51,8 @@
 //! | A cancelled `BEGIN` leaves a connection to MySQL inside a transaction | `uncancelled` |
 //! | A cancelled nested `begin` makes the driver count one transaction too few | `rollback` |
 //! | The error of a cancelled statement arrives as the result of the next one | `rollback`, `system_transaction` |
-//! | A cancelled prepare makes the driver for MySQL misread the next answer | `resynchronizing_statement` of the dialect |
+//! | A cancelled prepare makes the driver for MySQL misread the next answer | `echo` |
+//! | The driver for PostgreSQL does not count the answer of an abandoned `COPY` | `echo` |
 //! | The driver for SQLite can miss an automatic rollback | `auto_rollback` |
 //! | A pool retries until its time-out when PostgreSQL is full | `pools::pool::grow` |
 //! | A pool's task for time-outs can loop forever | [`sqlx_pool::derive`] |

@@ -6,6 +6,7 @@ mod inbox;
 mod outbox;
 mod queues;
 mod read;
+mod renumber;
 mod schema;
 mod server;
 mod sessions;

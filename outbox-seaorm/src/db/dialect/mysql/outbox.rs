@@ -3,12 +3,12 @@
 use outbox_core::store::ReadQuery;
 use sea_orm::{Statement, Value};
 
-use super::{MySql, read};
+use super::{MySql, read, renumber};
 use crate::db::{
     code::Code,
     dialect::{
         interface::Dialect,
-        outbox::{EndDetection, OutboxKey, OutboxSql, ProbeFailure, TransactionProbe},
+        outbox::{EndDetection, OutboxKey, OutboxSql, ProbeFailure, Renumbering, TransactionProbe},
         parameters::{binds, padded, tuples},
         statement::mysql as statement,
     },
@@ -32,6 +32,10 @@ impl OutboxSql for MySql {
         let mut values: Vec<Value> = padded(rows).map(|row| row.seq.into()).collect();
         values.extend(padded(rows).flat_map(|row| [row.seq.into(), row.message_id.into()]));
         statement(sql, values)
+    }
+
+    fn renumbering(&self) -> Option<Renumbering> {
+        Some(renumber::RENUMBERING)
     }
 
     /// Outside a transaction, a savepoint ends with its statement, so the `RELEASE` does not find it.

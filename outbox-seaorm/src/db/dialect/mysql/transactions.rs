@@ -5,7 +5,7 @@ use std::time::Duration;
 use sea_orm::IsolationLevel;
 
 use super::{
-    super::transactions::{ConnectionOwner, Durability, TransactionSql},
+    super::transactions::{ConnectionOwner, Durability, Echo, TransactionSql},
     MySql,
     sessions::ENABLE_AUTOCOMMIT,
 };
@@ -26,11 +26,8 @@ impl TransactionSql for MySql {
         "START TRANSACTION READ ONLY"
     }
 
-    /// If a statement is cancelled while it is prepared, sqlx 0.9 takes the description of its parameters for the next
-    /// result, and waits forever for the end of that result. An error packet ends any result, so this statement fails
-    /// on purpose: its savepoint does not exist.
-    fn resynchronizing_statement(&self) -> Option<&'static str> {
-        Some("RELEASE SAVEPOINT outbox_none")
+    fn echo(&self) -> Option<Echo> {
+        Some(Echo::Error)
     }
 
     fn enable_autocommit(&self) -> Option<&'static str> {

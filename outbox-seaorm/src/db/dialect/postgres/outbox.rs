@@ -3,7 +3,7 @@
 use outbox_core::store::ReadQuery;
 use sea_orm::{DbBackend, Statement, Value};
 
-use super::{Postgres, read};
+use super::{Postgres, read, renumber};
 use crate::db::{
     code::Code,
     dialect::{
@@ -11,7 +11,8 @@ use crate::db::{
         interface::Dialect,
         literal,
         outbox::{
-            EndDetection, OutboxKey, OutboxSql, ProbeFailure, TransactionProbe, WatermarkQueries,
+            EndDetection, OutboxKey, OutboxSql, ProbeFailure, Renumbering, TransactionProbe,
+            WatermarkQueries,
         },
         parameters::Items,
         statement::portable,
@@ -34,6 +35,15 @@ impl OutboxSql for Postgres {
             "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name \
              WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
         ))
+    }
+
+    fn renumbering(&self) -> Option<Renumbering> {
+        Some(renumber::RENUMBERING)
+    }
+
+    /// The INSERT takes the same lock, and needs the same right.
+    fn require_transaction(&self, table: &Table) -> Option<String> {
+        Some(format!("LOCK TABLE {table} IN ROW EXCLUSIVE MODE"))
     }
 
     fn explicit_seq_clause(&self) -> &'static str {

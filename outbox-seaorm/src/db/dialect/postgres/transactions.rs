@@ -5,7 +5,7 @@ use std::time::Duration;
 use sea_orm::IsolationLevel;
 
 use super::{
-    super::transactions::{Durability, ProbeQueries, TransactionSql},
+    super::transactions::{Durability, Echo, ProbeQueries, TransactionSql},
     Postgres,
 };
 
@@ -37,6 +37,10 @@ impl TransactionSql for Postgres {
 
     fn begin_read_only(&self) -> &'static str {
         "BEGIN READ ONLY"
+    }
+
+    fn echo(&self) -> Option<Echo> {
+        Some(Echo::Row)
     }
 
     /// After an error, the transaction stays open, and refuses all statements until its rollback.
