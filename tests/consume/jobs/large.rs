@@ -1,6 +1,6 @@
 //! A backlog of large messages is read in pages that have a bound in bytes.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use outbox::{
     Bus, Consumer, HandlerError, Replace, State,
@@ -164,11 +164,11 @@ on_each_broker!(a_batch_of_large_messages_is_short);
 async fn a_batch_of_large_messages_is_short(cell: Cell) {
     let world = World::open(cell).await;
     let sizes = BatchSizes::default();
+    // On a busy machine, the default `linger` would end each batch before its bound does.
+    let consumer = handlers![run_batch].linger(Duration::from_secs(3));
     store_large(&world, |number| number, false, None).await;
     let runtime = world.real_clock_bus().runtime().state(Arc::clone(&sizes));
-    let running = world
-        .start_runtime(runtime.consumer(handlers![run_batch]))
-        .await;
+    let running = world.start_runtime(runtime.consumer(consumer)).await;
     await_count("the inbox", MESSAGES, async || {
         world.count("outbox_inbox").await
     })
