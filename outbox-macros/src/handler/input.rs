@@ -7,12 +7,13 @@ use syn::{
     parse::{Parse, ParseStream},
 };
 
-/// The user's function, without its body. The macro does not parse the body, and leaves the errors in it to the
+/// The user's function. The macro does not parse the body, and leaves the errors in it to the
 /// compiler.
 pub(crate) struct Function {
     attrs: Vec<Attribute>,
     pub(crate) vis: Visibility,
     pub(crate) sig: Signature,
+    pub(crate) body: TokenStream,
 }
 
 const NOT_A_FUNCTION: &str = "`#[handler]` is for async functions";
@@ -38,8 +39,13 @@ impl Parse for Function {
         if input.peek(Token![;]) {
             return Err(input.error("a handler needs a body"));
         }
-        input.parse::<TokenStream>()?;
-        Ok(Self { attrs, vis, sig })
+        let body = input.parse()?;
+        Ok(Self {
+            attrs,
+            vis,
+            sig,
+            body,
+        })
     }
 }
 
