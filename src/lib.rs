@@ -37,7 +37,7 @@ pub use outbox_core::Schedule;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use outbox_core::{
-    Backoff, BoxError, Consumer, Context, Envelope, HandlerError, HandlerOptions, Headers,
+    Backoff, BoxError, Consumer, Context, Entity, Envelope, HandlerError, HandlerOptions, Headers,
     InboxLayer, InboxRow, Json, MayRepeat, SqlxGuard, State, Tenant,
     broker::{Replace, StartAt},
     handlers, middleware,
@@ -97,7 +97,7 @@ pub mod codec {
 pub mod error {
     pub use outbox_core::{
         BrokerConflict, ConsumerError, DispatchError, HandlerErrorKind, MissingVersions,
-        RuntimeError, ScheduleError, Unavailable, VersionError,
+        RuntimeError, ScheduleError, Unavailable, VersionError, VersionWithoutKind,
         broker::{BrokerError, BrokerErrorKind},
         error::{
             DecodeError, DecodeErrorKind, PublishError, PublishErrorKind, StoreError,

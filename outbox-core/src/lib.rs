@@ -38,6 +38,7 @@ mod name;
 mod pauses;
 mod policy;
 mod problem;
+mod redact;
 mod relay;
 mod runtime;
 mod schedule;
@@ -54,9 +55,9 @@ pub use error::BoxError;
 #[cfg(feature = "sea-orm")]
 pub use handler::SqlxGuard;
 pub use handler::{
-    Context, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions, InboxRow,
-    Json, MayRepeat, MissingVersions, Payload, Rejection, ReplyTo, Requirements, State,
-    Unavailable, VersionError,
+    Context, Entity, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions,
+    InboxRow, Json, MayRepeat, MissingVersions, Payload, Rejection, ReplyTo, Requirements, State,
+    Unavailable, VersionError, VersionWithoutKind,
 };
 pub use health::{Health, HealthReport};
 pub use message::{

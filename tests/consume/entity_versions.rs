@@ -1,7 +1,7 @@
 //! Events with the version of an entity: each change is applied once, in the order of the versions.
 
 use outbox::{BoxError, Context, handler, handlers};
-use outbox_core::store::InboxStore;
+use outbox_core::store::{InboxStore, KindVersion, VersionTarget};
 use outbox_tests::{TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
@@ -13,8 +13,8 @@ async fn follow(order: OrderPlaced, tx: &DatabaseTransaction, cx: Context) -> Re
     let customer = order.customer.unwrap_or_default();
     let version = order.number.try_into()?;
     let is_new = match version {
-        100 => cx.is_newer(tx, &customer, version).await?,
-        _ => cx.is_next(tx, &customer, version).await?,
+        100 => cx.is_newer(tx, ("customer", &customer), version).await?,
+        _ => cx.is_next(tx, ("customer", &customer), version).await?,
     };
     if !is_new {
         return Ok(());
@@ -67,17 +67,22 @@ async fn the_first_version_of_an_entity_replaces_no_newer_one() {
     let shop = Shop::open(outbox_tests::Database::Postgres.fresh().await).await;
     let (store, db) = (shop.bus.store(), &shop.db.connection);
     let (older, newer) = (db.begin().await.unwrap(), db.begin().await.unwrap());
-    let applied = store
-        .version((&older).into(), "worker", "entity")
-        .await
-        .unwrap();
+    let target = VersionTarget::New("7".to_owned());
+    let product = |version| KindVersion {
+        kind: "product".to_owned(),
+        version,
+    };
+    let found = store
+        .versions((&older).into(), "worker", ["7", "other"])
+        .await;
+    assert_eq!(found.unwrap(), []);
     store
-        .set_version((&newer).into(), "worker", "entity", applied, 2)
+        .set_version((&newer).into(), "worker", &target, &product(2))
         .await
         .unwrap();
     newer.commit().await.unwrap();
     let refused = store
-        .set_version((&older).into(), "worker", "entity", applied, 1)
+        .set_version((&older).into(), "worker", &target, &product(1))
         .await;
     assert_eq!(
         refused.unwrap_err().kind(),

@@ -170,7 +170,7 @@ pub(super) async fn run_job(
     if job.steps.contains(&Step::NextVersion) {
         // Boxed, as a handler with another error type would return it.
         let is_next = cx
-            .is_next(tx.borrow(), "entity", job.number.try_into()?)
+            .is_next(tx.borrow(), ("job", "entity"), job.number.try_into()?)
             .await;
         assert!(is_next.map_err(BoxError::from)?);
     }

@@ -25,6 +25,7 @@ fn end(opened: bool, isolated: bool, counted: bool, error: Option<&str>) -> Atte
         attempt_id: Uuid::now_v7(),
         opened,
         isolated,
+        missing: None,
         charge: if counted {
             Charge::Attempt
         } else {

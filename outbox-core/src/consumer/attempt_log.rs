@@ -172,6 +172,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             opened: true,
             isolated: own.open.isolated,
             charge: Charge::Nothing,
+            missing: None,
             error: None,
         };
         let consumer = &self.settings.name;
@@ -205,6 +206,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             opened,
             isolated: open.is_some_and(|open| open.isolated),
             charge,
+            missing: failure.missing(),
             error: (charge != Charge::Nothing).then(|| failure.text.clone()),
         };
         let without_text = AttemptEnd {

@@ -67,6 +67,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             saga_events: Arc::clone(&self.settings.saga_events),
             is_answered: handler.info.replies(),
             takes_groups: handler.takes_groups,
+            versions: self.settings.versions,
             call_state: Arc::clone(call_state),
         };
         let span = match group.len() {

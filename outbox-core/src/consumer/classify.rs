@@ -6,7 +6,7 @@ use super::decide::{FailureClass, Progress};
 use crate::{
     broker::DeadReason,
     error::{BoxError, StoreErrorKind, find},
-    handler::{HandlerErrorKind, MissingVersions, TooEarly, UnreadableState, marked_kind},
+    handler::{HandlerErrorKind, UnreadableState, marked_kind, missing_before},
     middleware::{Contended, DeliveryError, DeliveryErrorKind, NotReady, Phase, TransactionEnded},
     store::{AttemptLog, InboxStore, Interruption},
     telemetry::Chain,
@@ -43,14 +43,18 @@ impl AttemptFailure {
         }
     }
 
-    /// Returns whether an early message has advanced since the last failure in `log`.
-    ///
-    /// The log has no column for the awaited version. It keeps the text of [`MissingVersions`], which names that
-    /// version.
-    pub(super) fn progress(&self, log: &AttemptLog) -> Progress {
-        let is_same_wait = log.last_error.as_ref() == Some(&self.text);
+    /// Returns how many earlier messages are missing, if the message has come too early.
+    pub(super) const fn missing(&self) -> Option<u64> {
         match self.class {
-            FailureClass::Early(_) if !is_same_wait => Progress::Advanced,
+            FailureClass::Early(missing) => Some(missing),
+            _ => None,
+        }
+    }
+
+    /// Returns whether an early message waits for the first time, or for fewer messages than in `log`.
+    pub(super) fn progress(&self, log: &AttemptLog) -> Progress {
+        match self.missing() {
+            Some(now) if log.missing.is_none_or(|before| now < before) => Progress::Advanced,
             _ => Progress::Unchanged,
         }
     }
@@ -160,11 +164,9 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
             F::Unsupported(DeadReason::UnreadableState)
         }
         Some(D::Handler(H::NewerVersion)) => F::Unsupported(DeadReason::NewerVersion),
-        Some(D::Handler(H::Unavailable)) => match find::<MissingVersions>(error) {
-            Some(missing) => F::Early(missing.count()),
-            None if find::<TooEarly>(error).is_some() => F::Early(1),
-            None => F::Unavailable(None),
-        },
+        Some(D::Handler(H::Unavailable)) => {
+            missing_before(error).map_or(F::Unavailable(None), F::Early)
+        }
         Some(D::Handler(H::UnavailableFor(delay))) => F::Unavailable(Some(delay)),
         Some(D::Handler(H::RetryAfter(delay))) => F::Failed(Some(delay)),
         Some(D::TimedOut(_)) => F::TimedOut,
@@ -186,7 +188,7 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::StoreError;
+    use crate::{error::StoreError, handler::MissingVersions};
 
     #[test]
     fn an_early_message_advances_when_a_missing_version_is_applied() {
@@ -201,7 +203,7 @@ mod tests {
             }
         };
         let log = AttemptLog {
-            last_error: Some(after(3).text),
+            missing: after(3).missing(),
             ..AttemptLog::default()
         };
         assert_eq!(after(3).progress(&log), Progress::Unchanged);

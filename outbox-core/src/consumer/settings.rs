@@ -6,7 +6,7 @@ use super::{decide::RetryLimits, tenant};
 use crate::{
     broker::{ConsumerLimits, ConsumerSpec, History, KeyLimit, StartAt},
     bus::SagaEvents,
-    handler::{HandlerInfo, HandlerOptions, StartsSaga},
+    handler::{HandlerInfo, HandlerOptions, StartsSaga, VersionScope},
     message::{
         dead::AnnouncedEvent,
         envelope::Envelope,
@@ -127,6 +127,7 @@ pub(crate) struct ConsumerSettings {
     pub(crate) explicit: ExplicitOptions,
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
+    pub(crate) versions: VersionScope,
     pub(super) mode: ConsumerMode,
     pub(super) failures: ExpectedFailures,
     pub(crate) grouping: Grouping,

@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use super::{
+    entity::VersionScope,
     job::JobControl,
     message::ReceivedMessage,
     sink::EventSink,
@@ -42,8 +43,8 @@ use crate::{
 /// assert_eq!(cx.attempt(), 1);
 /// ```
 ///
-/// In a handler that takes a batch, this is the context of the first message. [`for_message`](Self::for_message)
-/// returns the context of another message.
+/// In a handler that takes a batch, [`for_message`](Self::for_message) returns the context of one message. The batch's
+/// context has the metadata of the first message, so `#[handler]` refuses a handler that reads it.
 pub struct Context {
     inner: Arc<Inner>,
     /// Keeps the transaction alive while the reference that `begin` has returned can be used. The inbox can commit only
@@ -57,7 +58,7 @@ struct Inner {
     message: Arc<Envelope<Bytes>>,
     /// The other messages of a batch.
     others: Arc<[Arc<Envelope<Bytes>>]>,
-    consumer: Arc<str>,
+    options: CallOptions,
     origin: Option<Arc<StreamPosition>>,
     attempt: u32,
     deliveries: u64,
@@ -70,6 +71,15 @@ struct Inner {
     _owned: Option<Arc<TransactionCell>>,
 }
 
+/// What the context knows of its consumer and its handler.
+#[derive(Clone)]
+pub(crate) struct CallOptions {
+    pub(crate) consumer: Arc<str>,
+    /// The context stands for a batch, also if the batch has one message.
+    pub(crate) is_batch: bool,
+    pub(crate) versions: VersionScope,
+}
+
 impl Clone for Context {
     fn clone(&self) -> Self {
         Self::of(Arc::clone(&self.inner))
@@ -80,7 +90,7 @@ impl Context {
     pub(crate) fn new(
         message: &ReceivedMessage,
         others: &[ReceivedMessage],
-        consumer: &Arc<str>,
+        options: CallOptions,
         job: &Arc<JobControl>,
         threads: &TaskTracker,
         sink: EventSink,
@@ -92,7 +102,7 @@ impl Context {
                 .iter()
                 .map(|other| Arc::clone(&other.envelope))
                 .collect(),
-            consumer: Arc::clone(consumer),
+            options,
             origin: Some(Arc::clone(&message.origin)),
             attempt: message.attempt,
             deliveries: message.deliveries,
@@ -119,7 +129,11 @@ impl Context {
         Self::of(Inner {
             message: Arc::new(Envelope::for_tests(Bytes::new())),
             others: Arc::default(),
-            consumer: Arc::from("test"),
+            options: CallOptions {
+                consumer: Arc::from("test"),
+                is_batch: false,
+                versions: VersionScope::TEST,
+            },
             origin: None,
             attempt: 1,
             deliveries: 1,
@@ -192,7 +206,8 @@ impl Context {
     }
 
     /// The context of one message of a batch. Events that are published with it have this message as their cause, and
-    /// take over its correlation id, its trace context and its forwarded headers.
+    /// take over its correlation id, its trace context and its forwarded headers. The context also has this message's
+    /// [idempotency key](Self::idempotency_key).
     ///
     /// ```
     /// # use outbox_core::{Context, Envelope, HandlerError, IntegrationEvent, OpenTx, Store};
@@ -222,6 +237,10 @@ impl Context {
             message: Arc::new(message.with_payload(Bytes::new())),
             others: Arc::default(),
             origin,
+            options: CallOptions {
+                is_batch: false,
+                ..self.inner.options.clone()
+            },
             ..(*self.inner).clone()
         })
     }
@@ -263,7 +282,11 @@ impl Context {
     /// The consumer that handles the message.
     #[must_use]
     pub fn consumer(&self) -> &str {
-        &self.inner.consumer
+        &self.inner.options.consumer
+    }
+
+    pub(super) fn version_scope(&self) -> VersionScope {
+        self.inner.options.versions
     }
 
     /// The event's type: the stable name that identifies this kind of event in messages.
@@ -411,11 +434,57 @@ impl Context {
     /// A key for effects outside the database, for example for a payment provider. It is the same for every delivery of
     /// this message to this consumer, including replays. Its form is `service.consumer:id`, with an id that is derived
     /// from the message's source and id.
+    ///
+    /// A provider ignores a second call with the same key. So if a handler makes several calls, give each one its key
+    /// with [`idempotency_key_for`](Self::idempotency_key_for).
+    ///
+    /// # Panics
+    ///
+    /// The context is that of a batch, whose messages each have a key: call [`for_message`](Self::for_message) first.
+    /// In the body of the handler, the mistake is a compile error. Elsewhere, the panic fails the attempt before a
+    /// provider gets a wrong key.
     #[must_use]
+    #[track_caller]
     pub fn idempotency_key(&self) -> String {
-        let message = &self.inner.message;
-        let id = store::in_source(&message.source, message.id);
-        format!("{}.{}:{id}", self.service(), self.inner.consumer)
+        self.key_with(self.idempotency_id())
+    }
+
+    /// The [idempotency key](Self::idempotency_key) of one of several calls that a handler makes. Each `call` gives
+    /// another key, which has the same form, and does not reveal `call`.
+    ///
+    /// ```
+    /// # let cx = outbox_core::Context::test();
+    /// assert_ne!(cx.idempotency_key_for("mail to the buyer"), cx.idempotency_key_for("mail to the seller"));
+    /// ```
+    ///
+    /// `call` must be the same in each attempt and each build. In a loop, use the item's id.
+    ///
+    /// # Panics
+    ///
+    /// As [`idempotency_key`](Self::idempotency_key).
+    #[must_use]
+    #[track_caller]
+    pub fn idempotency_key_for(&self, call: impl fmt::Display) -> String {
+        self.key_with(Uuid::new_v5(
+            &self.idempotency_id(),
+            call.to_string().as_bytes(),
+        ))
+    }
+
+    #[track_caller]
+    fn idempotency_id(&self) -> Uuid {
+        // No key is right for a batch, because a retry groups the messages differently. An error after the handler
+        // has returned would come after the calls.
+        assert!(
+            !self.inner.options.is_batch,
+            "each message of a batch has its own idempotency key: take `Vec<Envelope<..>>`, and write \
+             `cx.for_message(&message).idempotency_key()`"
+        );
+        store::in_source(&self.inner.message.source, self.inner.message.id)
+    }
+
+    fn key_with(&self, id: Uuid) -> String {
+        format!("{}.{}:{id}", self.service(), self.consumer())
     }
 
     /// The current time: the system's time, or in a test that of the [test's clock](testing/struct.Test.html#method.clock).
@@ -469,7 +538,7 @@ impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Context")
             .field("message_id", &self.inner.message.id)
-            .field("consumer", &self.inner.consumer)
+            .field("consumer", &self.consumer())
             .field("event_type", &self.inner.message.event_type)
             .field("attempt", &self.inner.attempt)
             .finish_non_exhaustive()

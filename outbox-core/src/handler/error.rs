@@ -179,12 +179,21 @@ impl<E: Into<BoxError> + 'static> From<E> for HandlerError {
     }
 }
 
-/// Returns the kind that a [`Rejection`], an [`Unavailable`] or a [`MissingVersions`] in the chain of `error` asks for.
+/// Returns the kind that a [`Rejection`], an [`Unavailable`] or an error about versions in the chain of `error` asks for.
 pub(crate) fn marked_kind(error: &(dyn Error + 'static)) -> Option<HandlerErrorKind> {
-    let missing = || find::<MissingVersions>(error).map(|_| HandlerErrorKind::Unavailable);
+    let missing = || missing_before(error).map(|_| HandlerErrorKind::Unavailable);
     find::<Marker>(error)
         .map(|marker| marker.0.kind)
         .or_else(missing)
+}
+
+/// Returns how many things must happen before the message can be handled, if `error` says that the message is early.
+pub(crate) fn missing_before(error: &(dyn Error + 'static)) -> Option<u64> {
+    if let Some(missing) = find::<MissingVersions>(error) {
+        return Some(missing.count());
+    }
+    let is_early = find::<TooEarly>(error).is_some() || find::<VersionWithoutKind>(error).is_some();
+    is_early.then_some(1)
 }
 
 // This conversion lets a test use `?` on the result of a handler. A conversion into `BoxError` is impossible: the
@@ -310,10 +319,22 @@ impl MissingVersions {
     }
 }
 
+/// Release 0.1 has stored a version for an entity's id, and no kind of the consumer inherits such versions.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "outbox 0.1 has stored a version for its id, without a kind. If the consumer's stored versions are those of the kind \
+     `{kind}`, add `.inherit_versions(\"{kind}\")` to its `handlers![..]`. Otherwise name their kind there"
+)]
+#[non_exhaustive]
+pub struct VersionWithoutKind {
+    /// The kind of the entity that has arrived.
+    pub kind: &'static str,
+}
+
 /// The cause of [`HandlerError::too_early`].
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct TooEarly(String);
+struct TooEarly(String);
 
 /// The cause of [`HandlerError::unreadable_state`].
 #[derive(Debug, thiserror::Error)]

@@ -120,6 +120,11 @@ impl HandlerInfo {
         saga_among(self.arguments)
     }
 
+    /// Returns whether the handler's messages can have a key.
+    pub(crate) const fn can_have_key(&self) -> bool {
+        self.saga_key.is_some()
+    }
+
     /// Returns the handler's option `saga_key`.
     pub(crate) const fn saga_key_function(&self) -> Option<UserFunction> {
         match self.saga_key {

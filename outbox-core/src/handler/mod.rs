@@ -4,6 +4,7 @@ mod argument;
 mod call;
 mod checkpoint;
 mod context;
+mod entity;
 mod error;
 mod extract;
 mod function;
@@ -30,7 +31,10 @@ pub(crate) use self::job::{ClaimedCheckpoint, Ending, JobControl, UsedCheckpoint
 pub use argument::{BeforeCommit, HandlerArgument, LoadedArgument};
 pub use call::{HandlerCall, HandlerFuture};
 pub use context::Context;
-pub use error::{HandlerError, HandlerErrorKind, MissingVersions, Rejection, Unavailable};
+pub use entity::Entity;
+pub use error::{
+    HandlerError, HandlerErrorKind, MissingVersions, Rejection, Unavailable, VersionWithoutKind,
+};
 pub use extract::{BorrowedTransaction, EventArgument, FromDelivery, MayRepeat, State};
 pub use function::{Handler, check};
 pub use inbox_row::InboxRow;
@@ -45,7 +49,9 @@ pub use state::Requirements;
 pub(crate) use state::StateMap;
 pub use versions::VersionError;
 pub(crate) use {
-    error::{TooEarly, UnreadableState, marked_kind},
+    context::CallOptions,
+    entity::VersionScope,
+    error::{UnreadableState, marked_kind, missing_before},
     message::ReceivedMessage,
     offered_row::OfferedRow,
     sink::EventSink,

@@ -1,13 +1,17 @@
 //! Some events number the changes of an entity. This module lets a handler apply each change once, and in order.
 
-use std::fmt::Display;
-
-use super::{Context, error::MissingVersions};
+use super::{
+    Context,
+    entity::{Applied, Entity, EntityRows, VersionScope},
+    error::{MissingVersions, VersionWithoutKind},
+};
 use crate::{
     error::StoreError,
-    message::row::MAX_KEY,
-    store::{InboxStore, PublishTx},
+    store::{InboxStore, KindVersion, PublishTx},
 };
+
+/// The highest version that the databases can store.
+const MAX_VERSION: u64 = i64::MAX.cast_unsigned();
 
 /// The error of [`Context::is_next`] and [`Context::is_newer`].
 #[derive(Debug, thiserror::Error)]
@@ -16,12 +20,26 @@ pub enum VersionError {
     /// An earlier version is missing.
     #[error("an earlier version is missing")]
     Missing(#[source] MissingVersions),
-    /// The entity's name is empty or too long.
-    #[error("the name of an entity must have 1 to 255 bytes, but this one has {length}")]
+    /// The entity's id has a stored version without a kind. See [`Consumer::inherit_versions`](crate::Consumer::inherit_versions).
+    #[error("the entity's last version is not known")]
+    WithoutKind(#[source] VersionWithoutKind),
+    /// The kind or the id of the [`Entity`] is not valid.
+    #[error("the entity is not valid: {why}")]
     Entity {
-        /// The length of the name in bytes.
-        length: usize,
+        /// What is wrong.
+        why: String,
     },
+    /// The version is 0, or above `i64::MAX`. It could not be told from a version that has been applied.
+    #[error(
+        "the version of an entity must be from 1 to {MAX_VERSION}; if your versions begin at 0, add 1 to each"
+    )]
+    OutOfRange,
+    /// The consumer runs [on every instance](crate::Consumer::on_every_instance).
+    #[error(
+        "a consumer on every instance cannot store versions, because one instance would make the others ignore the event: \
+         keep the version beside the instance's own state"
+    )]
+    EveryInstance,
     /// The database returned an error.
     #[error("the version of an entity could not be read or written")]
     Store(#[from] StoreError),
@@ -36,7 +54,7 @@ enum VersionGaps {
 
 impl Context {
     /// Returns whether `version` is the next version of an entity that this consumer has to apply. Use this for events
-    /// that number the changes of an entity: 1, 2, 3, and so on.
+    /// that number the changes of an entity: 1, 2, 3, and so on. An [`Entity`] is a kind and an id.
     ///
     /// - `true`: apply the event. The version is recorded in the handler's transaction `tx`.
     /// - `false`: this version or a later one has been applied. Ignore the event.
@@ -45,7 +63,7 @@ impl Context {
     /// # use outbox_core::{BoxError, Context, OpenTx, store::InboxStore};
     /// # struct PriceChanged { product_id: u64, version: u64 }
     /// # async fn change_price<S: InboxStore>(event: PriceChanged, tx: &impl OpenTx<S>, cx: Context) -> Result<(), BoxError> {
-    /// if cx.is_next(tx, event.product_id, event.version).await? {
+    /// if cx.is_next(tx, ("product", event.product_id), event.version).await? {
     ///     // UPDATE products SET price = ..
     /// }
     /// # Ok(()) }
@@ -62,10 +80,10 @@ impl Context {
     pub fn is_next<'a, S: InboxStore>(
         &'a self,
         tx: impl PublishTx<'a, S>,
-        entity: impl Display,
+        entity: impl Entity,
         version: u64,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
-        self.apply(tx, entity_name(&entity), version, VersionGaps::Refuse)
+        self.apply(tx, EntityRows::of(entity), version, VersionGaps::Refuse)
     }
 
     /// Returns whether `version` is newer than all versions of an entity that this consumer has applied. Use this for
@@ -75,14 +93,14 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// [`VersionError`] if the name of the entity is empty or too long, or if the database returns an error.
+    /// [`VersionError`] if the entity or the version is not valid, or if the database returns an error.
     pub fn is_newer<'a, S: InboxStore>(
         &'a self,
         tx: impl PublishTx<'a, S>,
-        entity: impl Display,
+        entity: impl Entity,
         version: u64,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
-        self.apply(tx, entity_name(&entity), version, VersionGaps::Accept)
+        self.apply(tx, EntityRows::of(entity), version, VersionGaps::Accept)
     }
 
     /// Records `version` as applied, and returns `true`. Returns `false` if this version or a later one was applied
@@ -90,21 +108,35 @@ impl Context {
     fn apply<'a, S: InboxStore>(
         &'a self,
         tx: impl PublishTx<'a, S>,
-        entity: Result<String, VersionError>,
+        entity: Result<EntityRows, String>,
         version: u64,
         gaps: VersionGaps,
     ) -> impl Future<Output = Result<bool, VersionError>> + Send + 'a {
         let store = self.store::<S>();
         let tx = tx.into_bus_tx();
         async move {
-            let entity = entity?;
+            let entity = entity.map_err(|why| VersionError::Entity { why })?;
+            if !(1..=MAX_VERSION).contains(&version) {
+                return Err(VersionError::OutOfRange);
+            }
+            let VersionScope::Consumer { heir } = self.version_scope() else {
+                return Err(VersionError::EveryInstance);
+            };
             let Some(store) = store? else {
                 // The context of a unit test has no store, and accepts each version.
                 return Ok(true);
             };
             let writer = tx?.writer;
             let consumer = self.consumer();
-            let applied = store.version(writer.clone(), consumer, &entity).await?;
+            let kind = entity.kind.to_owned();
+            let stored = store
+                .versions(writer.clone(), consumer, entity.names())
+                .await?;
+            let found = entity.applied(&stored, heir);
+            let Applied {
+                version: applied,
+                target,
+            } = found.map_err(VersionError::WithoutKind)?;
             if version <= applied {
                 return Ok(false);
             }
@@ -112,18 +144,9 @@ impl Context {
                 return Err(VersionError::Missing(MissingVersions { version, applied }));
             }
             store
-                .set_version(writer, consumer, &entity, applied, version)
+                .set_version(writer, consumer, &target, &KindVersion { kind, version })
                 .await?;
             Ok(true)
         }
     }
-}
-
-/// Returns the name of an entity as text, if its length fits the store's column.
-fn entity_name(entity: &impl Display) -> Result<String, VersionError> {
-    let name = entity.to_string();
-    if name.is_empty() || name.len() > MAX_KEY {
-        return Err(VersionError::Entity { length: name.len() });
-    }
-    Ok(name)
 }

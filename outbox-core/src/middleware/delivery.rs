@@ -12,7 +12,7 @@ use crate::{
     bus::{EventEncoder, Provenance, PublishOptions},
     error::BoxError,
     error::PublishError,
-    handler::{HandlerOptions, ReceivedMessage, StateMap},
+    handler::{HandlerOptions, ReceivedMessage, StateMap, VersionScope},
     message::{envelope::Envelope, event::IntegrationEvent},
     store::Interruption,
     store::{MessageKey, Recorded},
@@ -37,6 +37,7 @@ pub struct Delivery {
     pub(crate) is_answered: bool,
     /// The handler takes batches or shares transactions, also if this delivery has one message.
     pub(crate) takes_groups: bool,
+    pub(crate) versions: VersionScope,
     pub(crate) call_state: Arc<CallState>,
 }
 
@@ -78,6 +79,7 @@ impl Delivery {
             saga_events: Arc::default(),
             is_answered: false,
             takes_groups: false,
+            versions: VersionScope::TEST,
             call_state: CallState::new(
                 HandlerOptions::new().timeout,
                 None,
@@ -94,7 +96,14 @@ impl Delivery {
     pub fn test_batch<E: IntegrationEvent>(first: &E, others: &[E]) -> Result<Self, PublishError> {
         let events = std::iter::once(first).chain(others).zip(1..);
         let messages = events.map(|(event, sequence)| test_message(event, sequence));
-        Ok(Self::test(first)?.with_messages(messages.collect::<Result<_, _>>()?))
+        let mut batch = Self::test(first)?.with_messages(messages.collect::<Result<_, _>>()?);
+        batch.takes_groups = true;
+        Ok(batch)
+    }
+
+    /// Returns whether the handler takes a `Vec`, also if this delivery has one message.
+    pub(super) fn is_batch(&self) -> bool {
+        self.takes_groups && self.mode != InboxMode::Shared
     }
 
     /// Sets the value that the handler gets as `State<T>` in this delivery.

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use super::delivery::Delivery;
-use crate::handler::{Context, EventSink, TransactionCell};
+use crate::handler::{CallOptions, Context, EventSink, TransactionCell};
 
 /// New messages with their transaction. This is the request of a handler, and of layers inside the inbox.
 ///
@@ -33,7 +33,11 @@ impl TransactionalDelivery {
         let context = Context::new(
             delivery.first(),
             &delivery.messages[1..],
-            &delivery.consumer,
+            CallOptions {
+                consumer: Arc::clone(&delivery.consumer),
+                is_batch: delivery.is_batch(),
+                versions: delivery.versions,
+            },
             &delivery.call_state.job,
             &delivery.call_state.threads,
             sink,

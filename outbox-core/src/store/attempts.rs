@@ -27,6 +27,8 @@ pub struct AttemptLog {
     pub waits: u32,
     /// The time at which the current series of waits began, which is when `waits` was last set to 1.
     pub waiting_since: Option<SystemTime>,
+    /// How many earlier messages were missing when the message last came too early.
+    pub missing: Option<u64>,
     /// Whether the handler has committed or rolled back the inbox's transaction. A retry could repeat saved changes, so
     /// the message must become a dead letter.
     pub transaction_ended: bool,
@@ -95,6 +97,8 @@ pub struct AttemptEnd {
     pub isolated: bool,
     /// Which counter of the attempt log the failure changes.
     pub charge: Charge,
+    /// How many earlier messages are missing, if the message has come too early.
+    pub missing: Option<u64>,
     /// The failure's text.
     pub error: Option<String>,
 }

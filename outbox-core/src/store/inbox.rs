@@ -11,6 +11,7 @@ use super::{
     OpenAttempt, RetryNote, SavedCheckpoint, Store,
     inbox_writer::InboxWriter,
     message_key::{MessageKey, Recorded},
+    versions::{KindVersion, VersionRow, VersionTarget},
 };
 use crate::error::StoreError;
 
@@ -497,34 +498,31 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError>;
 
-    /// Returns the last version of `entity` that `consumer` has applied, or 0 if there is none. Until `tx` ends, no
-    /// other transaction can change that version. An entity without a version has no row to lock, so `set_version`
-    /// detects a conflict instead.
+    /// Returns those of the consumer's rows of versions that have one of `names`. Until `tx` ends, no other transaction
+    /// can change them. A missing row cannot be locked, so `set_version` detects a conflict instead.
     ///
     /// # Errors
     ///
     /// [`StoreError`]; `Busy` if the wait for another transaction ended in a deadlock or a time-out.
     #[doc(hidden)]
-    async fn version(
+    async fn versions(
         &self,
         tx: Self::Writer<'_>,
         consumer: &str,
-        entity: &str,
-    ) -> Result<u64, StoreError>;
+        names: [&str; 2],
+    ) -> Result<Vec<VersionRow>, StoreError>;
 
-    /// Records inside `tx` that `consumer` has applied `version` of `entity`. `applied` is the previous version, which
-    /// is the result of [`version`](Self::version).
+    /// Records inside `tx` that `consumer` has applied a version of an entity.
     ///
     /// # Errors
     ///
-    /// [`StoreError`]; `Busy` if another transaction has recorded the first version of `entity` meanwhile.
+    /// [`StoreError`]; `Busy` if the row is new, and another transaction has inserted it meanwhile.
     #[doc(hidden)]
     async fn set_version(
         &self,
         tx: Self::Writer<'_>,
         consumer: &str,
-        entity: &str,
-        applied: u64,
-        version: u64,
+        target: &VersionTarget,
+        applied: &KindVersion,
     ) -> Result<(), StoreError>;
 }

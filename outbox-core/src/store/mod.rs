@@ -38,6 +38,7 @@ mod schedules;
 mod statement;
 mod timers;
 mod unit_of_work;
+mod versions;
 
 pub use self::{
     attempts::{AttemptEnd, AttemptLog, Charge, OpenAttempt, OperatorRequest, RetryNote},
@@ -63,6 +64,7 @@ pub use self::{
     statement::{SqlStatement, SqlValue},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     unit_of_work::{Coverage, UnitOfWork},
+    versions::{KindVersion, VersionRow, VersionTarget},
 };
 pub(crate) use self::{
     begin_rule::{BeginRule, Caller, Chunk},

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::metrics::Metrics;
-use crate::text::one_line;
+use crate::{redact::redact, text::one_line};
 
 /// The shortest time between two warnings about one outage.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ impl OutageLog {
     }
 }
 
-/// Displays an error with its causes, on one line.
+/// Displays an error with its causes, on one line, and without the values that a database or serde quotes.
 #[derive(Debug)]
 pub struct Chain<'e>(pub &'e (dyn std::error::Error + 'static));
 
@@ -79,7 +79,7 @@ impl fmt::Display for Chain<'_> {
             }
             source = cause.source();
         }
-        f.write_str(&one_line(&text, 1000))
+        f.write_str(&one_line(&redact(text, self.0), 1000))
     }
 }
 

@@ -45,6 +45,7 @@ pub(super) async fn attempt_log(
             isolated_attempts: row.get("isolated_starts")?,
             waits: row.get::<Option<_>>("waits")?.unwrap_or(0),
             transaction_ended: row.get::<Option<_>>("transaction_ended")? == Some(true),
+            missing: row.get("missing_messages")?,
             running: row.get("running")?,
             waiting_since: row.get("waiting_since")?,
             uncounted: row.get("uncounted")?,
@@ -133,7 +134,7 @@ pub(super) async fn copy_log(
     heir: Uuid,
 ) -> Result<(), StoreError> {
     const KEPT: &str = "consumer, attempts, uncounted, waits, first_error, last_error, waiting_since, first_failed_at, \
-                        last_failed_at";
+                        last_failed_at, missing_messages";
     let table = &store.tables().attempt;
     let insert = sql!(
         "INSERT INTO {table} (message_id, open_starts, isolated_starts, changed_at, {KEPT}) \
@@ -211,6 +212,7 @@ fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
     let waiting_since = store.micros("waiting_since");
     store.statement(sql!(
         "SELECT attempts, open_starts, isolated_starts, uncounted, first_error, last_error, waits, transaction_ended, request, \
+         missing_messages, \
          {first_failed_at} AS first_failed_at, {last_failed_at} AS last_failed_at, {waiting_since} AS waiting_since, \
          CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS running \
          FROM {store.tables().attempt} WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
@@ -325,7 +327,7 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     // A NULL parameter or expression leaves its column as it is.
     let update = sql!(
         "UPDATE {table} SET attempts = attempts + ${attempts}, waits = COALESCE(${waits}, waits), \
-         transaction_ended = COALESCE(${ended}, transaction_ended), \
+         transaction_ended = COALESCE(${ended}, transaction_ended), missing_messages = COALESCE(${end.missing}, missing_messages), \
          open_starts = CASE WHEN open_starts > ${closed} THEN open_starts - ${closed} ELSE 0 END, \
          isolated_starts = CASE WHEN isolated_starts > ${closed_isolated} THEN isolated_starts - ${closed_isolated} ELSE 0 END, \
          uncounted = {uncounted}, first_error = COALESCE(first_error, ${error}), last_error = COALESCE(${error}, last_error), \
@@ -337,9 +339,9 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     );
     let first_uncounted = i32::from(end.charge == Charge::Uncounted);
     let insert = sql!(
-        "INSERT INTO {table} (message_id, consumer, changed_at, attempts, uncounted, waits, transaction_ended, \
+        "INSERT INTO {table} (message_id, consumer, changed_at, attempts, uncounted, waits, transaction_ended, missing_messages, \
          first_error, last_error, first_failed_at, last_failed_at, waiting_since, last_end, open_starts, isolated_starts) \
-         VALUES (${id}, ${consumer}, {now}, ${attempts}, ${first_uncounted}, ${waits}, ${ended}, \
+         VALUES (${id}, ${consumer}, {now}, ${attempts}, ${first_uncounted}, ${waits}, ${ended}, ${end.missing}, \
          ${error}, ${error}, {failed_at}, {failed_at}, {waiting_since}, ${own}, 0, 0)"
     );
     Upsert {

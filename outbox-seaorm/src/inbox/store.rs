@@ -8,8 +8,9 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
         Aborted, Announcement, AttemptEnd, AttemptLog, CallFailure, CheckpointClaim,
-        CheckpointCounts, EarlyEnd, HandledAges, InboxStore, InboxWriter, Interruption, MessageKey,
-        OpenAttempt, PruneProgress, Recorded, RetryNote, SavedCheckpoint, SqlStatement,
+        CheckpointCounts, EarlyEnd, HandledAges, InboxStore, InboxWriter, Interruption,
+        KindVersion, MessageKey, OpenAttempt, PruneProgress, Recorded, RetryNote, SavedCheckpoint,
+        SqlStatement, VersionRow, VersionTarget,
     },
 };
 use sea_orm::DatabaseConnection;
@@ -410,24 +411,23 @@ impl InboxStore for SeaOrm {
         attempt_log::clear(self, consumer, id, own).await
     }
 
-    async fn version(
+    async fn versions(
         &self,
         tx: Writer<'_>,
         consumer: &str,
-        entity: &str,
-    ) -> Result<u64, StoreError> {
-        versions::version(self, tx, consumer, entity).await
+        names: [&str; 2],
+    ) -> Result<Vec<VersionRow>, StoreError> {
+        versions::read(self, tx, consumer, names).await
     }
 
     async fn set_version(
         &self,
         tx: Writer<'_>,
         consumer: &str,
-        entity: &str,
-        applied: u64,
-        version: u64,
+        target: &VersionTarget,
+        applied: &KindVersion,
     ) -> Result<(), StoreError> {
-        versions::set_version(self, tx, consumer, entity, applied, version).await
+        versions::write(self, tx, consumer, target, applied).await
     }
 }
 

@@ -1,6 +1,9 @@
 //! Reads and writes the last version of each entity that a consumer has applied, inside the handler's transaction.
 
-use outbox_core::error::{StoreError, StoreErrorKind};
+use outbox_core::{
+    error::{StoreError, StoreErrorKind},
+    store::{KindVersion, VersionRow, VersionTarget},
+};
 
 use crate::{
     SeaOrm,
@@ -15,44 +18,55 @@ use crate::{
 const READ: &str = "read the version of an entity";
 const RECORD: &str = "record the version of an entity";
 
-/// Reads the entity's version, and locks its row until the transaction ends. Returns 0 if the entity has no row.
-pub(super) async fn version(
+/// Reads the rows with these names, and locks them until the transaction ends.
+pub(super) async fn read(
     store: &SeaOrm,
     writer: Writer<'_>,
     consumer: &str,
-    entity: &str,
-) -> Result<u64, StoreError> {
+    [first, second]: [&str; 2],
+) -> Result<Vec<VersionRow>, StoreError> {
     let statement = store.statement(sql!(
-        "SELECT version FROM {store.tables().version} \
-         WHERE consumer = ${store.service.qualify(consumer)} AND entity = ${entity}{store.dialect().for_update()}"
+        "SELECT entity, version, entity_kind, kind_version FROM {store.tables().version} \
+         WHERE consumer = ${store.service.qualify(consumer)} AND entity IN (${first}, ${second}){store.dialect().for_update()}"
     ));
     let found = writer.transaction(store, READ).await?.rows(statement).await;
-    let mut versions = found
-        .and_then(|rows| read_all(&rows, |row| row.get("version")))
-        .map_err(|error| failed(READ, &error))?;
-    Ok(versions.pop().unwrap_or(0))
+    let rows = found.and_then(|rows| {
+        read_all(&rows, |row| {
+            let kind: Option<String> = row.get("entity_kind")?;
+            let kind_version: Option<u64> = row.get("kind_version")?;
+            Ok(VersionRow {
+                name: row.get("entity")?,
+                version: row.get("version")?,
+                of_kind: kind
+                    .zip(kind_version)
+                    .map(|(kind, version)| KindVersion { kind, version }),
+            })
+        })
+    });
+    rows.map_err(|error| failed(READ, &error))
 }
 
-/// Stores the entity's new `version`. `applied` is the version that this transaction has read before, or 0 if the
-/// entity had no row.
-pub(super) async fn set_version(
+/// Stores the version that the transaction has applied.
+pub(super) async fn write(
     store: &SeaOrm,
     writer: Writer<'_>,
     consumer: &str,
-    entity: &str,
-    applied: u64,
-    version: u64,
+    target: &VersionTarget,
+    applied: &KindVersion,
 ) -> Result<(), StoreError> {
     let table = &store.tables().version;
     let consumer = store.service.qualify(consumer);
-    // The read could not lock a missing row. If another transaction has inserted the row since, this INSERT fails, and the
-    // message is retried as after any conflict.
-    let write = match applied {
-        0 => sql!(
-            "INSERT INTO {table} (version, consumer, entity) VALUES (${version}, ${consumer}, ${entity})"
+    let KindVersion { kind, version } = applied;
+    let write = match target {
+        // The read could not lock a missing row. If another transaction has inserted the row since, this INSERT fails,
+        // and the message is retried as after any conflict.
+        VersionTarget::New(name) => sql!(
+            "INSERT INTO {table} (version, kind_version, entity_kind, consumer, entity) \
+             VALUES (${version}, ${version}, ${kind}, ${consumer}, ${name})"
         ),
-        _ => sql!(
-            "UPDATE {table} SET version = ${version} WHERE consumer = ${consumer} AND entity = ${entity}"
+        VersionTarget::Existing(name) => sql!(
+            "UPDATE {table} SET version = ${version}, kind_version = ${version}, entity_kind = ${kind} \
+             WHERE consumer = ${consumer} AND entity = ${name}"
         ),
     };
     let tx = writer.transaction(store, RECORD).await?;

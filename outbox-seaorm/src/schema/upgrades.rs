@@ -22,7 +22,8 @@ pub(crate) const UPGRADES: &[Upgrade] = &[
     LAST_RUN,
     RETRY_SEARCH,
     PROGRESS,
-    FORGIVEN,
+    ADVANCES,
+    ENTITY_KINDS,
 ];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
@@ -103,16 +104,45 @@ const PROGRESS: Upgrade = Upgrade {
     }],
 };
 
-/// The number of the checkpoint for which a job's failures and crashes were last forgiven.
-const FORGIVEN: Upgrade = Upgrade {
+/// The number of the checkpoint for which a job's failures and crashes were last forgiven, and the number of
+/// messages that an early message waits for.
+const ADVANCES: Upgrade = Upgrade {
     table: "outbox_attempt",
     version: 3,
-    changes: &[Change::AddColumn {
-        name: "forgiven_number",
-        postgres: "BIGINT",
-        mysql: "BIGINT",
-        sqlite: "INTEGER",
-    }],
+    changes: &[
+        Change::AddColumn {
+            name: "forgiven_number",
+            postgres: "BIGINT",
+            mysql: "BIGINT",
+            sqlite: "INTEGER",
+        },
+        Change::AddColumn {
+            name: "missing_messages",
+            postgres: "BIGINT",
+            mysql: "BIGINT",
+            sqlite: "INTEGER",
+        },
+    ],
+};
+
+/// The kind of an entity, and the last version that was written with it. `handler/entity.rs` in the core describes their use.
+const ENTITY_KINDS: Upgrade = Upgrade {
+    table: "outbox_entity_version",
+    version: 3,
+    changes: &[
+        Change::AddColumn {
+            name: "entity_kind",
+            postgres: "TEXT",
+            mysql: "VARCHAR(64)",
+            sqlite: "TEXT",
+        },
+        Change::AddColumn {
+            name: "kind_version",
+            postgres: "BIGINT",
+            mysql: "BIGINT",
+            sqlite: "INTEGER",
+        },
+    ],
 };
 
 /// The changes that bring one table to one version.

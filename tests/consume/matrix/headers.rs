@@ -23,7 +23,7 @@ matrix!(sea_orm: a_forwarded_header_follows_its_chain);
 const HOPS: usize = 6;
 
 #[derive(Clone, Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.chain.passed")]
+#[event(subject = "shop.chain.passed", key = number)]
 struct Hop {
     number: usize,
     /// The header that the message must have.

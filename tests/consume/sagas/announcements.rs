@@ -339,7 +339,7 @@ async fn fax(_: SendFax) -> Result<(), HandlerError> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_can_name_the_subject_of_its_announcements() {
     let db = Database::Sqlite.fresh().await;
-    let desk = Desk::open(&db, [handlers![fax].announce_dead_letters().ordered()]).await;
+    let desk = Desk::open(&db, [handlers![fax].announce_dead_letters()]).await;
     desk.send(&SendFax {}).await;
     let messages = desk.test.bus().store().published().await.unwrap();
     assert_eq!(

@@ -15,7 +15,7 @@ use crate::{
         },
         subjects::subscribed,
     },
-    handler::StateMap,
+    handler::{StateMap, VersionScope},
     middleware::{BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Stack, without_inbox},
     name,
     store::{ConnectionShare, InboxStore, largest_share},
@@ -66,6 +66,8 @@ impl Consumer {
         let handlers = Vec::from_iter(self.handlers());
         let subjects = subscribed(&handlers, self.filters.as_deref()).map_err(refuse)?;
         self.check_limits().map_err(refuse)?;
+        self.check_inheritance().map_err(refuse)?;
+        self.check_order().map_err(refuse)?;
         let mut limits = self.limits.build(&handlers).map_err(refuse)?;
         limits.has_rate_limit = !self.call_intervals.is_empty();
         for handler in &self.handlers {
@@ -168,6 +170,13 @@ impl Consumer {
             unsupported_retry_delay: self
                 .unsupported_retry_delay
                 .unwrap_or(UNSUPPORTED_RETRY_DELAY),
+            versions: if self.mode.is_durable() {
+                VersionScope::Consumer {
+                    heir: self.inheriting_kinds.first().copied(),
+                }
+            } else {
+                VersionScope::EveryInstance
+            },
             mode: self.mode,
             failures: self.failures,
             grouping: self.grouping(),

@@ -8,6 +8,7 @@ use crate::{
     consumer::settings::ExpectedFailures,
     error::check_settings,
     handler::{HandlerInfo, HandlerOptions, StateMap},
+    name,
     store::InboxStore,
 };
 
@@ -65,6 +66,33 @@ impl Consumer {
             "has handler `{}`, which takes a transaction",
             handler.info.name
         ))
+    }
+
+    /// Checks that `ordered` has an effect. A saga's outcomes and deadlines have an order without a key.
+    pub(super) fn check_order(&self) -> Result<(), String> {
+        let has_keys = self.handlers().any(HandlerInfo::can_have_key);
+        if self.ordered && !has_keys && !self.has_saga() {
+            return Err(
+                "it sets `ordered`, which keeps the order per key, and none of its events has a key: add `key = field` to \
+                 their `#[event(..)]`, also in the publisher, or remove `ordered`"
+                    .to_owned(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that at most one kind of entity inherits the stored versions.
+    pub(super) fn check_inheritance(&self) -> Result<(), String> {
+        match self.inheriting_kinds[..] {
+            [] => Ok(()),
+            [kind] => {
+                name::check(kind).map_err(|why| format!("in `inherit_versions`, the kind's {why}"))
+            }
+            _ => Err(
+                "only one kind can inherit the stored versions: call `inherit_versions` once"
+                    .to_owned(),
+            ),
+        }
     }
 
     /// Checks that the limits across processes fit each other, and fit the consumer's other options.

@@ -81,6 +81,7 @@ pub struct Consumer {
     per_transaction: u32,
     ack_wait: Duration,
     unsupported_retry_delay: Option<Duration>,
+    inheriting_kinds: Vec<&'static str>,
     start_at: Option<StartAt>,
     mode: ConsumerMode,
     ordered: bool,
@@ -116,6 +117,7 @@ impl Consumer {
             per_transaction: 1,
             ack_wait: Duration::from_secs(30),
             unsupported_retry_delay: None,
+            inheriting_kinds: Vec::new(),
             start_at: None,
             mode: ConsumerMode::WithInbox,
             ordered: false,
@@ -371,6 +373,17 @@ impl Consumer {
     /// becomes a dead letter. These tries do not count as attempts.
     pub const fn unsupported_retry_delay(mut self, delay: Duration) -> Self {
         self.unsupported_retry_delay = Some(delay);
+        self
+    }
+
+    /// Declares that the versions which outbox 0.1 has stored for this consumer belong to entities of `kind`. That
+    /// release knows no [kinds](crate::Entity).
+    ///
+    /// Without this declaration, a message waits if its entity's id has such a version, and health says why. With it,
+    /// both releases count the same versions for `kind`, also during a deploy and after a rollback. Other kinds begin
+    /// without a version. The runtime refuses a second kind.
+    pub fn inherit_versions(mut self, kind: &'static str) -> Self {
+        self.inheriting_kinds.push(kind);
         self
     }
 
