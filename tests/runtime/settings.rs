@@ -1,4 +1,4 @@
-//! The start refuses settings that cannot apply, warns of open tables, and logs what runs.
+//! The start refuses settings that cannot apply, and logs what runs.
 
 use std::time::Duration;
 
@@ -6,8 +6,7 @@ use outbox::{
     Bus, HandlerError, RelayOptions, Replace, Schedule, SeaOrm, Tenant, handler, handlers,
     relay::Relay,
 };
-use outbox_tests::{Database, Log, chain, test_on, unique};
-use sea_orm::ConnectionTrait;
+use outbox_tests::{Database, Log, chain};
 use tracing::level_filters::LevelFilter;
 
 use crate::support::shop::{OrderPlaced, Script, ship};
@@ -118,52 +117,3 @@ async fn the_start_logs_what_runs() {
         assert!(log.contains(part), "{log}");
     }
 }
-
-async fn public_tables_get_a_warning_with_its_remedy(kind: Database) {
-    let db = kind.fresh().await;
-    let run = async |sql: &str| db.connection.execute_unprepared(sql).await.expect(sql);
-    let warnings = async |store: &SeaOrm| {
-        let (log, _guard) = Log::of_this_thread(LevelFilter::WARN);
-        Bus::new("shop", store.clone())
-            .check_schema()
-            .await
-            .unwrap();
-        Vec::from_iter(
-            log.lines()
-                .into_iter()
-                .filter(|line| line.contains("strangers")),
-        )
-    };
-    let store = SeaOrm::new(db.connection.clone());
-    let role = unique("anon").replace('-', "_").to_lowercase();
-    if kind == Database::Postgres {
-        run(&format!(
-            "CREATE ROLE {role}; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO {role}"
-        ))
-        .await;
-        let apart = SeaOrm::builder(db.connection.clone())
-            .schema("outbox")
-            .build()
-            .unwrap();
-        apart.migrate().await.unwrap();
-        assert_eq!(warnings(&apart).await, [""; 0]);
-    }
-    store.migrate().await.unwrap();
-    if kind.speaks_mysql() {
-        run(&format!(
-            "CREATE USER ''@'{role}'; GRANT SELECT ON * TO ''@'{role}'"
-        ))
-        .await;
-    }
-    let public = (kind != Database::MySql).then_some("GRANT INSERT ON outbox_event TO PUBLIC");
-    for grant in ["SELECT 1"].into_iter().chain(public) {
-        run(grant).await;
-        let found = warnings(&store).await;
-        assert!(!found.is_empty(), "{grant}");
-        for warning in found {
-            run(warning.split_once("run: ").unwrap().1).await;
-        }
-        assert_eq!(warnings(&store).await, [""; 0]);
-    }
-}
-test_on!("current_thread", public_tables_get_a_warning_with_its_remedy: postgres, mariadb, mysql);

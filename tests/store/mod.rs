@@ -1,6 +1,8 @@
 //! The SeaORM store keeps the contract of every trait method, on every database.
 
 #[cfg(feature = "all")]
+mod access;
+#[cfg(feature = "all")]
 mod blocked_keys;
 #[cfg(feature = "all")]
 mod chains;

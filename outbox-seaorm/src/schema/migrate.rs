@@ -47,6 +47,8 @@ enum MigrationWork<'a> {
     },
     /// Runs one step on a table that is in use.
     Change(&'a StepSql),
+    /// Revokes the rights of anonymous roles on the existing tables.
+    Revoke,
 }
 
 impl SeaOrm {
@@ -55,6 +57,9 @@ impl SeaOrm {
     /// Updates only add to the tables, so processes of older releases continue to work. After a crash, the next call
     /// continues the update. Only on SQLite does a new index block writers while it is built. On PostgreSQL, building
     /// an index needs a second connection.
+    ///
+    /// Each call revokes the rights of `PUBLIC` and of anonymous roles on the tables, as far as its user may do so. The start
+    /// refuses rights that remain.
     ///
     /// Several processes can call this at the same time: a lock in the database makes them wait for each other. If the
     /// tables are up to date, it changes nothing, and needs no right to create tables. On SQLite it switches the file
@@ -78,7 +83,7 @@ impl SeaOrm {
         self.while_busy(|| check_server(self, MIGRATE)).await?;
         let steps = self.while_busy(|| pending(self, MIGRATE, upgrades)).await?;
         if steps.is_empty() {
-            return Ok(());
+            return self.revoke_public_access().await;
         }
         // Nothing uses the new tables yet, so one transaction can run all their steps.
         let is_for_new_table = |step: &&MigrationStep<'_>| {
@@ -100,7 +105,18 @@ impl SeaOrm {
             let work = MigrationWork::Change(&step.sql);
             self.while_busy(|| self.run_locked(work)).await?;
         }
+        self.revoke_public_access().await?;
         self.check_one_database(MIGRATE).await
+    }
+
+    /// Takes the lock of migrations only if there is something to revoke, so that a restart waits for nothing.
+    async fn revoke_public_access(&self) -> Result<(), StoreError> {
+        let grants = self.while_busy(|| public_access::find(self)).await?;
+        if !grants.iter().any(|grant| grant.is_revocable) {
+            return Ok(());
+        }
+        self.while_busy(|| self.run_locked(MigrationWork::Revoke))
+            .await
     }
 
     /// Runs `work`, and repeats it while the database is busy, for up to [`TIMEOUT`].
@@ -146,6 +162,7 @@ impl SeaOrm {
                     apply(&tx, dialect, tables, upgrades, is_new).await
                 }
                 MigrationWork::Change(sql) => self.change(&tx, sql).await,
+                MigrationWork::Revoke => public_access::revoke(&tx, dialect, tables).await,
             };
             dialect.unlock_migrations(&tx, tables).await?;
             done
@@ -248,7 +265,7 @@ fn refuse(message: String) -> DbErr {
     DbErr::Exec(RuntimeErr::Internal(message))
 }
 
-/// Runs the missing steps of the chosen tables. No other migration may run at the same time.
+/// Runs the missing steps of the chosen tables, and revokes the rights of anonymous roles. No other migration may run at the same time.
 async fn apply(
     connection: &impl ConnectionTrait,
     dialect: &dyn Dialect,
@@ -264,7 +281,8 @@ async fn apply(
             }
         }
     }
-    Ok(())
+    // On PostgreSQL, this is the transaction that has created the tables, so they are never open.
+    public_access::revoke(connection, dialect, tables).await
 }
 
 async fn is_done(connection: &impl ConnectionTrait, sql: &StepSql) -> Result<bool, DbErr> {
@@ -338,9 +356,8 @@ pub(crate) async fn check(store: &SeaOrm) -> Result<(), StoreError> {
         return Err(refused(StoreErrorKind::Schema, CHECK, message));
     }
     store.check_one_database(CHECK).await?;
-    // These are only warnings. If the database's system tables cannot be read for them, the check must still succeed.
-    for warning in public_access::warnings(store).await.unwrap_or_default() {
-        tracing::warn!("{warning}");
+    if let Some(message) = public_access::check(store).await? {
+        return Err(refused(StoreErrorKind::Configuration, CHECK, message));
     }
     let system = store
         .connections

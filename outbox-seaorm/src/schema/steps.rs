@@ -98,7 +98,8 @@ fn insert_missing(dialect: &dyn Dialect, table: &Table, row: &str, condition: &s
 pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade]) -> String {
     let steps = all(dialect, tables, upgrades).into_iter();
     let setup = dialect.migration_setup().map(str::to_owned).into_iter();
-    join_statements(setup.chain(steps.flat_map(|step| step.sql.statements)))
+    let statements = setup.chain(steps.flat_map(|step| step.sql.statements));
+    join_statements(statements.chain(dialect.revoke_public_grants(tables)))
 }
 
 fn join_statements(statements: impl Iterator<Item = String>) -> String {
@@ -177,6 +178,9 @@ mod tests {
             if own == folder {
                 statements.extend(step.sql.statements);
             }
+        }
+        if folder.starts_with("v3") {
+            statements.extend(dialect.revoke_public_grants(&tables));
         }
         if statements.is_empty() {
             return "-- This version needs no change here.\n".to_owned();

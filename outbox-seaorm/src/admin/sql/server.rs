@@ -12,7 +12,6 @@ use crate::{
     db::{
         clock::time_micros,
         error::{DatabaseError, cause},
-        public_access,
     },
 };
 
@@ -29,7 +28,6 @@ pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
         .await?;
     let mut warnings = durability_warnings(store).await?;
     warnings.extend(clock_warning(store).await?);
-    warnings.extend(public_access::warnings(store).await?);
     Ok(ServerInfo::new(version.unwrap_or_default(), warnings))
 }
 

@@ -57,10 +57,18 @@ pub(crate) trait DiagnosticSql {
         format!("UPDATE {processes} SET status = status WHERE id = ?")
     }
 
-    /// Returns the query for the privileges that `PUBLIC` and anonymous roles have on outbox's tables.
+    /// Returns the query for the privileges that `PUBLIC` and anonymous roles have on outbox's tables. It covers each table
+    /// in `outbox_migration`, so also those of targets and features that this build lacks.
     ///
-    /// Each row has a `grantee`, and the `target` from which to revoke the privileges.
-    fn public_grants_query(&self, _tables: &Tables) -> Option<Statement> {
+    /// Each row has a `grantee`, and the statement `revocation`. `is_revocable` is set if this user can run the statement,
+    /// and if the statement concerns only outbox's tables.
+    fn public_grants_query(&self, _tables: &Tables) -> Option<String> {
+        None
+    }
+
+    /// Returns the statement with which a script runs the revocations of [`Self::public_grants_query`]. `None` if new
+    /// tables get no privileges by default.
+    fn revoke_public_grants(&self, _tables: &Tables) -> Option<String> {
         None
     }
 

@@ -1,13 +1,10 @@
 //! Asks MySQL and MariaDB about their settings, privileges and locks.
 
-use sea_orm::Statement;
-
 use super::MySql;
 use crate::db::{
     dialect::{
         diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
         interface::Dialect,
-        statement::mysql as statement,
     },
     tables::Tables,
 };
@@ -38,21 +35,36 @@ impl DiagnosticSql for MySql {
         ))
     }
 
+    /// Anonymous accounts have an empty name, and MariaDB has the role `PUBLIC`. A grant on a whole database also concerns
+    /// the application's tables, so it is not revocable.
+    ///
     /// MySQL shows the privileges of other users only to a user that can read the database `mysql`.
-    fn public_grants_query(&self, tables: &Tables) -> Option<Statement> {
+    fn public_grants_query(&self, tables: &Tables) -> Option<String> {
         let schema = self.database_name(tables);
-        let sql = format!(
-            "SELECT DISTINCT CAST(IF(grantee LIKE '''''@%', grantee, 'PUBLIC') AS CHAR) AS grantee, CAST(target AS \
-             CHAR) AS target FROM (\
-             SELECT grantee, privilege_type, '*.*' AS target FROM information_schema.user_privileges UNION ALL \
-             SELECT grantee, privilege_type, CONCAT('`', table_schema, '`.*') FROM information_schema.schema_privileges \
-             WHERE {schema} LIKE table_schema UNION ALL \
-             SELECT grantee, privilege_type, table_name FROM information_schema.table_privileges \
-             WHERE table_schema = {schema} AND table_name IN ({})) AS p \
-             WHERE (grantee LIKE '''''@%' OR grantee = '''PUBLIC''@''''') \
-             AND privilege_type IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE')",
-            tables.literals()
-        );
-        Some(statement(sql, vec![]))
+        let this_user = "CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')";
+        let on_own_tables = |view| {
+            format!(
+                "SELECT grantee, privilege_type, is_grantable, CONCAT('`', table_schema, '`.`', table_name, '`'), 1 \
+                 FROM information_schema.{view} WHERE table_schema = {schema} AND table_name LIKE '%outbox%' \
+                 AND CAST(LOWER(table_name) AS BINARY) IN (SELECT CAST(LOWER(m.table_name) AS BINARY) FROM {} AS m)",
+                tables.migration
+            )
+        };
+        Some(format!(
+            "WITH granted (account, privilege, is_grantable, target, is_on_table) AS (\
+               SELECT grantee, privilege_type, is_grantable, '*.*', 0 FROM information_schema.user_privileges UNION ALL \
+               SELECT grantee, privilege_type, is_grantable, CONCAT('`', table_schema, '`.*'), 0 \
+               FROM information_schema.schema_privileges WHERE {schema} LIKE table_schema UNION ALL {} UNION ALL {}\
+             ), exposed AS (\
+               SELECT DISTINCT IF(account LIKE '''''@%', account, 'PUBLIC') AS name, target, is_on_table FROM granted \
+               WHERE (account LIKE '''''@%' OR account = '''PUBLIC''@''''') AND account <> {this_user} \
+               AND privilege IN ('SELECT', 'INSERT', 'UPDATE', 'DELETE', 'DROP', 'ALTER', 'TRIGGER')\
+             ) SELECT CAST(name AS CHAR) AS grantee, CAST(CONCAT('REVOKE ALL ON ', target, ' FROM ', name) AS CHAR) AS revocation, \
+               CAST(is_on_table = 1 AND EXISTS (\
+                 SELECT 1 FROM granted WHERE account = {this_user} AND is_grantable = 'YES' AND is_on_table = 0\
+               ) AS SIGNED) AS is_revocable FROM exposed",
+            on_own_tables("table_privileges"),
+            on_own_tables("column_privileges")
+        ))
     }
 }

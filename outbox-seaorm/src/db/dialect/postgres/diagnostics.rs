@@ -85,11 +85,15 @@ impl DiagnosticSql for Postgres {
         )
     }
 
-    fn public_grants_query(&self, tables: &Tables) -> Option<Statement> {
-        Some(portable(
-            DbBackend::Postgres,
-            PUBLIC_GRANTS,
-            vec![table_list(tables)],
+    fn public_grants_query(&self, tables: &Tables) -> Option<String> {
+        Some(public_grants(tables))
+    }
+
+    fn revoke_public_grants(&self, tables: &Tables) -> Option<String> {
+        Some(format!(
+            "DO $revoke$ DECLARE entry record; BEGIN FOR entry IN\n{}\n\
+             LOOP IF entry.is_revocable = 1 THEN EXECUTE entry.revocation; END IF; END LOOP; END $revoke$",
+            public_grants(tables)
         ))
     }
 
@@ -106,18 +110,61 @@ fn table_list(tables: &Tables) -> Value {
     names.join(",").into()
 }
 
-/// The query for the tables that `PUBLIC` or an anonymous role can use.
+/// Returns the query for the rights of `PUBLIC` and of anonymous roles.
 ///
 /// PostgreSQL does not mark a role as anonymous. The query matches the names that PostgREST, Supabase and Neon give to the
-/// roles of web clients.
-const PUBLIC_GRANTS: &str = "SELECT grantee, string_agg(c.oid::regclass::text, ', ') AS target FROM (\
-    SELECT 'public'::text AS grantee UNION SELECT rolname::text FROM pg_roles \
-    WHERE (rolname ~ '(^|_)anon(ymous)*($|_)' OR rolname = 'authenticated') AND rolname <> current_user) AS r, \
-    unnest(string_to_array(?, ',')) AS name JOIN pg_class AS c ON c.oid = to_regclass(name) \
-    WHERE has_schema_privilege(grantee::name, c.relnamespace, 'USAGE') \
-    AND (has_any_column_privilege(grantee::name, c.oid, 'SELECT, INSERT, UPDATE') OR \
-    has_table_privilege(grantee::name, c.oid, 'DELETE')) \
-    AND (NOT c.relrowsecurity OR EXISTS (SELECT 1 FROM pg_policy WHERE polrelid = c.oid)) GROUP BY grantee";
+/// roles of web clients. A role with a similar name counts unless it can log in, because a service can have such a name.
+///
+/// | CTE | has |
+/// |---|---|
+/// | `own_table`, `own_object` | outbox's tables; these tables and their sequences |
+/// | `granted` | the grants on these objects, and on their columns |
+/// | `exposed` | those grants that go to `PUBLIC` or to an anonymous role |
+/// | `dependent` | the sessions of outbox that would lose their rights with these grants. Nothing is then revocable |
+///
+/// The last part finds the rights that an anonymous role inherits from another role.
+fn public_grants(tables: &Tables) -> String {
+    let migration = &tables.migration;
+    format!(
+        "WITH anonymous AS (
+    SELECT oid, quote_ident(rolname) AS name FROM pg_roles WHERE rolname NOT IN (current_user, session_user) AND (
+        rolname IN ('anon', 'anonymous', 'web_anon', 'authenticated')
+        OR NOT rolcanlogin AND rolname ~ '(^|_)anon(ymous)*($|_)')
+), own_table AS (
+    SELECT oid FROM pg_class WHERE relname IN (SELECT table_name::name FROM {migration} WHERE table_name LIKE '%outbox%')
+        AND relnamespace = (SELECT relnamespace FROM pg_class WHERE oid = '{migration}'::regclass)
+), own_object AS (
+    SELECT oid FROM own_table UNION SELECT objid FROM pg_depend JOIN pg_class AS c ON c.oid = objid AND c.relkind = 'S'
+    WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND refobjid IN (SELECT oid FROM own_table)
+), granted AS (
+    SELECT DISTINCT oid, format('%s.%I', relnamespace::regnamespace, relname) AS object, relowner, grantor, grantee
+    FROM own_object JOIN pg_class AS c USING (oid),
+        LATERAL (SELECT relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = c.oid) AS lists (acl), aclexplode(acl)
+    WHERE grantee <> relowner
+), exposed AS (
+    SELECT granted.*, COALESCE(name, 'PUBLIC') AS name FROM granted LEFT JOIN anonymous ON anonymous.oid = grantee
+    WHERE grantee = 0 OR name IS NOT NULL
+), dependent AS (
+    SELECT FROM pg_stat_get_activity(NULL) AS s, exposed JOIN own_table USING (oid)
+    WHERE s.datid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND s.application_name ~ '{OWN}'
+        AND (exposed.grantee = 0 OR pg_has_role(s.usesysid, exposed.grantee, 'USAGE'))
+        AND NOT pg_has_role(s.usesysid, exposed.relowner, 'USAGE') AND NOT EXISTS (
+            SELECT FROM granted WHERE granted.oid = exposed.oid AND granted.grantee NOT IN (SELECT grantee FROM exposed)
+                AND pg_has_role(s.usesysid, granted.grantee, 'USAGE'))
+)
+SELECT name AS grantee, format(
+        CASE WHEN grantor = relowner THEN '%s' ELSE 'SET ROLE %2$s; %1$s; RESET ROLE' END,
+        format('REVOKE ALL ON %s FROM %s CASCADE', string_agg(object, ', ' ORDER BY object), name), grantor::regrole
+    ) AS revocation,
+    (grantor = relowner AND pg_has_role(relowner, 'USAGE') AND NOT EXISTS (SELECT FROM dependent))::int AS is_revocable
+FROM exposed GROUP BY name, grantor, relowner
+UNION ALL
+SELECT name, format('REVOKE %s FROM %s', roleid::regrole, name), 0 FROM anonymous JOIN pg_auth_members ON member = anonymous.oid
+WHERE NOT EXISTS (SELECT FROM exposed) AND pg_has_role(member, roleid, 'USAGE') AND EXISTS (
+    SELECT FROM own_table WHERE has_any_column_privilege(roleid, own_table.oid, 'SELECT, INSERT, UPDATE')
+        OR has_table_privilege(roleid, own_table.oid, 'DELETE, TRUNCATE, TRIGGER'))"
+    )
+}
 
 /// The query for the handlers that wait for each other's rows. Only a lock of the type `tuple` names the row's table.
 const CONTENTION: &str = "\
