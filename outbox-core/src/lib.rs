@@ -107,6 +107,7 @@ pub mod internal {
             saga::{DEADLINE_OF, SagaHandler, answered_request},
             saga_address::SagaAddress,
             taken_request::{RequestFailure, TakenRequest},
+            unread::source_if_needed,
         },
         name::check as check_name,
         problem::{Circumstance, retries, stage, subjects},

@@ -109,6 +109,8 @@ pub(crate) enum Command {
     Resume(PauseTarget),
     /// End the report that a consumer has lost messages
     AcknowledgeLoss(ConsumerChange),
+    /// Stop keeping and reporting the events of a subject that no consumer takes
+    AcceptUnread(UnreadChange),
     /// Delete a consumer that is no longer in the code
     ///
     /// This deletes its pending messages, its position and its inbox
@@ -320,6 +322,14 @@ pub(crate) struct MessageChange {
 pub(crate) struct ConsumerChange {
     /// The consumer's name
     pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) options: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UnreadChange {
+    /// The subject, as `outbox check` prints it. It can have the wildcards `*` and `>`
+    pub(crate) subject: String,
     #[command(flatten)]
     pub(crate) options: ChangeFlags,
 }

@@ -190,6 +190,10 @@ async fn requested_change<'a>(
             Action::AcknowledgeLoss(change.name.clone()),
             &change.options,
         ),
+        Command::AcceptUnread(change) => R::new(
+            Action::AcceptUnread(change.subject.clone()),
+            &change.options,
+        ),
         Command::RemoveSubject(change) => {
             let mut removal = SubjectRemoval::new(&change.consumer, &change.subject);
             removal.discard = change.discard;

@@ -28,6 +28,7 @@ pub fn command_line(program: &str, step: &Step) -> String {
             if removal.discard { " --discard" } else { "" }
         ),
         Step::Apply(Action::AcknowledgeLoss(name)) => format!("acknowledge-loss {}", quote(name)),
+        Step::Apply(Action::AcceptUnread(subject)) => format!("accept-unread {}", quote(subject)),
         Step::Show(View::Processes) => "processes".to_owned(),
         Step::Show(View::Consumer(name)) => format!("consumers {}", quote(name)),
         Step::Show(View::DeadLetters(consumer)) => {

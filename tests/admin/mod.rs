@@ -11,3 +11,4 @@ mod problems;
 mod replays;
 mod search;
 mod unforeseen;
+mod unread;

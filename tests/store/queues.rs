@@ -256,7 +256,7 @@ async fn processes_tell_each_other_of_messages() {
         .expect("they are told");
 }
 
-async fn make_older(db: &TestDatabase, condition: &str, hours: u64) {
+pub(crate) async fn make_older(db: &TestDatabase, condition: &str, hours: u64) {
     let age = match db.kind {
         Database::Sqlite => Duration::from_hours(hours).as_micros().to_string(),
         _ => format!("INTERVAL '{hours}' HOUR"),

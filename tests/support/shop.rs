@@ -35,7 +35,7 @@ pub(crate) struct OrderPlaced {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.orders.shipped")]
+#[event(subject = "shop.orders.shipped", may_go_unread = true)]
 pub(crate) struct OrderShipped {
     pub(crate) number: i64,
 }

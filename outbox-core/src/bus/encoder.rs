@@ -26,6 +26,7 @@ use crate::{
         row::{MAX_KEY, MAX_TYPE, RequestTracking, SUBJECT_FILTER, is_valid_key},
         subject,
         taken_request::{RequestFailure, TakenRequest},
+        unread::MAY_GO_UNREAD,
         wire,
     },
     store::OutboxRecord,
@@ -82,6 +83,7 @@ struct EncodedEvent<'a> {
     payload: Bytes,
     /// The type of the reply, if the event is a request.
     reply_type: Option<&'static str>,
+    may_go_unread: bool,
 }
 
 /// The encoder that turns the events of one bus into records.
@@ -167,6 +169,7 @@ impl EventEncoder {
             content_type: <E::Codec as Codec<E>>::CONTENT_TYPE,
             payload,
             reply_type: E::REPLY_TYPE,
+            may_go_unread: E::MAY_GO_UNREAD,
         };
         self.record_encoded(encoded, options, provenance)
     }
@@ -190,6 +193,7 @@ impl EventEncoder {
             content_type: media_type::JSON,
             payload: payload.into(),
             reply_type: None,
+            may_go_unread: true,
         };
         let record = self.record_encoded(event, options, provenance)?;
         Ok(record.without_blocking_its_key())
@@ -230,6 +234,9 @@ impl EventEncoder {
         let correlation_id = options.correlation_id.as_deref();
         let mut headers = self.header_lines(options.headers, correlation_id, &trace, provenance)?;
         push_event_headers(&mut headers, &event);
+        if event.may_go_unread {
+            options.attributes.push((MAY_GO_UNREAD, "true".to_owned()));
+        }
         for (name, value) in &options.attributes {
             headers::push_line(&mut headers, &format!("ce-{name}"), &percent::encode(value));
         }

@@ -133,6 +133,7 @@ impl<E: IntegrationEvent> IntegrationEvent for Dead<E> {
         None => Self::SUFFIXED_TEMPLATE.as_str(),
     };
     const HAS_KEY: bool = E::HAS_KEY;
+    const MAY_GO_UNREAD: bool = true;
     const IS_ANNOUNCEMENT: bool = true;
     const ANNOUNCES_REQUEST: bool = E::REPLY_TYPE.is_some();
 

@@ -16,5 +16,6 @@ pub(crate) mod saga;
 pub(crate) mod saga_address;
 pub mod subject;
 pub(crate) mod taken_request;
+pub(crate) mod unread;
 pub mod wire;
 pub(crate) mod wire_message;

@@ -18,6 +18,8 @@ pub enum Circumstance {
     AnnouncedLetter,
     /// The consumer handles events with a high hop count.
     Loop,
+    /// No consumer has taken the events that wait, so no process would help.
+    UnreadEvents,
     /// A newer version of outbox has reported the problem.
     #[serde(other)]
     Unknown,

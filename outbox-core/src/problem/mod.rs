@@ -125,7 +125,7 @@ impl Problem {
     }
 
     /// Returns the subject, if the problem is that a consumer is subscribed to a subject for which no running process
-    /// has a handler.
+    /// has a handler, or that no consumer has taken the subject's events.
     #[must_use]
     pub fn subject(&self) -> Option<&str> {
         self.subject.as_deref()

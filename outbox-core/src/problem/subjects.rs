@@ -1,8 +1,8 @@
 //! This module reports the subjects that a consumer is subscribed to, and for which none of its running processes has a
-//! handler.
+//! handler. It also reports the subjects whose events no consumer has taken.
 
-use super::{Problem, ProblemKind};
-use crate::{broker::ConsumerProgress, message::subject::covers};
+use super::{Circumstance, Problem, ProblemKind};
+use crate::{broker::ConsumerProgress, message::subject::covers, text::counted};
 
 /// Returns the subscribed subjects that `handled` does not cover.
 #[must_use]
@@ -28,4 +28,17 @@ pub fn problem(consumer: &str, subject: &str) -> Problem {
     let mut problem = Problem::new(ProblemKind::NoProcess, summary);
     problem.subject = Some(subject.to_owned());
     problem.of_consumer(consumer).about(subject)
+}
+
+/// Returns the problem of `count` events that no consumer has taken.
+#[must_use]
+pub fn unread(subject: &str, count: u64) -> Problem {
+    let summary = format!(
+        "no consumer has taken {} of `{subject}`",
+        counted(count, "event")
+    );
+    let mut problem = Problem::new(ProblemKind::NoProcess, summary);
+    problem.subject = Some(subject.to_owned());
+    let problem = problem.about(subject).with_count(count);
+    problem.with_circumstance(Some(Circumstance::UnreadEvents))
 }

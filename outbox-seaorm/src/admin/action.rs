@@ -77,6 +77,9 @@ pub enum Action {
     RemoveSubject(SubjectRemoval),
     /// Removes the problem which reports that this consumer has lost messages. The messages are not brought back.
     AcknowledgeLoss(String),
+    /// Accepts that no consumer takes the events of this subject, which can have wildcards. The broker in the database
+    /// then no longer reports these events, and deletes them after `message_retention`. This cannot be undone.
+    AcceptUnread(String),
     /// Makes this database the owner of the service's consumers and dead letters in the broker, after the database was
     /// recreated or renamed. The consumers keep their positions.
     TakeOver,
@@ -142,6 +145,7 @@ impl Action {
             Self::AcknowledgeLoss(_) => {
                 ActionWords::new("acknowledge", "Acknowledge", "acknowledged")
             }
+            Self::AcceptUnread(_) => ActionWords::new("accept-unread", "Accept", "accepted"),
             Self::TakeOver => ActionWords::new("take-over", "Take over", "taken over"),
             Self::ForgetService => ActionWords::new("forget", "Forget", "forgotten"),
         }
@@ -150,7 +154,10 @@ impl Action {
     /// Returns whether no other action can undo this one.
     pub(super) const fn is_irreversible(&self) -> bool {
         match self {
-            Self::Erase(_) | Self::RemoveConsumer(_) | Self::RemoveSubject(_) => true,
+            Self::Erase(_)
+            | Self::RemoveConsumer(_)
+            | Self::RemoveSubject(_)
+            | Self::AcceptUnread(_) => true,
             #[cfg(feature = "sagas")]
             Self::EraseSaga(_) | Self::ForgetRequests(_) => true,
             _ => false,

@@ -112,6 +112,11 @@ impl Advice {
                  handler do its slow work before it locks the rows.",
                 details,
             ),
+            Circumstance::UnreadEvents => Self::apply(
+                "The events are kept. Deploy a consumer with their handler, which then gets them. If they need no consumer, \
+                 add `may_go_unread = true` to their `#[event(..)]`, and accept the subject as unread.",
+                Action::AcceptUnread(problem.subject()?.to_owned()),
+            ),
             Circumstance::Loop => Self::show(
                 "If handlers answer each other's events by mistake, pause the consumer, and deploy a handler that ends the \
                  loop. If the chain is intended, publish one of its events with a delay, which starts the count again.",

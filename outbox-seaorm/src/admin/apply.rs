@@ -135,6 +135,7 @@ impl Admin {
                 }
             }
             Action::AcknowledgeLoss(name) => self.acknowledge_loss(name, &plan.loss).await?,
+            Action::AcceptUnread(filter) => self.accept_unread(filter).await?,
             Action::ForgetService => self.forget_service().await?,
             #[cfg(feature = "sagas")]
             Action::EraseSaga(saga) => self.erase_saga(saga).await?,

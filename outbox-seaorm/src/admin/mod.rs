@@ -45,6 +45,7 @@ mod selection;
 pub(crate) mod sql;
 mod subjects;
 mod summary;
+mod unread;
 mod waiting;
 
 pub use self::{

@@ -17,6 +17,7 @@ use crate::{
     },
     inbox::checkpoint::CHECKPOINT,
     outbox::cancellation::{MARK, TIMER},
+    queue::stream::unread,
 };
 
 const PRUNE: &str = "prune checkpoints and cancellations";
@@ -59,7 +60,10 @@ pub(crate) async fn prune(
     }
     // A message that still waits needs its mark, also in a consumer of another runtime.
     let backlogs = store.consumers(broker).await?;
-    let waited = backlogs.iter().filter_map(|backlog| backlog.oldest).max();
+    // So does an event that waits for its first consumer.
+    let unread = unread::subjects(store, &[]).await?;
+    let waited = backlogs.iter().filter_map(|backlog| backlog.oldest);
+    let waited = waited.chain(unread.iter().map(|subject| subject.age)).max();
     let age = retention.max(waited.unwrap_or_default() + CLOCK_SKEW);
     Ok(delete_all(store, &is_older_than(age)).await?)
 }

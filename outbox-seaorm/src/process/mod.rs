@@ -129,6 +129,7 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn prune_messages(&self) -> Result<(), StoreError> {
+        queue::stream::unread::follow_instances(self, self.processes()).await?;
         queue::delete_old(self).await
     }
 

@@ -46,7 +46,7 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
         Some(queue) => queue,
         None => create(&tx, counter, &spec.name, &name).await?,
     };
-    let start_seq = start_after.map_or(counter.last_seq, |seq| seq.max(counter.pruned_seq));
+    let start_seq = start_after.unwrap_or(counter.last_seq);
     add_subjects(&mut queue, spec, counter, start_seq);
     tx.execute(queue.update(store)).await?;
     tx.commit().await

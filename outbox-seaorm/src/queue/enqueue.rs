@@ -19,7 +19,10 @@ use super::{
     insert::{ENQUEUE, NewMessageRow, insert_rows},
     message::STREAM,
     queue_row::{self, QueuePosition, QueueRow},
-    stream::counter::{self, LockedStream, StreamCounter},
+    stream::{
+        counter::{self, LockedStream, StreamCounter},
+        unread,
+    },
 };
 use crate::{
     SeaOrm,
@@ -173,6 +176,7 @@ async fn enqueue(
         statements.push(queue_row::set_positions(store, &routing.positions));
     }
     tx.execute_all(statements).await?;
+    unread::mark(tx, &queues, &stream_rows).await?;
     Ok(routing.enqueued)
 }
 

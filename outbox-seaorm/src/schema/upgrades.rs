@@ -24,6 +24,8 @@ pub(crate) const UPGRADES: &[Upgrade] = &[
     PROGRESS,
     ADVANCES,
     ENTITY_KINDS,
+    UNREAD_EVENTS,
+    EXEMPT_SUBJECTS,
 ];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
@@ -141,6 +143,51 @@ const ENTITY_KINDS: Upgrade = Upgrade {
             postgres: "BIGINT",
             mysql: "BIGINT",
             sqlite: "INTEGER",
+        },
+    ],
+};
+
+/// The marks of the events that no consumer has taken. `queue/stream/unread.rs` describes their use.
+const UNREAD_EVENTS: Upgrade = Upgrade {
+    table: "outbox_stream_message",
+    version: 3,
+    changes: &[
+        Change::AddColumn {
+            name: "is_unread",
+            postgres: "INTEGER",
+            mysql: "INT",
+            sqlite: "INTEGER",
+        },
+        Change::AddColumn {
+            name: "unread_source",
+            postgres: "TEXT",
+            mysql: "VARCHAR(255)",
+            sqlite: "TEXT",
+        },
+        Change::AddIndex {
+            suffix: "unread",
+            columns: "is_unread, seq",
+            condition: Some("is_unread IS NOT NULL"),
+        },
+    ],
+};
+
+/// The subjects whose events need no queue, one per line.
+const EXEMPT_SUBJECTS: Upgrade = Upgrade {
+    table: "outbox_stream",
+    version: 3,
+    changes: &[
+        Change::AddColumn {
+            name: "accepted_subjects",
+            postgres: "TEXT",
+            mysql: "MEDIUMTEXT",
+            sqlite: "TEXT",
+        },
+        Change::AddColumn {
+            name: "instance_subjects",
+            postgres: "TEXT",
+            mysql: "MEDIUMTEXT",
+            sqlite: "TEXT",
         },
     ],
 };

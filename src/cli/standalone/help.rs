@@ -40,6 +40,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "pause",
             "resume",
             "acknowledge-loss",
+            "accept-unread",
             "remove-subject",
             "remove-consumer",
         ],

@@ -102,6 +102,7 @@ pub(in crate::dashboard) fn label(action: &Action) -> String {
         Action::RemoveConsumer(name) => format!("Remove {name}"),
         Action::RemoveSubject(_) => "Remove the subject".to_owned(),
         Action::AcknowledgeLoss(_) => "Acknowledge the loss".to_owned(),
+        Action::AcceptUnread(_) => "Accept as unread".to_owned(),
         other => capitalized(other.name()),
     }
 }

@@ -129,9 +129,10 @@ fn effect(action: &Action) -> String {
                  restore those that have not started as dead letters for {kept}."
         ),
         Action::Restore(_) => "They become dead letters again, with new ids.",
-        Action::Erase(_) | Action::RemoveConsumer(_) | Action::RemoveSubject(_) => {
-            "This cannot be undone."
-        }
+        Action::Erase(_)
+        | Action::RemoveConsumer(_)
+        | Action::RemoveSubject(_)
+        | Action::AcceptUnread(_) => "This cannot be undone.",
         #[cfg(feature = "sagas")]
         Action::EraseSaga(_) => "The state is deleted. This cannot be undone.",
         Action::Edit(..) => &format!(

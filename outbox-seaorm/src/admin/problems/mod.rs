@@ -74,6 +74,7 @@ impl Admin {
             all_processes,
             &self.store().targets(),
         ));
+        found.extend(self.unread_events().await?);
         found.extend(self.late_schedules().await?);
         found.extend(self.stalled_replays(overview).await?);
         #[cfg(feature = "sagas")]

@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use outbox_core::{error::StoreError, subject};
 use sea_orm::Statement;
 
-use super::{counter, summary::MessageSummary};
+use super::{counter, summary::MessageSummary, unread};
 use crate::{
     SeaOrm,
     db::{
@@ -112,6 +112,7 @@ async fn copy_page(
 
     let mut statements = vec![queue.update(store)];
     if !stream_seqs.is_empty() {
+        statements.push(unread::release(store, &stream_seqs));
         let scanned_range = after_seq..=scanned_seq;
         statements.push(copy_statement(
             store,

@@ -12,7 +12,7 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StreamCounter {
     pub(crate) last_seq: i64,
-    /// The messages up to this number are deleted.
+    /// The messages up to this number are deleted, except the unread ones.
     pub(crate) pruned_seq: i64,
     /// The database's time when the row was read, in microseconds.
     pub(crate) read_at: i64,

@@ -5,3 +5,4 @@ pub(crate) mod counter;
 pub(crate) mod retention;
 pub(crate) mod search;
 pub(crate) mod summary;
+pub(crate) mod unread;

@@ -1,4 +1,4 @@
-//! Deletes the old messages of the stream.
+//! Deletes the old messages of the stream, except the [unread](super::unread) ones.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use outbox_core::error::StoreError;
 use super::counter::{self, LockedStream};
 use crate::{
     Clock, SeaOrm,
-    db::dialect::sql,
+    db::{dialect::sql, system_transaction::SystemTransaction},
     queue::queue_row::{COLUMNS, QueueRow},
 };
 
@@ -21,6 +21,7 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
     if matches!(store.clock, Clock::Manual(_)) {
         return Ok(());
     }
+    delete_released(store).await?;
     let tables = store.tables();
     let age = store.age("stored_at");
     // Deleted rows stay in the index while a long transaction can still see them. The query skips them by starting at
@@ -64,14 +65,11 @@ pub(crate) async fn delete_old(store: &SeaOrm) -> Result<(), StoreError> {
 async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
     let tables = store.tables();
     let LockedStream { tx, counter } = counter::lock(store, PRUNE).await?;
-    let sql = sql!("SELECT {COLUMNS} FROM {tables.queue} WHERE state <> 'live'");
-    let needed = tx.fetch(store.statement(sql), |row| {
-        Ok(QueueRow::read(row)?.copied_seq())
-    });
-    let last = needed.await?.into_iter().flatten().fold(last, i64::min);
+    let last = last.min(backfilled_seq(&tx).await?);
     if last > counter.pruned_seq {
         let delete = sql!(
-            "DELETE FROM {tables.stream_message} WHERE seq > ${counter.pruned_seq} AND seq <= ${last}"
+            "DELETE FROM {tables.stream_message} WHERE seq > ${counter.pruned_seq} AND seq <= ${last} \
+             AND COALESCE(is_unread, 0) = 0"
         );
         let record = sql!("UPDATE {tables.stream} SET pruned_seq = ${last} WHERE singleton = 1");
         tx.execute_all(vec![store.statement(delete), store.statement(record)])
@@ -79,4 +77,39 @@ async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
     }
     tx.commit().await?;
     Ok(last)
+}
+
+/// Deletes the messages that have outlived the retention as unread events, and are released now.
+pub(crate) async fn delete_released(store: &SeaOrm) -> Result<(), StoreError> {
+    let tables = store.tables();
+    let select = sql!(
+        "SELECT MAX(seq) AS page_end FROM (SELECT seq FROM {tables.stream_message} WHERE is_unread = 0 \
+         AND seq <= (SELECT pruned_seq FROM {tables.stream} WHERE singleton = 1) ORDER BY seq LIMIT {PAGE}) AS released"
+    );
+    loop {
+        let found = store.fetch_one(PRUNE, store.statement(select.clone()), |row| {
+            row.get::<Option<i64>>("page_end")
+        });
+        let Some(page_end) = found.await?.flatten() else {
+            return Ok(());
+        };
+        let tx = counter::lock(store, PRUNE).await?.tx;
+        let last = page_end.min(backfilled_seq(&tx).await?);
+        let delete =
+            sql!("DELETE FROM {tables.stream_message} WHERE is_unread = 0 AND seq <= ${last}");
+        tx.execute(store.statement(delete)).await?;
+        tx.commit().await?;
+        if last < page_end {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns the number up to which no backfill needs the messages. `tx` has locked the stream.
+async fn backfilled_seq(tx: &SystemTransaction<'_>) -> Result<i64, StoreError> {
+    let sql = sql!("SELECT {COLUMNS} FROM {tx.db.tables().queue} WHERE state <> 'live'");
+    let needed = tx.fetch(tx.db.statement(sql), |row| {
+        Ok(QueueRow::read(row)?.copied_seq())
+    });
+    Ok(needed.await?.into_iter().flatten().fold(i64::MAX, i64::min))
 }

@@ -37,6 +37,7 @@ use crate::{
         enqueue::{Enqueued, HandOver, claimed_message},
         insert::ENQUEUE,
         message::{CONTENT, STREAM, lines},
+        stream::unread,
     },
     state::subscriptions::WaitingPull,
 };
@@ -145,16 +146,21 @@ pub(crate) async fn move_rows(
     Ok(Some(enqueued))
 }
 
-/// Returns the columns of the CTE `input`: each outbox row's `seq`, message id, headers, and index in `rows`.
-fn input_columns(rows: &[&EncodedRow]) -> [(&'static str, Items); 4] {
+/// Returns the columns of the CTE `input`: each outbox row's `seq`, message id, headers, and index in `rows`. The
+/// source is empty if the message may go unread.
+fn input_columns(rows: &[&EncodedRow]) -> [(&'static str, Items); 5] {
     let seqs = rows.iter().map(|row| row.seq);
     let ids = rows.iter().map(|row| row.message.id.unwrap_or_default());
     let headers = rows.iter().map(|row| lines(&row.message.headers));
+    let sources = rows
+        .iter()
+        .map(|row| unread::source(&row.message).unwrap_or_default().to_owned());
     let indexes = (0..).take(rows.len());
     [
         ("seq", Items::Numbers(seqs.collect())),
         ("message_id", Items::Ids(ids.collect())),
         ("headers", Items::Texts(headers.collect())),
+        ("source", Items::Texts(sources.collect())),
         ("row_index", Items::Numbers(indexes.collect())),
     ]
 }
@@ -191,10 +197,11 @@ fn pull_columns(pulls: &[WaitingPull]) -> [(&'static str, Items); 3] {
 /// | `stream` | locks the stream's row. It is empty if any check fails, and then all later CTEs do nothing |
 /// | `message` | gives each event its number in the stream |
 /// | `deleted` | deletes the rows from the outbox |
-/// | `retained` | inserts the messages into the stream |
 /// | `counted` | advances the stream's `last_seq` |
 /// | `used` | lists the subjects of the messages |
 /// | `head` | locks the live queues that want a message, in the order of their names, and reads their latest numbers |
+/// | `untaken` | lists the subjects that no queue wants, and that are not exempt |
+/// | `retained` | inserts the messages into the stream, and marks the [unread] ones |
 /// | `queued` | numbers the messages of each queue. It claims as many as a pull accepts, unless older ones are unread |
 /// | `copies` | inserts the messages into the queues |
 /// | `claims` | inserts the claims |
@@ -225,7 +232,7 @@ fn move_statement(
         ), seen AS MATERIALIZED (
             SELECT ctid AS version, xmin AS writer FROM {tables.stream} WHERE singleton = 1
         ), stream AS MATERIALIZED (
-            SELECT last_seq AS stream_seq, {now} AS stored_at FROM {tables.stream}
+            SELECT last_seq AS stream_seq, {now} AS stored_at, accepted_subjects, instance_subjects FROM {tables.stream}
             WHERE ctid = (SELECT version FROM seen) AND {SESSION_FITS}
                 AND (SELECT count(*) FROM event) = (SELECT count(*) FROM input)
                 AND (xmax = xmin OR xmax = '0') AND xmin = (SELECT writer FROM seen)
@@ -235,8 +242,6 @@ fn move_statement(
         ), deleted AS (
             DELETE FROM {outbox} WHERE seq = ANY(ARRAY(SELECT seq FROM message))
                 AND seq BETWEEN (SELECT min(seq) FROM message) AND (SELECT max(seq) FROM message) RETURNING seq
-        ), retained AS (
-            INSERT INTO {tables.stream_message} (seq, {CONTENT}) SELECT number, {CONTENT} FROM message
         ), counted AS (
             UPDATE {tables.stream} SET last_seq = (SELECT max(number) FROM message) \
                 WHERE ctid = (SELECT version FROM seen) AND EXISTS (SELECT FROM message)
@@ -248,6 +253,16 @@ fn move_statement(
                 WHERE {MATCHES}
             ) AS route
             WHERE state = 'live' AND wanted IS NOT NULL ORDER BY name FOR UPDATE OF queue
+        ), untaken AS MATERIALIZED (
+            SELECT subject FROM used WHERE NOT EXISTS (SELECT FROM head WHERE subject = ANY(wanted)) AND NOT EXISTS (
+                SELECT FROM stream,
+                    unnest(string_to_array(concat_ws(chr(10), accepted_subjects, instance_subjects), chr(10))) AS filter
+                WHERE {MATCHES}
+            )
+        ), retained AS (
+            INSERT INTO {tables.stream_message} (seq, {CONTENT}, is_unread, unread_source)
+            SELECT number, {CONTENT}, CASE WHEN is_kept THEN 1 END, CASE WHEN is_kept THEN source END
+            FROM (SELECT *, source <> '' AND subject IN (SELECT subject FROM untaken) AS is_kept FROM message) AS judged
         ), queued AS MATERIALIZED (
             SELECT name, own.*, last_seq + ordinal AS queue_seq, ack_wait, \
                 delivered_seq = last_seq AND ordinal <= COALESCE(room, 0) AS is_claimed
