@@ -17,6 +17,7 @@ use crate::{
     consumer::{ConsumerReader, JetStreamSubscription},
     dlq::{DeadLetterOptions, Dlq},
     durable::position::{DurablePositions, oldest_unsettled},
+    erase::erase,
     inspect::{
         found, permissions,
         progress::{merge, of_durable, progress},
@@ -379,6 +380,20 @@ impl Inspect for JetStream {
 
     async fn read(&self, position: &StreamPosition) -> Result<Option<WireMessage>, BrokerError> {
         found::read(&self.inner.api, &self.scope.namespace, position).await
+    }
+
+    async fn erase(
+        &self,
+        position: &StreamPosition,
+        consumer: &str,
+    ) -> Result<Vec<String>, BrokerError> {
+        let erased = erase(&self.inner.api, position, &self.scope.durable(consumer)).await;
+        erased.map_err(|error| {
+            error.while_doing(format_args!(
+                "delete a message of stream `{}`",
+                position.stream
+            ))
+        })
     }
 
     async fn server(&self) -> Result<ServerInfo, BrokerError> {

@@ -14,6 +14,7 @@ mod dlq;
 pub mod fuzzing;
 
 mod durable;
+mod erase;
 mod inspect;
 mod namespace;
 mod ownership;

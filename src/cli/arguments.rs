@@ -213,7 +213,9 @@ pub(crate) enum DeadCommand {
     Discarded(Listing),
     /// Make discarded messages dead letters again
     Restore(MessageChange),
-    /// Delete discarded messages at once. An id can also name a dead letter. This cannot be undone
+    /// Delete discarded messages and their originals. This cannot be undone
+    ///
+    /// An id can also name a dead letter, or a message that was edited or erased before
     Erase(MessageChange),
 }
 

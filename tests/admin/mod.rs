@@ -3,6 +3,7 @@
 mod browser;
 pub(crate) mod command_line;
 mod dashboard;
+mod erasure;
 mod held_events;
 mod incidents;
 mod losses;

@@ -4,8 +4,8 @@ use async_trait::async_trait;
 use serde::Serialize;
 
 use super::{
-    BrokerError, ConsumerProgress, FoundMessage, MessageQuery, SearchResult, StreamChange,
-    StreamPosition, StreamWindow, WireMessage,
+    BrokerError, BrokerErrorKind, ConsumerProgress, FoundMessage, MessageQuery, SearchResult,
+    StreamChange, StreamPosition, StreamWindow, WireMessage,
 };
 
 /// A database or broker server.
@@ -117,6 +117,22 @@ pub trait Inspect: Send + Sync {
     ///
     /// The broker is unavailable, or refuses the request.
     async fn read(&self, position: &StreamPosition) -> Result<Option<WireMessage>, BrokerError>;
+
+    /// Deletes the original of a message that an operator has erased for `consumer`, unless a consumer still needs the
+    /// message. Returns the broker's names of such consumers. A missing message is no error.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, refuses the request, or cannot delete single messages.
+    async fn erase(
+        &self,
+        position: &StreamPosition,
+        consumer: &str,
+    ) -> Result<Vec<String>, BrokerError> {
+        let _ = (position, consumer);
+        let message = "this broker cannot delete single messages";
+        Err(BrokerError::new(BrokerErrorKind::Configuration, message))
+    }
 
     /// Describes the server: its version, and dangerous settings.
     ///

@@ -31,8 +31,10 @@ pub enum Action {
     Discard(Selection),
     /// Makes discarded messages dead letters again. They no longer block their keys.
     Restore(Selection),
-    /// Deletes discarded messages, and the payloads that they had before an edit. This cannot be undone. Ids can also
-    /// name dead letters.
+    /// Deletes discarded messages, the payloads that they had before an edit, and their originals in the stream. This cannot
+    /// be undone. Ids can also name dead letters, and messages that were edited or erased before.
+    ///
+    /// An original stays if another consumer still needs it, or if the broker cannot delete it. The summary then says so.
     Erase(Selection),
     /// Deletes the state of a saga. An open saga ends without a call of its handlers, and its deadlines are cancelled.
     /// Its later messages become dead letters. This cannot be undone.

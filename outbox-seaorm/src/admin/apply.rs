@@ -179,6 +179,7 @@ impl Admin {
         mut progress: impl FnMut(usize) + Send,
     ) -> Result<String, AdminError> {
         let store = self.store();
+        let mut originals = Vec::new();
         for (page, first_position) in plan.messages.chunks(PAGE).zip((1..).step_by(PAGE)) {
             let audited: Vec<_> = page
                 .iter()
@@ -205,7 +206,11 @@ impl Admin {
                     continue;
                 }
                 for message in run {
-                    let change = if self.change_message(&plan.action, message, entry).await? {
+                    let is_changed = match &plan.action {
+                        Action::Erase(_) => self.erase(message, &mut originals).await?,
+                        action => self.change_message(action, message, entry).await?,
+                    };
+                    let change = if is_changed {
                         ChangeResult::Changed
                     } else {
                         ChangeResult::Skipped
@@ -231,7 +236,8 @@ impl Admin {
             // `update_copies`.
             _ => return Ok(summarize(plan, outcome)),
         }
-        Ok(summarize(plan, outcome) + self.update_copies().await?)
+        let copies = self.update_copies().await?;
+        Ok(summarize(plan, outcome) + copies + &self.erase_originals(&originals).await?)
     }
 
     /// Cancels messages in their consumers, and records the results. `first` is the first message's place in the audit log.
@@ -305,15 +311,11 @@ impl Admin {
             (Action::Restore(_), Letter(number, letter)) => {
                 resolve::restore(store, *number, letter).await?
             }
-            (Action::Erase(_), Letter(number, letter)) => {
-                resolve::erase(store, *number, letter).await?
-            }
             (Action::ReleaseKey(_), Letter(number, letter)) => {
                 resolve::release(store, *number, &letter.consumer).await?
             }
             (Action::Discard(_), Event(row)) => change_held(row.id, HeldChange::Discard).await?,
             (Action::Restore(_), Event(row)) => change_held(row.id, HeldChange::Restore).await?,
-            (Action::Erase(_), Event(row)) => sql::changes::erase(store, row).await?,
             (Action::ReleaseKey(_), Event(row)) => {
                 row.blocks_key && change_held(row.id, HeldChange::ReleaseKey).await?
             }

@@ -14,6 +14,7 @@ mod dead_letters;
 mod deployment;
 mod discarded;
 mod edit;
+mod erasure;
 mod error;
 mod handle;
 mod handlers;

@@ -102,7 +102,7 @@ impl Admin {
     /// Loads a message from the outbox, from a queue or from a stream, in the order of its path.
     async fn load_on_its_way(&self, id: Uuid) -> Result<Option<MessageContent>, AdminError> {
         let store = self.store();
-        // An erasure cannot delete the message from its stream, and operators expect that its payload is gone.
+        // An erasure cannot always delete the message from its stream, and operators expect that its payload is gone.
         let actions = sql::trace::operator_actions(store, id).await?;
         if actions.iter().any(|entry| entry.action == "erase") {
             return Ok(None);

@@ -177,6 +177,8 @@ pub(super) enum MessageLocation {
     /// The message is a dead letter since this time. A failed replay changes the time.
     Dead(SystemTime),
     Discarded,
+    /// The dead letter is gone, but its original or its payload from before an edit is left.
+    Remains,
     /// The message is retrying or scheduled. The value is the target's name for an event of the outbox, and `None` for
     /// a consumer's message.
     Pending(Option<String>),

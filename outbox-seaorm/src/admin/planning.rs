@@ -279,8 +279,16 @@ impl Admin {
             None if matches!(action, Action::Restore(_) | Action::Erase(_)) => {
                 self.select_discarded(selection, &mut selected).await?;
                 // A dead letter can be erased without a discard, but only by its id.
-                if matches!((action, selection), (Action::Erase(_), Selection::Ids(_))) {
+                if let (Action::Erase(_), Selection::Ids(ids)) = (action, selection) {
                     self.select_dead(action, selection, &mut selected).await?;
+                    let mut named: HashSet<_> = selected
+                        .messages
+                        .iter()
+                        .flat_map(PlannedMessage::names)
+                        .collect();
+                    for id in ids.iter().filter(|id| named.insert((*id).clone())) {
+                        selected.messages.extend(self.plan_remains(id).await?);
+                    }
                 }
             }
             None => self.select_dead(action, selection, &mut selected).await?,

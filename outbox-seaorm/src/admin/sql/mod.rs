@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod discarded;
+pub(crate) mod erasure;
 mod extent;
 pub(crate) mod handled;
 pub(crate) mod obstacles;

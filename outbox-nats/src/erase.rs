@@ -1,0 +1,49 @@
+//! Deletes the original of an erased message from its stream.
+
+use outbox_core::{broker::StreamPosition, subject};
+
+use crate::{
+    api::{Api, ApiError, ListedConsumer, origin},
+    durable::settings::filters,
+};
+
+/// Deletes the message at `position`, unless consumers still need it. Returns their names. The message is erased for the
+/// durable `own`, whose acknowledgement therefore does not matter.
+pub(crate) async fn erase(
+    api: &Api,
+    position: &StreamPosition,
+    own: &str,
+) -> Result<Vec<String>, ApiError> {
+    let StreamPosition {
+        stream, sequence, ..
+    } = position;
+    let stored = match api.message_at(stream, *sequence).await {
+        Err(error) if error.is_missing() => None,
+        stored => stored?,
+    };
+    // A stream that was created again has other messages under the same sequences.
+    let Some(stored) =
+        stored.filter(|it| origin(stream.clone(), it.sequence, it.stored_at) == *position)
+    else {
+        return Ok(Vec::new());
+    };
+    let needs_it = |ListedConsumer { name, info }: &ListedConsumer| {
+        let filters = filters(&info.config);
+        let takes_it = filters.is_empty()
+            || filters
+                .iter()
+                .any(|filter| subject::matches(filter, &stored.subject));
+        let passed = if name == own {
+            &info.delivered
+        } else {
+            &info.ack_floor
+        };
+        takes_it && passed.stream_seq < *sequence && info.num_pending + info.num_ack_pending > 0
+    };
+    let consumers = api.consumers(stream).await?.into_iter();
+    let waiting = Vec::from_iter(consumers.filter(needs_it).map(|consumer| consumer.name));
+    if waiting.is_empty() {
+        api.delete_message(stream, *sequence).await?;
+    }
+    Ok(waiting)
+}
