@@ -56,7 +56,7 @@ const MAX_CHANGE_BYTES: usize = 16 << 20;
 /// Creates the pages. Mount them with [`Router::nest_service`]. With [`Router::nest`], axum would not answer an address
 /// with a trailing slash, such as `/outbox/`.
 pub fn dashboard(admin: Admin, access: Access) -> Router {
-    router(admin, Authenticator::new(access))
+    router(admin.clone(), Authenticator::new(access, admin))
 }
 
 /// Creates the pages for one operator with [`Role::Admin`], to serve on the loopback interface. Also returns the path

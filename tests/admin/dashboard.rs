@@ -404,10 +404,19 @@ async fn a_session_begins_with_a_token_and_ends_with_the_sign_out() {
         .await
         .has("Your session has ended");
     let mut copy = ann.clone();
+    let mut other_process = with_cookie(instance(TOKEN), &ann.cookie);
+    let form = other_process.get("/").await.form("Sign out");
     let sign_out = ann.get("/").await.form("Sign out");
     ann.submit(sign_out, &[]).await.location();
     assert_eq!(ann.cookie, "outbox-session=");
-    copy.get("/").await.has("Your session has ended");
+    let mut restarted = with_cookie(instance(TOKEN), &copy.cookie);
+    let change = (format!("{PREFIX}/plan"), form.1);
+    let refused = other_process.clone().submit(change, &[]).await;
+    refused.has("Your session has ended");
+    for client in [&mut copy, &mut other_process, &mut restarted] {
+        client.get("/").await.has("Your session has ended");
+    }
+    again.get("/").await.has("Signed in as ann");
 }
 
 /// Guesses by form and by cookie share one limit. The operator passes a queue of them.

@@ -43,6 +43,7 @@ mod sagas;
 mod schedules;
 mod search;
 mod selection;
+mod sign_outs;
 pub(crate) mod sql;
 mod subjects;
 mod summary;

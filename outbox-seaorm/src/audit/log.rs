@@ -67,10 +67,26 @@ impl SeaOrm {
         subject: &str,
         reason: &str,
     ) -> Result<i64, StoreError> {
+        self.start_entry_once(Uuid::now_v7(), operator, action, subject, reason)
+            .await
+    }
+
+    /// Returns whether any service has an entry with this unique id.
+    pub(crate) async fn has_entry(&self, request: Uuid) -> Result<bool, StoreError> {
+        let select = sql!("SELECT id FROM {self.tables().audit_log} WHERE request = ${request}");
+        Ok(!self.query(READ, self.statement(select)).await?.is_empty())
+    }
+
+    /// Adds an entry unless one has the unique id `request`, and returns its number.
+    pub(crate) async fn start_entry_once(
+        &self,
+        request: Uuid,
+        operator: &str,
+        action: &str,
+        subject: &str,
+        reason: &str,
+    ) -> Result<i64, StoreError> {
         let table = &self.tables().audit_log;
-        // The database assigns the entry's number. The `SELECT` below finds that number by this unique id. The id also
-        // keeps a repeated `INSERT` from adding a second entry.
-        let request = Uuid::now_v7();
         let sql = format!(
             "INSERT INTO {table} (request, service, at, operator, action, subject, reason, state, result) \
              VALUES (?, {}, {}, ?, ?, ?, ?, 'started', '')",

@@ -10,9 +10,10 @@ use uuid::Uuid;
 use super::{
     access::{Access, Operator, OperatorAccount, Role},
     session::{SessionStatus, SignedSession, VerifiedSessions, secrets_match},
+    sign_outs::SignOuts,
     throttle::Throttle,
 };
-use crate::dashboard::urls::Urls;
+use crate::{admin::Admin, dashboard::urls::Urls};
 
 const COOKIE_NAME: &str = "outbox-session";
 
@@ -54,6 +55,8 @@ pub(super) enum SignInMethod {
 pub(in crate::dashboard) struct Authenticator {
     pub(super) access: Access,
     pub(super) sessions: VerifiedSessions,
+    /// `None` for a local dashboard, whose session is valid in no other process.
+    pub(super) sign_outs: Option<SignOuts>,
     pub(super) method: SignInMethod,
     /// The secret code of the one-time sign-in link. `None` once the link has been used, or if there is no link.
     code: Mutex<Option<String>>,
@@ -61,9 +64,17 @@ pub(in crate::dashboard) struct Authenticator {
 }
 
 impl Authenticator {
-    pub(in crate::dashboard) fn new(access: Access) -> Self {
+    pub(in crate::dashboard) fn new(access: Access, admin: Admin) -> Self {
+        Self {
+            sign_outs: Some(SignOuts(admin)),
+            ..Self::for_one_process(access)
+        }
+    }
+
+    fn for_one_process(access: Access) -> Self {
         Self {
             access,
+            sign_outs: None,
             sessions: VerifiedSessions::default(),
             method: SignInMethod::Token,
             code: Mutex::default(),
@@ -82,7 +93,7 @@ impl Authenticator {
         Self {
             method: SignInMethod::OneTimeLink,
             code: Mutex::new(Some(code.to_owned())),
-            ..Self::new(access)
+            ..Self::for_one_process(access)
         }
     }
 

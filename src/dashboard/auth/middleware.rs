@@ -16,6 +16,7 @@ use super::{
     authenticator::Authenticator,
     origin::{self, BrowserConnection},
     sign_in::{self, Client},
+    sign_outs::SessionRecord,
 };
 use crate::dashboard::{document::refusal, urls::Urls};
 
@@ -79,7 +80,30 @@ async fn admit(
         });
         return next.run(request).await;
     }
-    let Some(user) = auth.authenticate(request.headers(), address, &urls).await else {
+    let mut user = auth.authenticate(request.headers(), address, &urls).await;
+    if let Some(session) = user.as_ref().and_then(|user| user.session.as_ref())
+        && let Some(sign_outs) = &auth.sign_outs
+        && request.uri().path() != "/sign-out"
+    {
+        let record = if is_safe {
+            sign_outs.look_up_briefly(session.id).await
+        } else {
+            sign_outs.look_up(session.id).await
+        };
+        match record {
+            SessionRecord::SignedOut => {
+                auth.sessions.sign_out(session);
+                user = None;
+            }
+            // Only a form changes something or shows a payload.
+            SessionRecord::Unknown if !is_safe => {
+                let text = "The database cannot be read, so your session cannot be checked. Nothing was changed.";
+                return refusal(&urls, StatusCode::SERVICE_UNAVAILABLE, text);
+            }
+            SessionRecord::Active | SessionRecord::Unknown => {}
+        }
+    }
+    let Some(user) = user else {
         // After the sign-in, the browser is redirected to `wanted` with a `GET`. The address of a `POST` does not
         // answer a `GET`, so a refused `POST` leads to the overview instead.
         let wanted = if is_safe { urls.current() } else { "/" };

@@ -9,6 +9,7 @@ mod middleware;
 mod origin;
 mod session;
 pub(super) mod sign_in;
+mod sign_outs;
 mod throttle;
 
 pub use self::access::{Access, AccessError, Operator, Role};

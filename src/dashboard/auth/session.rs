@@ -23,7 +23,7 @@ pub(super) const LIFETIME: Duration = Duration::from_hours(8);
 /// does.
 #[derive(Clone)]
 pub(super) struct SignedSession {
-    id: Uuid,
+    pub(super) id: Uuid,
     /// The time at which the session expires, in seconds since 1970.
     expires: u64,
     signature: String,

@@ -25,6 +25,8 @@ use crate::dashboard::{
 
 pub(super) const NEEDS_HTTPS: &str = "Signing in needs HTTPS, because plain HTTP shows the token to the network. Open the \
     dashboard by an `https` address, or on `localhost`. To allow plain HTTP, give `Access::public_url` an `http` address.";
+const NOT_RECORDED: &str = "You are signed out here. The database has not recorded that yet, so a copy of your cookie \
+    works in other processes until it has.";
 const LINK_USED: &str =
     "A sign-in link works once. Run `outbox dashboard` again, and open the new link.";
 
@@ -77,10 +79,17 @@ pub(in crate::dashboard) async fn sign_out(
     State(auth): State<Arc<Authenticator>>,
     form: VerifiedForm,
 ) -> Response {
+    let urls = &form.user.urls;
     if let Some(session) = &form.user.session {
         auth.sessions.sign_out(session);
+        if let Some(sign_outs) = &auth.sign_outs
+            && !sign_outs
+                .record(session.id, form.user.operator.name.clone())
+                .await
+        {
+            return without_cookie(urls, page(&auth, urls, "/", Some(NOT_RECORDED)));
+        }
     }
-    let urls = &form.user.urls;
     without_cookie(urls, Redirect::to(&urls.to("/")).into_response())
 }
 
