@@ -13,10 +13,13 @@ use outbox::{
     store::{Clock, ManualClock},
     testing::Test,
 };
-use outbox_tests::{Database, NatsServer, Operate, TestDatabase, eventually, on_every_database};
+use outbox_tests::{
+    Database, Log, NatsServer, Operate, TestDatabase, eventually, on_every_database,
+};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use tracing::level_filters::LevelFilter;
 
 use crate::support::shop::{DEADLINE, connect, numbers};
 
@@ -131,6 +134,25 @@ async fn a_schedule_continues_after_the_clock_was_ahead() {
     service.clock.set(at("06-02T03:31"));
     assert_eq!(service.published().await, ["06-02T03:30"]);
     running.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn periods_that_an_outage_has_skipped_are_logged() {
+    let service = Service::open(Database::Sqlite.fresh().await, "06-02T03:01").await;
+    let (log, _guard) = Log::of_this_thread(LevelFilter::WARN);
+    for now in ["06-02T03:01", "06-02T04:30", "06-02T08:30"] {
+        service.clock.set(at(now));
+        let running = service.start(Some(nightly("*/60 * * * *")), 0).await;
+        running.stop().await.unwrap();
+    }
+    let mut lines = log.lines();
+    lines.retain(|line| line.contains("skipped"));
+    let [line] = &lines[..] else {
+        panic!("{lines:?}")
+    };
+    for part in ["nightly", "periods=3", "T06:00:00Z", "T09:00:00Z"] {
+        assert!(line.contains(part), "{line}");
+    }
 }
 
 /// Rejects the first period, and records the minutes since then for the others.
@@ -415,6 +437,10 @@ async fn a_wrong_schedule_is_refused_at_the_start() {
             nightly("0 25 * * *"),
             "`0 25 * * *` is not a cron expression",
         ),
+        (nightly("*/90 * * * *"), "the step of `*/90`"),
+        (nightly("0 0,1-23/36 * * *"), "the step of `1-23/36`"),
+        (nightly("0 0 */45 * *"), "the step of `*/45`"),
+        (nightly("*/120 * * * * *"), "the step of `*/120`"),
         (nightly("0 3 30 2 *"), "no date matches"),
         (
             nightly("@daily").time_zone("Europe/Bielefeld"),

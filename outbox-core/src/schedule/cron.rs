@@ -107,6 +107,7 @@ impl Schedule {
             time_zone,
             ..
         } = self;
+        check_steps(expression)?;
         // Years are refused. A schedule with a year would end, and each later start of the runtime would then fail.
         let parser = CronParser::builder()
             .year(Year::Disallowed)
@@ -127,6 +128,30 @@ impl Schedule {
             )),
         }
     }
+}
+
+/// Refuses a step that exceeds its field. A step starts again with each hour, day or month, so `*/90 * * * *` would mean
+/// hourly.
+fn check_steps(expression: &str) -> Result<(), String> {
+    const FIELDS: [(&str, u64); 6] = [
+        ("days of a week", 7),
+        ("months of a year", 12),
+        ("days of a month", 31),
+        ("hours of a day", 24),
+        ("minutes of an hour", 60),
+        ("seconds of a minute", 60),
+    ];
+    for (field, (units, count)) in expression.split_whitespace().rev().zip(FIELDS) {
+        let step = |part: &str| part.split_once('/')?.1.parse::<u64>().ok();
+        if let Some(part) = field.split(',').find(|part| step(part) > Some(count)) {
+            return Err(format!(
+                "the step of `{part}` in `{expression}` exceeds the {count} {units}, and cron would ignore it; put the step \
+                 into the next larger field, or list the times. For example, every 90 minutes takes the two schedules \
+                 `0 0-21/3 * * *` and `30 1-22/3 * * *`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// A parsed cron expression with its time zone.

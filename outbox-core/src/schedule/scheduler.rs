@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
+    iter::successors,
     time::{Duration, SystemTime},
 };
 
@@ -206,7 +207,11 @@ impl<S: RuntimeStore> ScheduleKeeper<S> {
                 let targets: Vec<&str> = own.targets.iter().map(String::as_str).collect();
                 let event = own.event(self.bus.service(), period);
                 let set = store.set_period(stored, own.definition, period, &targets, &event);
-                set.await?
+                let is_set = set.await?;
+                if is_set {
+                    log_skipped(own, stored, period);
+                }
+                is_set
             }
             (ScheduleStep::Withdraw, _) => {
                 let withdrawn = store.withdraw_period(stored).await?;
@@ -224,5 +229,32 @@ impl<S: RuntimeStore> ScheduleKeeper<S> {
         };
         // If the row has not changed, another process has changed it first. The short pause lets that process finish.
         Ok(if changed { Duration::ZERO } else { RETRY / 10 })
+    }
+}
+
+/// Logs the periods between the stored one and `next`, for which no process has set a timer.
+fn log_skipped(schedule: &Recurring, stored: &StoredSchedule, next: SystemTime) {
+    /// The count stops here, because a long outage of a frequent schedule skips millions of periods.
+    const COUNTED: usize = 1000;
+    // A new schedule has no definition yet, and no earlier period.
+    if stored.definition.is_nil() {
+        return;
+    }
+    let period_after = &schedule.period_after;
+    let periods = successors(period_after(stored.period), |period| period_after(*period));
+    let skipped = Vec::from_iter(periods.take_while(|period| *period < next).take(COUNTED));
+    if let Some(first) = skipped.first() {
+        let more = if skipped.len() == COUNTED {
+            " or more"
+        } else {
+            ""
+        };
+        tracing::warn!(
+            schedule = schedule.name,
+            periods = %format_args!("{}{more}", skipped.len()),
+            first_skipped = wire::rfc3339(*first),
+            next_period = wire::rfc3339(next),
+            "periods were skipped, because no process could set their timers"
+        );
     }
 }
