@@ -58,7 +58,7 @@ pub(super) const SHELF: &str = "reports";
 
 /// Too large for its stream at first.
 #[derive(Debug, Clone, Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "reports.made", key = shelf)]
+#[event(subject = "reports.made", key = shelf, may_go_unread = true)]
 pub(super) struct ReportMade {
     pub(super) number: i64,
     pub(super) shelf: String,
