@@ -103,6 +103,7 @@ pub mod internal {
         message::{
             dead::{AnnouncedEvent, announcement_type},
             request::ReturnAddress,
+            round_trip::{LOSS_ADVICE, keeps_values},
             row::OWN_KEY_LINE,
             saga::{DEADLINE_OF, SagaHandler, answered_request},
             saga_address::SagaAddress,

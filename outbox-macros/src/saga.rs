@@ -11,7 +11,7 @@ use crate::{
     ctxt::Ctxt,
     options::{self, Options},
     root::Root,
-    symbol::{IGNORE_SUBJECT_FIELDS, NAME, SAGA, SAGA_OPTIONS},
+    symbol::{IGNORE_SUBJECT_FIELDS, LOSSY, NAME, SAGA, SAGA_OPTIONS},
 };
 
 /// The checked options of `#[saga(..)]`.
@@ -19,6 +19,7 @@ struct SagaAttr {
     /// This is empty after a mistake.
     name: String,
     ignore_subject_fields: Option<LitBool>,
+    lossy: Option<LitBool>,
     root: Root,
 }
 
@@ -33,6 +34,7 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
     let SagaAttr {
         name,
         ignore_subject_fields,
+        lossy,
         root,
     } = SagaAttr::read(&input, root, &ctxt);
     if let Err(error) = root.check(SAGA) {
@@ -44,11 +46,13 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
         let private = root.private();
         let ty = &input.ident;
         let ignores_fields = ignore_subject_fields.iter();
+        let lossy = lossy.iter();
         tokens.extend(quote! {
             #[automatically_derived]
             impl #private::SagaState for #ty {
                 const NAME: &'static #private::str = #name;
                 #(const IGNORE_SUBJECT_FIELDS: #private::bool = #ignores_fields;)*
+                #(const LOSSY: #private::bool = #lossy;)*
             }
         });
     }
@@ -60,6 +64,7 @@ impl SagaAttr {
         let mut this = Self {
             name: String::new(),
             ignore_subject_fields: None,
+            lossy: None,
             root,
         };
         let mut options = Options::new(SAGA_OPTIONS);
@@ -85,6 +90,7 @@ impl SagaAttr {
         match option {
             NAME => self.name = options::name(input, "saga")?,
             IGNORE_SUBJECT_FIELDS => self.ignore_subject_fields = Some(input.parse()?),
+            LOSSY => self.lossy = Some(input.parse()?),
             _ => self.root.read_path(input)?,
         }
         Ok(())

@@ -30,6 +30,7 @@ pub(crate) const UPCAST_FROM: &str = "upcast_from";
 pub(crate) const REPLY: &str = "reply";
 pub(crate) const DEAD_SUBJECT: &str = "dead_subject";
 pub(crate) const MAY_GO_UNREAD: &str = "may_go_unread";
+pub(crate) const LOSSY: &str = "lossy";
 pub(crate) const CRATE: &str = "crate";
 
 /// All options of `#[event(..)]`.
@@ -43,6 +44,7 @@ pub(crate) const EVENT_OPTIONS: &[&str] = &[
     REPLY,
     DEAD_SUBJECT,
     MAY_GO_UNREAD,
+    LOSSY,
     CRATE,
 ];
 
@@ -53,7 +55,7 @@ pub(crate) const NAME: &str = "name";
 pub(crate) const IGNORE_SUBJECT_FIELDS: &str = "ignore_subject_fields";
 
 /// All options of `#[saga(..)]`.
-pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, IGNORE_SUBJECT_FIELDS, CRATE];
+pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, IGNORE_SUBJECT_FIELDS, LOSSY, CRATE];
 
 /// The attribute of a handler.
 pub(crate) const HANDLER: &str = "handler";

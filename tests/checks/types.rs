@@ -16,10 +16,18 @@ use serde_json::{Value, json};
 /// So many values of each type are generated.
 const VALUES: u64 = 200;
 
-#[derive(Serialize, Deserialize, JsonSchema, IntegrationEvent)]
-#[event(subject = "shop.compared")]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(super) struct Event<T> {
     pub(super) field: T,
+}
+
+/// All forms have one name, as the builds of one event do.
+impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> IntegrationEvent for Event<T> {
+    type Codec = outbox::codec::Json;
+
+    const TYPE: &'static str = "shop.compared";
+    const VERSION: u16 = 1;
+    const SUBJECT: &'static str = Self::TYPE;
 }
 
 type Golden = Box<dyn Fn(&str, u64)>;

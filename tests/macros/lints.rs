@@ -62,13 +62,13 @@ impl From<OrderPlacedV1> for OrderPlaced {
 /// Any of two.
 #[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.orders.changed", key = id)]
-pub enum Changed<T> {
+pub enum Changed {
     /// This.
     Set {
         /// Which.
         id: Text,
         /// What.
-        item: T,
+        item: Text,
     },
     /// That.
     Unset {

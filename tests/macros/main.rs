@@ -11,7 +11,6 @@ mod attributes;
 mod by_macro_rules;
 mod core_set;
 mod enums;
-mod generics;
 mod handlers;
 mod keys;
 mod names;

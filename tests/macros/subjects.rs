@@ -25,7 +25,7 @@ impl Many {
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.{0}.{0}", type = "twice")]
-struct Tuple<T: std::fmt::Display>(T);
+struct Tuple(i8);
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.{tenant}.orders.changed")]

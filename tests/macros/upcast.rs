@@ -42,22 +42,6 @@ impl From<PlacedV2> for Placed {
     }
 }
 
-#[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.changed")]
-struct ChangedV1<T, U>(T, U);
-
-#[derive(Debug, PartialEq, Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.changed", upcast_from = ChangedV1<T, u8>, version = 2)]
-struct Changed<T> {
-    item: T,
-}
-
-impl<T> From<ChangedV1<T, u8>> for Changed<T> {
-    fn from(older: ChangedV1<T, u8>) -> Self {
-        Self { item: older.0 }
-    }
-}
-
 #[test]
 fn every_older_version_is_read() {
     let read =
@@ -82,13 +66,4 @@ fn other_versions_are_refused() {
     assert_eq!(kind(3, "{}"), DecodeErrorKind::NewerVersion);
     assert_eq!(kind(5, "{}"), DecodeErrorKind::NewerVersion);
     assert_eq!(kind(1, "{}"), DecodeErrorKind::Payload);
-}
-
-#[test]
-fn generic_events_have_older_versions_too() {
-    assert_eq!(
-        decode_payload::<Changed<u8>>(1, b"[1, 2]").unwrap(),
-        Changed { item: 1 }
-    );
-    assert_eq!(Changed::<u8>::VERSION, 2);
 }

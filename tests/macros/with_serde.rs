@@ -74,7 +74,7 @@ struct Skipped {
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.listed")]
-struct Wrapped<T>(T);
+struct Wrapped(serde_json::Value);
 
 #[test]
 fn events_without_content_round_trip() {
@@ -94,7 +94,7 @@ fn events_without_content_round_trip() {
         },
         "{}",
     );
-    check(&Wrapped(String::new()), r#""""#);
-    check(&Wrapped(Vec::<u8>::new()), "[]");
-    check(&Wrapped(None::<u8>), "null");
+    check(&Wrapped("".into()), r#""""#);
+    check(&Wrapped(Vec::<u8>::new().into()), "[]");
+    check(&Wrapped(None::<u8>.into()), "null");
 }

@@ -9,14 +9,21 @@ use outbox::{
     Bus, HandlerError, IntegrationEvent, JetStream, RelayOptions, SeaOrm, State, StreamSpec,
     admin::Action, handler, handlers, nats::Topology,
 };
-use outbox_core::broker::{BrokerErrorKind, FailureKind, Inspect, Owner, SubscribingBroker};
-use outbox_tests::{Database, NatsConfig, NatsServer, Operate, chain, create_stream, eventually};
-use sea_orm::TransactionTrait;
+use outbox_core::{
+    broker::{BrokerErrorKind, FailureKind, Inspect, Owner, SubscribingBroker},
+    store::RuntimeStore,
+};
+use outbox_tests::{
+    Database, NatsConfig, NatsServer, Operate, TestDatabase, chain, create_stream, eventually,
+};
+use sea_orm::{ConnectionTrait, TransactionTrait};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{
     RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text,
 };
+use crate::support::shop::numbers;
 
 const ALL: &str = r#"{ publish: ">", subscribe: ">" }"#;
 
@@ -293,10 +300,8 @@ async fn permissions_are_not_called_missing_while_nats_does_not_answer() {
     assert!(error.to_string().contains("shop.a"), "{error}");
 }
 
-/// A relay and a consumer work, lose their connection and go on, and the server has refused nothing.
-#[tokio::test]
-async fn the_documented_permissions_cause_no_violation() {
-    let db = Database::Sqlite.fresh().await;
+/// The service `shop` in `db`, which owns what is on a [`server_with_roles`].
+async fn service_with_roles(db: &TestDatabase) -> (Bus, NatsServer, Owner) {
     let store = SeaOrm::new(db.connection.clone());
     store.migrate().await.expect("migrate");
     let bus = Bus::new("shop", store);
@@ -319,6 +324,38 @@ async fn the_documented_permissions_cause_no_violation() {
         .clone();
     let mut owner = owner("shop", "");
     owner.installation = metadata["outbox.installation"].parse().expect("an id");
+    (bus, server, owner)
+}
+
+/// The inbox is pruned after the cancellations, so a refusal here would keep its rows, too.
+#[tokio::test]
+async fn the_documented_permissions_let_old_cancellations_be_pruned() {
+    let db = Database::Sqlite.fresh().await;
+    let (bus, server, owner) = service_with_roles(&db).await;
+    let broker = bound(&server, "consumer", &owner).await;
+    let runtime = bus.runtime().without_relay().broker(broker.clone());
+    let runtime = runtime.state(Arc::<Mutex<Vec<i64>>>::default());
+    let running = runtime.consumer(handlers![ship]).start().await;
+    let running = running.expect("the consumer starts");
+    let tx = bus.begin().await.expect("begin");
+    let _ = bus.cancel(&tx, Uuid::now_v7()).await.expect("requested");
+    let backdate = tx.execute_unprepared("UPDATE outbox_job SET changed_at = 0");
+    backdate.await.expect("updated");
+    tx.commit().await.expect("commit");
+
+    let broker = outbox::Broker::new(broker);
+    let pruning = bus.store().prune_jobs(&broker, Duration::from_hours(1));
+    pruning.await.expect("pruned");
+    let left = numbers(&db.connection, "SELECT COUNT(*) AS number FROM outbox_job").await;
+    assert_eq!(left, [0]);
+    running.stop().await.expect("stopped");
+}
+
+/// A relay and a consumer work, lose their connection and go on, and the server has refused nothing.
+#[tokio::test]
+async fn the_documented_permissions_cause_no_violation() {
+    let db = Database::Sqlite.fresh().await;
+    let (bus, server, owner) = service_with_roles(&db).await;
     let seen = Arc::<Mutex<Vec<i64>>>::default();
     let relay = bus
         .runtime()

@@ -3,6 +3,7 @@
 mod commits;
 mod hooks;
 mod lost_transactions;
+mod payloads;
 mod plain_sql;
 mod repositories;
 mod schedules;

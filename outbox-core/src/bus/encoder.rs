@@ -17,12 +17,13 @@ use super::{
 use crate::{
     error::{PublishError, PublishErrorKind},
     message::{
-        codec::{Codec, CodecFailure},
+        codec::{Codec, CodecError, CodecFailure},
         dead::{AnnouncementNames, DeadMessage},
         envelope::TraceContext,
         event::IntegrationEvent,
         headers, media_type, percent,
         request::REPLY_TO,
+        round_trip::{LOSS_ADVICE, keeps_values},
         row::{MAX_KEY, MAX_TYPE, RequestTracking, SUBJECT_FILTER, is_valid_key},
         subject,
         taken_request::{RequestFailure, TakenRequest},
@@ -156,9 +157,13 @@ impl EventEncoder {
         provenance: &Provenance,
     ) -> Result<OutboxRecord, PublishError> {
         let subject = event.subject()?.into_owned();
-        let payload = serialise(event)?;
+        let encode = match options.id {
+            Some(_) => E::Codec::encode_repeatably,
+            None => E::Codec::encode,
+        };
+        let payload = serialise(event, encode)?;
         if self.settings.verify_payloads {
-            check_readable::<E>(&payload)?;
+            check_readable::<E>(&payload, encode)?;
         }
         let encoded = EncodedEvent {
             event_type: E::TYPE,
@@ -258,6 +263,7 @@ impl EventEncoder {
             delay,
             name: options.name,
             tracking,
+            has_given_id: options.id.is_some(),
         };
         self.check_size(&record)?;
         provenance.note_publish();
@@ -403,11 +409,7 @@ fn track_request(
         return Ok(None);
     };
     options.attributes.push((REPLY_TO, asker));
-    Ok(Some(RequestTracking::Opens {
-        saga,
-        reply_type,
-        has_given_id: options.id.is_some(),
-    }))
+    Ok(Some(RequestTracking::Opens { saga, reply_type }))
 }
 
 /// Adds a header with the media type, unless the type is JSON. If the subject contains values of the event's fields,
@@ -439,18 +441,34 @@ fn check_type(event: &EncodedEvent<'_>) -> Result<(), PublishError> {
     Ok(())
 }
 
-/// Refuses a payload that its own type cannot decode. For example, JSON writes `f64::NAN` as `null`, which is no `f64`.
-fn check_readable<E: IntegrationEvent>(payload: &[u8]) -> Result<(), PublishError> {
-    match wire::decode_payload::<E>(E::VERSION, payload) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(PublishError::new(
+/// The function of a codec that writes the payload.
+type Encode<E> = fn(&E) -> Result<Vec<u8>, CodecError>;
+
+/// Refuses a payload that its own type cannot decode, or decodes as another value. For example, JSON writes `f64::NAN` as
+/// `null`, which is no `f64`.
+fn check_readable<E: IntegrationEvent>(
+    payload: &[u8],
+    encode: Encode<E>,
+) -> Result<(), PublishError> {
+    let refuse = |why: String| {
+        PublishError::new(
             PublishErrorKind::Payload,
-            format!(
-                "event `{}` would not read back from its own payload, so no consumer could handle it: {error}",
-                E::TYPE
-            ),
-        )),
+            format!("event `{}` {why}", E::TYPE),
+        )
+    };
+    let decoded = wire::decode_payload::<E>(E::VERSION, payload).map_err(|error| {
+        refuse(format!(
+            "would not read back from its own payload, so no consumer could handle it: {error}"
+        ))
+    })?;
+    let is_compared = <E::Codec as Codec<E>>::IS_COMPARABLE && !E::LOSSY;
+    if is_compared && !encode(&decoded).is_ok_and(|read| keeps_values(payload, &read)) {
+        return Err(refuse(format!(
+            "would reach its handlers with a value lost or changed: {LOSS_ADVICE}. If the loss is intended, as with \
+             `skip_deserializing`, add `lossy = true` to `#[event(..)]`"
+        )));
     }
+    Ok(())
 }
 
 fn check_key(event_type: &str, key: &str) -> Result<(), PublishError> {
@@ -467,8 +485,8 @@ fn check_key(event_type: &str, key: &str) -> Result<(), PublishError> {
     Ok(())
 }
 
-fn serialise<E: IntegrationEvent>(event: &E) -> Result<Bytes, PublishError> {
-    let payload = E::Codec::encode(event).map_err(|error| {
+fn serialise<E: IntegrationEvent>(event: &E, encode: Encode<E>) -> Result<Bytes, PublishError> {
+    let payload = encode(event).map_err(|error| {
         let reason = match error.0 {
             CodecFailure::Text(reason) => format!(": {reason}"),
             // The error of a `Serialize` implementation can quote values of the event, which must stay out of logs.

@@ -26,11 +26,13 @@ use crate::{
     error::{PublishError, PublishErrorKind, StoreError, StoreErrorKind},
     message::{
         event::IntegrationEvent,
+        headers,
         taken_request::{RequestFailure, TakenRequest},
+        wire::AFTER_CANCELLATION,
     },
     store::{
-        BeginRule, BusTx, Cancellation, ConnectionBudget, InboxStore, OutboxRecord, PublishTx,
-        Store, TimerRef, Tracked, UnitOfWork,
+        BeginRule, BusTx, Cancellation, ConnectionBudget, InboxStore, MessageKey, OutboxRecord,
+        PublishTx, Store, TimerRef, Tracked, UnitOfWork,
     },
     telemetry::Metrics,
     wake::{
@@ -329,13 +331,33 @@ impl<S: Store> Bus<S> {
     ) -> Publishing<'a> {
         let saga = provenance.saga();
         self.publishing(async move {
-            let record = record?;
+            let mut record = record?;
             if self.track(&bus_tx, std::slice::from_ref(&record)).await? == Tracked::New {
+                self.follow_cancellation(&bus_tx, &mut record).await?;
                 self.write_event(bus_tx, &record).await?;
                 saga.inspect(|saga| saga.record(&record));
             }
             Ok(record.id)
         })
+    }
+
+    /// Names the latest cancellation of a given id in a header, so that consumers do not apply it to `record`.
+    async fn follow_cancellation(
+        &self,
+        bus_tx: &Result<BusTx<'_, S>, StoreError>,
+        record: &mut OutboxRecord,
+    ) -> Result<(), PublishError> {
+        let (true, Ok(bus_tx)) = (record.has_given_id, bus_tx) else {
+            return Ok(());
+        };
+        let failed = |error| PublishError::store(&record.event_type, error);
+        self.check_service().map_err(failed)?;
+        let key = MessageKey::new(record.id, self.encoder().source(), "", &[]);
+        let following = self.store().follow_cancellation(bus_tx.writer.clone(), key);
+        if let Some(latest) = bus_tx.watch(following).await.map_err(failed)? {
+            headers::push_line(&mut record.headers, AFTER_CANCELLATION, &latest.to_string());
+        }
+        Ok(())
     }
 
     /// Changes the rows of the requests that `records` open or close. The records have one type.
@@ -357,7 +379,8 @@ impl<S: Store> Bus<S> {
                 PublishErrorKind::ReusedId,
                 format!(
                     "request `{}` has the id {}, which another request of this service has: give each request a new id. \
-                     Only a caller can repeat a request, with the same subject and payload",
+                     Only a caller can repeat a request, with the same subject and payload. A `HashSet` changes its order, \
+                     and with it the payload: use `BTreeSet`",
                     first.event_type, first.id
                 ),
             )),

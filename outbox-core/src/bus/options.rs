@@ -79,6 +79,9 @@ impl PublishOptions {
     }
 
     /// The message's id. Default: a new UUIDv7.
+    ///
+    /// An equal event with the same id is a copy, and has no second effect. Payloads are compared as bytes, so the keys of
+    /// JSON maps are sorted. A `HashSet` has another order each time: use `BTreeSet`.
     pub const fn id(mut self, id: Uuid) -> Self {
         self.id = Some(id);
         self

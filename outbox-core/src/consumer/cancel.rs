@@ -12,8 +12,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     pub(super) async fn try_cancel(&self, attempt: &Attempt<'_>) -> bool {
         let consumer = &self.settings.name;
         // The call can have been interrupted for another message, which has left its group since.
-        let ids = [attempt.message.key.id()];
-        let marked = self.store.marked_for_cancellation(consumer, &ids).await;
+        let keys = [attempt.message.key];
+        let marked = self.store.marked_for_cancellation(consumer, &keys).await;
         if marked.unwrap_or_default().is_empty() {
             return false;
         }

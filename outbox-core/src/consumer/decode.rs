@@ -21,6 +21,7 @@ pub(super) fn decode<'a>(
 ) -> Result<Attempt<'a>, DecodeError> {
     let delivered = &in_flight.delivered;
     let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
+    let mut has_own_id = false;
     if let Some(handler) = settings.handler(&envelope) {
         if envelope.event_type.is_empty()
             && handler.info.id.is_none()
@@ -32,9 +33,12 @@ pub(super) fn decode<'a>(
                 handler.info.name
             )));
         }
-        apply_id_and_key(handler, &mut envelope)?;
+        has_own_id = apply_id_and_key(handler, &mut envelope)?;
     }
     let mut message = ReceivedMessage::new(envelope, delivered.origin.clone());
+    if has_own_id {
+        message.key = message.key.trusting_its_id();
+    }
     message.deliveries = delivered.deliveries;
     if let Some(replay) = delivered.replay {
         message.replayed_after = Some(replay.reason);
@@ -50,13 +54,14 @@ pub(super) fn decode<'a>(
     })
 }
 
-/// Gives a message the id and the ordering key that the handler's `id` and `key` functions return.
+/// Gives a message the id and the ordering key that the handler's `id` and `key` functions return. Returns whether the
+/// message has got an id.
 ///
 /// If the payload cannot be decoded, the message keeps its id and key, and fails later in the handler.
 fn apply_id_and_key(
     handler: &HandlerSettings,
     envelope: &mut Envelope<Bytes>,
-) -> Result<(), DecodeError> {
+) -> Result<bool, DecodeError> {
     let call = |option: &str, function: Option<_>| {
         let result = function.map_or(Ok(None), |function| foreign::call(function, envelope));
         result.map_err(|why| {
@@ -68,9 +73,9 @@ fn apply_id_and_key(
     };
     let id = call("id", handler.info.id)?;
     let key = call("key", handler.info.key)?;
-    match id {
+    match &id {
         Some(id) if envelope.event_type.is_empty() => {
-            envelope.id = wire::message_id(&envelope.source, &id);
+            envelope.id = wire::message_id(&envelope.source, id);
             envelope.correlation_id = envelope.id.to_string();
         }
         // The inbox identifies a message by its source and id. One source can publish CloudEvents on several subjects,
@@ -83,5 +88,5 @@ fn apply_id_and_key(
     if key.is_some() {
         envelope.key = key;
     }
-    Ok(())
+    Ok(id.is_some())
 }

@@ -4,7 +4,10 @@ use std::fmt;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::media_type::{self, read_json};
+use super::{
+    media_type::{self, read_json},
+    sorted_maps::Sorted,
+};
 
 /// Writes and reads the payload of the event `E`. An event chooses its codec with `#[event(codec = ..)]`.
 ///
@@ -41,6 +44,9 @@ pub trait Codec<E> {
     /// A message with another media type becomes a dead letter, and is not decoded. Case and parameters are ignored. The
     /// usual names of JSON are equivalent, and so are those of Protobuf.
     const CONTENT_TYPE: &'static str;
+    /// Whether `publish` can compare the values of two payloads, which it can only for [`Json`].
+    #[doc(hidden)]
+    const IS_COMPARABLE: bool = false;
 
     /// Writes the payload.
     ///
@@ -48,6 +54,12 @@ pub trait Codec<E> {
     ///
     /// The event cannot be written in this format. `publish` then returns an error.
     fn encode(event: &E) -> Result<Vec<u8>, CodecError>;
+
+    /// Writes the payload of an event with a given id. The inbox tells a copy by its bytes.
+    #[doc(hidden)]
+    fn encode_repeatably(event: &E) -> Result<Vec<u8>, CodecError> {
+        Self::encode(event)
+    }
 
     /// Reads the payload.
     ///
@@ -94,6 +106,13 @@ pub struct Json;
 
 impl<E: Serialize + DeserializeOwned> Codec<E> for Json {
     const CONTENT_TYPE: &'static str = media_type::JSON;
+    #[doc(hidden)]
+    const IS_COMPARABLE: bool = true;
+
+    #[doc(hidden)]
+    fn encode_repeatably(event: &E) -> Result<Vec<u8>, CodecError> {
+        serde_json::to_vec(&Sorted(event)).map_err(|error| CodecError(CodecFailure::Json(error)))
+    }
 
     fn encode(event: &E) -> Result<Vec<u8>, CodecError> {
         serde_json::to_vec(event).map_err(|error| CodecError(CodecFailure::Json(error)))

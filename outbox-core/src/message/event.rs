@@ -52,6 +52,8 @@ pub trait IntegrationEvent: Sized + Send + Sync + 'static {
     /// Whether the event needs no consumer. Otherwise the broker in the database keeps an event that no consumer takes,
     /// and reports it.
     const MAY_GO_UNREAD: bool = false;
+    /// Whether decoding may lose or change a value of the payload. Otherwise `publish` refuses such an event.
+    const LOSSY: bool = false;
     /// The [`TYPE`](Self::TYPE) of the reply, if the event is a [`Request`](crate::Request). Only with this value can
     /// the event be the step of a saga.
     const REPLY_TYPE: Option<&'static str> = None;

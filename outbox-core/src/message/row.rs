@@ -54,6 +54,9 @@ pub struct OutboxRecord {
     /// What the store writes with the event, if the event is a request or an outcome that the store keeps track of.
     #[doc(hidden)]
     pub tracking: Option<RequestTracking>,
+    /// The publisher has chosen the id, so an earlier event or a cancellation can have it.
+    #[doc(hidden)]
+    pub has_given_id: bool,
 }
 
 /// The change of a request's row that belongs to an event.
@@ -66,8 +69,6 @@ pub enum RequestTracking {
         saga: Option<Box<SagaAddress>>,
         /// The stable name of the reply.
         reply_type: &'static str,
-        /// The publisher has chosen the id, so an earlier request can have it.
-        has_given_id: bool,
     },
     /// The event is the outcome of the request with this row, which a saga has taken. The row is deleted.
     Closes(Uuid),
@@ -92,6 +93,7 @@ impl OutboxRecord {
             delay: None,
             name: None,
             tracking: None,
+            has_given_id: false,
         }
     }
 

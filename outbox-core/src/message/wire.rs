@@ -18,6 +18,7 @@
 //! | `ce-replyto` | the asker: a service, or the address of a saga | on a request of `Bus::request`, and on a step |
 //! | `ce-inreplyto` | the asker, a slash, and the request's id | on the reply or the failure of a request |
 //! | `ce-sagadeadline` | the address of a saga: its service, name and key, joined by blanks | on a deadline |
+//! | `ce-aftercancellation` | the id of the latest cancellation of `ce-id`, which does not apply to this message | if that id was cancelled before |
 //! | `Nats-Msg-Id` | `ce-source`, `ce-type`, a hash of the payload and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
@@ -56,6 +57,9 @@ pub const ANNOUNCEMENT: &str = "outbox-announcement";
 
 /// The header of a dead letter that has the address of the saga for which the consumer has taken the message.
 pub(crate) const SAGA: &str = "outbox-saga";
+
+/// The header of a message whose id was cancelled before it was published. The value is the id of that cancellation.
+pub const AFTER_CANCELLATION: &str = "ce-aftercancellation";
 
 pub(crate) const DATA_CONTENT_TYPE: &str = "ce-datacontenttype";
 pub(crate) const CORRELATION_ID: &str = "ce-correlationid";

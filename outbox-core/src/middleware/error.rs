@@ -48,13 +48,14 @@ impl DeliveryError {
     pub(crate) fn reused_id(message: &Envelope<Bytes>) -> Self {
         if message.event_type.is_empty() {
             let text = "this consumer has already handled a message with the same subject and id, and another \
-                        payload; the id comes from the handler's `id` function or from `Nats-Msg-Id`. If this message \
-                        is a copy, discard it. To handle it too, replay it";
+                        payload; the id comes from the publisher, as `Nats-Msg-Id` does. If this message is a copy, \
+                        discard it, and give the handler an `id` function. To handle it too, replay it";
             return Self::new(DeliveryErrorKind::ReusedId, text.to_owned());
         }
         let text = format!(
             "this consumer has already handled a different event of source `{}` with the same id; the publisher must \
-             give each event a new id. To handle this event too, replay it",
+             give each event a new id. To handle this event too, replay it. If only the order of a `HashSet` differs, it is \
+             a copy: discard it, and use `BTreeSet`",
             one_line(&message.source, 200)
         );
         Self::new(DeliveryErrorKind::ReusedId, text)

@@ -17,16 +17,16 @@ pub(super) async fn carry_out(
 ) -> Result<(), BoxError> {
     for consumer in health.consumers() {
         let name = consumer.name();
-        let running = consumer.running().ids();
+        let running = consumer.running().keys();
         if running.is_empty() {
             continue;
         }
         let cancelled = store.marked_for_cancellation(&name, &running).await?;
         if with_inbox.iter().any(|spec| spec.name == name) {
             consumer.running().interrupt(&cancelled);
-        } else if let Some(id) = cancelled.first() {
+        } else if let Some(key) = cancelled.first() {
             tracing::warn!(
-                consumer = name, message_id = %id,
+                consumer = name, message_id = %key.id(),
                 "a consumer without an inbox cannot cancel a message; its handler continues"
             );
         }

@@ -305,7 +305,7 @@ impl<S: RuntimeStore> Maintenance<S> {
         if others.is_empty() {
             return Ok(None);
         }
-        let backlogs = within_timeout(store.consumers(&self.broker)).await?;
+        let backlogs = within_timeout(store.known_consumers(&self.broker)).await?;
         let ages = backlogs
             .iter()
             .filter(|backlog| others.contains(&&backlog.name))

@@ -73,7 +73,10 @@ impl Schedule {
         let calendar = self.parse().map_err(refuse)?;
         // The trace context is empty, because the schedule's events do not belong to the trace in which the runtime is
         // built.
-        let options = PublishOptions::new().trace(TraceContext::new(None, None));
+        // Each period replaces the id. With an id, all processes write the same bytes, so a repeated period is a copy.
+        let options = PublishOptions::new()
+            .id(uuid::Uuid::nil())
+            .trace(TraceContext::new(None, None));
         let record = bus
             .encoder()
             .record(event, options, &Provenance::none())

@@ -247,7 +247,7 @@ pub trait InboxStore: Store {
         messages: &[MessageKey],
     ) -> Result<(), StoreError>;
 
-    /// Returns those of `ids` whose cancellation was requested for `consumer`.
+    /// Returns those of `messages` whose cancellation was requested for `consumer`.
     ///
     /// # Errors
     ///
@@ -256,8 +256,8 @@ pub trait InboxStore: Store {
     async fn marked_for_cancellation(
         &self,
         consumer: &str,
-        ids: &[Uuid],
-    ) -> Result<Vec<Uuid>, StoreError>;
+        messages: &[MessageKey],
+    ) -> Result<Vec<MessageKey>, StoreError>;
 
     /// Writes the inbox row of a cancelled message, deletes its checkpoint, and publishes the `outcome` of a request, all in
     /// one transaction. Returns `false`, and changes nothing, if the inbox already has the message.

@@ -14,29 +14,75 @@ pub struct MessageKey {
     id: Uuid,
     in_source: Uuid,
     content: Uuid,
+    attempt_id: Uuid,
+    after_cancellation: Option<Uuid>,
+    /// The id comes from a handler's `id` function, so the content does not count.
+    trusts_id: bool,
 }
 
 impl MessageKey {
     /// The key of a message.
     #[must_use]
     pub fn of(message: &Envelope<Bytes>) -> Self {
-        Self::new(
+        let key = Self::new(
             message.id,
             &message.source,
             &message.event_type,
             &message.payload,
-        )
+        );
+        match message.attribute("aftercancellation").map(str::parse) {
+            Some(Ok(cancellation)) => key.after(cancellation),
+            _ => key,
+        }
     }
 
     /// The key of a message with this id, source, type and payload.
     #[must_use]
     pub fn new(id: Uuid, source: &str, event_type: &str, payload: &[u8]) -> Self {
         let event_type = Uuid::new_v5(&Uuid::NAMESPACE_URL, event_type.as_bytes());
+        let in_source = in_source(source, id);
         Self {
             id,
-            in_source: in_source(source, id),
+            in_source,
+            attempt_id: in_source,
+            after_cancellation: None,
             content: Uuid::new_v5(&event_type, payload),
+            trusts_id: false,
         }
+    }
+
+    /// Returns the key of a message that was published after this `cancellation` of its id. The message inherits no
+    /// attempts and no checkpoint from the cancelled one. It keeps the fingerprint, because the cancellation can have been
+    /// too late.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(self, cancellation: Uuid) -> Self {
+        Self {
+            attempt_id: Uuid::new_v5(&self.in_source, cancellation.as_bytes()),
+            after_cancellation: Some(cancellation),
+            ..self
+        }
+    }
+
+    /// Returns the latest cancellation of the message's id that its publisher has seen.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn after_cancellation(&self) -> Option<Uuid> {
+        self.after_cancellation
+    }
+
+    /// Returns whether this `cancellation` of the message's id applies to the message. Later cancellations have higher ids.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_hit_by(&self, cancellation: Uuid) -> bool {
+        self.after_cancellation
+            .is_none_or(|seen| cancellation > seen)
+    }
+
+    /// Returns the key of a message that is a copy of each message with its source and id, also with another payload.
+    pub(crate) const fn trusting_its_id(mut self) -> Self {
+        self.trusts_id = true;
+        self
     }
 
     /// The message's id. The inbox records the message under it, unless another source has used the same id.
@@ -46,10 +92,11 @@ impl MessageKey {
     }
 
     /// Returns an id that is unique across publishers: the UUIDv5 of the message's source and id. The attempt log
-    /// always uses this id. The inbox uses it if another source has used the message's own id.
+    /// always uses this id. The inbox uses it if another source has used the message's own id. A message
+    /// that follows a cancellation has another value than the cancelled one.
     #[must_use]
     pub const fn id_in_source(&self) -> Uuid {
-        self.in_source
+        self.attempt_id
     }
 
     /// Returns the value by which the inbox tells a copy of this message from another message with the same id. The
@@ -61,13 +108,24 @@ impl MessageKey {
         Uuid::from_bytes(bytes)
     }
 
+    /// Returns a value that is equal for all copies of the message, and differs for another message with the same id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copy_id(&self) -> Uuid {
+        if self.trusts_id {
+            self.in_source
+        } else {
+            self.fingerprint()
+        }
+    }
+
     /// Compares this message with the fingerprint `recorded` of a message that has the same id.
     #[must_use]
     pub fn compare(&self, recorded: Uuid) -> Identity {
         let own = self.fingerprint();
         match recorded {
             other if other.as_bytes()[..8] != own.as_bytes()[..8] => Identity::OtherSource,
-            other if other != own => Identity::OtherContent,
+            other if other != own && !self.trusts_id => Identity::OtherContent,
             _ => Identity::Same,
         }
     }

@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::sagas::Tracked;
 use super::{
     budget::ConnectionPermit,
+    message_key::MessageKey,
     statement::SqlStatement,
     timers::{Cancellation, TimerRef},
     unit_of_work::UnitOfWork,
@@ -146,6 +147,19 @@ pub trait Store: Clone + Send + Sync + 'static {
         id: Uuid,
         result: Cancellation,
     ) -> Result<(), StoreError>;
+
+    /// Returns the latest cancellation of the id of `message`, and records in the caller's transaction that the message
+    /// follows it. The content of `message` is not used.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; roll the transaction back.
+    #[doc(hidden)]
+    async fn follow_cancellation(
+        &self,
+        writer: Self::Writer<'_>,
+        message: MessageKey,
+    ) -> Result<Option<Uuid>, StoreError>;
 
     /// Begins a *guarded* transaction on the connections of `pool`. The guard is a savepoint, by which `commit` detects
     /// that the transaction has failed or ended early.

@@ -76,6 +76,10 @@ pub trait QueueStore: Store {
     /// Returns the backlogs of the service's consumers, including their replays.
     async fn consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError>;
 
+    /// As [`consumers`](Self::consumers), for a runtime whose user may not list the broker's consumers. The broker is
+    /// then asked for each consumer that the database knows.
+    async fn known_consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError>;
+
     /// Saves a dead letter, and returns the number that identifies it. If a message was delivered several times, all
     /// its deliveries share one dead letter.
     ///

@@ -11,7 +11,7 @@ use crate::{
     options::{self, Options},
     root::Root,
     symbol::{
-        CODEC, DEAD_SUBJECT, EVENT, EVENT_OPTIONS, KEY, MAY_GO_UNREAD, REPLY, SUBJECT, TYPE,
+        CODEC, DEAD_SUBJECT, EVENT, EVENT_OPTIONS, KEY, LOSSY, MAY_GO_UNREAD, REPLY, SUBJECT, TYPE,
         UPCAST_FROM, VERSION,
     },
 };
@@ -30,6 +30,7 @@ pub(crate) struct EventAttr {
     pub(crate) reply: Option<Type>,
     pub(crate) dead_subject: Option<String>,
     pub(crate) may_go_unread: Option<LitBool>,
+    pub(crate) lossy: Option<LitBool>,
     pub(crate) root: Root,
 }
 
@@ -46,6 +47,7 @@ impl EventAttr {
             reply: None,
             dead_subject: None,
             may_go_unread: None,
+            lossy: None,
             root,
         };
         let mut options = Options::new(EVENT_OPTIONS);
@@ -92,6 +94,7 @@ impl EventAttr {
                 self.dead_subject = Some(checked(&options::string(input)?, check::dead_subject)?)
             }
             MAY_GO_UNREAD => self.may_go_unread = Some(input.parse()?),
+            LOSSY => self.lossy = Some(input.parse()?),
             _ => self.root.read_path(input)?,
         }
         Ok(())

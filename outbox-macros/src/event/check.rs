@@ -64,7 +64,7 @@ fn printable(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the type is a struct or an enum that borrows nothing. Returns `false` if no impl of the trait could
+/// Checks that the type is a struct or an enum that borrows nothing, and is not generic. Returns `false` if no impl of the trait could
 /// compile.
 pub(crate) fn shape(input: &DeriveInput, ctxt: &Ctxt) -> bool {
     if let Data::Union(data) = &input.data {
@@ -78,6 +78,13 @@ pub(crate) fn shape(input: &DeriveInput, ctxt: &Ctxt) -> bool {
             "an event cannot borrow: use `String` instead of `&str`",
         );
         owned = false;
+    }
+    if owned && !input.generics.params.is_empty() {
+        let message = "an event cannot be generic, because all its forms would have one subject, and a handler would take \
+                       one for another: derive `IntegrationEvent` for one type per form, such as \
+                       `struct PriceChanged(Changed<Price>);`, which has the same payload";
+        ctxt.error(&input.generics.params, message);
+        return false;
     }
     if owned {
         for field in fields(input).filter(|field| is_read_by_reference(field)) {

@@ -8,23 +8,12 @@ use super::attr::EventAttr;
 
 /// Generates the helper items that stand beside the impl of `IntegrationEvent`. The private trait `__Upcast` has all
 /// bounds on the older version's type. So the compiler reports each unmet bound once, at `upcast_from = ..`.
-pub(crate) fn items(
-    older: &Type,
-    input: &DeriveInput,
-    attr: &EventAttr,
-    where_clause: &TokenStream,
-) -> TokenStream {
+pub(crate) fn items(older: &Type, input: &DeriveInput, attr: &EventAttr) -> TokenStream {
     let span = older.span();
     let private = attr.root.private_at(span);
-    let (impl_generics, ty_generics, _) = input.generics.split_for_impl();
     let mut name = input.ident.clone();
     name.set_span(span);
     let functions = functions(older, attr);
-    // A constant outside the impl cannot name generic parameters. So a generic event calls `__check` in its constant
-    // `VERSION` instead.
-    let is_concrete = input.generics.params.is_empty();
-    let check = is_concrete
-        .then(|| quote_spanned!(span=> #[allow(deprecated)] const _: () = __check::<#name>();));
     quote_spanned! {span=>
         trait __Upcast:
             #private::IntegrationEvent + ::core::convert::From<<Self as __Upcast>::Older>
@@ -34,12 +23,14 @@ pub(crate) fn items(
 
         #[automatically_derived]
         #[allow(deprecated)]
-        impl #impl_generics __Upcast for #name #ty_generics #where_clause {
+        impl __Upcast for #name {
             type Older = #older;
         }
 
         #functions
-        #check
+
+        #[allow(deprecated)]
+        const _: () = __check::<#name>();
     }
 }
 

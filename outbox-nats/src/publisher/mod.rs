@@ -180,13 +180,16 @@ fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<NatsMessag
 /// The message's id alone is not unique, because an application can choose it. Two services may use the same id, and
 /// one service may give `OrderPlaced` and `OrderPaid` the id of their purchase. So the value also contains the event's
 /// source and type. It also contains a hash of the payload: a second event with a used id must reach the inbox, which reports
-/// it.
+/// it. A message that follows a cancellation gets another hash, because it is no copy of the cancelled message.
 fn deduplication_id(message: &WireMessage) -> Option<String> {
     let id = message.id?;
     let headers = &message.headers;
     Some(match (headers.get("ce-source"), headers.get("ce-type")) {
         (Some(source), Some(event_type)) => {
-            let (hash, _) = Uuid::new_v5(&Uuid::NAMESPACE_OID, &message.payload).as_u64_pair();
+            let cancellation = headers.get(outbox_core::wire::AFTER_CANCELLATION);
+            let namespace = cancellation.and_then(|id| id.parse().ok());
+            let namespace = namespace.unwrap_or(Uuid::NAMESPACE_OID);
+            let (hash, _) = Uuid::new_v5(&namespace, &message.payload).as_u64_pair();
             format!("{source}/{event_type}/{hash:016x}/{id}")
         }
         _ => id.to_string(),

@@ -8,7 +8,7 @@ use outbox_core::{
     broker::{DeadLetter, DeadLetterId, StreamPosition, WireMessage},
     internal::one_line,
     media_type, serde_time,
-    store::{HeldRow, OutboxRow, in_source},
+    store::{HeldRow, MessageKey, OutboxRow},
     wire,
 };
 use serde::{Deserialize, Serialize};
@@ -224,7 +224,7 @@ pub(super) fn of_letter(number: u64, letter: &DeadLetter) -> DeadLetterSummary {
         message_id: envelope.as_ref().map(|envelope| envelope.id),
         attempt_id: envelope
             .as_ref()
-            .map(|envelope| in_source(&envelope.source, envelope.id)),
+            .map(|envelope| MessageKey::of(envelope).id_in_source()),
         event_type: envelope
             .as_ref()
             .map(|envelope| one_line(&envelope.event_type, 200))

@@ -99,7 +99,8 @@ impl BusBuilder {
     }
 
     /// Whether `publish` deserialises each payload before it writes the event. If a consumer could not read it, because
-    /// of a NaN or of serde attributes that do not match, `publish` returns an error. Default: yes.
+    /// of a NaN or of serde attributes that do not match, `publish` returns an error. The same holds if a JSON value would
+    /// be lost or changed. Default: yes.
     ///
     /// Turn it off for events that only other languages read, and whose type cannot read its own output.
     #[expect(

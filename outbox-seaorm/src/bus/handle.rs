@@ -256,6 +256,7 @@ impl Bus {
     /// For an id that no delayed event has, the result is [`Requested`](Cancellation::Requested). After the commit, the
     /// consumers of this service do not start the message, and end a running handler within ten seconds. Consumers of other
     /// services, and consumers without an inbox, still handle it. [`status`](Self::status) shows whether it was in time.
+    /// A message that is published with this id after the cancellation is not cancelled.
     ///
     /// This waits for other transactions that cancel or replace the same event. It waits for no handler, except on SQLite.
     ///

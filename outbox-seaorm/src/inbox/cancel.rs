@@ -9,7 +9,10 @@ use uuid::Uuid;
 use super::{checkpoint, discard};
 use crate::{
     SeaOrm,
-    db::system_transaction::SystemTransaction,
+    db::{
+        dialect::{Fragment, padded, sql},
+        system_transaction::SystemTransaction,
+    },
     outbox::{cancellation, insert::insert},
 };
 
@@ -18,20 +21,25 @@ const RECORD: &str = "record a cancelled message";
 /// The most ids in one query.
 const PAGE: usize = 512;
 
-/// Returns those of `ids` that `consumer` must cancel.
-pub(crate) async fn marked(
+/// Returns those of `messages` that `consumer` must cancel.
+pub(super) async fn marked(
     store: &SeaOrm,
     consumer: &str,
-    ids: &[Uuid],
-) -> Result<Vec<Uuid>, StoreError> {
+    messages: &[MessageKey],
+) -> Result<Vec<MessageKey>, StoreError> {
     let mut marked = Vec::new();
-    for page in ids.chunks(PAGE) {
-        let select = store.statement(cancellation::marked_ids(store, consumer, page));
-        marked.extend(
-            store
-                .fetch(FIND, select, |row| row.get::<Uuid>("message_id"))
-                .await?,
-        );
+    for page in messages.chunks(PAGE) {
+        let ids = Fragment::list(padded(page).map(MessageKey::id));
+        let select =
+            sql!("SELECT message_id, attempt_id FROM {cancellation::marks(store, consumer, &ids)}");
+        let marks = store.fetch(FIND, store.statement(select), |row| {
+            Ok((row.get::<Uuid>("message_id")?, row.get("attempt_id")?))
+        });
+        let marks = marks.await?;
+        marked.extend(page.iter().filter(|message| {
+            let mut own = marks.iter().filter(|(id, _)| *id == message.id());
+            own.any(|(_, cancellation)| message.is_hit_by(*cancellation))
+        }));
     }
     Ok(marked)
 }

@@ -6,8 +6,9 @@
 //! `attempt_id` is the message's id in the attempt log, which tells apart two publishers with one message id. `progress` is
 //! the JSON of the checkpoint, and `saves` counts its changes. `progress_number` is the highest number that a save has had,
 //! so a job that alternates between two numbers advances only once.
+//! `checkpoint_of` tells apart two messages to which one publisher has given the same id. Release 0.1 leaves it NULL.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use outbox_core::{
     error::StoreError,
@@ -17,6 +18,7 @@ use outbox_core::{
     },
 };
 use sea_orm::Statement;
+use uuid::Uuid;
 
 use super::read_beside::read_beside;
 use crate::{
@@ -45,7 +47,7 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(30);
 fn is_row_of(store: &SeaOrm, consumer: &str, message: MessageKey) -> Fragment {
     sql!(
         "message_id = ${message.id()} AND consumer = ${store.service.qualify(consumer)} AND kind = '{CHECKPOINT}' \
-         AND attempt_id = ${message.id_in_source()}"
+         AND attempt_id = ${message.id_in_source()} AND (checkpoint_of IS NULL OR checkpoint_of = ${message.copy_id()})"
     )
 }
 
@@ -63,14 +65,15 @@ pub(super) async fn claim(
         owner,
     } = claim;
     let table = &store.tables().job;
+    make_room(store, consumer, *message).await?;
     let take_over = Upsert {
         // The UPDATE waits for a chunk of an earlier attempt that has saved the checkpoint, and has not committed.
-        update: store.statement(sql!("UPDATE {table} SET owner = ${owner} WHERE {is_row_of(store, consumer, *message)}")),
+        update: store.statement(sql!("UPDATE {table} SET owner = ${owner}, checkpoint_of = ${message.copy_id()} WHERE {is_row_of(store, consumer, *message)}")),
         key: KEY,
         insert: store.statement(sql!(
-            "INSERT INTO {table} ({KEY}, service, changed_at, owner) VALUES (${message.id()}, \
+            "INSERT INTO {table} ({KEY}, service, changed_at, owner, checkpoint_of) VALUES (${message.id()}, \
              ${store.service.qualify(consumer)}, '{CHECKPOINT}', ${message.id_in_source()}, {store.service.literal()}, \
-             {store.now()}, ${owner})"
+             {store.now()}, ${owner}, ${message.copy_id()})"
         )),
     };
     store.upsert(READ, &take_over).await?;
@@ -82,6 +85,42 @@ pub(super) async fn claim(
         Some(Recorded::Cancelled) => Err(Interruption::Cancelled),
         _ => Err(Interruption::Superseded),
     })
+}
+
+/// Moves the checkpoint of a different message with the same source and id aside, and brings back that of `message`.
+///
+/// Both messages have one row in the attempt log, so only one of them runs. That one keeps the `attempt_id` by which older
+/// builds, the status and the pruning find a checkpoint.
+async fn make_room(store: &SeaOrm, consumer: &str, message: MessageKey) -> Result<(), StoreError> {
+    let table = &store.tables().job;
+    let of_id = sql!(
+        "message_id = ${message.id()} AND consumer = ${store.service.qualify(consumer)} AND kind = '{CHECKPOINT}'"
+    );
+    let select = sql!("SELECT attempt_id, checkpoint_of FROM {table} WHERE {of_id}");
+    let rows = store.fetch(READ, store.statement(select), |row| {
+        Ok((row.get("attempt_id")?, row.get("checkpoint_of")?))
+    });
+    let rows: HashMap<Uuid, Option<Uuid>> = rows.await?.into_iter().collect();
+    let usual = message.id_in_source();
+    let own = message.copy_id();
+    let aside = |copy_id: Uuid| Uuid::new_v5(&usual, copy_id.as_bytes());
+    let rename = |from: Uuid, to: Uuid| {
+        let update = sql!(
+            "UPDATE {table} SET attempt_id = ${to}, owner = NULL WHERE {of_id} AND attempt_id = ${from}"
+        );
+        store.execute(READ, store.statement(update))
+    };
+    match rows.get(&usual) {
+        Some(Some(other)) if *other != own => {
+            rename(usual, aside(*other)).await?;
+        }
+        Some(_) => return Ok(()),
+        None => {}
+    }
+    if rows.contains_key(&aside(own)) {
+        rename(aside(own), usual).await?;
+    }
+    Ok(())
 }
 
 async fn read(store: &SeaOrm, claim: &CheckpointClaim) -> Result<SavedCheckpoint, StoreError> {
@@ -130,7 +169,7 @@ pub(super) async fn write(
         operation: SAVE,
     };
     tx.check_open().await?;
-    let marks = cancellation::marked_ids(store, &claim.consumer, &[claim.message.id()]);
+    let marks = cancellation::hit_query(store, &claim.consumer, claim.message);
     let reason = if read_beside(store, Some(tx.tx), SAVE, marks, |_| Ok(()))
         .await?
         .is_empty()

@@ -1,6 +1,6 @@
 //! Reads whether messages are new, handled or to be cancelled, without a transaction.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use outbox_core::{
     error::StoreError,
@@ -8,7 +8,7 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::record::{ExistingInboxRow, existing_rows};
+use super::record::{ExistingInboxRow, existing_rows, with_mark};
 use crate::{
     SeaOrm,
     db::dialect::{Fragment, padded, sql},
@@ -36,14 +36,16 @@ pub(super) async fn look_up(
     let marks = cancellation::marks(store, consumer, &Fragment::list(padded(&own_ids)));
     let select = sql!(
         "SELECT 0 AS is_mark, {existing_rows(store, consumer, inbox_ids)} \
-         UNION ALL SELECT 1, message_id, attempt_id, 0 FROM {marks}"
+         UNION ALL SELECT 1, message_id, attempt_id, 0, 0 FROM {marks}"
     );
     let mut rows: HashMap<Uuid, ExistingInboxRow> = HashMap::new();
-    let mut marked = HashSet::new();
+    let mut latest_marks: HashMap<Uuid, Uuid> = HashMap::new();
     let read = store.fetch(LOOK_UP, store.statement(select), |row| {
         let id = row.get("message_id")?;
         if row.get("is_mark")? {
-            marked.insert(id);
+            // The id of the cancellation is in the column of the fingerprint.
+            let latest = latest_marks.entry(id).or_default();
+            *latest = row.get::<Uuid>("fingerprint")?.max(*latest);
         } else {
             rows.insert(id, ExistingInboxRow::read(row)?);
         }
@@ -54,13 +56,16 @@ pub(super) async fn look_up(
     // As in `record`, a message is looked up under its `id_in_source` if another source has used the message's own id.
     let decide = |message: &MessageKey| {
         let decide_under = |id| match rows.get(&id) {
-            Some(row) => row.compare(message),
-            None if marked.contains(&message.id()) => Some(Recorded::Cancelled),
-            None => Some(Recorded::New),
+            Some(row) if !row.yields_to(message) => row.compare(message),
+            _ => Some(Recorded::New),
         };
-        decide_under(message.id())
+        let recorded = decide_under(message.id())
             .or_else(|| decide_under(message.id_in_source()))
-            .unwrap_or(Recorded::ReusedId)
+            .unwrap_or(Recorded::ReusedId);
+        match latest_marks.get(&message.id()) {
+            Some(mark) if message.is_hit_by(*mark) => with_mark(recorded),
+            _ => recorded,
+        }
     };
     Ok(messages.iter().map(decide).collect())
 }

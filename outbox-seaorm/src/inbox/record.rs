@@ -5,6 +5,8 @@
 //!
 //! Two sources (publishers) can use the same id for different messages. The later message is then recorded under a
 //! substitute id, [`id_in_source`](MessageKey::id_in_source), which is a hash of its source and its id.
+//!
+//! A message that was published after a cancellation of its id takes over the row of the cancelled message.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -20,7 +22,7 @@ use outbox_core::{
 use sea_orm::{ConnectionTrait, DbErr, ExecResult, IsolationLevel, QueryResult, Statement};
 use uuid::Uuid;
 
-use super::handler_commit;
+use super::{discard::CANCELLED, handler_commit};
 use crate::{
     AnyTransaction, SeaOrm,
     db::{
@@ -70,7 +72,8 @@ pub(super) fn existing_rows(
     ids: impl IntoIterator<Item = Uuid>,
 ) -> Fragment {
     sql!(
-        "message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished \
+        "message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished, \
+         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled \
          FROM {store.tables().inbox} \
          WHERE consumer = ${store.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
     )
@@ -98,6 +101,7 @@ pub(super) struct ExistingInboxRow {
     fingerprint: Uuid,
     /// Whether a handler's own COMMIT has saved the row before the handler finished. See [`handler_commit`].
     unfinished: bool,
+    is_cancelled: bool,
 }
 
 impl ExistingInboxRow {
@@ -106,7 +110,15 @@ impl ExistingInboxRow {
         Ok(Self {
             fingerprint: row.get("fingerprint")?,
             unfinished: row.get("unfinished")?,
+            is_cancelled: row.get("is_cancelled")?,
         })
+    }
+
+    /// Returns whether the row is that of a cancelled message, and `message` was published with its id after a cancellation.
+    pub(super) fn yields_to(self, message: &MessageKey) -> bool {
+        self.is_cancelled
+            && message.after_cancellation().is_some()
+            && self.compare(message).is_some()
     }
 
     /// Compares the row with a message that has the row's id. Returns `None` if the row belongs to another source.
@@ -154,10 +166,11 @@ pub(crate) async fn begin(
     whole_call: &[MessageKey],
 ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
     let backend = store.dialect().backend();
-    let ids = whole_call.iter().map(MessageKey::id);
-    let may_be_cancelled = !whole_call.is_empty() && store.inner.job_usage.may_have_cancellations();
+    let service = store.service.name().unwrap_or_default();
+    let may_be_cancelled =
+        !whole_call.is_empty() && store.inner.job_usage.may_have_cancellations(service);
     let marks =
-        may_be_cancelled.then(|| cancellation::literal_query(store, writer.consumer(), ids));
+        may_be_cancelled.then(|| cancellation::literal_query(store, writer.consumer(), whole_call));
     let driver = writer
         .borrowed()
         .and_then(|wanted| SqlLibrary::lending(wanted, backend));
@@ -198,24 +211,29 @@ pub(crate) async fn begin(
         ))
     };
     let mut recorded = recording.await?;
-    if let (Some(marks), None) = (marks, count_marks) {
+    // On MySQL, the error for a taken id hides the count. It matters if the message is no copy, or if others follow it.
+    let precedes_others = whole_call.len() > messages.len() && recorded == [Recorded::Duplicate];
+    let is_counted = count_marks.is_some() && !precedes_others && recorded != [Recorded::ReusedId];
+    if let Some(marks) = marks.filter(|_| !is_counted) {
         let found = tx
             .get()?
             .query_all_raw(Statement::from_string(backend, marks))
             .await;
         if !found.map_err(|error| failed(RECORD, &error))?.is_empty() {
-            cancel_new(&mut recorded);
+            recorded = match precedes_others {
+                true => vec![Recorded::Cancelled],
+                false => recorded.into_iter().map(with_mark).collect(),
+            };
         }
     }
     Ok((tx.into_inner()?, recorded))
 }
 
-fn cancel_new(recorded: &mut [Recorded]) {
-    for new in recorded
-        .iter_mut()
-        .filter(|recorded| **recorded == Recorded::New)
-    {
-        *new = Recorded::Cancelled;
+/// Returns the state of a message that a mark hits. Its id can belong to the message that has replaced it.
+pub(super) const fn with_mark(recorded: Recorded) -> Recorded {
+    match recorded {
+        Recorded::New | Recorded::ReusedId => Recorded::Cancelled,
+        ended => ended,
     }
 }
 
@@ -295,7 +313,7 @@ async fn guard_and_record(
         let mut recorded = store.record(tx, writer, messages).await?;
         // SQLite reports the rows of an earlier statement, and `begin` reads its marks separately.
         if store.dialect().has_server() && guarded.rows_affected() > 0 {
-            cancel_new(&mut recorded);
+            recorded = recorded.into_iter().map(with_mark).collect();
         }
         return Ok(recorded);
     };
@@ -363,6 +381,7 @@ impl InsertRound {
             let row = ExistingInboxRow {
                 fingerprint,
                 unfinished: false,
+                is_cancelled: false,
             };
             self.existing.insert(id, row);
             return Some(Recorded::New);
@@ -394,7 +413,11 @@ pub(super) async fn record(
         let mut round = insert_round(store, tx, writer, &undecided).await?;
         let mut ids_of_others = BTreeSet::new();
         for message in undecided {
-            let decision = round.decide(&message);
+            let existing = round.existing.get_mut(&message.row.id);
+            let decision = match existing.filter(|row| row.yields_to(&message.message)) {
+                Some(row) => Some(take_over(store, tx, writer, &message, row).await?),
+                None => round.decide(&message),
+            };
             match decision {
                 Some(Recorded::New) => note_inserted(store, writer, message.row.id),
                 Some(Recorded::ReusedId) | None => {
@@ -413,6 +436,41 @@ pub(super) async fn record(
         .into_iter()
         .map(|decision| decision.unwrap_or(Recorded::ReusedId));
     Ok(decisions.collect())
+}
+
+/// Gives the `row` of a cancelled message to a later message with its id, unless that one is cancelled, too.
+async fn take_over(
+    store: &SeaOrm,
+    tx: &AnyTransaction,
+    writer: &InboxWriter,
+    later: &UndecidedMessage,
+    row: &mut ExistingInboxRow,
+) -> Result<Recorded, DbErr> {
+    let marks = cancellation::hit_query(store, writer.consumer(), later.message);
+    if !tx.query_all_raw(store.statement(marks)).await?.is_empty() {
+        return Ok(Recorded::Duplicate);
+    }
+    let NewInboxRow { id, fingerprint } = later.row;
+    let update = sql!(
+        "UPDATE {store.tables().inbox} SET fingerprint = ${fingerprint}, discarded = 0, \
+         unfinished = {initial_unfinished(store)}, processed_at = {store.now()} \
+         WHERE message_id = ${id} AND consumer = ${store.service.qualify(writer.consumer())} AND discarded = {CANCELLED}"
+    );
+    let updating = tx.execute_raw(store.connections.tagged(store.statement(update)));
+    // Usually a copy was faster. The next delivery reads the row again.
+    if with_row_wait_limit(store, writer, updating)
+        .await?
+        .rows_affected()
+        == 0
+    {
+        return Err(DbErr::RecordNotUpdated);
+    }
+    *row = ExistingInboxRow {
+        fingerprint,
+        unfinished: false,
+        is_cancelled: false,
+    };
+    Ok(Recorded::New)
 }
 
 /// Returns the messages without a decision in `recorded`, each with its row under the id that `id_of` gives.

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 
 use outbox_core::{SqlStatement, error::StoreError, store::MessageKey};
 
-use super::record::{RECORD, by_id, retention_extension};
+use super::{
+    discard::CANCELLED,
+    record::{RECORD, by_id, retention_extension},
+};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Column, Items, exported, insert_values},
+        dialect::{Column, Items, exported, insert_values, sql},
         error::failed,
     },
 };
@@ -27,9 +30,16 @@ pub(super) async fn build(
     let mut ids_of_others = BTreeSet::new();
     let mut rows = Vec::new();
     for message in messages {
-        let is_taken = existing
-            .get(&message.id())
-            .is_some_and(|row| row.compare(message).is_none());
+        let row = existing.get(&message.id());
+        if row.is_some_and(|row| row.yields_to(message)) {
+            // The mark still stops the copies of the cancelled message.
+            let delete = sql!(
+                "DELETE FROM {store.tables().inbox} WHERE message_id = ${message.id()} \
+                 AND consumer = ${store.service.qualify(consumer)} AND discarded = {CANCELLED}"
+            );
+            store.execute(RECORD, store.statement(delete)).await?;
+        }
+        let is_taken = row.is_some_and(|row| row.compare(message).is_none());
         if is_taken {
             ids_of_others.insert(message.id());
         }

@@ -230,9 +230,9 @@ impl InboxStore for SeaOrm {
     async fn marked_for_cancellation(
         &self,
         consumer: &str,
-        ids: &[Uuid],
-    ) -> Result<Vec<Uuid>, StoreError> {
-        cancel::marked(self, consumer, ids).await
+        messages: &[MessageKey],
+    ) -> Result<Vec<MessageKey>, StoreError> {
+        cancel::marked(self, consumer, messages).await
     }
 
     async fn record_cancelled(

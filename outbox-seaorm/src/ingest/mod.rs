@@ -21,6 +21,7 @@ mod subscription;
 mod tick;
 mod time_limit;
 mod transfer;
+mod unlisted;
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,7 +29,7 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use outbox_core::{
     broker::{
-        Broker, BrokerError, ConsumerProgress, ConsumerSpec, DeadLetter, Instance,
+        Broker, BrokerError, BrokerErrorKind, ConsumerProgress, ConsumerSpec, DeadLetter, Instance,
         SubscribingBroker, Subscription,
     },
     error::StoreError,
@@ -162,6 +163,26 @@ impl QueueStore for SeaOrm {
         }
         let replays = schedule::backlogs(self).await.map_err(broker_error)?;
         add_progress(&mut all, replays);
+        Ok(all)
+    }
+
+    async fn known_consumers(&self, broker: &Broker) -> Result<Vec<ConsumerProgress>, BrokerError> {
+        let direct = match (
+            self.consumers(broker).await,
+            self.direct_broker(broker).await?,
+        ) {
+            (Err(error), Some(direct)) if error.kind() != BrokerErrorKind::Unavailable => direct,
+            (listed, _) => return listed,
+        };
+        let mut all = unlisted::progress(self, direct.as_ref()).await?;
+        add_progress(
+            &mut all,
+            progress::of_consumers(self).await.map_err(broker_error)?,
+        );
+        add_progress(
+            &mut all,
+            schedule::backlogs(self).await.map_err(broker_error)?,
+        );
         Ok(all)
     }
 

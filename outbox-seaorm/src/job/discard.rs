@@ -26,7 +26,7 @@ use crate::{
         tables::Table,
     },
     dead_letter::{read, write},
-    inbox::{cancel, discard},
+    inbox::discard,
     outbox::cancellation::{self, MARK},
 };
 
@@ -92,7 +92,7 @@ impl OperatorCancellation<'_> {
         .await
     }
 
-    /// Writes the missing marks, and the letters. Removes from `letters` the messages that have ended, and the replays,
+    /// Writes the marks, and the letters. Removes from `letters` the messages that have ended, and the replays,
     /// which have a letter already.
     async fn mark(
         &self,
@@ -100,13 +100,10 @@ impl OperatorCancellation<'_> {
         letters: &mut Vec<(MessageKey, &DeadLetter)>,
     ) -> Result<(), StoreError> {
         let store = self.store;
-        let mut unmarked = BTreeSet::from_iter(ids.iter().copied());
-        for marked in cancel::marked(store, self.consumer, ids).await? {
-            unmarked.remove(&marked);
-        }
         let mut statements = Vec::from_iter(store.announce_cancellation());
-        let unmarked = Vec::from_iter(unmarked);
-        let mut rest = unmarked.as_slice();
+        // An earlier mark is not enough, because the message can have been published after it.
+        let ids = Vec::from_iter(BTreeSet::from_iter(ids.iter().copied()));
+        let mut rest = ids.as_slice();
         while !rest.is_empty() {
             let (chunk, later) = rest.split_at(store.dialect().insert_chunk_size(rest.len()));
             statements.push(cancellation::insert_all(store, self.consumer, chunk, MARK));

@@ -16,7 +16,7 @@ use crate::{
         index_scan::unindexed,
     },
     inbox::checkpoint::CHECKPOINT,
-    outbox::cancellation::{MARK, TIMER},
+    outbox::cancellation::{MARK, REPUBLISHED, TIMER},
     queue::stream::unread,
 };
 
@@ -48,7 +48,7 @@ pub(crate) async fn prune(
     // A dead letter needs its mark when it is replayed.
     let is_older_than = |age| {
         sql!(
-            "kind IN ('{MARK}', '{TIMER}') AND is_delivered IN (0, 1) AND changed_at < {store.ago(age)} \
+            "kind IN ('{MARK}', '{TIMER}', '{REPUBLISHED}') AND is_delivered IN (0, 1) AND changed_at < {store.ago(age)} \
              AND (SELECT 1 FROM {tables.dead_letter} AS letter WHERE letter.message_id = {job}.message_id LIMIT 1) IS NULL"
         )
     };
@@ -59,7 +59,14 @@ pub(crate) async fn prune(
         return Ok(());
     }
     // A message that still waits needs its mark, also in a consumer of another runtime.
-    let backlogs = store.consumers(broker).await?;
+    let backlogs = match store.known_consumers(broker).await {
+        Ok(backlogs) => backlogs,
+        // An error would also stop the pruning of the inbox, which needs only the backlogs of this runtime.
+        Err(error) => {
+            tracing::debug!(%error, "old cancellations stay until the backlogs are known");
+            return Ok(());
+        }
+    };
     // So does an event that waits for its first consumer.
     let unread = unread::subjects(store, &[]).await?;
     let waited = backlogs.iter().filter_map(|backlog| backlog.oldest);

@@ -1,7 +1,10 @@
 //! Ends the delays of retries whose cancellation was requested. Such a message would otherwise keep its key until its
 //! next attempt.
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
 use outbox_core::{
     Broker,
@@ -18,7 +21,7 @@ use crate::{
         index_scan::unindexed,
     },
     dead_letter::replay::delivery,
-    outbox::cancellation::{ALL_CONSUMERS, MARK},
+    outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
     queue::delivery::settle,
 };
 
@@ -31,6 +34,7 @@ const FAILURES_END: Duration = Duration::from_secs(30);
 struct RecentMark {
     message_id: Uuid,
     consumer: String,
+    cancellation: Uuid,
     is_old: bool,
 }
 
@@ -55,13 +59,14 @@ pub(crate) async fn redeliver_cancelled(
     let mut recent = 0_i64;
     loop {
         let select = sql!(
-            "SELECT message_id, consumer, CASE WHEN {is_old} THEN 1 ELSE 0 END AS is_old FROM {table} WHERE {is_pending} \
+            "SELECT message_id, consumer, attempt_id, CASE WHEN {is_old} THEN 1 ELSE 0 END AS is_old FROM {table} WHERE {is_pending} \
              ORDER BY changed_at LIMIT {PAGE} OFFSET ${recent}"
         );
         let page = store.fetch(REDELIVER, store.statement(select), |row| {
             Ok(RecentMark {
                 message_id: row.get("message_id")?,
                 consumer: row.get("consumer")?,
+                cancellation: row.get("attempt_id")?,
                 is_old: row.get("is_old")?,
             })
         });
@@ -116,15 +121,37 @@ async fn delayed_retries(
         })
     });
     let mut retries = retries.await?;
+    let followed = followed_cancellations(store, &retries).await?;
     let all_consumers = store.service.qualify(ALL_CONSUMERS);
     retries.retain(|retry| {
         let applies = |mark: &RecentMark| {
+            let seen = followed.get(&retry.attempt_id);
             mark.message_id == retry.message_id
+                && seen.is_none_or(|seen| mark.cancellation > *seen)
                 && [&retry.consumer, &all_consumers].contains(&&mark.consumer)
         };
         marks.iter().any(applies)
     });
     Ok(retries)
+}
+
+/// Returns the cancellation after which a message of `retries` was published, by the message's id in the attempt log.
+async fn followed_cancellations(
+    store: &SeaOrm,
+    retries: &[DelayedRetry],
+) -> Result<HashMap<Uuid, Uuid>, StoreError> {
+    if retries.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let ids = Fragment::list(padded(retries).map(|retry| retry.message_id));
+    let is_republished = unindexed(&sql!("kind = '{REPUBLISHED}'"));
+    let select = sql!(
+        "SELECT owner, attempt_id FROM {store.tables().job} WHERE message_id IN ({ids}) AND {is_republished}"
+    );
+    let rows = store.fetch(REDELIVER, store.statement(select), |row| {
+        Ok((row.get("owner")?, row.get("attempt_id")?))
+    });
+    Ok(rows.await?.into_iter().collect())
 }
 
 async fn redeliver(store: &SeaOrm, broker: &Broker, retry: &DelayedRetry) -> Result<(), BoxError> {

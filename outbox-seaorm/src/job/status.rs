@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::SystemTime};
 
-use outbox_core::{error::StoreError, store::in_source};
+use outbox_core::{broker::DeadReason, error::StoreError, store::in_source};
 use sea_orm::DbErr;
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -14,8 +14,8 @@ use crate::{
         index_scan::unindexed,
         rows::SqlRow,
     },
-    inbox::{checkpoint::CHECKPOINT, replaced::REPLACED},
-    outbox::cancellation::{ALL_CONSUMERS, MARK},
+    inbox::{checkpoint::CHECKPOINT, discard::CANCELLED, replaced::REPLACED},
+    outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
 };
 
 const READ: &str = "read the status of a message";
@@ -155,56 +155,74 @@ pub(crate) async fn read(
     id: Uuid,
 ) -> Result<MessageStatus, StoreError> {
     let mut status = MessageStatus::default();
-    let mut attempt_ids = vec![in_source(source, id)];
-    attempt_ids.extend(add_jobs(store, id, &mut status).await?);
+    let rows = job_rows(store, id).await?;
+    let republished = rows.iter().filter(|row| row.kind == REPUBLISHED);
+    let republished = republished.max_by_key(|row| row.attempt_id);
+    // A message that follows a cancellation inherits nothing from the cancelled one.
+    let followed = republished.map(|row| row.attempt_id);
+    let own_attempt_id = republished.and_then(|row| row.owner);
+    let mut attempt_ids = vec![own_attempt_id.unwrap_or_else(|| in_source(source, id))];
+    for row in rows {
+        let is_outdated = match row.kind.as_str() {
+            CHECKPOINT => own_attempt_id.is_some_and(|own| own != row.attempt_id),
+            _ => followed.is_some_and(|followed| row.attempt_id <= followed),
+        };
+        match status.entry(store, &row.consumer).filter(|_| !is_outdated) {
+            Some(job) if row.kind == CHECKPOINT => {
+                job.checkpoint = row.progress;
+                attempt_ids.push(row.attempt_id);
+            }
+            Some(job) if row.kind == MARK => job.is_cancellation_requested = true,
+            Some(job) => job.state = JobState::Cancelled,
+            None => {}
+        }
+    }
     add_timer(store, id, &mut status).await?;
     add_attempts(store, id, &attempt_ids, &mut status).await?;
-    add_letters(store, id, &mut status).await?;
-    add_inbox(store, id, &mut status).await?;
+    let with_reused_id = add_letters(store, id, &mut status).await?;
+    for row in inbox_rows(store, id).await? {
+        let Some(job) = status.entry(store, &row.consumer) else {
+            continue;
+        };
+        let has_yielded = row.is_cancelled && followed.is_some() && !job.is_cancellation_requested;
+        // The row is that of an earlier message with this id.
+        if !has_yielded && !with_reused_id.contains(&row.consumer) {
+            *job = JobStatus {
+                state: row.state,
+                is_cancellation_requested: job.is_cancellation_requested,
+                ..JobStatus::default()
+            };
+        }
+    }
     Ok(status)
 }
 
-/// Returns the ids that the messages with a checkpoint have in the attempt log.
-async fn add_jobs(
-    store: &SeaOrm,
-    id: Uuid,
-    status: &mut MessageStatus,
-) -> Result<Vec<Uuid>, StoreError> {
+/// Returns the service's rows of `outbox_job` for the message `id`.
+async fn job_rows(store: &SeaOrm, id: Uuid) -> Result<Vec<JobRow>, StoreError> {
     let select = sql!(
-        "SELECT consumer, kind, attempt_id, progress FROM {store.tables().job} WHERE message_id = ${id}"
+        "SELECT consumer, kind, attempt_id, owner, progress FROM {store.tables().job} WHERE message_id = ${id}"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(JobRow {
             consumer: row.get("consumer")?,
             kind: row.get("kind")?,
             attempt_id: row.get("attempt_id")?,
+            owner: row.get("owner")?,
             progress: row.get("progress")?,
         })
     });
     let mut rows = rows.await?;
+    rows.retain(|row| store.service.unqualify(&row.consumer).is_some());
     // The rows for all consumers come first, because `*` precedes each letter of a name.
     rows.sort_by(|one, other| one.consumer.cmp(&other.consumer));
-    let mut attempt_ids = Vec::new();
-    for row in rows {
-        let Some(job) = status.entry(store, &row.consumer) else {
-            continue;
-        };
-        match row.kind.as_str() {
-            CHECKPOINT => {
-                job.checkpoint = row.progress;
-                attempt_ids.push(row.attempt_id);
-            }
-            MARK => job.is_cancellation_requested = true,
-            _ => job.state = JobState::Cancelled,
-        }
-    }
-    Ok(attempt_ids)
+    Ok(rows)
 }
 
 struct JobRow {
     consumer: String,
     kind: String,
     attempt_id: Uuid,
+    owner: Option<Uuid>,
     progress: Option<Vec<u8>>,
 }
 
@@ -259,18 +277,23 @@ async fn add_attempts(
     Ok(())
 }
 
+/// Returns the consumers in which the letter has reused the id of a handled message.
 async fn add_letters(
     store: &SeaOrm,
     id: Uuid,
     status: &mut MessageStatus,
-) -> Result<(), StoreError> {
+) -> Result<Vec<String>, StoreError> {
+    let mut with_reused_id = Vec::new();
     // A replaying letter is pending, or has the state of its attempts.
     let is_dead = unindexed(&sql!("state = 'dead'"));
     let select = sql!(
-        "SELECT consumer, attempts, error FROM {store.tables().dead_letter} \
+        "SELECT consumer, reason, attempts, error FROM {store.tables().dead_letter} \
          WHERE message_id BETWEEN ${id} AND ${id} AND {is_dead} ORDER BY message_id"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
+        if row.get::<String>("reason")? == DeadReason::ReusedId.as_str() {
+            with_reused_id.push(row.get("consumer")?);
+        }
         let found = JobStatus {
             state: JobState::Dead,
             attempts: row.get("attempts")?,
@@ -280,28 +303,31 @@ async fn add_letters(
         Ok((row.get("consumer")?, found))
     });
     override_with(store, status, rows.await?);
-    Ok(())
+    Ok(with_reused_id)
 }
 
-async fn add_inbox(store: &SeaOrm, id: Uuid, status: &mut MessageStatus) -> Result<(), StoreError> {
+struct EndedMessage {
+    consumer: String,
+    state: JobState,
+    /// The consumer has cancelled the message, which no operator has discarded.
+    is_cancelled: bool,
+}
+
+async fn inbox_rows(store: &SeaOrm, id: Uuid) -> Result<Vec<EndedMessage>, StoreError> {
     let select = sql!(
         "SELECT consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_done, \
-         CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced \
+         CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
+         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled \
          FROM {store.tables().inbox} WHERE message_id = ${id} AND (unfinished = 0 OR discarded <> 0)"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
-        Ok((row.get::<String>("consumer")?, JobState::of_inbox_row(row)?))
+        Ok(EndedMessage {
+            consumer: row.get("consumer")?,
+            state: JobState::of_inbox_row(row)?,
+            is_cancelled: row.get("is_cancelled")?,
+        })
     });
-    for (consumer, state) in rows.await? {
-        if let Some(job) = status.entry(store, &consumer) {
-            *job = JobStatus {
-                state,
-                is_cancellation_requested: job.is_cancellation_requested,
-                ..JobStatus::default()
-            };
-        }
-    }
-    Ok(())
+    rows.await
 }
 
 /// Replaces the state, the attempts, the error and the due time in each consumer of `found`.

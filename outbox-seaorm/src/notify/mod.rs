@@ -34,7 +34,8 @@ impl SeaOrm {
     /// Makes the handlers of this process look for cancellations. Returns the query that tells the other processes, if the
     /// database has notifications. Run it before a mark is written, in the mark's transaction.
     pub(crate) fn announce_cancellation(&self) -> Option<Statement> {
-        self.inner.job_usage.announce();
+        let service = self.service.name().unwrap_or_default();
+        self.inner.job_usage.announce(service);
         #[cfg(feature = "postgres")]
         if self.dialect().notification_method() == Some(NotificationMethod::ListenNotify) {
             return Some(postgres::first_cancellation(self));

@@ -4,7 +4,7 @@
 
 use std::{error::Error, time::Duration};
 
-use outbox_core::error::StoreError;
+use outbox_core::{error::StoreError, store::RuntimeStore};
 use sea_orm::Statement;
 use sqlx::{
     Row as _,
@@ -118,12 +118,10 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
         ];
         timeout(ANSWER_TIMEOUT, connection.listen_all(channels)).await??;
     }
-    // A cancellation from before the `LISTEN` is found only by a query.
-    let usage = &store.inner.job_usage;
-    let _watching = store.read_operator_state().await.ok().map(|state| {
-        usage.observe(&state);
-        usage.watch()
-    });
+    let _watching = store.inner.job_usage.watch();
+    // A cancellation from before the `LISTEN` is found only by a query. Other services of the store, and this one after a
+    // failure, repeat the query with their next poll.
+    let _ = store.operator_state().await;
     loop {
         // A connection that the network has lost reports no error. So the listener tests the connection: it sends a
         // notification, and waits for it.
@@ -150,9 +148,7 @@ async fn listen_until_failure(store: &SeaOrm) -> Result<ListenerEnd, Box<dyn Err
 /// Wakes the tasks that a received notification concerns.
 fn dispatch(store: &SeaOrm, notification: &PgNotification) {
     if notification.channel() == CANCELLATIONS {
-        if store.service.name() == Some(notification.payload()) {
-            store.inner.job_usage.announce();
-        }
+        store.inner.job_usage.announce(notification.payload());
         return;
     }
     let is_about_events = notification.channel() == Notification::Events.channel();

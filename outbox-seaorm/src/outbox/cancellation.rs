@@ -4,29 +4,46 @@
 //! |---|---|
 //! | `mark` | the consumer must cancel the message. `is_delivered` is set when no retry of the message can still be waiting |
 //! | `timer` | the message was a timer, and was cancelled before its time. Only the message's status reads this |
+//! | `republished` | a message with this id was published after the cancellation. `owner` is its id in the attempt log |
+//!
+//! `attempt_id` is the id of the cancellation. Each cancellation of a message id has a higher one than the last, and release 0.1 has
+//! written nil. A message names the latest cancellation that its publisher has seen, and only later ones hit it. So a
+//! cancellation hits the same messages, whenever they arrive.
 //!
 //! `consumer` is `service.*` if the row concerns all consumers of the service, as each row of the application does.
 //! Consumers only read these rows, and take no
 //! lock. So a cancellation never waits for a handler.
 
-use outbox_core::{error::StoreError, store::Cancellation};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use outbox_core::{
+    error::StoreError,
+    store::{Cancellation, MessageKey, OutboxRecord, SqlStatement},
+    wire::AFTER_CANCELLATION,
+};
 use sea_orm::Statement;
 use uuid::Uuid;
 
 use super::caller_transaction::CallerTransaction;
 use crate::db::{
     Db,
-    dialect::{Column, Fragment, Items, literal, padded, sql},
+    dialect::{Column, Fragment, Items, exported, literal, padded, sql},
     index_scan::unindexed,
+    rows::SqlRow,
+    tables::Table,
 };
 
 pub(crate) use crate::state::job_usage::MARK;
 
 pub(crate) const TIMER: &str = "timer";
+pub(crate) const REPUBLISHED: &str = "republished";
 /// The name that stands for all consumers of a service. No consumer can have it.
 pub(crate) const ALL_CONSUMERS: &str = "*";
 /// The columns of the primary key.
 pub(crate) const KEY: &str = "message_id, consumer, kind, attempt_id";
+
+/// Whether this process has cancelled a message, so that one of its open transactions can have a cancellation.
+static HAS_CANCELLED: AtomicBool = AtomicBool::new(false);
 
 /// Records the `result` of the application's cancellation of the message `id`.
 pub(super) async fn record(
@@ -35,26 +52,118 @@ pub(super) async fn record(
     result: Cancellation,
 ) -> Result<(), StoreError> {
     let kind = if result.is_cancelled() { TIMER } else { MARK };
-    tx.check_open().await?;
-    tx.insert_new(insert_all(tx.store, ALL_CONSUMERS, &[id], kind))
-        .await
-        .map(drop)
+    HAS_CANCELLED.store(true, Relaxed);
+    // The clock of the last cancellation's host can be ahead. The time keeps the order after old rows are pruned.
+    let next = |latest: Uuid| Uuid::from_u128(latest.as_u128().saturating_add(1));
+    let lowest = latest(tx, id).await?.map(next).unwrap_or_default();
+    let columns = columns(
+        tx.store,
+        ALL_CONSUMERS,
+        &[id],
+        kind,
+        lowest.max(Uuid::now_v7()),
+    );
+    insert(tx, &columns).await
 }
 
-/// Returns the INSERT of one row per id.
+/// Returns the latest cancellation of the id of `message`, and records that the message follows it.
+pub(super) async fn follow(
+    tx: CallerTransaction<'_>,
+    message: MessageKey,
+) -> Result<Option<Uuid>, StoreError> {
+    let Some(latest) = latest(tx, message.id()).await? else {
+        return Ok(None);
+    };
+    let mut columns = columns(
+        tx.store,
+        ALL_CONSUMERS,
+        &[message.id()],
+        REPUBLISHED,
+        latest,
+    );
+    let in_attempt_log = message.after(latest).id_in_source();
+    columns.push(Column::new("owner", Items::Ids(vec![in_attempt_log])));
+    insert(tx, &columns).await.map(|()| Some(latest))
+}
+
+/// Returns the INSERT of `record` for another library. The statement itself finds the cancellation that the event follows.
+pub(super) fn following_statement(
+    store: &Db,
+    table: &Table,
+    mut columns: Vec<Column>,
+    record: &OutboxRecord,
+) -> SqlStatement {
+    let backend = store.dialect().backend();
+    let query = |line: &str, id: &str| latest_query(store, line, &sql!("{id}")).sql;
+    let header = (AFTER_CANCELLATION, "attempt_id");
+    let append = || exported::append_header(backend, &mut columns, header, query);
+    let position = record.has_given_id.then(append).flatten();
+    let mut statement = exported::statement(store.dialect().insert(table, &columns, 1));
+    if let Some(position) = position {
+        exported::bind_id(backend, &mut statement, position, record.id);
+    }
+    statement
+}
+
+/// Returns the id of the service's latest cancellation of the message `id`, also if `tx` has written it.
+async fn latest(tx: CallerTransaction<'_>, id: Uuid) -> Result<Option<Uuid>, StoreError> {
+    let store = tx.store;
+    let select = || store.statement(latest_query(store, "attempt_id", &sql!("${id}")));
+    let read = |row: SqlRow<'_>| row.get::<Uuid>("attempt_id");
+    // On MySQL, a query would fix the snapshot of the application's transaction, or miss a cancellation that is newer than
+    // that snapshot. So another connection reads, unless the application shares its pool.
+    let reads_beside = store.dialect().reads_old_snapshot() && !store.connections.shared();
+    let mut found = Vec::new();
+    if reads_beside {
+        found = store.fetch(tx.operation, select(), read).await?;
+    }
+    if !reads_beside || HAS_CANCELLED.load(Relaxed) {
+        found.extend(tx.fetch(select(), read).await?);
+    }
+    Ok(found.into_iter().max())
+}
+
+/// Returns the query for the `expression` of the latest cancellation of a message. `id` is the SQL of the message's id.
+fn latest_query(store: &Db, expression: &str, id: &Fragment) -> Fragment {
+    let is_own = store.service.owns("service");
+    let is_cancellation = unindexed(&sql!("{is_own} AND kind IN ('{MARK}', '{TIMER}')"));
+    sql!(
+        "SELECT {expression} FROM {store.tables().job} WHERE message_id = {id} AND {is_cancellation} \
+         ORDER BY attempt_id DESC LIMIT 1"
+    )
+}
+
+async fn insert(tx: CallerTransaction<'_>, columns: &[Column]) -> Result<(), StoreError> {
+    let store = tx.store;
+    tx.check_open().await?;
+    let insert = store.dialect().insert(&store.tables().job, columns, 1);
+    tx.insert_new(insert).await.map(drop)
+}
+
+/// Returns the INSERT of an operator's cancellation, with one row per id.
 pub(crate) fn insert_all(store: &Db, consumer: &str, ids: &[Uuid], kind: &str) -> Statement {
-    let consumers = vec![store.service.qualify(consumer); ids.len()];
-    let columns = [
-        Column::new("message_id", Items::Ids(ids.to_vec())),
-        Column::new("consumer", Items::Texts(consumers)),
-        Column::constant("kind", format!("'{kind}'")),
-        Column::new("attempt_id", Items::Ids(vec![Uuid::nil(); ids.len()])),
-        Column::constant("service", store.service.literal()),
-        Column::constant("changed_at", store.now()),
-    ];
+    let columns = columns(store, consumer, ids, kind, Uuid::now_v7());
     store
         .dialect()
         .insert(&store.tables().job, &columns, ids.len())
+}
+
+fn columns(
+    store: &Db,
+    consumer: &str,
+    ids: &[Uuid],
+    kind: &str,
+    cancellation: Uuid,
+) -> Vec<Column> {
+    let consumers = vec![store.service.qualify(consumer); ids.len()];
+    vec![
+        Column::new("message_id", Items::Ids(ids.to_vec())),
+        Column::new("consumer", Items::Texts(consumers)),
+        Column::constant("kind", format!("'{kind}'")),
+        Column::new("attempt_id", Items::Ids(vec![cancellation; ids.len()])),
+        Column::constant("service", store.service.literal()),
+        Column::constant("changed_at", store.now()),
+    ]
 }
 
 /// Returns the DELETE of the marks that operators have written for one consumer.
@@ -68,7 +177,8 @@ pub(crate) fn unmark(store: &Db, consumer: &str, ids: &[Uuid]) -> Statement {
     ))
 }
 
-/// Returns the SQL after `FROM` for the marks of `consumer` whose `message_id` is in the SQL list `ids`.
+/// Returns the SQL after `FROM` for the marks of `consumer` whose `message_id` is in the SQL list `ids`. A mark
+/// applies only if it [hits](MessageKey::is_hit_by) the message.
 pub(crate) fn marks(store: &Db, consumer: &str, ids: &Fragment) -> Fragment {
     let backend = store.dialect().backend();
     let [own, all] =
@@ -78,16 +188,35 @@ pub(crate) fn marks(store: &Db, consumer: &str, ids: &Fragment) -> Fragment {
     )
 }
 
-/// Returns the query for the column `message_id` of those of `ids` that have a mark.
-pub(crate) fn marked_ids(store: &Db, consumer: &str, ids: &[Uuid]) -> Fragment {
-    let ids = Fragment::list(padded(ids));
-    sql!("SELECT message_id FROM {marks(store, consumer, &ids)}")
+/// Returns a query that has a row if a mark hits `message`.
+pub(crate) fn hit_query(store: &Db, consumer: &str, message: MessageKey) -> Fragment {
+    let marks = marks(store, consumer, &sql!("${message.id()}"));
+    match message.after_cancellation() {
+        Some(seen) => sql!("SELECT 1 FROM {marks} AND attempt_id > ${seen}"),
+        None => sql!("SELECT 1 FROM {marks}"),
+    }
 }
 
-/// Returns a query without parameters that has a row if one of `ids` has a mark. Such a query can share a round trip.
-pub(crate) fn literal_query(store: &Db, consumer: &str, ids: impl Iterator<Item = Uuid>) -> String {
-    let backend = store.dialect().backend();
-    let ids = Vec::from_iter(ids.map(|id| literal::id(backend, id))).join(", ");
-    let marks = marks(store, consumer, &sql!("{ids}"));
-    format!("SELECT 1 FROM {}", marks.sql)
+/// Returns a query without parameters that has a row if a mark hits one of `messages`. Such a query can share a round trip.
+pub(crate) fn literal_query(store: &Db, consumer: &str, messages: &[MessageKey]) -> String {
+    let literal = |id| literal::id(store.dialect().backend(), id);
+    let ids = Vec::from_iter(messages.iter().map(|message| literal(message.id()))).join(", ");
+    let query = format!(
+        "SELECT 1 FROM {}",
+        marks(store, consumer, &sql!("{ids}")).sql
+    );
+    if messages
+        .iter()
+        .all(|message| message.after_cancellation().is_none())
+    {
+        return query;
+    }
+    let hits = messages.iter().map(|message| {
+        let id = literal(message.id());
+        match message.after_cancellation().map(literal) {
+            Some(seen) => format!("message_id = {id} AND attempt_id > {seen}"),
+            None => format!("message_id = {id}"),
+        }
+    });
+    format!("{query} AND ({})", Vec::from_iter(hits).join(" OR "))
 }

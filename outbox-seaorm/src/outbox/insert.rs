@@ -8,6 +8,7 @@ use outbox_core::{
 use sea_orm::{DbErr, Statement};
 
 use super::{
+    cancellation,
     open_check::{check_open, write_failed},
     owners::Owners,
 };
@@ -182,11 +183,12 @@ pub(super) fn statements(
         let columns = columns
             .into_iter()
             .map(|column| exported::column(dialect.backend(), column));
-        Ok(exported::statement(dialect.insert(
+        Ok(cancellation::following_statement(
+            store,
             table,
-            &Vec::from_iter(columns),
-            1,
-        )))
+            columns.collect(),
+            record,
+        ))
     };
     let table = match (record.delay, targets.first()) {
         (None, Some(target)) => store.outbox(target, INSERT)?,

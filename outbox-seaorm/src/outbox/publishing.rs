@@ -12,8 +12,8 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{
-        BusTx, Cancellation, OpenTx, OutboxRecord, OutboxRow, PoolKind, SqlStatement, Store,
-        TimerRef, Tracked,
+        BusTx, Cancellation, MessageKey, OpenTx, OutboxRecord, OutboxRow, PoolKind, SqlStatement,
+        Store, TimerRef, Tracked,
     },
 };
 use sea_orm::DatabaseTransaction;
@@ -156,6 +156,22 @@ impl Store for SeaOrm {
             cancellation::record(tx, id, result).await
         });
         self.within_timeout(OPERATION, record).await
+    }
+
+    async fn follow_cancellation(
+        &self,
+        writer: Writer<'_>,
+        message: MessageKey,
+    ) -> Result<Option<Uuid>, StoreError> {
+        let follow: BoxFuture<'_, _> = Box::pin(async {
+            let tx = CallerTransaction {
+                store: self,
+                tx: writer.transaction(self, WRITE).await?,
+                operation: WRITE,
+            };
+            cancellation::follow(tx, message).await
+        });
+        self.within_timeout(WRITE, follow).await
     }
 
     async fn begin(&self, pool: PoolKind) -> Result<AnyTransaction, StoreError> {

@@ -69,12 +69,12 @@ pub(super) async fn track(
     for record in records {
         match &record.tracking {
             Some(RequestTracking::Closes(row)) => return close(tx, *row).await,
-            Some(RequestTracking::Opens {
-                saga, has_given_id, ..
-            }) => {
+            Some(RequestTracking::Opens { saga, .. }) => {
                 let saga = saga.as_deref();
                 let request = NewRequest { record, saga };
-                if *has_given_id && let Some(earlier) = reserve(tx, &request).await? {
+                if record.has_given_id
+                    && let Some(earlier) = reserve(tx, &request).await?
+                {
                     return Ok(earlier);
                 }
                 requests.push(request);

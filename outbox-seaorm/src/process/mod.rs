@@ -111,8 +111,10 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn operator_state(&self) -> Result<OperatorState, StoreError> {
+        let usage = &self.inner.job_usage;
+        let watch = usage.current_watch();
         let state = self.read_operator_state().await?;
-        self.inner.job_usage.observe(&state);
+        usage.observe(self.service.name().unwrap_or_default(), &state, watch);
         Ok(state)
     }
 

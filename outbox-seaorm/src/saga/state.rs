@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use outbox_core::error::DecodeError;
+use outbox_core::{
+    error::DecodeError,
+    internal::{LOSS_ADVICE, keeps_values},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
@@ -28,6 +31,9 @@ pub trait SagaState: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Whether a message may have another value in its subject than the saga's start had, such as another `{tenant}`. By
     /// default, such a message becomes a dead letter.
     const IGNORE_SUBJECT_FIELDS: bool = false;
+    /// Whether reading the state may lose or change a value that was written. By default, such a state is not saved, and
+    /// its message becomes a dead letter.
+    const LOSSY: bool = false;
 }
 
 /// The top-level fields of a JSON object. The values stay text, so that large numbers keep all their digits.
@@ -86,10 +92,16 @@ pub(super) fn encode<S: SagaState>(state: &S, unknown: UnknownFields) -> Result<
         )
     };
     let mut json = serde_json::to_vec(state).map_err(unserialisable)?;
-    if let Err(error) = serde_json::from_slice::<S>(&json) {
-        return Err(format!(
+    let read = serde_json::from_slice::<S>(&json).map_err(|error| {
+        format!(
             "the new state of saga `{name}` was not saved, because no later message could read it: it is {}",
             DecodeError::describe_json(&error)
+        )
+    })?;
+    if !S::LOSSY && !serde_json::to_vec(&read).is_ok_and(|read| keeps_values(&json, &read)) {
+        return Err(format!(
+            "the new state of saga `{name}` was not saved, because the next message would find a value lost or changed: \
+             {LOSS_ADVICE}. If the loss is intended, add `lossy = true` to `#[saga(..)]`"
         ));
     }
     let UnknownFields(mut others) = unknown;

@@ -94,16 +94,24 @@ const RETRY_SEARCH: Upgrade = Upgrade {
     }],
 };
 
-/// The highest number that a job has saved with its checkpoint.
+/// The highest number that a job has saved with its checkpoint, and the message to which the checkpoint belongs.
 const PROGRESS: Upgrade = Upgrade {
     table: "outbox_job",
     version: 3,
-    changes: &[Change::AddColumn {
-        name: "progress_number",
-        postgres: "BIGINT",
-        mysql: "BIGINT",
-        sqlite: "INTEGER",
-    }],
+    changes: &[
+        Change::AddColumn {
+            name: "progress_number",
+            postgres: "BIGINT",
+            mysql: "BIGINT",
+            sqlite: "INTEGER",
+        },
+        Change::AddColumn {
+            name: "checkpoint_of",
+            postgres: "UUID",
+            mysql: "BINARY(16)",
+            sqlite: "BLOB",
+        },
+    ],
 };
 
 /// The number of the checkpoint for which a job's failures and crashes were last forgiven, and the number of

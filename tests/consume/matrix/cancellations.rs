@@ -1,19 +1,20 @@
 //! A cancelled message has no effect, is no dead letter, and delays no other message.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use outbox::{
     Bus,
     admin::{Action, MessageFilter, MessageState, Selection},
+    handlers,
     job::JobState,
 };
-use outbox_tests::eventually;
+use outbox_tests::{eventually, set_periods};
 
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix, on_servers},
         publish::id,
-        service::{Step, jobs, of_one_key},
+        service::{Mail, Step, jobs, of_one_key, send},
         world::World,
     },
     support::shop::DEADLINE,
@@ -56,11 +57,10 @@ async fn a_cancelled_message_has_no_effect(cell: Cell) {
 
     // A late cancellation and a copy change nothing.
     world.cancel(&jobs[0]).await;
-    world.publish(&jobs[..2]).await;
+    assert!(world.status(&jobs[0]).await.is_cancellation_requested);
+    world.publish(&jobs[..1]).await;
     world.finish(running, [1, 3, 5, 6], &[]).await;
-    let done = world.status(&jobs[0]).await;
-    assert_eq!(done.state, JobState::Done);
-    assert!(done.is_cancellation_requested);
+    assert_eq!(world.status(&jobs[0]).await.state, JobState::Done);
 }
 
 // On SQLite, a handler's transaction keeps each other writer waiting, also the one that cancels.
@@ -119,6 +119,33 @@ async fn the_first_cancellation_reaches_another_process_at_once(cell: Cell) {
     world.probe.repair();
     world.finish(running, [1, 3], &[]).await;
     assert_eq!(world.probe.attempts(2), [0; 0]);
+}
+
+on_servers!(the_first_cancellation_reaches_the_second_service_of_a_store: ordered = Database Ordered);
+
+async fn the_first_cancellation_reaches_the_second_service_of_a_store(cell: Cell) {
+    let world = World::open(cell).await;
+    // No poll can report the cancellation.
+    set_periods(|periods| periods.operator_requests = Duration::from_hours(1));
+    let first = Bus::new("billing", world.bus.store().clone()).runtime();
+    let first = world.start_runtime(first.consumer(handlers![send])).await;
+    let mail = Mail(Duration::ZERO);
+    world.publish(&[mail]).await;
+    world
+        .until("the mail", async || world.count("mails").await == 1)
+        .await;
+    let mut jobs = of_one_key(1..=3);
+    jobs[0].steps = vec![Step::Hang];
+    let running = world.start().await;
+    world.publish(&jobs).await;
+    eventually("the call", DEADLINE, async || {
+        world.probe.hangs.load(SeqCst)
+    })
+    .await;
+    world.cancel(&jobs[1]).await;
+    world.probe.repair();
+    world.finish(running, [1, 3], &[]).await;
+    first.stop().await.unwrap();
 }
 
 matrix!(an_operator_cancels_a_backlog_while_no_process_runs);

@@ -101,6 +101,12 @@ async fn plain_json_is_retried_replayed_and_handled_once(cell: Cell) {
     world.until_effects(5).await;
     // These are copies, also that of the discarded job.
     send(&jobs).await;
+    // The `id` function is trusted, although the payloads differ, as they do with a new time stamp.
+    let changed = |job: &Job| Job {
+        key: None,
+        ..job.clone()
+    };
+    send(&Vec::from_iter(jobs.iter().map(changed))).await;
     world
         .finish(running, [1, 2, 4, 5, 6], &["undecodable"])
         .await;

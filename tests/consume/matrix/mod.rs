@@ -12,6 +12,7 @@ mod foreign;
 mod headers;
 mod operators;
 mod options;
+mod republishing;
 #[cfg(feature = "all")]
 mod rollbacks;
 mod streams;

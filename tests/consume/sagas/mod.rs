@@ -17,6 +17,7 @@ mod meal_events;
 mod operators;
 mod order;
 mod outcomes;
+mod payloads;
 mod requests;
 mod rules;
 pub(super) mod stage;

@@ -8,14 +8,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use uuid::Uuid;
 
 use crate::{
     handler::ReceivedMessage,
     middleware::CallState,
     periods::Periods,
     problem::{Problem, ProblemKind},
-    store::{Interruption, RunningMessage},
+    store::{Interruption, MessageKey, RunningMessage},
     text::one_line,
 };
 
@@ -37,19 +36,16 @@ struct NumberedCalls {
 struct ListedCall {
     /// The first message of the call.
     message: ReceivedMessage,
-    /// The ids of the other messages of a batch or a shared transaction.
-    other_ids: Vec<Uuid>,
+    /// The keys of the other messages of a batch or a shared transaction.
+    other_keys: Vec<MessageKey>,
     since: SystemTime,
     timeout: Duration,
     state: Arc<CallState>,
 }
 
 impl ListedCall {
-    fn ids(&self) -> impl Iterator<Item = Uuid> {
-        self.other_ids
-            .iter()
-            .copied()
-            .chain([self.message.envelope.id])
+    fn keys(&self) -> impl Iterator<Item = MessageKey> {
+        self.other_keys.iter().copied().chain([self.message.key])
     }
 
     fn is_long(&self) -> bool {
@@ -87,7 +83,7 @@ impl RunningCalls {
     ) -> Option<RunningCall<'_>> {
         let call = ListedCall {
             message: messages.next()?.clone(),
-            other_ids: messages.map(|message| message.envelope.id).collect(),
+            other_keys: messages.map(|message| message.key).collect(),
             since: SystemTime::now(),
             timeout,
             state: call_state,
@@ -99,20 +95,20 @@ impl RunningCalls {
         Some(RunningCall { all: self, number })
     }
 
-    /// Returns the ids of all messages of the running calls.
-    pub(crate) fn ids(&self) -> Vec<Uuid> {
+    /// Returns the keys of all messages of the running calls.
+    pub(crate) fn keys(&self) -> Vec<MessageKey> {
         self.0
             .lock()
             .calls
             .values()
-            .flat_map(ListedCall::ids)
+            .flat_map(ListedCall::keys)
             .collect()
     }
 
     /// Interrupts each call that has one of the messages `cancelled`.
-    pub(crate) fn interrupt(&self, cancelled: &[Uuid]) {
+    pub(crate) fn interrupt(&self, cancelled: &[MessageKey]) {
         for call in self.0.lock().calls.values() {
-            if call.ids().any(|id| cancelled.contains(&id)) {
+            if call.keys().any(|key| cancelled.contains(&key)) {
                 call.state.job.interrupt(Interruption::Cancelled);
             }
         }

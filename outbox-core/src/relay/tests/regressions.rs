@@ -188,6 +188,14 @@ impl Store for Fake {
         Ok(())
     }
 
+    async fn follow_cancellation(
+        &self,
+        _: &(),
+        _: crate::store::MessageKey,
+    ) -> Result<Option<Uuid>, StoreError> {
+        Ok(None)
+    }
+
     async fn cancel_timer(&self, _: &(), _: &TimerRef) -> Result<Cancellation, StoreError> {
         Ok(Cancellation::TooLate)
     }

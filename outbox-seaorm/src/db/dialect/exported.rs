@@ -5,6 +5,7 @@
 
 use outbox_core::{SqlStatement, SqlValue};
 use sea_orm::{DbBackend, Statement, Value};
+use uuid::Uuid;
 
 use super::{Column, Items};
 
@@ -51,4 +52,46 @@ pub(crate) fn statement(statement: Statement) -> SqlStatement {
         sql: statement.sql,
         values: values.collect(),
     }
+}
+
+/// Appends the header `name` to the column `headers` of the only row, if a query finds an id as its value. `query` builds
+/// that query from the expression to select, and from a parameter. Returns the position of that parameter, which
+/// [`bind_id`] must fill.
+pub(crate) fn append_header(
+    backend: DbBackend,
+    columns: &mut [Column],
+    (name, id_column): (&str, &str),
+    query: impl FnOnce(&str, &str) -> String,
+) -> Option<usize> {
+    let mut with_values = columns
+        .iter_mut()
+        .filter(|column| column.items.is_some())
+        .enumerate();
+    let (index, headers) = with_values.find(|(_, column)| column.name == "headers")?;
+    let (line, id) = match backend {
+        DbBackend::Postgres => (
+            format!("'{name}: ' || {id_column} || chr(10)"),
+            "?::text::uuid",
+        ),
+        DbBackend::MySql => (
+            format!("CONCAT('{name}: ', HEX({id_column}), CHAR(10 USING ascii))"),
+            "?",
+        ),
+        _ => (format!("'{name}: ' || hex({id_column}) || char(10)"), "?"),
+    };
+    let line = format!("COALESCE(({}), '')", query(&line, id));
+    headers.sql = match backend {
+        DbBackend::MySql => format!("CONCAT({}, CAST({line} AS CHAR))", headers.sql),
+        _ => format!("{} || {line}", headers.sql),
+    };
+    Some(index + 1)
+}
+
+/// Inserts `id` as the value of the parameter at `position`.
+pub(crate) fn bind_id(backend: DbBackend, statement: &mut SqlStatement, position: usize, id: Uuid) {
+    let value = match backend {
+        DbBackend::Postgres => SqlValue::Text(id.to_string()),
+        _ => SqlValue::Bytes(id.as_bytes().to_vec()),
+    };
+    statement.values.insert(position, value);
 }

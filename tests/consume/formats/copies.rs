@@ -1,0 +1,123 @@
+//! An equal event with the same id is a copy, and a different event inherits nothing from the first.
+
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
+
+use outbox::{
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, Running, State,
+    handler, handlers, job::JobState,
+};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::consume::{cell::Cell, sagas::stage::on_direct_brokers, world::World};
+
+on_direct_brokers!(
+    an_event_with_a_map_is_a_copy_of_an_equal_event,
+    a_different_event_does_not_continue_at_the_checkpoint_of_its_id,
+);
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.prices.set")]
+struct PricesSet {
+    prices: HashMap<String, i64>,
+    tags: HashSet<i64>,
+}
+
+fn effect(number: i64) -> String {
+    format!("INSERT INTO effects (number) VALUES ({number})")
+}
+
+#[handler(consumer = "worker")]
+async fn set_prices(_event: PricesSet, tx: &DatabaseTransaction) -> Result<(), DbErr> {
+    tx.execute_unprepared(&effect(1)).await.map(drop)
+}
+
+async fn publish(bus: &Bus, event: &impl IntegrationEvent, delay: Duration) {
+    let tx = bus.begin().await.unwrap();
+    let options = PublishOptions::new().id(Uuid::max()).delay(delay);
+    bus.publish_with(&tx, event, options).await.unwrap();
+    tx.commit().await.unwrap();
+}
+
+/// Starts a process with a relay and `consumer`.
+async fn start(world: &World, consumer: Consumer) -> Running {
+    let runtime = world.bus.runtime().state(world.bus.clone());
+    world.start_as_it_is(runtime.consumer(consumer)).await
+}
+
+async fn settle(world: &World) {
+    let unpublished =
+        "(SELECT 1 AS one FROM outbox_held UNION ALL SELECT 1 FROM outbox_event) AS events";
+    let is_settled = async || world.count(unpublished).await == 0 && world.is_settled().await;
+    world.until("all events are handled", is_settled).await;
+}
+
+async fn an_event_with_a_map_is_a_copy_of_an_equal_event(cell: Cell) {
+    let world = &World::open(cell).await;
+    let shop = start(world, handlers![set_prices]).await;
+    let event = |tags| PricesSet {
+        prices: (0..20).map(|item| (item.to_string(), item)).collect(),
+        tags: (0..tags).collect(),
+    };
+    for seconds in [0, 0, 60] {
+        publish(&world.bus, &event(0), Duration::from_secs(seconds)).await;
+    }
+    world.advance(Duration::from_secs(60)).await;
+    settle(world).await;
+    assert_eq!(world.effects().await, [1]);
+    assert!(world.dead_letters().await.is_empty());
+
+    publish(&world.bus, &event(20), Duration::ZERO).await;
+    let letter = world.until_dead().await;
+    assert!(letter.error.contains("`BTreeSet`"), "{letter:?}");
+    let status = world.bus.status(Uuid::max()).await.unwrap();
+    assert_eq!(status.of("worker").state, JobState::Dead);
+    shop.stop().await.unwrap();
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.files.uploaded")]
+struct FileUploaded {
+    lines: Vec<i64>,
+}
+
+/// Rejects the file at its first negative line.
+#[handler(consumer = "worker")]
+async fn import(file: FileUploaded, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
+    let done: usize = cx.checkpoint().await?.unwrap_or(0);
+    for (index, line) in file.lines.into_iter().enumerate().skip(done) {
+        if line < 0 {
+            return Err(HandlerError::reject("a line is negative"));
+        }
+        let tx = bus.begin().await?;
+        tx.execute_unprepared(&effect(line)).await?;
+        cx.save_checkpoint(&tx, index as u64 + 1, &(index + 1))
+            .await?;
+        tx.commit().await?;
+    }
+    Ok(())
+}
+
+async fn a_different_event_does_not_continue_at_the_checkpoint_of_its_id(cell: Cell) {
+    let world = &World::open(cell).await;
+    let shop = start(world, handlers![import]).await;
+    let upload = async |lines: &[i64]| {
+        let lines = lines.to_vec();
+        publish(&world.bus, &FileUploaded { lines }, Duration::ZERO).await;
+        settle(world).await;
+    };
+    upload(&[1, 2, -3]).await;
+    let first = world.until_dead().await;
+    upload(&[4, -5, 6]).await;
+    assert_eq!(world.effects().await, [1, 2, 4]);
+    // The first file still has its own checkpoint.
+    world.replay(&first).await;
+    settle(world).await;
+    upload(&[7, 8, 9]).await;
+    assert_eq!(world.effects().await, [1, 2, 4, 7, 8, 9]);
+    shop.stop().await.unwrap();
+}
