@@ -60,6 +60,8 @@ struct Inner {
     others: Arc<[Arc<Envelope<Bytes>>]>,
     options: CallOptions,
     origin: Option<Arc<StreamPosition>>,
+    /// The id that the inbox has given to a replayed message, because a different message has the same one.
+    second_id: Option<Uuid>,
     attempt: u32,
     deliveries: u64,
     /// This is `None` in a unit test.
@@ -104,6 +106,7 @@ impl Context {
                 .collect(),
             options,
             origin: Some(Arc::clone(&message.origin)),
+            second_id: Some(message.key.id()).filter(|id| *id != message.envelope.id),
             attempt: message.attempt,
             deliveries: message.deliveries,
             job: Some(Arc::clone(job)),
@@ -135,6 +138,7 @@ impl Context {
                 versions: VersionScope::TEST,
             },
             origin: None,
+            second_id: None,
             attempt: 1,
             deliveries: 1,
             job: None,
@@ -237,6 +241,10 @@ impl Context {
             message: Arc::new(message.with_payload(Bytes::new())),
             others: Arc::default(),
             origin,
+            second_id: self
+                .inner
+                .second_id
+                .filter(|_| message.id == self.inner.message.id),
             options: CallOptions {
                 is_batch: false,
                 ..self.inner.options.clone()
@@ -480,7 +488,8 @@ impl Context {
             "each message of a batch has its own idempotency key: take `Vec<Envelope<..>>`, and write \
              `cx.for_message(&message).idempotency_key()`"
         );
-        store::in_source(&self.inner.message.source, self.inner.message.id)
+        let id = self.inner.second_id.unwrap_or(self.inner.message.id);
+        store::in_source(&self.inner.message.source, id)
     }
 
     fn key_with(&self, id: Uuid) -> String {

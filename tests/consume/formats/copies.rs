@@ -32,8 +32,12 @@ fn effect(number: i64) -> String {
 }
 
 #[handler(consumer = "worker")]
-async fn set_prices(_event: PricesSet, tx: &DatabaseTransaction) -> Result<(), DbErr> {
-    tx.execute_unprepared(&effect(1)).await.map(drop)
+async fn set_prices(_event: PricesSet, tx: &DatabaseTransaction, cx: Context) -> Result<(), DbErr> {
+    // The effect shows which idempotency key a provider would get.
+    let (key, _) = Uuid::new_v5(&Uuid::nil(), cx.idempotency_key().as_bytes()).as_u64_pair();
+    tx.execute_unprepared(&effect(key.cast_signed()))
+        .await
+        .map(drop)
 }
 
 async fn publish(bus: &Bus, event: &impl IntegrationEvent, delay: Duration) {
@@ -68,7 +72,7 @@ async fn an_event_with_a_map_is_a_copy_of_an_equal_event(cell: Cell) {
     }
     world.advance(Duration::from_secs(60)).await;
     settle(world).await;
-    assert_eq!(world.effects().await, [1]);
+    assert_eq!(world.effects().await.len(), 1);
     assert!(world.dead_letters().await.is_empty());
 
     publish(&world.bus, &event(20), Duration::ZERO).await;
@@ -76,6 +80,10 @@ async fn an_event_with_a_map_is_a_copy_of_an_equal_event(cell: Cell) {
     assert!(letter.error.contains("`BTreeSet`"), "{letter:?}");
     let status = world.bus.status(Uuid::max()).await.unwrap();
     assert_eq!(status.of("worker").state, JobState::Dead);
+    world.replay(&letter).await;
+    world.until_effects(2).await;
+    let keys = world.effects().await;
+    assert_ne!(keys[0], keys[1]);
     shop.stop().await.unwrap();
 }
 

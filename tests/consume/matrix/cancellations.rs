@@ -107,6 +107,10 @@ on_servers!(the_first_cancellation_reaches_another_process_at_once: ordered = Da
 /// The second job starts long before the next poll, and a call would end before a poll could interrupt it.
 async fn the_first_cancellation_reaches_another_process_at_once(cell: Cell) {
     let world = World::open(cell).await;
+    cancel_the_next_job(&world).await;
+}
+
+async fn cancel_the_next_job(world: &World) {
     let mut jobs = of_one_key(1..=3);
     jobs[0].steps = vec![Step::Hang];
     let running = world.start().await;
@@ -134,17 +138,7 @@ async fn the_first_cancellation_reaches_the_second_service_of_a_store(cell: Cell
     world
         .until("the mail", async || world.count("mails").await == 1)
         .await;
-    let mut jobs = of_one_key(1..=3);
-    jobs[0].steps = vec![Step::Hang];
-    let running = world.start().await;
-    world.publish(&jobs).await;
-    eventually("the call", DEADLINE, async || {
-        world.probe.hangs.load(SeqCst)
-    })
-    .await;
-    world.cancel(&jobs[1]).await;
-    world.probe.repair();
-    world.finish(running, [1, 3], &[]).await;
+    cancel_the_next_job(&world).await;
     first.stop().await.unwrap();
 }
 
