@@ -17,10 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use outbox::{
-    BoxError, Bus, DeadKeyPolicy, HandlerError, IntegrationEvent, RelayOptions, Running, State,
-    handler, handlers,
-};
+use outbox::{BoxError, Bus, HandlerError, IntegrationEvent, Running, State, handler, handlers};
 use sea_orm::{
     ConnectOptions, ConnectionTrait, Database, DatabaseConnection, DatabaseTransaction, raw_sql,
 };
@@ -179,9 +176,7 @@ impl Incident {
 
 async fn start(db: DatabaseConnection, deploy: &Deploy) -> Result<Running, BoxError> {
     let runtime = Bus::new("shop", db).runtime().state(deploy.clone());
-    let relay = RelayOptions::default().on_dead_event(DeadKeyPolicy::Block);
     Ok(runtime
-        .relay(relay)
         .consumer(handlers![ship].messages_per_transaction(32))
         .start()
         .await?)

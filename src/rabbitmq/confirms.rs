@@ -74,7 +74,7 @@ impl Confirms {
                     "no queue in RabbitMQ is bound for `{}`: start a consumer of this subject, or bind a queue",
                     request.message.subject
                 );
-                request.fail(FailureKind::Unroutable, why);
+                request.fail_as_unbound(why);
             } else if answered.answer == Some(ServerAnswer::Ack) {
                 request.confirm(Arc::clone(&self.exchange));
             } else {

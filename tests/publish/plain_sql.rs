@@ -5,7 +5,7 @@ use outbox::{
 };
 use outbox_core::store::RelayStore;
 use outbox_tests::{
-    Database, NatsServer, TestDatabase, eventually, on_databases, on_every_database,
+    Database, NatsServer, Operate, TestDatabase, eventually, on_databases, on_every_database,
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, TransactionTrait};
 use serde::{Deserialize, Serialize};
@@ -150,6 +150,9 @@ async fn write_wrong_rows(db: &TestDatabase, bus: &Bus, broker: Broker) {
     let running = start(bus, broker);
     await_effects(db, &[43]).await;
     eventually("each wrong row is dead", DEADLINE, async || {
+        // Most rows have one key.
+        let all = MessageFilter::default();
+        bus.admin().release_key(all).await.unwrap();
         let dead = bus
             .admin()
             .dead_letters(&MessageFilter::default())

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use outbox::{Backoff, DeadKeyPolicy, RelayOptions, relay::Relay};
+use outbox::{Backoff, Bus, DeadKeyPolicy, relay::Relay};
 use outbox_tests::Operate;
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
-use sea_orm::ConnectionTrait;
+use sea_orm::{ConnectionTrait, TransactionTrait};
 
 use crate::support::shop::{DEADLINE, Shop, relay};
 
@@ -103,14 +103,14 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// `Continue`: the followers of a dead row go on without it.
+    /// `Skip`: the followers of a dead row go on without it.
     async fn followers_of_a_dead_row_go_on(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=5 {
             shop.order_for(number, Some("k")).await;
         }
         spoil(&shop, 1).await;
-        let relay = shop.relay();
+        let relay = shop.relay_with(relay().on_dead_event(DeadKeyPolicy::Skip));
         shop.await_published([1, 3, 4, 5]).await;
         assert_eq!(of(&shop, 1, 5).await, [1, 3, 4, 5]);
         let dead = shop.await_dead_letters(1).await;
@@ -120,22 +120,22 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// `Block`: the followers of a dead row wait until it is replayed, with its old position.
-    async fn followers_of_a_dead_row_wait_where_asked(db: TestDatabase) {
+    /// The followers of a dead row wait until it is replayed, with its old position.
+    async fn followers_of_a_dead_row_wait(db: TestDatabase) {
         let shop = Shop::open(db).await;
         for number in 1..=5 {
             shop.order_for(number, Some("k")).await;
         }
         spoil(&shop, 1).await;
         shop.order_for(6, Some("other")).await;
-        let relay = shop.relay_with(relay().on_dead_event(DeadKeyPolicy::Block));
+        let relay = shop.relay();
         shop.await_published([1, 6]).await;
         let dead = shop.await_dead_letters(1).await;
         eventually("the followers blocked", DEADLINE, async || shop.count("outbox_held WHERE reason = 'blocked'").await == 3).await;
         // A late follower waits as well, also across a restart.
         relay.stop().await;
         shop.order_for(7, Some("k")).await;
-        let relay = shop.relay_with(self::relay().on_dead_event(DeadKeyPolicy::Block));
+        let relay = shop.relay();
         eventually("the late follower blocked", DEADLINE, async || shop.count("outbox_held WHERE reason = 'blocked'").await == 4).await;
         repair(&shop).await;
         assert!(shop.bus.admin().broker(shop.broker.clone()).replay(dead[0].id).await.unwrap());
@@ -146,6 +146,40 @@ on_every_database! {
         relay.stop().await;
     }
 
+    /// The shop's waiting rows fill several pages of the relay's searches, and the depot's rows are behind them.
+    async fn a_dead_row_blocks_only_the_key_of_its_own_service(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let depot = Bus::new("depot", shop.db.connection.clone());
+        let order_in_depot = async |number| {
+            let tx = shop.db.connection.begin().await.unwrap();
+            Shop::write_order(&depot, &tx, number, Some("k")).await.unwrap();
+            tx.commit().await.unwrap();
+        };
+        shop.order_for(1, Some("k")).await;
+        order_in_depot(101).await;
+        for number in 2..=20 {
+            shop.order_for(number, Some("k")).await;
+        }
+        order_in_depot(102).await;
+        spoil(&shop, 0).await;
+        let relay = shop.relay_with(relay().read_batch_size(8));
+        let dead = shop.await_dead_letters(1).await;
+        shop.await_messages(2).await;
+        assert_eq!(shop.published().await, [101, 102]);
+
+        shop.order_for(21, Some("k")).await;
+        order_in_depot(103).await;
+        shop.await_published(101..=103).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let problems = admin.overview().await.problems;
+        assert!(problems.iter().any(|it| it.dead_letter() == Some(dead[0].id) && !it.is_notice()), "{problems:?}");
+        repair(&shop).await;
+        assert!(admin.replay(dead[0].id).await.unwrap());
+        shop.await_published((1..=21).chain(101..=103)).await;
+        assert_eq!(of(&shop, 1, 21).await, Vec::from_iter(1..=21));
+        relay.stop().await;
+    }
+
     /// A discarded head lets its followers go.
     async fn a_discarded_head_lets_its_followers_go(db: TestDatabase) {
         let shop = Shop::open(db).await;
@@ -153,7 +187,7 @@ on_every_database! {
             shop.order_for(number, Some("k")).await;
         }
         spoil(&shop, 0).await;
-        let relay = shop.relay_with(relay().on_dead_event(DeadKeyPolicy::Block));
+        let relay = shop.relay();
         let dead = shop.await_dead_letters(1).await;
         eventually("the followers blocked", DEADLINE, async || shop.count("outbox_held WHERE reason = 'blocked'").await == 2).await;
         assert!(shop.bus.admin().broker(shop.broker.clone()).discard(dead[0].id).await.unwrap());
@@ -169,8 +203,7 @@ on_every_database! {
             shop.order_for(number, Some("k")).await;
         }
         spoil(&shop, 0).await;
-        let relay = Relay::new(shop.bus.clone(), shop.broker.clone())
-            .with_options(RelayOptions::default().on_dead_event(DeadKeyPolicy::Block));
+        let relay = Relay::new(shop.bus.clone(), shop.broker.clone());
         assert_eq!(relay.dispatch_batch().await.unwrap().dead, 1);
         let dead = shop.await_dead_letters(1).await;
         assert!(shop.bus.admin().broker(shop.broker.clone()).discard(dead[0].id).await.unwrap());

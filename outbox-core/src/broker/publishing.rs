@@ -99,6 +99,8 @@ pub struct Confirmed {
 pub struct PublishFailure {
     kind: FailureKind,
     message: String,
+    /// The broker works, and nobody has subscribed to the message's subject.
+    pub(crate) is_unbound: bool,
 }
 
 /// The reason why a message was not confirmed, as far as the broker reports one.
@@ -130,6 +132,17 @@ impl PublishFailure {
         Self {
             kind,
             message: message.into(),
+            is_unbound: false,
+        }
+    }
+
+    /// Creates a failure of the kind [`Unroutable`](FailureKind::Unroutable), for a subject to which no queue is bound. No
+    /// consumer waits for such an event, so the later events of its key pass it, unless they have no queue either.
+    #[must_use]
+    pub fn unbound(message: impl Into<String>) -> Self {
+        Self {
+            is_unbound: true,
+            ..Self::new(FailureKind::Unroutable, message)
         }
     }
 

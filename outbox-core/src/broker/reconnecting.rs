@@ -62,6 +62,11 @@ impl PublishRequest {
     pub fn fail(self, kind: FailureKind, reason: impl Into<String>) {
         let _ = self.reply.send(Err(PublishFailure::new(kind, reason)));
     }
+
+    /// Reports that no queue is bound to the message's subject. See [`PublishFailure::unbound`].
+    pub fn fail_as_unbound(self, reason: impl Into<String>) {
+        let _ = self.reply.send(Err(PublishFailure::unbound(reason)));
+    }
 }
 
 /// The serial number that identifies the open session, or the reason why no session is open.

@@ -10,7 +10,8 @@
 //!
 //! A *canary* is a row that is sent to test whether the stream takes events again. A subject is *unroutable* if the
 //! broker has no destination for it, which can last for days. Each *walk*, a scan of the held table, requeues one row
-//! of such a subject as a canary.
+//! of such a subject as a canary. An unroutable subject is *unbound* if the cause is that nobody has subscribed to it. Other
+//! rows can pass its rows (`passing.rs`).
 //!
 //! A subject can contain values of the event's fields, such as a tenant. Each resulting subject has its own circuit,
 //! because each tenant can have its own stream. The number of circuits is limited. A failed row that gets no circuit
@@ -18,13 +19,14 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
+    mem,
     time::Duration,
 };
 
 use tokio::time::Instant;
 
 use super::row_origin::RowOrigin;
-use crate::{policy::Backoff, store::OutboxRow};
+use crate::{broker::PublishFailure, policy::Backoff, store::OutboxRow};
 
 /// The time for which a circuit stays open after a failure.
 const OPEN_PAUSE: Backoff =
@@ -65,6 +67,17 @@ struct Circuit {
     /// The most canaries that may be in flight. Each answer raises the limit by one.
     canary_limit: usize,
     is_unroutable: bool,
+    /// This is `None` unless the subject is unbound.
+    unbound: Option<UnboundRows>,
+}
+
+/// What the walks have found out about the held rows of an unbound subject.
+#[derive(Debug, Default)]
+struct UnboundRows {
+    /// The current walk has found a row.
+    is_seen: bool,
+    /// The last walk has found rows and no canary, because each row waits behind a row of another subject.
+    is_untested: bool,
 }
 
 impl Circuit {
@@ -81,6 +94,7 @@ impl Circuit {
             canaries: Vec::new(),
             canary_limit: 1,
             is_unroutable: false,
+            unbound: None,
         }
     }
 
@@ -253,8 +267,46 @@ impl Circuits {
     /// during the complete scan of the held table that began at `walk_began`.
     pub(super) fn close_unused(&mut self, walk_began: Instant) {
         self.open.retain(|_, circuit| {
-            !circuit.is_unroutable || !circuit.is_empty() || circuit.half_open_at > walk_began
+            let is_used =
+                !circuit.is_unroutable || !circuit.is_empty() || circuit.half_open_at > walk_began;
+            let Some(rows) = &mut circuit.unbound else {
+                return is_used;
+            };
+            rows.is_untested = mem::take(&mut rows.is_seen) && !is_used;
+            is_used || rows.is_untested
         });
+    }
+
+    pub(super) fn is_unbound(&self, subject: &str) -> bool {
+        let circuit = self.open.get(subject);
+        circuit.is_some_and(|circuit| circuit.unbound.is_some())
+    }
+
+    pub(super) fn unbound_subjects(&self) -> Vec<String> {
+        let subjects = self.open.keys().filter(|subject| self.is_unbound(subject));
+        subjects.cloned().collect()
+    }
+
+    /// Records that the held table has a row of this subject.
+    pub(super) fn on_held_row(&mut self, subject: &str) {
+        let circuit = self.open.get_mut(subject);
+        if let Some(rows) = circuit.and_then(|circuit| circuit.unbound.as_mut()) {
+            rows.is_seen = true;
+        }
+    }
+
+    /// Closes the circuits of the unbound subjects that get no canary, so that their rows pass and are tried. Returns whether
+    /// there was such a circuit.
+    pub(super) fn close_untested(&mut self) -> bool {
+        self.close_unbound(|rows| rows.is_untested)
+    }
+
+    fn close_unbound(&mut self, is_wanted: impl Fn(&UnboundRows) -> bool) -> bool {
+        let before = self.open.len();
+        self.open.retain(|_, circuit| {
+            !(circuit.is_empty() && circuit.unbound.as_ref().is_some_and(&is_wanted))
+        });
+        self.open.len() < before
     }
 
     /// Records that the stream has confirmed or refused a row. If the circuit closes, returns the rows that waited for it.
@@ -305,6 +357,10 @@ impl Circuits {
 
     fn close(&mut self, subject: &str, now: Instant) -> Option<VecDeque<i64>> {
         let mut circuit = self.open.remove(subject)?;
+        // A new consumer binds all its subjects together. No row may pass the rows of the others until they are tried again.
+        if circuit.unbound.is_some() {
+            self.close_unbound(|_| true);
+        }
         if self.count_open(&circuit.filter) == 0 {
             tracing::info!(subject, paused_for = ?(now - circuit.opened_at), "the stream takes events again");
         }
@@ -343,6 +399,7 @@ impl Circuits {
         }
         circuit.canary_limit = 1;
         circuit.is_unroutable = false;
+        circuit.unbound = None;
         circuit.first_timeout = circuit.first_timeout.or(timeout);
         match timeout {
             Some(_) => circuit.timed_out.push_back(row.seq),
@@ -354,15 +411,17 @@ impl Circuits {
     pub(super) fn on_unroutable(
         &mut self,
         row: &OutboxRow,
-        reason: &str,
+        failure: &PublishFailure,
         now: Instant,
     ) -> Vec<i64> {
-        self.on_failed(row, None, reason, now);
+        let reason = failure.to_string();
+        self.on_failed(row, None, &reason, now);
         let Some(circuit) = self.open.get_mut(&row.subject) else {
             return Vec::new();
         };
         circuit.is_unroutable = true;
-        reason.clone_into(&mut circuit.reason);
+        circuit.unbound = failure.is_unbound.then(UnboundRows::default);
+        circuit.reason = reason;
         circuit
             .waiting
             .drain(..)

@@ -23,6 +23,7 @@ mod engine;
 mod lease;
 mod loss_check;
 mod options;
+mod passing;
 mod poll;
 mod probes;
 mod requeue;

@@ -59,7 +59,7 @@ impl Default for RelayOptions {
             standby_poll: Duration::from_millis(1500),
             max_attempts: 10,
             backoff: Backoff::default(),
-            on_dead_event: DeadKeyPolicy::Skip,
+            on_dead_event: DeadKeyPolicy::Block,
             keep_confirmed: None,
         }
     }
@@ -144,7 +144,7 @@ impl RelayOptions {
     }
 
     /// The policy for the later events of an ordering key, after one of its events has become a dead event. Default:
-    /// the later events are published.
+    /// the later events of its service wait until an operator replays, discards or releases the dead event.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = policy;
         self

@@ -11,12 +11,17 @@
 //! The choice need not be exact. A row that is requeued too early is held again, because each read asks whether an earlier row
 //! of the same key is held.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
 use super::{
     options::RequeueLimits,
+    passing::{PassedRows, Turn, waits_for_queue},
     scheduler::{PendingMove, RelayScheduler},
 };
 use crate::{
@@ -262,6 +267,7 @@ impl Requeuer {
         let mut bytes_left = limits.bytes;
         // The later rows of these keys stay in the held table.
         let mut finished_keys: HashSet<String> = HashSet::new();
+        let mut passed_by_key: HashMap<String, PassedRows> = HashMap::new();
         let mut chosen_of_key = 0;
         for row in rows {
             let position = position_after(&row);
@@ -270,6 +276,7 @@ impl Requeuer {
             }
             page.end = Some(position);
             self.seen_by_walk = self.seen_by_walk.max(HeldContents::of(&row));
+            scheduler.circuits.on_held_row(&row.subject);
             if row
                 .key
                 .as_ref()
@@ -277,8 +284,23 @@ impl Requeuer {
             {
                 continue;
             }
-            let is_eligible =
-                row.due && row.reason != HeldReason::Dead && scheduler.permit_requeue(&row, now);
+
+            let mut without_key = PassedRows::default();
+            let passed = match &row.key {
+                Some(key) => passed_by_key.entry(key.clone()).or_default(),
+                None => &mut without_key,
+            };
+            let is_eligible = match passed.turn_of(&row, &scheduler.circuits) {
+                Turn::Now => {
+                    row.due && row.reason != HeldReason::Dead && scheduler.permit_requeue(&row, now)
+                }
+                Turn::Passed => continue,
+                Turn::Never => false,
+            };
+            if !is_eligible && waits_for_queue(&row, &scheduler.circuits) {
+                passed.has_unbound = true;
+                continue;
+            }
             // The first row always fits. Otherwise, a row above the limit would never be requeued.
             let fits = row.size <= bytes_left || self.chosen.is_empty();
             page.has_oversized_row |= is_eligible && !fits;

@@ -33,7 +33,7 @@
 //! * A row that is read moves to the held table if an earlier row of its key is held, or is moving there.
 //!
 //! The announcement of a dead letter leaves its key when it has to wait for its stream, or moves to the held table. Often
-//! nobody reads its subject, and the broker never takes it.
+//! nobody reads its subject, and the broker never takes it. `passing.rs` has the two other exceptions.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet, VecDeque},
@@ -287,11 +287,12 @@ impl RelayScheduler {
 
     /// Takes the rows of a read into memory, in their order. `lowest_held` has the lowest `seq` in the held table for
     /// each ordering key. `requeued` has the `seq` values of the rows that returned from the held table just before the
-    /// read.
+    /// read. The rows in `passing` need not wait for the held rows of their keys.
     pub(super) fn admit(
         &mut self,
         rows: Vec<OutboxRow>,
         lowest_held: &HashMap<String, i64>,
+        passing: &HashSet<i64>,
         requeued: &HashSet<i64>,
     ) {
         for row in rows {
@@ -308,7 +309,15 @@ impl RelayScheduler {
                 .as_ref()
                 .and_then(|key| lowest_held.get(key))
                 .copied();
-            self.admit_row(row, origin, lowest_held_of_key);
+            if !passing.contains(&row.seq) {
+                self.admit_row(row, origin, lowest_held_of_key);
+                continue;
+            }
+            // The row is still held if a row of its key is moving. A search then finds out whether it can pass that row.
+            if let Some(key) = row.key.as_deref().and_then(|name| self.keys.get_mut(name)) {
+                key.defers_held_rows |= key.moving > 0;
+            }
+            self.admit_row(row, origin, None);
         }
     }
 
@@ -515,9 +524,11 @@ impl RelayScheduler {
             }
             FailureReaction::HoldSubject => {
                 let reason = failure.to_string();
-                for seq in self.circuits.on_unroutable(&row.data, &reason, now) {
+                for seq in self.circuits.on_unroutable(&row.data, failure, now) {
                     self.hold_until_walk(seq, Some(reason.clone()));
                 }
+                // The broker has just shown that no new consumer has bound all subjects, so other rows can be tried now.
+                self.wants_walk |= failure.is_unbound && self.circuits.close_untested();
             }
         }
     }
@@ -699,11 +710,13 @@ impl RelayScheduler {
     }
 
     /// Moves a row to the held table, until the next scan of that table (a walk). No search for the row's key is
-    /// requested, because such a search would requeue the row at once, again and again.
+    /// requested, because such a search would requeue the row at once, again and again. The exception is a row that others
+    /// can pass, whose circuit keeps it in the held table.
     fn hold_until_walk(&mut self, seq: i64, error: Option<String>) {
         self.step_aside(seq);
+        let may_be_passed = self.may_be_passed(seq);
         if let Some(key) = self.key_of(seq) {
-            key.defers_held_rows = false;
+            key.defers_held_rows = may_be_passed;
         }
         self.hold_with_followers(
             seq,
@@ -712,6 +725,18 @@ impl RelayScheduler {
                 ..HoldCause::BLOCKED
             },
         );
+    }
+
+    /// Returns whether the subject of the row `seq` is unbound, and its key can have later rows that pass it.
+    fn may_be_passed(&self, seq: i64) -> bool {
+        let is_unbound = |seq: &i64| {
+            let row = self.row(*seq);
+            row.is_some_and(|row| self.circuits.is_unbound(&row.subject))
+        };
+        let name = self.rows.get(&seq).and_then(|row| row.key.as_ref());
+        let key = name.and_then(|name| self.keys.get(name));
+        is_unbound(&seq)
+            && key.is_some_and(|key| key.defers_held_rows || !key.followers.iter().all(is_unbound))
     }
 
     /// Returns whether the later rows of a key must wait for a row that is held for this reason.

@@ -127,6 +127,8 @@ pub struct HeldSummary {
     pub seq: Option<i64>,
     /// The ordering key.
     pub key: Option<String>,
+    /// The service that has published the event. An event that was inserted by SQL has none.
+    pub service: Option<String>,
     /// The subject.
     pub subject: String,
     /// The reason why the row is held.
@@ -137,6 +139,15 @@ pub struct HeldSummary {
     pub attempts: u32,
     /// The size of the payload, in bytes.
     pub size: usize,
+}
+
+/// The held rows of an ordering key that later rows of the key can pass.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PassedHeld {
+    /// The services whose rows wait for a dead row.
+    pub services: Vec<String>,
+    /// The subjects whose blocked rows wait for a queue in the broker.
+    pub subjects: Vec<String>,
 }
 
 /// The position at which the relay continues its scan of the held rows that have kept their sequence number. Rows

@@ -43,7 +43,10 @@ mod versions;
 pub use self::{
     attempts::{AttemptEnd, AttemptLog, Charge, OpenAttempt, OperatorRequest, RetryNote},
     backlog::{Backlog, Leader},
-    held::{HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, UnknownHeldReason},
+    held::{
+        HeldFilter, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, PassedHeld,
+        UnknownHeldReason,
+    },
     inbox::{Aborted, CallFailure, EarlyEnd, HandledAges, InboxStore, PruneCursor, PruneProgress},
     inbox_writer::InboxWriter,
     lease::Lease,

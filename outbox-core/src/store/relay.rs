@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{
     Store,
-    held::{HeldFrom, HeldSummary, HoldMove},
+    held::{HeldFrom, HeldSummary, HoldMove, PassedHeld},
     lease::Lease,
     queue_writer::QueueWriter,
 };
@@ -220,6 +220,34 @@ pub trait RelayStore: Store {
         target: &str,
         keys: &[&str],
     ) -> Result<Vec<(String, i64)>, StoreError>;
+
+    /// Returns those of the outbox's rows `seqs` that can pass all earlier held rows of their keys. A row passes the rows of
+    /// another service that has a dead row of the key, and the blocked rows with one of `subjects`.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn passing(
+        &self,
+        target: &str,
+        seqs: &[i64],
+        subjects: &[String],
+    ) -> Result<Vec<i64>, StoreError>;
+
+    /// Returns up to `limit` held rows of `key` whose sequence numbers are above `seq`, in their order. Leaves out the
+    /// `passed` rows.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    async fn held_behind(
+        &self,
+        target: &str,
+        key: &str,
+        seq: i64,
+        passed: &PassedHeld,
+        limit: u32,
+    ) -> Result<Vec<HeldSummary>, StoreError>;
 
     /// Returns the time until the next retrying or scheduled row is due. The time is zero if a row is due now.
     ///

@@ -16,7 +16,7 @@ use super::{
     selection::MessageFilter,
     sql::{self, retrying::RetryingMessage},
 };
-use crate::{job::progress, outbox::held, queue::blocked};
+use crate::{job::progress, outbox::passing, queue::blocked};
 
 /// The most messages of consumers that one search reads before it applies its filter.
 pub(super) const SEARCHED: u32 = 100_000;
@@ -154,7 +154,10 @@ impl Admin {
             if let (HeldReason::Blocked, Some(key)) = (row.reason, &row.row.key) {
                 let first = match first_by_key.get(&(&row.target, key)) {
                     Some(first) => *first,
-                    None => held::first(self.store(), &row.target, key).await?,
+                    None => {
+                        let service = Some(self.bus.service());
+                        passing::first(self.store(), &row.target, key, service, &[]).await?
+                    }
                 };
                 first_by_key.insert((&row.target, key), first);
                 message.blocked_by =

@@ -7,10 +7,7 @@ use outbox_core::{
     store::{Backlog, HeldFilter, HeldReason, HeldRow},
 };
 
-use super::{
-    requeue::{TIMED, held_by_key},
-    rows,
-};
+use super::{requeue::TIMED, rows};
 use crate::{
     SeaOrm,
     db::{
@@ -172,35 +169,6 @@ pub(crate) async fn dead_blockers(store: &SeaOrm, limit: u32) -> Result<Vec<i64>
     );
     store
         .fetch(LIST, store.statement(select), |row| row.get("id"))
-        .await
-}
-
-/// The held row for which the later events of an ordering key wait.
-#[derive(Clone, Copy)]
-pub(crate) struct BlockingRow {
-    pub(crate) id: i64,
-    pub(crate) reason: HeldReason,
-}
-
-/// Returns the first held row that blocks the ordering key `key`.
-pub(crate) async fn first(
-    store: &SeaOrm,
-    target: &str,
-    key: &str,
-) -> Result<Option<BlockingRow>, StoreError> {
-    let sql = format!(
-        "SELECT id, reason FROM {} WHERE target = ? AND blocks_key = 1 AND ordering_key = {} ORDER BY seq LIMIT 1",
-        held_by_key(store),
-        store.dialect().ordering_key("?")
-    );
-    let statement = store.sql(&sql, vec![target.into(), key.into()]);
-    store
-        .fetch_one(LIST, statement, |row| {
-            Ok(BlockingRow {
-                id: row.get("id")?,
-                reason: rows::reason(row)?,
-            })
-        })
         .await
 }
 

@@ -7,7 +7,7 @@
 //! | A publisher sets or cancels a delayed event | `timers`, `timer_names`, `timer_lock`, `schedules` |
 //! | A relay becomes the leader | `lease`, `fencing` |
 //! | The leader reads rows, and deletes or keeps the confirmed ones | `read`, `low_watermark`, `replicated`, `confirmed` |
-//! | The leader moves rows to the held table, and back | `hold`, `requeue`, `reinsert`, `timer_claims` |
+//! | The leader moves rows to the held table, and back | `hold`, `requeue`, `passing`, `reinsert`, `timer_claims` |
 //! | Operators and health checks read the tables | `backlog`, `held` |
 
 pub(crate) mod backlog;
@@ -26,6 +26,7 @@ pub(crate) mod maybe_transaction;
 mod open_check;
 mod ordering_key;
 mod owners;
+pub(crate) mod passing;
 mod publishing;
 mod read;
 mod reinsert;
@@ -51,8 +52,8 @@ use outbox_core::{
     broker::Publisher,
     error::StoreError,
     store::{
-        ConfirmedRow, HeldFrom, HeldSummary, HoldMove, Lease, OutboxRow, QueueWriter, ReadQuery,
-        RelayStore, WatermarkProbe,
+        ConfirmedRow, HeldFrom, HeldSummary, HoldMove, Lease, OutboxRow, PassedHeld, QueueWriter,
+        ReadQuery, RelayStore, WatermarkProbe,
     },
 };
 use uuid::Uuid;
@@ -138,6 +139,26 @@ impl RelayStore for SeaOrm {
         keys: &[&str],
     ) -> Result<Vec<(String, i64)>, StoreError> {
         requeue::lowest_blocking(self, target, keys).await
+    }
+
+    async fn passing(
+        &self,
+        target: &str,
+        seqs: &[i64],
+        subjects: &[String],
+    ) -> Result<Vec<i64>, StoreError> {
+        passing::find(self, target, seqs, subjects).await
+    }
+
+    async fn held_behind(
+        &self,
+        target: &str,
+        key: &str,
+        seq: i64,
+        passed: &PassedHeld,
+        limit: u32,
+    ) -> Result<Vec<HeldSummary>, StoreError> {
+        passing::behind(self, target, key, seq, passed, limit).await
     }
 
     async fn next_due(&self, target: &str) -> Result<Option<Duration>, StoreError> {

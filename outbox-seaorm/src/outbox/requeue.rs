@@ -29,17 +29,17 @@ const WALK: &str = "look through the held rows";
 const LOWEST: &str = "look for earlier rows that are held";
 
 /// Returns the columns that [`summary`] reads.
-fn columns(store: &SeaOrm) -> String {
+pub(super) fn columns(store: &SeaOrm) -> String {
     let size = store.dialect().payload_size();
     let now = store.now();
     format!(
-        "id, seq, blocks_key, ordering_key, subject, reason, attempts, CAST({size} AS {}) AS size, \
+        "id, seq, blocks_key, ordering_key, service, subject, reason, attempts, CAST({size} AS {}) AS size, \
          CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due",
         store.dialect().bigint_type()
     )
 }
 
-fn summary(row: SqlRow<'_>) -> Result<HeldSummary, DbErr> {
+pub(super) fn summary(row: SqlRow<'_>) -> Result<HeldSummary, DbErr> {
     let blocks_key: bool = row.get("blocks_key")?;
     Ok(HeldSummary {
         id: row.get("id")?,
@@ -47,6 +47,7 @@ fn summary(row: SqlRow<'_>) -> Result<HeldSummary, DbErr> {
         // new `seq`.
         seq: if blocks_key { row.get("seq")? } else { None },
         key: ordering_key::read(row)?,
+        service: row.get("service")?,
         subject: row.get("subject")?,
         reason: reason(row)?,
         attempts: row.get("attempts")?,

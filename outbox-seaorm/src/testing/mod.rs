@@ -163,6 +163,8 @@ impl SeaOrm {
             SCHEDULE_PREFIX.len(),
             self.now()
         );
+        let dead_blocks = "d.reason = 'dead' AND d.blocks_key = 1 \
+                           AND (d.service IS NULL OR h.service IS NULL OR d.service = h.service)";
         // While no message is in flight, a running message is one whose process has crashed, or whose acknowledgement
         // was lost. The other messages of its queue can need its slot, so they are not ready until the slot expires.
         let crashed = format!(
@@ -174,7 +176,7 @@ impl SeaOrm {
             "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason IN ('retrying', 'blocked', \
              'scheduled') AND {is_relevant} AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
-               AND d.reason = 'dead' AND d.blocks_key = 1)) AS held, \
+               AND {dead_blocks})) AS held, \
              (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
                WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0 \
@@ -192,7 +194,7 @@ impl SeaOrm {
              (SELECT COUNT(*) FROM {claim} WHERE state = 'active' AND due_at <= {now} AND queue NOT IN {crashed}) + \
              (SELECT COUNT(*) FROM {held} AS h WHERE reason = 'blocked' AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
-               AND (d.reason = 'retrying' OR d.reason = 'dead' AND d.blocks_key = 1))) AS ready",
+               AND (d.reason = 'retrying' OR {dead_blocks}))) AS ready",
             outboxes.join(" + "),
             tables.queue,
             tables.queue_message,

@@ -108,24 +108,67 @@ async fn an_unroutable_event_is_held_with_its_reason_until_a_queue_is_bound() {
     consumer.stop().await.unwrap();
 }
 
-/// The first held order waits behind an event that stays unroutable. It must not use up the tries of its subject.
+#[derive(serde::Serialize, serde::Deserialize, outbox::IntegrationEvent)]
+#[event(subject = "shop.customers.greeted", key = customer)]
+struct Greeted {
+    customer: i64,
+}
+
+/// The held order waits behind an event that stays unroutable, so it is never the first event of its key.
 #[tokio::test]
-async fn a_subject_that_stays_unroutable_stops_only_its_keys() {
-    #[derive(serde::Serialize, serde::Deserialize, outbox::IntegrationEvent)]
-    #[event(subject = "shop.nowhere", key = customer)]
-    struct Unwanted {
-        customer: i64,
-    }
+async fn an_event_without_a_queue_blocks_no_event_that_has_one() {
     let (broker, _) = exchange().await;
     let shop = Service::new("shop", &broker).await;
-    shop.publish(&[Unwanted { customer: 0 }]).await;
-    shop.place(0..2).await;
+    shop.publish(&[Greeted { customer: 0 }]).await;
+    shop.place(0..1).await;
     let relay = Box::pin(shop.runtime().start()).await.unwrap();
-    let are_held = async || shop.column::<i64>("SELECT COUNT(*) FROM outbox_held").await == [3];
-    eventually("all are held", SOON, are_held).await;
+    let returned = "SELECT COUNT(*) FROM outbox_held WHERE last_error IS NOT NULL";
+    let are_held = async || shop.column::<i64>(returned).await == [2];
+    eventually("both are returned", SOON, are_held).await;
     let depot = Service::new("depot", &broker).await;
     let consumer = depot.start(mails()).await;
-    depot.await_mails([1]).await;
+    depot.await_mails([0]).await;
+
+    shop.publish(&[Greeted { customer: 0 }, Greeted { customer: 1 }])
+        .await;
+    shop.publish(&[order(CUSTOMERS), order(1)]).await;
+    depot.await_mails([0, 1, CUSTOMERS]).await;
+    await_problem(&relay, "no queue in RabbitMQ is bound").await;
+    relay.stop().await.unwrap();
+    consumer.stop().await.unwrap();
+}
+
+#[outbox::handler(consumer = "mails")]
+async fn greet(
+    event: Greeted,
+    tx: &sea_orm::DatabaseTransaction,
+) -> Result<(), outbox::HandlerError> {
+    mail(tx, 100 + event.customer).await
+}
+
+#[tokio::test]
+async fn events_without_a_queue_keep_their_order_for_a_later_consumer() {
+    let (broker, _) = exchange().await;
+    let shop = Service::new("shop", &broker).await;
+    let greetings = Vec::from_iter((0..CUSTOMERS).map(|customer| Greeted { customer }));
+    shop.publish(&greetings).await;
+    shop.place(0..CUSTOMERS).await;
+    let relay = Box::pin(shop.runtime().start()).await.unwrap();
+    let returned = "SELECT COUNT(DISTINCT subject) FROM outbox_held WHERE last_error IS NOT NULL";
+    let are_held = async || shop.column::<i64>(returned).await == [2];
+    eventually("both subjects are returned", SOON, are_held).await;
+
+    let depot = Service::new("depot", &broker).await;
+    let consumer = depot
+        .start(outbox::handlers![greet, confirm].ordered())
+        .await;
+    depot
+        .await_mails((0..CUSTOMERS).chain(100..100 + CUSTOMERS))
+        .await;
+    let mailed = depot.mailed().await;
+    let position = |number| mailed.iter().position(|it| *it == number);
+    let is_greeted_first = |customer| position(100 + customer) < position(customer);
+    assert!((0..CUSTOMERS).all(is_greeted_first), "{mailed:?}");
     relay.stop().await.unwrap();
     consumer.stop().await.unwrap();
 }

@@ -39,7 +39,10 @@ pub(super) fn order(number: i64) -> OrderPlaced {
 }
 
 #[handler(consumer = "mails")]
-async fn confirm(order: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+pub(super) async fn confirm(
+    order: OrderPlaced,
+    tx: &DatabaseTransaction,
+) -> Result<(), HandlerError> {
     mail(tx, order.number).await
 }
 

@@ -94,6 +94,8 @@ pub(super) struct ReadRows {
     /// For each ordering key in `rows`, the lowest `seq` of that key in `outbox_held`. Rows with a higher `seq` must
     /// wait for that held row. A key without held rows has no entry.
     pub(super) lowest_held: HashMap<String, i64>,
+    /// The rows that need not wait, although their key has an earlier held row.
+    pub(super) passing: HashSet<i64>,
 }
 
 pub(super) struct FoundHeldRows {

@@ -96,7 +96,8 @@ impl<S: RelayStore> Engine<S> {
         let ids = rows.iter().map(|row| row.id);
         self.parts.signal.unread.lock().remove(ids, now);
         self.skipped.on_admitted(&rows);
-        self.scheduler.admit(rows, &HashMap::new(), &HashSet::new());
+        self.scheduler
+            .admit(rows, &HashMap::new(), &HashSet::new(), &HashSet::new());
     }
 
     /// Returns whether `rows` can be published without a read of the outbox. The relay must not have finished any of

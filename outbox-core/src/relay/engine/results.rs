@@ -54,7 +54,11 @@ impl<S: RelayStore> Engine<S> {
     fn on_read(&mut self, read: ReadOutcome, now: Instant) -> Result<(), EngineExit> {
         self.requeuer.on_requeue_ended();
         self.must_read_table |= read.result.is_err();
-        let Some(ReadRows { rows, lowest_held }) = self.check_store_result(read.result, now)?
+        let Some(ReadRows {
+            rows,
+            lowest_held,
+            passing,
+        }) = self.check_store_result(read.result, now)?
         else {
             return Ok(());
         };
@@ -69,7 +73,8 @@ impl<S: RelayStore> Engine<S> {
             .status
             .update(|status| status.last_read = Some(std::time::Instant::now()));
         self.schedule_next_read(&rows, read.start.at, now);
-        self.scheduler.admit(rows, &lowest_held, &read.requeued);
+        self.scheduler
+            .admit(rows, &lowest_held, &passing, &read.requeued);
         Ok(())
     }
 

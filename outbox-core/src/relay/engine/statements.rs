@@ -24,6 +24,7 @@ use crate::{
     error::StoreError,
     relay::{
         loss_check::LossCheck,
+        passing,
         requeue::HeldSearch,
         skip::{ReadExtent, ReadStart},
     },
@@ -159,9 +160,11 @@ impl<S: RelayStore> Engine<S> {
         let store = self.parts.store.clone();
         let target = self.lease.target.clone();
         let paused_subjects = self.scheduler.circuits.open_subjects();
+        let unbound = self.scheduler.circuits.unbound_subjects();
         let limit = self.parts.options.requeue_limits().rows;
         self.spawn(StatementKind::Search, async move {
-            let result = search_held(&store, &target, &search, &paused_subjects, limit).await;
+            let result =
+                search_held(&store, &target, &search, &paused_subjects, &unbound, limit).await;
             StatementOutcome::Searched { search, result }
         });
     }
@@ -199,6 +202,7 @@ impl<S: RelayStore> Engine<S> {
             start: plan.start,
             needs_table,
             keys_may_be_held: self.requeuer.keys_may_be_held(),
+            unbound: self.scheduler.circuits.unbound_subjects(),
         };
         self.spawn(StatementKind::ReadOrMove, read.run());
     }
@@ -244,6 +248,8 @@ struct ReadTask<S> {
     /// `true` if the read must query the outbox's table, even if logical replication has delivered rows.
     needs_table: bool,
     keys_may_be_held: bool,
+    /// The subjects to which no queue is bound.
+    unbound: Vec<String>,
 }
 
 impl<S: RelayStore> ReadTask<S> {
@@ -297,7 +303,14 @@ impl<S: RelayStore> ReadTask<S> {
                 lowest_held.extend(self.store.lowest_held(&self.lease.target, &keys).await?);
             }
         }
-        Ok(ReadRows { rows, lowest_held })
+        let target = &self.lease.target;
+        let passing =
+            passing::find(&self.store, target, &rows, &lowest_held, &self.unbound).await?;
+        Ok(ReadRows {
+            rows,
+            lowest_held,
+            passing,
+        })
     }
 }
 
@@ -307,6 +320,7 @@ async fn search_held<S: RelayStore>(
     target: &str,
     search: &HeldSearch,
     paused_subjects: &[String],
+    unbound: &[String],
     limit: u32,
 ) -> Result<FoundHeldRows, StoreError> {
     let mut next_due = None;
@@ -319,11 +333,19 @@ async fn search_held<S: RelayStore>(
             }
         }
         HeldSearch::Key(key) => {
-            store
+            let mut page = store
                 .held_from(target, &HeldFrom::Key(key.to_string()), limit)
-                .await?
+                .await?;
+            if page.last().and_then(|row| row.key.as_deref()) == Some(key) {
+                passing::extend_page(store, target, &mut page, unbound, limit).await?;
+            }
+            page
         }
-        HeldSearch::Walk(position) => store.held_from(target, position, limit).await?,
+        HeldSearch::Walk(position) => {
+            let mut page = store.held_from(target, position, limit).await?;
+            passing::extend_page(store, target, &mut page, unbound, limit).await?;
+            page
+        }
     };
     Ok(FoundHeldRows { rows, next_due })
 }

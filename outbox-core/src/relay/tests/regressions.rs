@@ -32,7 +32,8 @@ use crate::{
     },
     store::{
         Cancellation, ConfirmedRow, HeldFrom, HeldReason, HeldRow, HeldSummary, HoldMove, Lease,
-        OutboxRecord, OutboxRow, PoolKind, ReadQuery, RelayStore, Store, TimerRef, WatermarkProbe,
+        OutboxRecord, OutboxRow, PassedHeld, PoolKind, ReadQuery, RelayStore, Store, TimerRef,
+        WatermarkProbe,
     },
     wake::signal::WakeSignal,
 };
@@ -138,6 +139,7 @@ impl Fake {
             id: held.id,
             seq: (held.reason != HeldReason::Dead).then_some(held.row.seq),
             key: held.row.key.clone(),
+            service: None,
             subject: held.row.subject.clone(),
             reason: held.reason,
             due: self.due_in(held.id).is_zero(),
@@ -349,6 +351,19 @@ impl RelayStore for Fake {
         };
         Ok(keys.iter().filter_map(lowest).collect())
     }
+    async fn passing(&self, _: &str, _: &[i64], _: &[String]) -> Result<Vec<i64>, StoreError> {
+        Ok(Vec::new())
+    }
+    async fn held_behind(
+        &self,
+        _: &str,
+        _: &str,
+        _: i64,
+        _: &PassedHeld,
+        _: u32,
+    ) -> Result<Vec<HeldSummary>, StoreError> {
+        Ok(Vec::new())
+    }
     async fn requeue(&self, _: &Lease, heads: &[HeldSummary]) -> Result<(), StoreError> {
         self.ask()?;
         let mut held = self.0.held.lock().unwrap();
@@ -545,7 +560,9 @@ async fn a_key_goes_on_when_the_death_of_its_row_is_stored() {
     store.insert(row(2, Some("a"), "good", 10));
     let publisher = Pub::default();
     let confirmed = Arc::clone(&publisher.confirmed);
-    let options = RelayOptions::default().max_attempts(1);
+    let options = RelayOptions::default()
+        .max_attempts(1)
+        .on_dead_event(DeadKeyPolicy::Skip);
     let mut e = engine(&store, publisher, options, SharedStatus::default());
     let stop = CancellationToken::new();
     let _ = tokio::time::timeout(Duration::from_secs(5), e.run(&stop)).await;

@@ -103,6 +103,7 @@ impl Tables {
             id,
             seq: held.seq,
             key: held.row.key.clone(),
+            service: None,
             subject: held.row.subject.clone(),
             reason: held.reason,
             due: held.due <= now,
@@ -452,7 +453,9 @@ impl World {
                 let rows = read.rows.unwrap_or_default();
                 let lowest = read.lowest.unwrap_or_default();
                 relay.skipped.on_read(read.began, &rows, now);
-                relay.scheduler.admit(rows, &lowest, &read.returned);
+                relay
+                    .scheduler
+                    .admit(rows, &lowest, &HashSet::new(), &read.returned);
             }
             Task::Search(search, _, found) => {
                 relay.searching = false;
