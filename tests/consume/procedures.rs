@@ -100,7 +100,7 @@ async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(databas
     for (policy, discards_first) in [
         (DeadKeyPolicy::Block, true),
         (DeadKeyPolicy::Block, false),
-        (DeadKeyPolicy::default(), true),
+        (DeadKeyPolicy::Skip, true),
     ] {
         let mut world = on_nats(database).await;
         let consumer = || Mode::Ordered.consumer().on_dead_event(policy);

@@ -61,7 +61,7 @@ on_servers!(a_new_message_waits_for_the_replay_of_its_key:
 
 async fn a_replay_waits_for_the_running_message_of_its_key(cell: Cell) {
     let world = World::open(cell).await;
-    let running = world.start().await;
+    let running = world.start_skipping(world.cell.consumer()).await;
     let letter = reject_first_job(&world, Vec::new()).await;
     let mut slow = of_one_key([2]);
     slow[0].steps = vec![Step::Hang];
@@ -180,7 +180,7 @@ async fn a_replay_that_no_process_takes_is_reported() {
 
 async fn a_queued_replay_keeps_the_order_of_an_added_handler(database: Database) {
     let world = World::open(Cell::of(Mode::Ordered, database)).await;
-    let old = world.start().await;
+    let old = world.start_skipping(world.cell.consumer()).await;
     let mut other = jobs(9, |_| vec![Step::RejectOnce]).split_off(8);
     other[0].key = Some("other".to_owned());
     world.publish(&other).await;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_nats::jetstream;
 use outbox::{
-    Bus, Consumer, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
+    Bus, Consumer, DeadKeyPolicy, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
     admin::{Action, Admin, AdminError, ConsumerProgress, DeadLetterSummary, MessageFilter},
     health::ConsumerState,
     store::{Clock, ManualClock},
@@ -117,6 +117,15 @@ impl World {
     /// Starts the cell's consumer.
     pub(super) async fn start(&self) -> Running {
         self.start_consumer(self.cell.consumer()).await
+    }
+
+    /// Starts a consumer of the cell's mode whose dead letters block no key, for a test that needs a key to continue.
+    pub(super) async fn start_skipping(&self, consumer: Consumer) -> Running {
+        let consumer = match self.cell.mode {
+            Mode::Ordered => consumer.on_dead_event(DeadKeyPolicy::Skip),
+            _ => consumer,
+        };
+        self.start_consumer(consumer).await
     }
 
     pub(super) async fn start_consumer(&self, consumer: Consumer) -> Running {
@@ -336,13 +345,26 @@ impl World {
         }
     }
 
-    /// Settles, stops, and asserts the result.
+    /// Releases the keys that dead letters block, until the consumers have no message left.
+    pub(super) async fn release_keys(&self) {
+        self.until("all keys are free", async || {
+            let all = MessageFilter::default();
+            self.admin().release_key(all).await.unwrap();
+            self.is_settled().await
+        })
+        .await;
+    }
+
+    /// Settles, stops, and asserts the result. The expected dead letters may have blocked their keys until now.
     pub(super) async fn finish(
         &self,
         running: Running,
         jobs: impl IntoIterator<Item = i64>,
         dead: &[&str],
     ) {
+        if !dead.is_empty() {
+            self.release_keys().await;
+        }
         self.settle(&running).await;
         running.stop().await.unwrap();
         self.assert_result(jobs, dead).await;

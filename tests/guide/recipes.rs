@@ -46,7 +46,7 @@ mod undo {
     }
 
     pub(super) fn consumer() -> Consumer {
-        handlers![hold_card, release_card].ordered().on_dead_event(outbox::DeadKeyPolicy::Block)
+        handlers![hold_card, release_card].ordered()
     }
 
     mod hold {

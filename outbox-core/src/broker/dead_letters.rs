@@ -1,8 +1,11 @@
 //! This module describes dead letters, which are the messages that a consumer could not handle.
 
-use std::{fmt, time::SystemTime};
+use std::{error::Error, fmt, time::SystemTime};
 
-use crate::message::wire_message::{StreamPosition, WireMessage};
+use crate::{
+    error::{BoxError, find},
+    message::wire_message::{StreamPosition, WireMessage},
+};
 
 /// Describes the dead letter from which a delivery comes, if the delivery is a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +78,14 @@ pub enum DeadReason {
     Unavailable,
     /// An operator has ended the message's retries, or has cancelled and restored the message.
     Operator,
+    /// The message would start a saga that has already started.
+    SecondStart,
+    /// The message answers a step that is closed, or whose saga has ended. Its handler takes only open sagas.
+    LateReply,
+    /// The message's key finds the saga of another tenant.
+    OtherTenant,
+    /// The message is older than the start of its saga's current run.
+    EarlierRun,
 
     /// No running process has a handler for the message. When a process with the handler runs again, that process
     /// replays the message.
@@ -115,12 +126,41 @@ impl DeadReason {
     pub const fn can_be_tolerated(self) -> bool {
         matches!(
             self,
-            Self::Rejected | Self::OutOfAttempts | Self::Unavailable | Self::Operator
+            Self::Rejected
+                | Self::OutOfAttempts
+                | Self::Unavailable
+                | Self::Operator
+                | Self::SecondStart
+                | Self::LateReply
+                | Self::OtherTenant
+                | Self::EarlierRun
         )
     }
 
+    /// Returns whether the message is no part of the saga that its key finds. The saga does not wait for such a letter.
     #[doc(hidden)]
-    pub const ALL: [Self; 14] = [
+    #[must_use]
+    pub const fn is_foreign_to_saga(self) -> bool {
+        matches!(
+            self,
+            Self::SecondStart | Self::LateReply | Self::OtherTenant
+        )
+    }
+
+    /// Returns an error with the text `why`. A message that is rejected with this error gets this reason.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn because(self, why: String) -> BoxError {
+        Box::new(ReasonedRejection { reason: self, why })
+    }
+
+    /// Returns the reason of a message that is rejected with `error`.
+    pub(crate) fn of_rejection(error: &(dyn Error + 'static)) -> Self {
+        find::<ReasonedRejection>(error).map_or(Self::Rejected, |rejection| rejection.reason)
+    }
+
+    #[doc(hidden)]
+    pub const ALL: [Self; 18] = [
         Self::HandlerMoved,
         Self::SubjectExcluded,
         Self::HandlerRemoved,
@@ -135,6 +175,10 @@ impl DeadReason {
         Self::ReusedId,
         Self::Unavailable,
         Self::Operator,
+        Self::SecondStart,
+        Self::LateReply,
+        Self::OtherTenant,
+        Self::EarlierRun,
     ];
 
     /// Returns the name that the reason has in headers and metrics.
@@ -155,6 +199,10 @@ impl DeadReason {
             Self::HandlerMoved => "handler-moved",
             Self::SubjectExcluded => "subject-excluded",
             Self::Operator => "operator",
+            Self::SecondStart => "second-start",
+            Self::LateReply => "late-reply",
+            Self::OtherTenant => "other-tenant",
+            Self::EarlierRun => "earlier-run",
         }
     }
 
@@ -163,6 +211,14 @@ impl DeadReason {
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| reason.as_str() == name)
     }
+}
+
+/// The error of [`DeadReason::because`].
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+struct ReasonedRejection {
+    reason: DeadReason,
+    why: String,
 }
 
 impl fmt::Display for DeadReason {

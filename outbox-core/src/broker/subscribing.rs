@@ -413,4 +413,13 @@ pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
     ///
     /// The broker has not confirmed the request, and may deliver the message again.
     async fn terminate(&self, reason: &str) -> Result<(), BrokerError>;
+
+    /// Works like [`terminate`](Self::terminate), for a dead letter that the later messages of its key do not wait for.
+    ///
+    /// # Errors
+    ///
+    /// As `terminate`.
+    async fn terminate_without_blocking(&self, reason: &str) -> Result<(), BrokerError> {
+        self.terminate(reason).await
+    }
 }

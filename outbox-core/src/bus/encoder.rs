@@ -22,7 +22,7 @@ use crate::{
         envelope::TraceContext,
         event::IntegrationEvent,
         headers, media_type, percent,
-        request::REPLY_TO,
+        request::{DEAD_SUBJECT, REPLY_TO},
         round_trip::{LOSS_ADVICE, keeps_values},
         row::{MAX_KEY, MAX_TYPE, RequestTracking, SUBJECT_FILTER, is_valid_key},
         subject,
@@ -153,9 +153,12 @@ impl EventEncoder {
     pub(crate) fn record<E: IntegrationEvent>(
         &self,
         event: &E,
-        options: PublishOptions,
+        mut options: PublishOptions,
         provenance: &Provenance,
     ) -> Result<OutboxRecord, PublishError> {
+        if let (Some(subject), Some(_)) = (E::DEAD_SUBJECT, E::REPLY_TYPE) {
+            options = options.attribute(DEAD_SUBJECT, subject.to_owned());
+        }
         let subject = event.subject()?.into_owned();
         let encode = match options.id {
             Some(_) => E::Codec::encode_repeatably,

@@ -158,7 +158,7 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
     match kind {
         _ if find::<TransactionEnded>(error).is_some() => F::Fatal(DeadReason::TransactionEnded),
         Some(D::Handler(H::Undecodable)) => F::Fatal(DeadReason::Undecodable),
-        Some(D::Handler(H::Reject)) => F::Fatal(DeadReason::Rejected),
+        Some(D::Handler(H::Reject)) => F::Fatal(DeadReason::of_rejection(error)),
         Some(D::ReusedId) => F::Fatal(DeadReason::ReusedId),
         _ if find::<UnreadableState>(error).is_some() => {
             F::Unsupported(DeadReason::UnreadableState)

@@ -21,16 +21,21 @@ use super::{
 use crate::{
     broker::{DeadLetter, DeadLetterId, DeadReason, Delivered},
     bus::{Provenance, PublishOptions},
-    error::{BoxError, PublishErrorKind},
+    error::{BoxError, PublishErrorKind, StoreError},
     handler::HandlerInfo,
     message::{
-        dead::DeadMessage, foreign, percent, request::ReturnAddress, row::is_valid_key,
-        saga_address::SagaAddress, taken_request::RequestFailure, wire,
+        dead::DeadMessage,
+        foreign, percent,
+        request::{ANSWERS, ReturnAddress},
+        row::is_valid_key,
+        saga_address::SagaAddress,
+        taken_request::RequestFailure,
+        wire,
     },
     middleware::TransactionEnded,
     policy::Backoff,
     problem::FailedMessage,
-    store::{Announcement, MessageKey, Recorded, RuntimeStore},
+    store::{Announcement, MessageKey, OutboxRecord, Recorded, RuntimeStore},
     telemetry::Chain,
 };
 
@@ -72,10 +77,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                     let announcement =
                         attempt.and_then(|attempt| self.announcement(attempt, &letter));
                     if let Some(Announcement { record, .. }) = &announcement {
-                        letter
-                            .message
-                            .headers
-                            .replace(wire::ANNOUNCEMENT, record.id.to_string());
+                        letter.message.mark_announced(record);
+                    }
+                    let handler = attempt
+                        .and_then(|attempt| self.settings.handler(&attempt.message.envelope));
+                    if let Some(handler) = handler.filter(|_| letter.message.has_asker()) {
+                        let answers = handler.info.replies().to_string();
+                        letter.message.headers.replace(ANSWERS, answers);
                     }
                     self.store_dead_letter(in_flight, key, &letter, announcement.as_ref())
                         .await;
@@ -180,7 +188,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         self.retries().pacer.remove(id);
         self.retries().totals.dead += 1;
         self.report_dead_letter(letter, key, number);
-        let terminate = in_flight.delivered.handle.terminate(letter.reason.as_str());
+        let handle = &in_flight.delivered.handle;
+        let reason = letter.reason.as_str();
+        let terminate = if self.blocks_nothing(letter) {
+            handle.terminate_without_blocking(reason)
+        } else {
+            handle.terminate(reason)
+        };
         // Most messages without a handler have no attempt log. There can be very many such messages, so the log's
         // DELETE is left out for them.
         let has_log = key.is_some()
@@ -188,6 +202,16 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if self.answer(in_flight, terminate).await && has_log {
             self.clear_log(id, None).await;
         }
+    }
+
+    /// Returns whether the later messages of a letter's key continue, although the consumer keeps their order. The asker of a
+    /// failed request has reacted to the failure, and its compensation usually has the same key. The message of a moved
+    /// handler is a copy, which the handler gets in its new consumer.
+    fn blocks_nothing(&self, letter: &DeadLetter) -> bool {
+        let is_finished_elsewhere =
+            letter.message.is_failed_request() || letter.reason == DeadReason::HandlerMoved;
+        letter.reason.is_foreign_to_saga()
+            || is_finished_elsewhere && !self.settings.has_explicit_block
     }
 
     /// Reports that a dead letter could not be stored. Returns the delay before its message is delivered again.
@@ -277,10 +301,20 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     pub(super) fn outcome_of_cancelled(&self, attempt: &Attempt<'_>) -> Option<Announcement> {
         let envelope = &attempt.message.envelope;
         let consumer = &self.settings.name;
-        let handler = self
-            .settings
-            .handler(envelope)
-            .filter(|handler| handler.info.replies())?;
+        let handler = match self.settings.handler(envelope) {
+            Some(handler) if handler.info.replies() => handler,
+            Some(_) => return None,
+            // The handler that is missing may be the one that answers.
+            None => {
+                let request = &attempt.in_flight.delivered.message;
+                let record = request.failure_as_cancelled(self.bus.service(), consumer)?;
+                return Some(Announcement {
+                    targets: self.targets_of(&record).ok()?,
+                    record,
+                    is_outcome: true,
+                });
+            }
+        };
         let message = DeadMessage {
             reason: RequestFailure::CANCELLED.to_owned(),
             ..DeadMessage::of(envelope, self.bus.service(), consumer)
@@ -322,12 +356,16 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 encoded => break encoded?,
             }
         };
-        let targets = self.bus.targets_of(&record.subject)?;
         Ok(Announcement {
-            targets: targets.into_iter().map(str::to_owned).collect(),
+            targets: self.targets_of(&record)?,
             record,
             is_outcome,
         })
+    }
+
+    fn targets_of(&self, announcement: &OutboxRecord) -> Result<Vec<String>, StoreError> {
+        let targets = self.bus.targets_of(&announcement.subject)?;
+        Ok(targets.into_iter().map(str::to_owned).collect())
     }
 }
 

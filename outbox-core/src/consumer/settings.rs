@@ -135,6 +135,8 @@ pub(crate) struct ConsumerSettings {
     pub(crate) start_at: StartAt,
     /// The policy of an ordered consumer for a key that has a dead letter. It is `None` for a consumer without order.
     pub(crate) order: Option<DeadKeyPolicy>,
+    /// Whether the user has asked for `Block`, which also blocks for the letters that the default exempts.
+    pub(crate) has_explicit_block: bool,
     pub(crate) consumer_limits: ConsumerLimits,
     pub(crate) sagas: SagaRouting,
     /// The events that all consumers of the runtime handle for sagas.

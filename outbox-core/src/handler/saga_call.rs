@@ -9,6 +9,7 @@ use super::{
     info::{EventRole, ObservedReplies, ReplyRole},
 };
 use crate::{
+    broker::DeadReason,
     bus::SagaScope,
     message::{
         dead::DeadMessage, foreign, request::ReturnAddress, saga_address::SagaAddress,
@@ -42,10 +43,10 @@ impl SagaCall<'_> {
         self.0.messages[0].key.fingerprint()
     }
 
-    /// Returns whether the message is a replayed dead letter.
+    /// Returns the reason of the message's dead letter, if the message is a replay.
     #[must_use]
-    pub fn is_replayed(self) -> bool {
-        self.0.messages[0].is_replayed()
+    pub fn replayed_after(self) -> Option<DeadReason> {
+        self.0.messages[0].replayed_after
     }
 
     /// Returns the outcomes that the handler wants to get.

@@ -67,7 +67,7 @@ pub struct DeadMessage {
     pub key: Option<String>,
     /// The service that has the dead letter.
     pub service: String,
-    /// The consumer that could not handle the message.
+    /// The consumer that could not handle the message. It is empty if a request was cancelled before it was published.
     pub consumer: String,
     /// The kind of reason, such as `rejected`, `out-of-attempts` or `crashed`. The page "Problems and reasons" lists all.
     /// A request can also fail without a dead letter, with `cancelled`, `failed` or `saga-ended`.

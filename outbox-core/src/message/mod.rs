@@ -18,6 +18,7 @@ pub(crate) mod saga_address;
 mod sorted_maps;
 pub mod subject;
 pub(crate) mod taken_request;
+mod unanswered;
 pub(crate) mod unread;
 pub mod wire;
 pub(crate) mod wire_message;

@@ -16,6 +16,7 @@
 //! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
 //! | `traceparent`, `tracestate` | the same values, where other programs look for them | if known |
 //! | `ce-replyto` | the asker: a service, or the address of a saga | on a request of `Bus::request`, and on a step |
+//! | `ce-deadsubject` | the subject of the request's failure | on a request with the option `dead_subject` |
 //! | `ce-inreplyto` | the asker, a slash, and the request's id | on the reply or the failure of a request |
 //! | `ce-sagadeadline` | the address of a saga: its service, name and key, joined by blanks | on a deadline |
 //! | `ce-aftercancellation` | the id of the latest cancellation of `ce-id`, which does not apply to this message | if that id was cancelled before |
@@ -448,6 +449,7 @@ pub fn own_headers(message: &WireMessage) -> Headers {
             || lower.starts_with("nats-")
             || lower == NO_ID
             || lower == ANNOUNCEMENT
+            || lower == super::request::ANSWERS
             || lower == SAGA)
     };
     let repeats_trace = |name: &str, value: &str| {

@@ -64,7 +64,8 @@ impl Advice {
         // the cause in the problem's error.
         if let Some(id) = problem.dead_letter() {
             return Self::show(
-                "Replay, discard or release the dead letter. The later messages of its key then continue.",
+                "Replay, discard or release the dead letter. The later messages of its key then continue. A replay runs \
+                 before them, so remove its cause first. After a release, it would run after them.",
                 View::Message(id.into()),
             );
         }
@@ -104,7 +105,8 @@ impl Advice {
         Some(match problem.circumstance()? {
             Circumstance::AnnouncedLetter => Self::show(
                 "Look at the dead letters, and correct their causes. The latest letter was announced, so a saga may have \
-                 compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted.",
+                 compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted. \
+                 A failed request is replayed only by its id.",
                 View::DeadLetters(consumer),
             ),
             Circumstance::LockContention if !problem.is_notice() => Self::show(

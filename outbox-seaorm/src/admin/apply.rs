@@ -306,7 +306,8 @@ impl Admin {
         Ok(match (action, &stored) {
             (Action::Edit(_, payload), _) => self.edit(message, &stored, payload, entry).await?,
             (Action::Discard(_), Letter(number, letter)) => {
-                resolve::discard(store, *number, letter, entry).await?
+                let failure = self.failure_of_letter(letter).await?;
+                resolve::discard(store, *number, letter, entry, failure).await?
             }
             (Action::Restore(_), Letter(number, letter)) => {
                 resolve::restore(store, *number, letter).await?
@@ -314,7 +315,7 @@ impl Admin {
             (Action::ReleaseKey(_), Letter(number, letter)) => {
                 resolve::release(store, *number, &letter.consumer).await?
             }
-            (Action::Discard(_), Event(row)) => change_held(row.id, HeldChange::Discard).await?,
+            (Action::Discard(_), Event(row)) => sql::changes::discard(store, row, entry).await?,
             (Action::Restore(_), Event(row)) => change_held(row.id, HeldChange::Restore).await?,
             (Action::ReleaseKey(_), Event(row)) => {
                 row.blocks_key && change_held(row.id, HeldChange::ReleaseKey).await?
@@ -383,11 +384,13 @@ impl Admin {
                 }
                 OperatorRequest::DeadLetter => {
                     let processes = store.processes().await?;
+                    // Without a running relay, the default policy applies.
                     let blocks_key = current(&processes)
                         .flat_map(|process| &process.description.targets)
-                        .any(|described| {
-                            Some(&described.name) == target.as_ref() && described.dead_blocks_key
-                        });
+                        .filter(|described| {
+                            described.relay && Some(&described.name) == target.as_ref()
+                        })
+                        .all(|described| described.dead_blocks_key);
                     HeldChange::DeadLetter { blocks_key }
                 }
             };

@@ -27,7 +27,8 @@ impl Admin {
             .map(|progress| progress.pending + progress.ack_pending)
             .sum();
         plan.warnings.push(format!(
-            "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay.",
+            "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay. The asker of a \
+             request that no other consumer answers gets the failure `cancelled`.",
             counted(count, "message")
         ));
         plan.warnings
@@ -47,6 +48,7 @@ impl Admin {
         self.ended_processes(Some(name)).await?;
         let store = self.store();
         let processes = self.own_processes().await?;
+        self.fail_backlog(name).await?;
         if let Some(direct) = self.direct().await? {
             direct.remove_consumer(name).await?;
         }

@@ -69,6 +69,7 @@ impl Admin {
             attempt_id: None,
             location: MessageLocation::Remains,
             saga: None,
+            is_of_earlier_run: false,
         }))
     }
 
@@ -126,7 +127,8 @@ impl Admin {
         }
         Ok(match self.load_planned(message).await? {
             Some(LoadedMessage::Letter(number, letter)) => {
-                let is_erased = resolve::erase(store, number, &letter).await?;
+                let failure = self.failure_of_letter(&letter).await?;
+                let is_erased = resolve::erase(store, number, &letter, failure).await?;
                 originals.extend(is_erased.then(|| Original::of(&letter)));
                 is_erased
             }

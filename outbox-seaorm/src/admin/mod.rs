@@ -33,7 +33,9 @@ mod pending;
 mod plan;
 mod planning;
 mod problems;
+mod replay_selection;
 mod replays;
+mod requests;
 #[cfg(feature = "sagas")]
 mod saga_ref;
 #[cfg(feature = "sagas")]

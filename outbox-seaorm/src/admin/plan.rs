@@ -169,6 +169,9 @@ pub struct PlannedMessage {
     pub(super) location: MessageLocation,
     #[serde(skip)]
     pub(super) saga: Option<Box<SagaAddress>>,
+    /// The plan warns that the message belongs to an earlier run of its saga, so the saga accepts its replay.
+    #[serde(skip)]
+    pub(super) is_of_earlier_run: bool,
 }
 
 /// The state of a message when the plan was made. The action skips a message whose state has changed since then.
@@ -208,6 +211,7 @@ impl PlannedMessage {
             attempt_id: letter.attempt_id,
             location,
             saga: concerned_saga(letter.head.as_deref()),
+            is_of_earlier_run: false,
         }
     }
 
@@ -221,6 +225,7 @@ impl PlannedMessage {
             attempt_id: message.attempt_id,
             location: MessageLocation::Pending(message.target),
             saga: concerned_saga(message.head.as_deref()),
+            is_of_earlier_run: false,
         }
     }
 

@@ -24,6 +24,7 @@ use super::{
     names::check_name,
     pending::PendingMessage,
     plan::{MessageLocation, Plan, PlannedLoss, PlannedMessage},
+    replay_selection::{NeedsId, OmittedLetters, saga_command},
     selection::{MessageFilter, MessageRef, Selection},
     sql::{self, replays::ReplayState},
     summary::DeadLetterSummary,
@@ -380,7 +381,14 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let mut letters = Vec::new();
         let is_release = matches!(action, Action::ReleaseKey(_));
+        let is_replay = matches!(
+            action,
+            Action::Replay(_) | Action::StartReplay(..) | Action::Edit(..)
+        );
         match selection {
+            Selection::Matching(filter) if is_replay => {
+                return self.select_for_replay(filter, selected).await;
+            }
             Selection::Matching(filter) if !is_release => {
                 return self
                     .scan(filter, usize::MAX, |letter| selected.add_dead(letter))
@@ -398,12 +406,57 @@ impl Admin {
         }
         // A replay follows the order of the plan, so the oldest dead letter must come first.
         letters.sort_by_key(|letter| letter.id);
+        let mut earlier = HashSet::new();
+        if is_replay {
+            earlier = self.of_earlier_runs(&letters).await?;
+        }
         let mut seen = HashSet::new();
         for letter in letters {
             if seen.insert(letter.id) && (!is_release || self.blocks_its_key(letter.id).await?) {
                 selected.add_dead(letter);
             }
         }
+        for message in &mut selected.messages {
+            message.is_of_earlier_run =
+                matches!(message.id, MessageRef::Stored(id) if earlier.contains(&id));
+        }
+        if !earlier.is_empty() {
+            selected.warnings.push(format!(
+                "A saga has started again since the arrival of {}. The replay changes the current run.",
+                counted(earlier.len() as u64, "dead letter")
+            ));
+        }
+        Ok(())
+    }
+
+    /// Selects the dead letters that match `filter`, except those that need their ids.
+    async fn select_for_replay(
+        &self,
+        filter: &MessageFilter,
+        selected: &mut SelectedMessages,
+    ) -> Result<(), AdminError> {
+        let mut omitted = OmittedLetters::default();
+        let mut commands = Vec::new();
+        let visit = |letter: DeadLetterSummary| match NeedsId::of(&letter) {
+            Some(cause) => omitted.add(cause, letter.id),
+            None if saga_command(&letter).is_some() => commands.push(letter),
+            None => selected.add_dead(letter),
+        };
+        self.scan(filter, usize::MAX, visit).await?;
+        let earlier = self.of_earlier_runs(&commands).await?;
+        for letter in commands {
+            if earlier.contains(&letter.id) {
+                omitted.add(NeedsId::EarlierRun, letter.id);
+            } else {
+                selected.add_dead(letter);
+            }
+        }
+        // A replay follows the order of the plan, so the oldest dead letter must come first.
+        selected.messages.sort_by_key(|message| match message.id {
+            MessageRef::Stored(id) => Some(id),
+            MessageRef::Message { .. } => None,
+        });
+        selected.warnings.extend(omitted.warnings());
         Ok(())
     }
 
@@ -597,11 +650,8 @@ fn warn_of_waiting_sagas(plan: &mut Plan) {
         );
     }
     let consequence = match plan.action {
-        Action::Cancel(_) => {
-            " A saga that waits for such a message stays open. Only a request that its consumer cancels gives the saga a failure."
-        }
-        Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
-            " A saga that waits for such a message stays open."
+        Action::Cancel(_) | Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
+            " A saga that waits for such a message stays open. Only a step without an outcome gives the saga the failure `cancelled`."
         }
         Action::Reschedule(..) => {
             " A deadline that comes later than its saga has set it is reported as stalled."

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use outbox_core::{
-    broker::DeadLetterId,
+    broker::{DeadLetterId, DeadReason},
     error::StoreError,
     store::{Backlog, HeldReason, Process, RuntimeStore, Store},
 };
@@ -249,6 +249,7 @@ impl Admin {
                 number,
                 *since,
                 delay.map(|delay| schedule::ReplayPace { entry, delay }),
+                message.is_of_earlier_run.then_some(DeadReason::EarlierRun),
             ),
         })
     }

@@ -95,7 +95,8 @@ impl Admin {
             ));
         }
         plan.warnings.push(
-            "A later start begins a new saga. The replies to its steps are late, and its other messages become dead letters."
+            "A later start begins a new saga. The replies to its steps are late, and its other messages become dead letters, \
+             which block the key."
                 .to_owned(),
         );
         plan.warnings.push(

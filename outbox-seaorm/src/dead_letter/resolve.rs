@@ -19,7 +19,13 @@ use crate::{
         system_transaction::SystemTransaction,
     },
     inbox::discard,
-    queue::{claims, consumer_queue::Queue, message::CONTENT, queue_row},
+    outbox::request_failure::CancelledRequest,
+    queue::{
+        claims,
+        consumer_queue::Queue,
+        message::{CONTENT, lines},
+        queue_row,
+    },
 };
 
 const CHANGE: &str = "change a dead letter";
@@ -142,19 +148,28 @@ fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Vec<Statement> {
 }
 
 /// Discards a dead letter. `entry` is the id of the operator's action in the audit log. Returns `false` if the letter
-/// is missing or not in the state `dead`.
+/// is missing or not in the state `dead`. `failure` commits with the change.
 pub(crate) async fn discard(
     store: &SeaOrm,
     number: u64,
     letter: &DeadLetter,
     entry: i64,
+    failure: Option<CancelledRequest>,
 ) -> Result<bool, StoreError> {
-    let changes = sql!("state = 'discarded', entry = ${entry}, discarded_at = {store.now()}");
+    let mut changes = sql!("state = 'discarded', entry = ${entry}, discarded_at = {store.now()}");
     let inbox = suppress(store, letter);
-    match LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await? {
-        Some(locked) => locked.set(changes).await,
-        None => Ok(false),
+    let Some(locked) =
+        LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await?
+    else {
+        return Ok(false);
+    };
+    if let Some(failure) = failure {
+        failure.publish(store, locked.tx.connection()?).await?;
+        let mut message = letter.message.clone();
+        message.mark_announced(&failure.record);
+        changes = sql!("{changes}, headers = ${lines(&message.headers)}");
     }
+    locked.set(changes).await
 }
 
 /// Undoes [`discard`]. Returns `false` if the letter is missing or not discarded.
@@ -179,6 +194,7 @@ pub(crate) async fn erase(
     store: &SeaOrm,
     number: u64,
     letter: &DeadLetter,
+    failure: Option<CancelledRequest>,
 ) -> Result<bool, StoreError> {
     let condition = "state IN ('dead', 'discarded')";
     let inbox = suppress(store, letter);
@@ -187,6 +203,9 @@ pub(crate) async fn erase(
     else {
         return Ok(false);
     };
+    if let Some(failure) = failure {
+        failure.publish(store, locked.tx.connection()?).await?;
+    }
     let delete_superseded = sql!(
         "DELETE FROM {store.tables().dead_letter} WHERE consumer = ${locked.queue.name} AND state = 'superseded' \
          AND origin_seq = ${letter.origin.sequence} AND stored_at = {store.timestamp(letter.origin.stored_at)}"

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | A publisher begins a transaction, or brings one | `transaction`, `lazy_guard`, `sqlx_transaction`, `writer` |
 //! | A publisher writes events | `publishing`, `insert`, `requests`, `caller_transaction`, `open_check` |
-//! | A publisher sets or cancels a delayed event | `timers`, `timer_names`, `timer_lock`, `schedules` |
+//! | A publisher sets or cancels a delayed event | `timers`, `timer_names`, `timer_lock`, `schedules`, `request_failure` |
 //! | A relay becomes the leader | `lease`, `fencing` |
 //! | The leader reads rows, and deletes or keeps the confirmed ones | `read`, `low_watermark`, `replicated`, `confirmed` |
 //! | The leader moves rows to the held table, and back | `hold`, `requeue`, `passing`, `reinsert`, `timer_claims` |
@@ -32,6 +32,7 @@ mod read;
 mod reinsert;
 #[cfg(feature = "replication")]
 mod replicated;
+pub(crate) mod request_failure;
 pub(crate) mod requests;
 mod requeue;
 pub(crate) mod rows;

@@ -19,7 +19,8 @@ use uuid::Uuid;
 use super::{
     caller_transaction::CallerTransaction,
     insert::{check, insert_copy},
-    timer_lock, timer_names,
+    request_failure::CancelledRequest,
+    rows, timer_lock, timer_names,
 };
 use crate::{
     SeaOrm,
@@ -67,6 +68,8 @@ struct LockedRow {
     copies: u32,
     /// Whether the event is a request whose outcome a saga waits for.
     is_step: bool,
+    /// What the asker gets, if the event is a request.
+    failure: Option<CancelledRequest>,
 }
 
 impl<'a> Timers<'a> {
@@ -229,12 +232,12 @@ impl<'a> Timers<'a> {
     }
 
     /// Deletes the held rows of an event, one per target. Deletes none if a relay has already moved one of them to its
-    /// outbox, so that the event is cancelled for all targets or for none.
+    /// outbox, so that the event is cancelled for all targets or for none. The asker of a request gets a failure.
     async fn delete_rows(&self, rows: &[TimerRow]) -> Result<Cancellation, StoreError> {
         let locked = self.lock_rows(rows).await?;
         if let Some(step) = locked.iter().find(|row| row.is_step) {
             let why = format!(
-                "event {} is the step of a saga, which would wait for ever. To send a request that can be cancelled, set a \
+                "event {} is the step of a saga, which cannot be cancelled. To send a request that can be cancelled, set a \
                  deadline, and publish the request in its handler",
                 step.message_id
             );
@@ -252,6 +255,9 @@ impl<'a> Timers<'a> {
                 self.caller()
                     .execute(self.store.sql(&delete, vec![row.id.into()]))
                     .await?;
+                if let Some(failure) = &row.failure {
+                    failure.publish(self.store, self.tx).await?;
+                }
                 result = Cancellation::Cancelled;
             }
         }
@@ -263,7 +269,8 @@ impl<'a> Timers<'a> {
         let store = self.store;
         let held = &store.tables().held;
         let lock = format!(
-            "SELECT message_id, copies, timer_name, service, reason, headers FROM {held} WHERE id = ?{}",
+            "SELECT message_id, event_type, event_version, subject, ordering_key, headers, target, copies, timer_name, \
+             service, reason FROM {held} WHERE id = ?{}",
             store.dialect().for_update()
         );
         let mut locked = Vec::new();
@@ -275,11 +282,14 @@ impl<'a> Timers<'a> {
                     let is_own = row.get::<Option<String>>("timer_name")? == *name
                         && row.get::<Option<String>>("service")?.as_deref() == store.service.name()
                         && row.get::<String>("reason")? != "discarded";
+                    let event = rows::outbox(row);
+                    let target: String = row.get("target")?;
                     let locked_row = LockedRow {
                         id: *id,
-                        message_id: row.get("message_id")?,
+                        message_id: event.id,
                         copies: row.get("copies")?,
-                        is_step: SagaAddress::of_asker(&row.get::<String>("headers")?).is_some(),
+                        is_step: SagaAddress::of_asker(&event.headers).is_some(),
+                        failure: CancelledRequest::of_row(store, &target, &event),
                     };
                     Ok(is_own.then_some(locked_row))
                 });

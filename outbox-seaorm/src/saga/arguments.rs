@@ -6,10 +6,12 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     __private::HandlerArgument,
     HandlerCall, HandlerError,
+    broker::DeadReason,
     internal::{ArgumentRole, LoadedArgument, SagaArgument, StartsSaga},
 };
 
 use super::{
+    arrival::ArrivalKind,
     handle::{EndedSaga, MaybeEnded, NewSaga, Saga, SagaEntry},
     journal::SagaEffect,
     session::{SagaPhase, SagaSession},
@@ -72,8 +74,18 @@ impl<'a, S: SagaState> HandlerArgument<'a> for Saga<S> {
                     session.record_only(SagaEffect::Dropped).await?;
                     Ok(None)
                 }
-                SagaPhase::Ended => Err(needs_maybe_ended::<S>("has arrived after the end of")),
+                SagaPhase::Ended => {
+                    let reason = match session.arrival.kind {
+                        ArrivalKind::Outcome { .. } => DeadReason::LateReply,
+                        _ => DeadReason::Rejected,
+                    };
+                    Err(needs_maybe_ended::<S>(
+                        reason,
+                        "has arrived after the end of",
+                    ))
+                }
                 SagaPhase::Late => Err(needs_maybe_ended::<S>(
+                    DeadReason::LateReply,
                     "is a late reply to a closed step of",
                 )),
                 SagaPhase::Open | SagaPhase::NotStarted => {
@@ -133,18 +145,18 @@ impl<'a, S: SagaState> HandlerArgument<'a> for SagaEntry<S> {
 }
 
 fn second_start<S: SagaState>(phase: &str) -> HandlerError {
-    HandlerError::reject(format!(
+    HandlerError::reject(DeadReason::SecondStart.because(format!(
         "the message would start the saga `{}`, and the saga with its key {phase}: discard the message, or let its \
-         handler take `SagaEntry` instead of `NewSaga`, and replay the message. That handler can ignore a start, or \
-         start an ended saga again",
+         handler take `SagaEntry` instead of `NewSaga`, and replay the message by its id. That handler can ignore a start, \
+         or start an ended saga again",
         S::NAME
-    ))
+    )))
 }
 
-fn needs_maybe_ended<S: SagaState>(relation: &str) -> HandlerError {
-    HandlerError::reject(format!(
+fn needs_maybe_ended<S: SagaState>(reason: DeadReason, relation: &str) -> HandlerError {
+    HandlerError::reject(reason.because(format!(
         "the message {relation} its saga `{}`: let its handler take `MaybeEnded` instead of `Saga`, and replay the \
-         message. Discard it only if the work that it reports needs no compensation",
+         message by its id. Discard it only if the work that it reports needs no compensation",
         S::NAME
-    ))
+    )))
 }

@@ -74,7 +74,14 @@ impl Journal {
         })
     }
 
-    /// Returns the consumers of the listed messages.
+    /// Works like [`is_before_restart`](Self::is_before_restart) for a dead letter, which can be from another stream than
+    /// the start. Only the times then tell their order.
+    pub(super) fn is_letter_of_earlier_run(&self, position: &StreamPosition) -> bool {
+        let is_older = |restart: &StreamPosition| position.stored_at < restart.stored_at;
+        self.is_before_restart(position) || self.restart.as_ref().is_some_and(is_older)
+    }
+
+    /// Returns the time of the first deadline.
     pub(super) fn first_due_at(&self) -> Option<SystemTime> {
         self.deadlines.iter().map(|deadline| deadline.due_at).min()
     }

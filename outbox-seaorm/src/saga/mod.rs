@@ -8,7 +8,7 @@
 //! | The saga is saved after the handler | `save`, `taken_requests` |
 //! | A caller sends a request, and waits for the reply | `request` |
 //! | Operators and the application read sagas | `read`, `overdue` |
-//! | Dead letters are replayed, and rows are erased and pruned | `letters`, `retention` |
+//! | Dead letters are replayed, and rows are erased and pruned | `letters`, `runs`, `retention` |
 //!
 //! A handler's transaction takes its locks in this order: the inbox row, the saga, its steps, the rows of deadlines.
 
@@ -22,6 +22,7 @@ pub(crate) mod read;
 mod request;
 pub(crate) mod retention;
 mod row;
+pub(crate) mod runs;
 mod save;
 mod session;
 mod state;

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::SystemTime};
 
 use outbox_core::{
     HandlerCall, HandlerError,
+    broker::DeadReason,
     internal::{EventRole, SagaAddress, SagaCall, SagaScope, StartsSaga, one_line},
 };
 use tokio::sync::Mutex;
@@ -112,7 +113,8 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         };
         match admission {
             SagaAdmission::Call(phase) => {
-                session.check_backfill().await?;
+                session.check_run()?;
+                session.check_other_consumers().await?;
                 return session.begin_call(phase).await.map(Some);
             }
             SagaAdmission::Skip => session.release().await?,
@@ -228,21 +230,31 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         Ok(SagaAdmission::Call(phase))
     }
 
-    /// Fails if the saga must not get an old message without an operator's replay. A handler that is added, or that moves
-    /// to another consumer, gets all messages that the stream still has.
-    async fn check_backfill(&self) -> Result<(), HandlerError> {
-        if self.call.is_replayed() {
-            return Ok(());
-        }
+    /// Fails if the message belongs to an earlier run, unless an operator knows that and has replayed it. Such a message is
+    /// an old event for an added handler, or a replay.
+    fn check_run(&self) -> Result<(), HandlerError> {
         // An outcome or a deadline of an earlier run is recognised by its id.
-        if !self.arrival.has_address()
-            && let Some(row) = &self.stored
-            && let Some(position) = self.call.0.context().origin()
-            && row.journal.is_before_restart(position)
-        {
+        let row = self.stored.as_ref().filter(|_| !self.arrival.has_address());
+        let Some((row, position)) = row.zip(self.call.0.context().origin()) else {
+            return Ok(());
+        };
+        let is_earlier = match self.call.replayed_after() {
+            None => row.journal.is_before_restart(position),
+            Some(DeadReason::EarlierRun) => false,
+            Some(_) => row.journal.is_letter_of_earlier_run(position),
+        };
+        if is_earlier {
             return Err(of_earlier_run::<S>());
         }
-        if letters::is_given_up_elsewhere(self.tx, self.call, self.address()).await? {
+        Ok(())
+    }
+
+    /// Fails if another consumer has given the message up, unless the message is a replay. A handler that moves to another
+    /// consumer gets all messages that the stream still has.
+    async fn check_other_consumers(&self) -> Result<(), HandlerError> {
+        if self.call.replayed_after().is_none()
+            && letters::is_given_up_elsewhere(self.tx, self.call, self.address()).await?
+        {
             return Err(given_up::<S>());
         }
         Ok(())
@@ -268,14 +280,14 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         }
         for (field, value) in self.call.subject_fields() {
             if let Some(first) = journal.fields.get(&field).filter(|first| **first != value) {
-                return Err(HandlerError::reject(format!(
+                return Err(HandlerError::reject(DeadReason::OtherTenant.because(format!(
                     "the message has `{}` as its `{field}`, and its key finds a saga `{}` that was started with `{}`: put \
                      `{field}` into the `key` of each `#[event(..)]` of the saga. If both belong to one saga, add \
                      `ignore_subject_fields = true` to `#[saga(..)]`",
                     one_line(&value, 100),
                     S::NAME,
                     one_line(first, 100)
-                )));
+                ))));
             }
         }
         Ok(())
@@ -408,11 +420,11 @@ fn erased<S: SagaState>() -> HandlerError {
 }
 
 fn of_earlier_run<S: SagaState>() -> HandlerError {
-    HandlerError::reject(format!(
+    HandlerError::reject(DeadReason::EarlierRun.because(format!(
         "the message belongs to an earlier run of its saga `{}`, whose key has started again since: discard the message, \
-         or replay it if it also applies to the new run",
+         or replay it by its id if it also applies to the new run",
         S::NAME
-    ))
+    )))
 }
 
 fn given_up<S: SagaState>() -> HandlerError {

@@ -41,7 +41,10 @@ async fn bytes_that_are_no_text_and_huge_headers_do_not_stop_the_queue() {
     let (broker, exchange) = exchange().await;
     // Its columns are the smallest.
     let shop = Service::on(Database::MariaDb, "shop", &broker).await;
-    let running = shop.start(handlers![import].ordered()).await;
+    let consumer = handlers![import]
+        .ordered()
+        .on_dead_event(outbox::DeadKeyPolicy::Skip);
+    let running = shop.start(consumer).await;
     publish_with_pika(&exchange, "unreadable").await;
     shop.await_mails(1..=7).await;
     await_dead_letters(&shop, 3).await;

@@ -219,7 +219,10 @@ mod a_replay_keeps_the_id_and_an_unusual_subject {
             .send(&subject, &[("Nats-Msg-Id", "7")], "a")
             .await;
         audit.world.send(&subject, &[], "b").await;
-        let running = audit.start(handlers![second_time].ordered()).await;
+        let consumer = handlers![second_time]
+            .ordered()
+            .on_dead_event(outbox::DeadKeyPolicy::Skip);
+        let running = audit.start(consumer).await;
         audit
             .world
             .until("dead letters", async || {

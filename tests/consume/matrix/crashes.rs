@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use outbox::{Consumer, IntegrationEvent, handlers};
-use outbox_tests::{Database, eventually};
+use outbox::{Consumer, IntegrationEvent, admin::MessageFilter, handlers};
+use outbox_tests::{Database, Operate, eventually};
 
 use crate::{
     consume::{
@@ -44,6 +44,8 @@ async fn only_the_message_that_crashes_is_blamed(cell: Cell) {
         );
         let process = spawn(&world);
         let is_done = eventually("a crash, or the end", DEADLINE, async || {
+            let all = MessageFilter::default();
+            world.admin().release_key(all).await.unwrap();
             let is_done = !world.dead_letters().await.is_empty() && world.is_settled().await;
             (is_done || process.has_exited()).then_some(is_done)
         });
@@ -71,9 +73,7 @@ async fn a_commit_and_a_crash_lose_nothing(cell: Cell) {
         // The COMMIT was refused.
         return world.finish(running, 1..=6, &[]).await;
     }
-    world
-        .until("the end", async || world.is_settled().await)
-        .await;
+    world.release_keys().await;
     running.stop().await.unwrap();
     world.assert_ended_transactions(&jobs).await;
     if cell.mode != Mode::Batch {

@@ -100,9 +100,7 @@ async fn an_ended_transaction_is_a_dead_letter(cell: Cell) {
     world.publish(&jobs).await;
     world.until_stuck(&running, "dead letter").await;
     world.refuse_dead_letters(false).await;
-    world
-        .until("the end", async || world.is_settled().await)
-        .await;
+    world.release_keys().await;
     // A consumer whose last deliveries have all failed is not healthy.
     world.publish(&self::jobs(11, |_| vec![])[10..]).await;
     world.settle(&running).await;

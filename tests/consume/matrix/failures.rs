@@ -148,9 +148,7 @@ async fn a_requested_delay_holds(cell: Cell) {
     world.until("three calls", async || calls(2) >= 3).await;
     assert!(world.clock.now() > began + RETRY_AFTER * 9);
     world.advance(Duration::from_hours(24)).await;
-    world
-        .until("the end", async || world.is_settled().await)
-        .await;
+    world.release_keys().await;
     running.stop().await.unwrap();
     world
         .assert_result([1, 3, 5, 6], &["out-of-attempts", "unavailable"])

@@ -83,7 +83,7 @@ async fn plain_json_is_retried_replayed_and_handled_once(cell: Cell) {
     world
         .send("shop.tenant-1.exported", &[], "not for this consumer")
         .await;
-    let running = world.start_consumer(consumer(cell.mode)).await;
+    let running = world.start_skipping(consumer(cell.mode)).await;
     let has_failed =
         async || world.dead_letters().await.len() == 3 && world.probe.attempts(6).contains(&2);
     world

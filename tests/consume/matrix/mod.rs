@@ -5,6 +5,7 @@
 mod cancellations;
 #[cfg(feature = "all")]
 mod crashes;
+mod dead_keys;
 mod deploys;
 mod effects;
 mod failures;

@@ -133,7 +133,7 @@ async fn discard_and_restore(world: &World, admin: &Admin) {
             async || world.dead_letters().await.len() == count && world.is_settled().await;
         world.until("the dead letters", are_dead).await;
     };
-    let running = world.start().await;
+    let running = world.start_skipping(world.cell.consumer()).await;
     world.publish(&jobs[..3]).await;
     until_dead(3).await;
     let plan = admin
@@ -217,7 +217,10 @@ async fn the_replays_of_a_key_keep_their_order(cell: Cell) {
     for job in &mut jobs {
         job.steps = vec![Step::Reject];
     }
-    let (running, other) = (world.start().await, world.start().await);
+    let (running, other) = (
+        world.start_skipping(world.cell.consumer()).await,
+        world.start_skipping(world.cell.consumer()).await,
+    );
     world.publish(&jobs).await;
     world
         .until("the dead letters", async || {

@@ -140,6 +140,7 @@ async fn a_narrowed_consumer_handles_no_other_subject(cell: Cell) {
         .run(Action::RemoveSubject(removal), "ann", "")
         .await
         .unwrap();
+    world.release_keys().await;
     publish(&world, &[31]).await;
     finish(&world, narrow, &[1, 2, 11, 21, 31]).await;
     assert_eq!(

@@ -201,14 +201,14 @@ on_every_database! {
         wait_for_the_own_key_only(&shop, Broker::new(shop.broker.clone())).await;
     }
 
-    /// By default, the next event of the key follows a dead one.
+    /// With `Skip`, the next event of the key follows a dead one.
     async fn a_dead_event_of_an_ordered_consumer_is_passed_over(db: TestDatabase) {
         let shop = open(db).await;
         let script = Script::new(|number, _| if number == 2 { Act::Reject } else { Act::Ship });
         for number in 1..=4 {
             shop.order_for(number, Some("a")).await;
         }
-        let running = process(&shop.bus, Broker::new(shop.broker.clone()), &script, following());
+        let running = process(&shop.bus, Broker::new(shop.broker.clone()), &script, following().on_dead_event(DeadKeyPolicy::Skip));
         await_steps(&shop, "a", &[1, 3, 4]).await;
         assert_eq!(shop.await_dead_letters(1).await[0].consumer.as_deref(), Some("following"));
         running.stop().await;
@@ -249,7 +249,7 @@ on_every_database! {
         relay.stop().await;
     }
 
-    /// With `Block`, the others of the key wait for the operator. A replayed event goes before them.
+    /// The others of the key wait for the operator. A replayed event goes before them.
     async fn a_dead_event_blocks_its_key_until_it_is_replayed_or_discarded(db: TestDatabase) {
         let shop = open(db).await;
         let script = Script::new(|number, starts| match number {
@@ -261,7 +261,7 @@ on_every_database! {
         for number in 1..=14 {
             ids.push(shop.order_for(number, Some(if number < 10 { "a" } else { "b" })).await);
         }
-        let consumer = following().on_dead_event(DeadKeyPolicy::Block);
+        let consumer = following();
         let running = process(&shop.bus, Broker::new(shop.broker.clone()), &script, consumer);
         let letters = shop.bus.admin().broker(shop.broker.clone());
         let found = eventually("two dead letters", DEADLINE, async || {

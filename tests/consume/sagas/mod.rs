@@ -2,6 +2,8 @@
 
 mod announcements;
 mod batch;
+mod cancellations;
+mod dead_keys;
 mod deadlines;
 mod deploys;
 mod identity;

@@ -57,6 +57,7 @@ on_every_database! {
         assert_eq!(admin.saga_state(&saga, "ann").await.unwrap(), None);
         assert_eq!(desk.test.published::<Reminder>().await.unwrap().len(), 0);
         desk.assert_dead(&["an operator has erased"]).await;
+        assert!(admin.discard(outbox::admin::MessageFilter::default()).await.unwrap());
         desk.send(&opened("a")).await;
         assert_eq!(desk.tally("a").await.sum, 0);
         assert!(admin.act(Action::EraseSaga(SagaRef::new("tally", "b"))).await.is_err());

@@ -236,7 +236,8 @@ on_every_database! {
             assert_eq!(test.published::<PartMade>().await.unwrap().len(), 0);
             assert_eq!(test.published::<outbox::Dead<MakePart>>().await.unwrap().len(), 1);
 
-            assert!(test.bus().admin().replay(outbox::admin::MessageFilter::default()).await.unwrap());
+            let letter = test.dead_letters().await.unwrap().remove(0);
+            assert!(test.bus().admin().replay(letter.id).await.unwrap());
             test.settle().await.unwrap();
             assert_eq!(test.published::<PartMade>().await.unwrap().len(), 1);
             running.stop().await.unwrap();

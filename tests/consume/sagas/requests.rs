@@ -5,7 +5,7 @@ use std::time::Duration;
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, PendingReply, PublishOptions, Replace,
     ReplyError, ReplyTo, State,
-    admin::MessageFilter,
+    admin::{MessageFilter, MessageRef},
     handler, handlers, replies,
     saga::{Saga, SagaEntry, SagaState},
 };
@@ -125,12 +125,11 @@ async fn a_caller_gets_the_first_outcome_from_another_service(cell: Cell) {
 
     repair.send(true).unwrap();
     let admin = credit.admin().broker(world.broker());
-    assert!(
-        admin
-            .replay(MessageFilter::for_consumer("credit"))
-            .await
-            .unwrap()
-    );
+    let letter = MessageRef::Message {
+        consumer: Some("credit".to_owned()),
+        id: refused.id(),
+    };
+    assert!(admin.replay(letter).await.unwrap());
     world.await_effects(2).await;
     assert_eq!(ask(&caller, 1).await.wait(DEADLINE).await.unwrap().limit, 2);
     eventually("all work is done", DEADLINE, async || {

@@ -168,6 +168,7 @@ on_every_database! {
         assert_eq!(count(&db, &table).await, 0);
         desk.send(&opened("a")).await;
         desk.send(&changed("a", Change::AddAndReject(5))).await;
+        assert!(desk.test.bus().admin().release_key(MessageFilter::default()).await.unwrap());
         desk.send(&changed("a", Change::Add(1))).await;
         assert_eq!(desk.tally("a").await.sum, 1);
         desk.stop().await;

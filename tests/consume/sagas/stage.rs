@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use outbox::{
     Bus, Consumer, IntegrationEvent, Running, Runtime,
-    admin::{Admin, DeadLetterSummary, MessageFilter, SagaDetails, SagaRef},
+    admin::{Admin, DeadLetterSummary, MessageFilter, SagaDetails, SagaRef, Selection},
     saga::SagaState,
 };
 use outbox_tests::{Operate, eventually};
@@ -171,13 +171,11 @@ impl Stage {
         );
     }
 
+    /// Replays each letter by its id, because a filter leaves some kinds out.
     pub(super) async fn replay_all(&self, service: &str) {
-        assert!(
-            self.admin(service)
-                .replay(MessageFilter::default())
-                .await
-                .unwrap()
-        );
+        let letters = self.letters(service).await;
+        let ids = Selection::Ids(letters.iter().map(|letter| letter.id.into()).collect());
+        assert!(self.admin(service).replay(ids).await.unwrap());
         self.settle().await;
     }
 

@@ -297,6 +297,8 @@ on_every_database! {
             desk.send(&changed(key, Change::Close)).await;
         }
         desk.send(&changed("dead", Change::Add(1))).await;
+        // A letter that blocks its key counts as a waiting message.
+        assert!(desk.test.bus().admin().release_key(MessageFilter::default()).await.unwrap());
         let test = desk.stop().await;
         test.clock().advance(5 * DAY);
         let desk = Desk::start(test, consumers()).await;

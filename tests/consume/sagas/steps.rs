@@ -2,7 +2,7 @@
 
 use outbox::{
     Bus, Context, HandlerError, IntegrationEvent, PublishOptions, State,
-    admin::{Action, MessageFilter, SagaEffect},
+    admin::{Action, SagaEffect},
     handler, handlers, replies,
     saga::{NewSaga, Saga, SagaEntry, SagaState},
 };
@@ -177,9 +177,10 @@ async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
         ..Batch::with(&[2])
     };
     assert_eq!(stage.saga::<Batch>("7").await.0, waiting);
+    let letter = stage.letters("factory").await.remove(0);
     let plan = stage
         .admin("factory")
-        .plan(Action::Replay(MessageFilter::default().into()))
+        .plan(Action::Replay(letter.id.into()))
         .await
         .unwrap();
     assert!(
@@ -491,7 +492,11 @@ async fn an_announcement_that_the_broker_does_not_take_blocks_no_event(cell: Cel
     let bus = world.real_clock_bus();
     let runtime = bus
         .runtime()
-        .consumer(handlers![test_part].ordered())
+        .consumer(
+            handlers![test_part]
+                .ordered()
+                .on_dead_event(outbox::DeadKeyPolicy::Skip),
+        )
         .consumer(handlers![note_result].ordered());
     let running = world.start_as_it_is(runtime).await;
     // The first announcement opens the circuit of its subject, and the later ones find it open.

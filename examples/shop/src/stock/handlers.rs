@@ -1,6 +1,6 @@
 //! Neither handler checks whether it has seen an order before. The inbox does that.
 
-use outbox::{Consumer, Context, DeadKeyPolicy, HandlerError, handler, handlers};
+use outbox::{Consumer, Context, HandlerError, handler, handlers};
 use sea_orm::{
     ActiveModelTrait, ColumnTrait, DatabaseTransaction, DbErr, EntityTrait, ExprTrait, ModelTrait,
     QueryFilter, QuerySelect, Set, sea_query::Expr,
@@ -14,9 +14,7 @@ use crate::events::{OrderAbandoned, OrderConfirmed, StockRefused, StockReserved}
 
 pub fn consumer() -> Consumer {
     // Without the order, a release could overtake its reservation, and the pieces would stay reserved.
-    handlers![reserve, release]
-        .ordered()
-        .on_dead_event(DeadKeyPolicy::Block)
+    handlers![reserve, release].ordered()
 }
 
 #[handler(consumer = "reservations")]

@@ -18,6 +18,7 @@ use crate::{
     handler::{StateMap, VersionScope},
     middleware::{BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Stack, without_inbox},
     name,
+    policy::DeadKeyPolicy,
     store::{ConnectionShare, InboxStore, largest_share},
 };
 
@@ -185,6 +186,7 @@ impl Consumer {
             order: self
                 .is_ordered()
                 .then(|| self.on_dead_event.unwrap_or_default()),
+            has_explicit_block: self.on_dead_event == Some(DeadKeyPolicy::Block),
             consumer_limits: limits,
             sagas: saga_routing(service, self.handlers()),
             saga_events: Arc::clone(saga_events),

@@ -411,8 +411,11 @@ impl Consumer {
         self
     }
 
-    /// The policy for later events of an ordering key, after one of its events became a dead letter. By default, the
-    /// later events are handled. Only for an [`ordered`](Self::ordered) consumer.
+    /// The policy for later events of an ordering key, after one of its events became a dead letter. This option needs an
+    /// [`ordered`](Self::ordered) consumer.
+    ///
+    /// By default, the later events wait, unless the dead letter is a request whose asker has got the failure, or its
+    /// handler has moved to another consumer. With an explicit [`DeadKeyPolicy::Block`], they wait for these, too.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = Some(policy);
         self

@@ -54,7 +54,8 @@ impl Admin {
                 });
                 for page in pages {
                     let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
-                    let letters = self.letters_of_waiting(consumer, page).await?;
+                    let mut letters = self.letters_of_waiting(consumer, page).await?;
+                    self.fail_waiting_requests(&mut letters).await?;
                     in_consumer(consumer).cancel(&ids, &letters).await?;
                 }
             }

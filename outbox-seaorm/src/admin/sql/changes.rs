@@ -6,13 +6,18 @@ use std::time::Duration;
 use outbox_core::{
     error::StoreError,
     store::{HeldReason, HeldRow},
+    wire,
 };
 use sea_orm::Statement;
 
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, dialect::MESSAGE},
-    outbox::{cancellation, schedules, timer_names},
+    db::{
+        clock::duration_micros,
+        dialect::{MESSAGE, sql},
+        system_transaction::SystemTransaction,
+    },
+    outbox::{cancellation, request_failure::CancelledRequest, schedules, timer_names},
 };
 
 const CHANGE: &str = "change a held event";
@@ -97,6 +102,40 @@ pub(crate) async fn change(
     Ok(store.execute(CHANGE, update).await?.rows_affected() == 1)
 }
 
+/// Discards a dead event. Returns `false` if the event is no longer dead.
+pub(crate) async fn discard(
+    store: &SeaOrm,
+    held: &HeldRow,
+    entry: i64,
+) -> Result<bool, StoreError> {
+    let discard = statement(store, held.id, HeldChange::Discard, entry);
+    give_up(store, held, discard).await
+}
+
+/// Runs `change`, after which the event is not published. Returns whether it has changed the row. If the event is a
+/// request, its failure commits with the change.
+async fn give_up(store: &SeaOrm, held: &HeldRow, change: Statement) -> Result<bool, StoreError> {
+    let Some(failure) = CancelledRequest::of_row(store, &held.target, &held.row) else {
+        return Ok(store.execute(CHANGE, change).await?.rows_affected() == 1);
+    };
+    let tx = SystemTransaction::begin(store, CHANGE).await?;
+    let is_changed = tx.execute(change).await? == 1;
+    if is_changed {
+        // After a restore, this header shows that the asker has got the failure.
+        let headers = format!(
+            "{}\n{}: {}\n",
+            held.row.headers.trim_end(),
+            wire::ANNOUNCEMENT,
+            failure.record.id
+        );
+        let mark =
+            sql!("UPDATE {store.tables().held} SET headers = ${headers} WHERE id = ${held.id}");
+        tx.execute(store.statement(mark)).await?;
+        failure.publish(store, tx.connection()?).await?;
+    }
+    tx.commit().await.map(|()| is_changed)
+}
+
 /// Discards a scheduled event. If the event has a name, also deletes the name's row in `outbox_timer`. Returns `false`
 /// if the event is no longer scheduled.
 pub(crate) async fn cancel(
@@ -104,7 +143,8 @@ pub(crate) async fn cancel(
     timer: &HeldRow,
     entry: i64,
 ) -> Result<bool, StoreError> {
-    let is_cancelled = change(store, timer.id, HeldChange::Cancel, entry).await?;
+    let cancel = statement(store, timer.id, HeldChange::Cancel, entry);
+    let is_cancelled = give_up(store, timer, cancel).await?;
     if is_cancelled {
         schedules::skip_period(store, timer).await?;
         let record = cancellation::insert_all(
@@ -139,7 +179,7 @@ pub(crate) async fn erase(store: &SeaOrm, held: &HeldRow) -> Result<bool, StoreE
 
     let sql = format!("DELETE FROM {table} WHERE id = ? AND reason IN ('dead', 'discarded')");
     let delete = store.sql(&sql, vec![held.id.into()]);
-    Ok(store.execute(CHANGE, delete).await?.rows_affected() == 1)
+    give_up(store, held, delete).await
 }
 
 /// Returns the statements that replace an event's payload, and keep the old payload in a row with the reason

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use outbox_core::{
-    broker::{BrokerInfo, ConsumerProgress},
+    broker::{BrokerInfo, ConsumerProgress, DeadReason},
     error::StoreError,
     store::Backlog,
 };
@@ -30,23 +30,25 @@ pub(crate) struct ReplayPace {
 /// Returns the statement that replays a letter. The statement changes nothing if the letter has died again since
 /// `dead_at`.
 ///
-/// Without a `pace`, the letter is due at once.
+/// Without a `pace`, the letter is due at once. `reason` replaces the letter's reason, which the replay's handler sees.
 pub(crate) fn statement(
     store: &SeaOrm,
     number: u64,
     dead_at: SystemTime,
     pace: Option<ReplayPace>,
+    reason: Option<DeadReason>,
 ) -> Statement {
     // In a rate-limited replay, the letter keeps its copy in the DLQ until it is released.
     let outdate_copy = match pace {
         Some(_) => String::new(),
         None => format!(", {}", copies::outdate(store)),
     };
+    let new_reason = reason.map_or_else(String::new, |reason| format!(", reason = '{reason}'"));
     let ReplayPace { entry, delay } = pace.unwrap_or_default();
     let dead_at_micros = store.micros("dead_at");
     store.statement(sql!(
         "UPDATE {store.tables().dead_letter} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
-         paced_by = ${entry}, replay_at = {store.after(delay)}{outdate_copy} \
+         paced_by = ${entry}, replay_at = {store.after(delay)}{outdate_copy}{new_reason} \
          WHERE number = ${number} AND state = 'dead' AND {dead_at_micros} = ${time_micros(dead_at)}"
     ))
 }

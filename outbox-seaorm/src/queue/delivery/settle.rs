@@ -8,6 +8,7 @@
 //! | `next_older` | reads the messages that this one replaces |
 //! | `in_progress` | extends the claim by the ack wait |
 //! | `terminate` | keeps the dead message so that it blocks its key, or deletes the message as `ack` does |
+//! | `terminate_without_blocking` | deletes the dead message |
 //!
 //! A delivery that has lost its [lease](super::lease) changes nothing. The process with the later delivery settles the message.
 
@@ -173,6 +174,13 @@ impl DeliveryHandle for QueueDelivery {
             if self.queue.mode == DeliveryMode::OrderedWithGlobalLimit {
                 self.queue.notify();
             }
+            return Ok(());
+        }
+        self.delete().await
+    }
+
+    async fn terminate_without_blocking(&self, _: &str) -> Result<(), BrokerError> {
+        if self.is_stale().await? {
             return Ok(());
         }
         self.delete().await

@@ -31,10 +31,10 @@ pub enum ReplyError {
     DeadLetter(Box<DeadMessage>),
     /// A handler has failed the request with [`ReplyTo::fail`](outbox_core::ReplyTo::fail), or the saga that has taken
     /// the request has ended without a reply. The `reason` is then `failed`, with the handler's text as the `error`, or
-    /// `saga-ended`. A request that was cancelled has the reason `cancelled`. There is no dead letter.
+    /// `saga-ended`. A request that was cancelled, replaced or discarded has the reason `cancelled`. There is no dead letter.
     #[error(
-        "request {} of type `{}` has failed in consumer `{}` of service `{}`, with the reason `{}`",
-        .0.id, .0.event_type, .0.consumer, .0.service, .0.reason
+        "request {} of type `{}` has failed in service `{}`, with the reason `{}`",
+        .0.id, .0.event_type, .0.service, .0.reason
     )]
     Failed(Box<DeadMessage>),
     /// This service has no committed request with this id.
