@@ -57,6 +57,10 @@ async fn rage(mut storm: Storm<'_>, world: &World) {
         findings.violations.is_empty(),
         "HISTORY_SEED={seed}: {findings}"
     );
+    assert!(
+        findings.replayed_in_order > 0,
+        "HISTORY_SEED={seed}: the history has replayed no dead letter of an ordered consumer"
+    );
     let jobs = findings.jobs.expect("three services have jobs");
     assert!(
         jobs.cases.values().all(|count| *count > 0),

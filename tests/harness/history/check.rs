@@ -15,7 +15,7 @@ use super::{
     jobs::{self, JobFindings},
     notes,
     operator::{Action, discarded},
-    plan::{Plan, SLOT},
+    plan::{Handling, Plan, SLOT},
     sagas::{self, SagaFindings},
     service::Service,
     shop::{GHOST, OF_PLACED, OF_SHIPPED, OrderPlaced, OrderShipped, ReportMade, numbers},
@@ -34,6 +34,8 @@ const LATE_COPIES: Duration = Duration::from_secs(10);
 pub struct Findings {
     /// Orders that exist, each with one effect per service.
     pub orders: usize,
+    /// Dead letters of the ordered consumer that were replayed, and have a later order of their key.
+    pub replayed_in_order: usize,
     /// Messages in the stream of the shop, repetitions included.
     pub messages: usize,
     /// Messages whose id had been in the stream before.
@@ -52,6 +54,7 @@ impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             orders,
+            replayed_in_order,
             messages,
             repeated,
             discarded,
@@ -61,7 +64,8 @@ impl fmt::Display for Findings {
         } = self;
         write!(
             f,
-            "{orders} orders, {messages} messages ({repeated} repeated, {discarded} discarded), {} violations",
+            "{orders} orders, {messages} messages ({repeated} repeated, {discarded} discarded, {replayed_in_order} replayed in \
+             order), {} violations",
             violations.len()
         )?;
         if let Some(jobs) = jobs {
@@ -207,6 +211,7 @@ async fn check_effects(world: &World, plan: Plan, findings: &mut Findings) {
             }
         }
         check_steps(db, service, violations).await;
+        findings.replayed_in_order += check_final_states(db, plan, service, violations).await;
         check_overlaps(db, service, violations).await;
     }
 }
@@ -382,6 +387,38 @@ async fn check_steps(db: &TestDatabase, service: Service, violations: &mut Vec<S
             ));
         }
     }
+}
+
+/// Each customer ends with its last order, also after the replay of an earlier one. Returns the number of such replays.
+async fn check_final_states(
+    db: &TestDatabase,
+    plan: Plan,
+    service: Service,
+    violations: &mut Vec<String>,
+) -> usize {
+    let sql = format!(
+        "SELECT customer, number FROM steps WHERE service = '{service}' AND customer IS NOT NULL ORDER BY earlier"
+    );
+    let mut applied: HashMap<String, Vec<i64>> = HashMap::new();
+    for row in rows(db, &sql).await {
+        let customer = row.try_get("", "customer").expect("a customer");
+        let number = row.try_get("", "number").expect("a number");
+        applied.entry(customer).or_default().push(number);
+    }
+    let mut replayed = 0;
+    for (customer, numbers) in applied {
+        let (state, last_placed) = (numbers.last(), numbers.iter().max());
+        if state != last_placed {
+            violations.push(format!(
+                "{service}: {customer} ends with order {state:?}, and not with {last_placed:?}"
+            ));
+        }
+        let earlier = numbers.iter().filter(|number| Some(*number) != last_placed);
+        replayed += earlier
+            .filter(|number| plan.of(**number).handling == Handling::Reject)
+            .count();
+    }
+    replayed
 }
 
 /// Two handlers of one key in an ordered consumer have never committed overlapping work.

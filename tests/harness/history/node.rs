@@ -298,7 +298,7 @@ fn consumers(slot: i64, build: Build, db: &DatabaseConnection) -> Vec<Consumer> 
     } else {
         (handlers![bill], following)
     };
-    let following = following.ordered().on_dead_event(DeadKeyPolicy::Block);
+    let following = following.ordered();
     let mut booking = handlers![book].batch_size(10);
     if build.is_narrow {
         booking = booking.subjects(["shop.orders.shipped.0"]);
@@ -308,7 +308,8 @@ fn consumers(slot: i64, build: Build, db: &DatabaseConnection) -> Vec<Consumer> 
     if has_defaults() {
         // No backfill can bring back a message that this consumer has lost.
         all.push(billing.start_at(StartAt::Now));
-        all.push(handlers![count].ordered());
+        let counting = handlers![count].ordered();
+        all.push(counting.on_dead_event(DeadKeyPolicy::Skip));
     } else {
         all.push(billing);
     }

@@ -70,7 +70,8 @@ pub(super) async fn create_tables(db: &DatabaseConnection) -> Result<(), DbErr> 
     let of_services = [OF_PLACED, OF_SHIPPED, &discards, &["repaired", "noted"]].concat();
     let of_services = of_services.into_iter().map(|table| {
         let more = match table {
-            "steps" | "counts" => ", customer VARCHAR(40), previous BIGINT NOT NULL",
+            "steps" => ", customer VARCHAR(40), previous BIGINT NOT NULL, earlier BIGINT",
+            "counts" => ", customer VARCHAR(40), previous BIGINT NOT NULL",
             _ => "",
         };
         format!("CREATE TABLE {table} (service VARCHAR(40) NOT NULL, number BIGINT NOT NULL{more})")
@@ -132,6 +133,8 @@ pub(super) async fn ship_in(
 }
 
 /// Writes each order with the one before it of the same customer, as this transaction sees it.
+///
+/// The order with the most `earlier` ones was applied last, and so is the customer's state.
 #[handler(
     consumer = "following",
     timeout = Duration::from_secs(1)
@@ -149,8 +152,8 @@ pub(super) async fn follow_in(
     let (number, service) = (order.number, service(cx));
     let sql = match order.customer {
         Some(customer) => format!(
-            "INSERT INTO steps (service, number, customer, previous) \
-             SELECT '{service}', {number}, '{customer}', COALESCE(MAX(number), -1) FROM steps \
+            "INSERT INTO steps (service, number, customer, previous, earlier) \
+             SELECT '{service}', {number}, '{customer}', COALESCE(MAX(number), -1), COUNT(*) FROM steps \
              WHERE service = '{service}' AND customer = '{customer}'"
         ),
         None => format!(
