@@ -17,7 +17,9 @@ use outbox::{
     handler, handlers,
     testing::Test,
 };
-use outbox_tests::{Database, TestDatabase, chain, of_database, on_every_database, rotation};
+use outbox_tests::{
+    Database, TestDatabase, chain, eventually, of_database, on_every_database, rotation,
+};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement, TransactionTrait,
 };
@@ -180,6 +182,10 @@ const WRITE_WITH_SEA_ORM: Writer = |bus, number| {
             if rng.bool() {
                 script.run(sea_orm_operation(&tx, rng)).await.ok()?;
             } else {
+                if tx.get_database_backend() == sea_orm::DbBackend::MySql {
+                    // outbox learns the session with the first nested transaction. The limits describe the other case.
+                    tx.begin().await.ok()?.commit().await.ok()?;
+                }
                 script.run(sea_orm_operation(&*tx, rng)).await.ok()?;
             }
         }
@@ -282,7 +288,11 @@ async fn assert_handlers_have_their_effects(db: &TestDatabase, consumer: Consume
     let runtime = test.bus().runtime().state(calls.clone()).consumer(consumer);
     let running = runtime.start().await.unwrap();
     place(test.bus(), 1..=MESSAGES).await;
-    test.settle().await.unwrap();
+    // One call can be too short on MySQL, where each connection whose driver hangs takes a second to close.
+    eventually("the end of all messages", DEADLINE, async || {
+        test.settle().await
+    })
+    .await;
     running.stop().await.unwrap();
 
     assert_eq!(

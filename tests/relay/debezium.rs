@@ -50,7 +50,9 @@ async fn the_outbox_event_router_finds_its_columns() {
         shop.db.connection.query_all_raw(statement).await.unwrap()
     };
     query("SELECT pg_create_logical_replication_slot('debezium', 'test_decoding')").await;
-    let id = shop.order_for(7, Some("ann")).await;
+    let tx = shop.bus.begin().await.unwrap();
+    let id = shop.order_in(&tx, 7, Some("ann")).await;
+    tx.commit().await.unwrap();
     let changes =
         query("SELECT data FROM pg_logical_slot_get_changes('debezium', NULL, NULL)").await;
     let changes = changes

@@ -37,7 +37,7 @@ fn echo_of(tx: &AnyTransaction) -> Option<Echo> {
 }
 
 /// Returns whether a cancelled statement can leave the driver waiting for an answer that never comes.
-pub(super) fn can_hang(tx: &impl ConnectionTrait) -> bool {
+pub(crate) fn can_hang(tx: &impl ConnectionTrait) -> bool {
     dialect::of_usable(tx).echo() == Some(Echo::Error)
 }
 
@@ -114,7 +114,12 @@ async fn fail_until_in_step(
 }
 
 async fn execute(tx: &AnyTransaction, sql: &str) -> Result<(), DbErr> {
-    without_panic(tx.execute_unprepared(sql)).await.map(drop)
+    let statement = without_panic(tx.execute_unprepared(sql));
+    let answer = match &tx.hang_watch {
+        Some(watch) => watch.run(statement).await,
+        None => statement.await,
+    };
+    answer.map(drop)
 }
 
 /// The driver can panic when it parses an answer that it has not expected.

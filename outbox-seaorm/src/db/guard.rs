@@ -33,7 +33,8 @@ use sea_orm::{
 };
 
 use crate::db::{
-    auto_rollback, dialect,
+    auto_rollback,
+    dialect::{self, TransactionSession, read_identity},
     driver::{AnyTransaction, Nesting, SqlLibrary},
     echo,
     error::{Code, DatabaseError, NESTED_BEGIN, code, failed, is_out_of_step, kind, was_answered},
@@ -59,14 +60,15 @@ pub(crate) struct BegunTransaction {
     pub(crate) session: Option<SessionFilter>,
 }
 
-/// Begins a transaction on the user's pool `db`. `guard` is the statement that sets the guard savepoint, if the
+/// Begins a transaction on the user's pool. `guard` is the statement that sets the guard savepoint, if the
 /// transaction needs one now.
 pub(crate) async fn begin(
-    db: DatabaseConnection,
+    pools: Arc<Pools>,
     driver: SqlLibrary,
     guard: Option<&'static str>,
 ) -> Result<AnyTransaction, StoreError> {
     let begun = run_to_completion(async move {
+        let db = pools.user().clone();
         let can_combine =
             driver == SqlLibrary::Sqlx && dialect::of_usable(&db).combines_boundaries();
         let tx = match guard {
@@ -75,8 +77,9 @@ pub(crate) async fn begin(
                 AnyTransaction::begin_sqlx(db, format!("BEGIN; {guard}")).await?
             }
             Some(guard) => {
-                let tx = AnyTransaction::begin(db, driver, None).await?;
-                tx.execute_unprepared(guard).await?;
+                let mut tx = AnyTransaction::begin(db, driver, None).await?;
+                let session = set_and_identify(&tx, guard).await?;
+                tx.hang_watch = pools.hang_watch(session);
                 tx
             }
         };
@@ -84,6 +87,24 @@ pub(crate) async fn begin(
         Ok(tx)
     });
     panic_as_error(begun.await).map_err(|error| failed(BEGIN, &error))
+}
+
+/// Runs the statement `guard`. Returns the session of `tx` if the driver can hang, and the same round trip can find it.
+async fn set_and_identify(
+    tx: &AnyTransaction,
+    guard: &str,
+) -> Result<Option<SessionFilter>, DbErr> {
+    let sessions = dialect::of_usable(tx).sessions();
+    let sessions = sessions.filter(|_| tx.is_of_sqlx() && echo::can_hang(tx));
+    let Some(TransactionSession::Queried { query, condition }) =
+        sessions.map(|sessions| sessions.transaction_session())
+    else {
+        return tx.execute_unprepared(guard).await.map(|_| None);
+    };
+    let answer = tx.query_unprepared(format!("{guard}; {query}")).await;
+    Ok(read_identity(answer)?
+        .and_then(condition)
+        .map(SessionFilter))
 }
 
 /// Begins a transaction on the handlers' pool, without the guard savepoint. The caller must set the guard, and can send

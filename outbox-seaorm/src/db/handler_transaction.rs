@@ -90,9 +90,9 @@ impl Db {
         driver: SqlLibrary,
     ) -> Result<AnyTransaction, StoreError> {
         self.check_connection(guard::BEGIN)?;
-        let db = self.connections.user().clone();
+        let pools = Arc::clone(&self.connections);
         let guard = self.dialect().guard(ConnectionOwner::Application);
-        self.with_writer_lock(move || guard::begin(db.clone(), driver, Some(guard)))
+        self.with_writer_lock(move || guard::begin(Arc::clone(&pools), driver, Some(guard)))
             .await
     }
 

@@ -10,7 +10,7 @@ pub(crate) mod combined_begin;
 pub(crate) mod connection_limit;
 pub(crate) mod dialect;
 pub(crate) mod driver;
-mod echo;
+pub(crate) mod echo;
 pub(crate) mod error;
 pub(crate) mod guard;
 mod handle;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use outbox_core::error::StoreError;
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, TransactionTrait};
+use sea_orm::{ConnectionTrait, DbErr, TransactionTrait};
 
 use super::{
     driver::{AnyTransaction, Nesting},
@@ -40,12 +40,11 @@ pub(crate) fn is_plain(sql: &str) -> bool {
 /// Runs `last_statements` and commits, unless the transaction has ended or has an open nested one.
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
-    tx: DatabaseTransaction,
+    tx: AnyTransaction,
     history: TransactionHistory,
     last_statements: Vec<String>,
 ) -> Result<(), StoreError> {
     let checked = async move {
-        let tx = AnyTransaction::from(tx);
         match probe(&tx, history, last_statements).await {
             Ok(()) => Ok(tx),
             Err(error) => {

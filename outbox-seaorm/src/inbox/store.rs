@@ -81,7 +81,7 @@ impl InboxStore for SeaOrm {
         messages: &[MessageKey],
     ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
         let (tx, recorded) = begin(self, None, writer, messages, messages).await?;
-        Ok((for_handler(self, tx), recorded))
+        Ok((for_handler(self, writer, tx), recorded))
     }
 
     async fn commit_recorded(
@@ -336,7 +336,7 @@ impl InboxStore for SeaOrm {
         messages: &[MessageKey],
     ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
         let (tx, recorded) = shared_transaction::begin_shared(self, writer, messages).await?;
-        Ok((for_handler(self, tx), recorded))
+        Ok((for_handler(self, writer, tx), recorded))
     }
 
     async fn checkpoint(
@@ -431,8 +431,11 @@ impl InboxStore for SeaOrm {
     }
 }
 
-/// Lets the commit of `tx` renumber the events that the handler publishes.
-fn for_handler(store: &SeaOrm, mut tx: AnyTransaction) -> AnyTransaction {
+/// Prepares the end of `tx` for what its handler can do: cancel a statement, and publish events with a key.
+fn for_handler(store: &SeaOrm, writer: &InboxWriter, mut tx: AnyTransaction) -> AnyTransaction {
+    tx.hang_watch = store
+        .connections
+        .hang_watch(writer.session().map(SessionFilter));
     store
         .inner
         .lent_transactions

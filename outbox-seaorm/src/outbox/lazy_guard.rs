@@ -13,7 +13,10 @@
 //! The commit then runs [other checks](crate::db::unguarded). They detect the same faults as the guard, with one
 //! exception: the application has sent `ROLLBACK` and then `BEGIN` through the handle.
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
 
 use outbox_core::{
     error::StoreError,
@@ -25,9 +28,11 @@ use tokio::sync::OnceCell;
 use crate::{
     SeaOrm,
     db::{
-        driver::SqlLibrary,
+        driver::{AnyTransaction, SqlLibrary},
+        echo,
         error::failed,
         guard,
+        pools::{HangWatch, SessionFilter},
         unguarded::{self, TransactionHistory, is_plain},
     },
 };
@@ -44,6 +49,8 @@ pub(super) struct LazyGuard {
     was_needed: AtomicBool,
     /// Whether the application has received `tx`, on which it can run statements that outbox does not see.
     is_lent: AtomicBool,
+    /// The watch for a driver that hangs after a statement of a nested transaction was cancelled. It is set with the guard.
+    hang_watch: OnceLock<HangWatch>,
 }
 
 /// The outcome of setting the guard.
@@ -65,7 +72,7 @@ impl LazyGuard {
         let tx = if guards_at_once {
             store.begin(PoolKind::User).await?
         } else {
-            guard::begin(store.connections.user().clone(), SqlLibrary::SeaOrm, None).await?
+            guard::begin(Arc::clone(&store.connections), SqlLibrary::SeaOrm, None).await?
         };
         Ok(Self {
             store: store.clone(),
@@ -75,6 +82,7 @@ impl LazyGuard {
             guard: OnceCell::new_with(guards_at_once.then_some(GuardState::Set)),
             was_needed: AtomicBool::new(false),
             is_lent: AtomicBool::new(false),
+            hang_watch: OnceLock::new(),
         })
     }
 
@@ -101,6 +109,15 @@ impl LazyGuard {
     pub(super) async fn guarded(&self) -> Result<&DatabaseTransaction, DbErr> {
         self.was_needed.store(true, SeqCst);
         let set = || async {
+            if echo::can_hang(&self.tx) {
+                let pools = &self.store.connections;
+                let session =
+                    SessionFilter::of_transaction(&pools.monitor, &self.tx, &mut String::new())
+                        .await?;
+                if let Some(watch) = pools.hang_watch(session) {
+                    self.hang_watch.get_or_init(|| watch);
+                }
+            }
             if !self.is_lent.load(SeqCst) {
                 self.tx.execute_unprepared(guard::SAVEPOINT).await?;
             }
@@ -147,25 +164,35 @@ impl LazyGuard {
         }
     }
 
+    fn into_parts(self) -> (SeaOrm, AnyTransaction) {
+        let mut tx = AnyTransaction::from(self.tx);
+        tx.hang_watch = self.hang_watch.into_inner();
+        (self.store, tx)
+    }
+
     /// Runs the statements of `renumbering`, and commits.
     pub(super) async fn commit(
         self,
         seen: TransactionHistory,
         renumbering: Vec<String>,
     ) -> Result<(), StoreError> {
-        let Some(history) = self.unguarded_history(seen) else {
-            return self.store.commit_guarded(self.tx.into(), renumbering).await;
+        let history = self.unguarded_history(seen);
+        let (store, tx) = self.into_parts();
+        let Some(history) = history else {
+            return store.commit_guarded(tx, renumbering).await;
         };
-        let commit = unguarded::commit(&self.store.connections, self.tx, history, renumbering);
-        self.store.committed(commit).await
+        let commit = unguarded::commit(&store.connections, tx, history, renumbering);
+        store.committed(commit).await
     }
 
     pub(super) async fn rollback(self, seen: TransactionHistory) -> Result<(), StoreError> {
-        let Some(history) = self.unguarded_history(seen) else {
-            return self.store.rollback(self.tx.into()).await;
+        let history = self.unguarded_history(seen);
+        let (store, tx) = self.into_parts();
+        let Some(history) = history else {
+            return store.rollback(tx).await;
         };
-        self.store
-            .roll_back_with(unguarded::roll_back(self.tx.into(), history))
+        store
+            .roll_back_with(unguarded::roll_back(tx, history))
             .await
     }
 }

@@ -15,6 +15,9 @@ use crate::{
 pub(super) const ENDED: &str = "the database rolled this transaction back after an error, such as a deadlock, and the program \
     ignored that error; begin a new transaction";
 
+pub(super) const CANCELLED: &str = "a statement of this transaction was cancelled, and the driver for MySQL may now misread \
+    each answer; drop the transaction, and begin a new one";
+
 /// The error with which `Dialect::fail_outside_transaction` fails on MariaDB: a number is out of range.
 const OUTSIDE_TRANSACTION: Code = Code::MySql(1690);
 
@@ -36,7 +39,7 @@ pub(super) async fn check_in_transaction(
             NO_TRANSACTION,
         )),
         // A transaction of `Bus::begin` refuses each statement with this text, once it is rolled back.
-        Err(DbErr::Custom(text)) if [ENDED, NESTED_BEGIN].contains(&text.as_str()) => {
+        Err(DbErr::Custom(text)) if [ENDED, NESTED_BEGIN, CANCELLED].contains(&text.as_str()) => {
             Err(refused(StoreErrorKind::TransactionLost, operation, text))
         }
         Err(error) => Err(failed(operation, &error)),

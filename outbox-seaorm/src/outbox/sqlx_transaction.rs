@@ -26,6 +26,7 @@ use crate::{
         error::{failed, refused},
         guard::BEGIN,
         keyed_events::KeyedEvents,
+        pools::HangWatch,
     },
 };
 
@@ -56,6 +57,7 @@ use crate::{
 pub struct SqlxTransaction<D: SqlxDatabase> {
     /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
     open: Option<Transaction<'static, D>>,
+    hang_watch: Option<HangWatch>,
     store: SeaOrm,
     unit: UnitOfWork,
     keyed_events: Arc<KeyedEvents>,
@@ -78,12 +80,14 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
             store
                 .check_libraries(store.connections.user(), BEGIN)
                 .await?;
-            let tx = store.begin_for_application(SqlLibrary::Sqlx).await?;
-            tx.into_sqlx().map_err(|error| failed(BEGIN, &error))
+            store.begin_for_application(SqlLibrary::Sqlx).await
         };
-        let (open, unit) = bus.begin(begin).await?;
+        let (mut tx, unit) = bus.begin(begin).await?;
+        let hang_watch = tx.hang_watch.take();
+        let open = tx.into_sqlx().map_err(|error| failed(BEGIN, &error))?;
         Ok(Self {
             open: Some(open),
+            hang_watch,
             store: store.clone(),
             unit,
             keyed_events: Arc::default(),
@@ -131,7 +135,9 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
     }
 
     fn take(&mut self) -> Option<AnyTransaction> {
-        self.open.take().map(AnyTransaction::of_sqlx)
+        let mut tx = AnyTransaction::of_sqlx(self.open.take()?);
+        tx.hang_watch = self.hang_watch.take();
+        Some(tx)
     }
 }
 

@@ -21,10 +21,15 @@ use sea_orm::{
 };
 use tokio::runtime::Handle;
 
-use super::{lazy_guard::LazyGuard, open_check::ENDED, writer::Writer};
+use super::{
+    lazy_guard::LazyGuard,
+    open_check::{CANCELLED, ENDED},
+    writer::Writer,
+};
 use crate::{
     SeaOrm,
     db::{
+        echo,
         error::{Code, NESTED_BEGIN, code, refused},
         guard::COMMIT,
         keyed_events::KeyedEvents,
@@ -68,7 +73,7 @@ use crate::{
 /// # Round trips
 ///
 /// A transaction of `SELECT`, `INSERT`, `UPDATE`, `DELETE` and `WITH` statements takes as many round trips as one of
-/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint. A statement after an event with a key adds
+/// SeaORM. Any other statement, or a nested transaction, adds two for a savepoint, and three on MySQL. A statement after an event with a key adds
 /// one, which gives the event its position in the order of the commits. So publish last.
 ///
 /// A transaction that is used as a `&DatabaseTransaction` can lack that savepoint. If code then sends `ROLLBACK` and `BEGIN`
@@ -79,8 +84,8 @@ pub struct Transaction {
     open: Option<LazyGuard>,
     unit: UnitOfWork,
     keyed_events: Arc<KeyedEvents>,
-    /// Why the transaction is known to be rolled back: MySQL does that at a deadlock, and the driver if a nested `begin`
-    /// does not succeed. Later statements are then refused, because each would commit separately.
+    /// Why the transaction refuses further statements. After MySQL or the driver has rolled it back, each would commit
+    /// separately. After a cancelled statement on MySQL, each could get another statement's answer.
     ended: OnceLock<&'static str>,
     /// The Tokio runtime for the rollback after a drop. The drop can happen on a thread outside any runtime.
     runtime: Handle,
@@ -131,7 +136,7 @@ impl Transaction {
             let Some(&why) = self.ended.get() else {
                 return open.commit(self.history(), renumbering).await;
             };
-            // The transaction is rolled back, so the commit fails without asking the database. With
+            // The commit fails without asking the database. With
             // `autocommit = 0`, a later statement can have begun a new transaction, which would pass for the original
             // one.
             let _ = open.rollback(self.history()).await;
@@ -184,7 +189,12 @@ impl Transaction {
         }
         // A concurrent `publish` can run before `work`, and a cancelled statement can still wait on the server.
         self.keyed_events.note_statement();
+        let mut unfinished = EndOnDrop {
+            ended: &self.ended,
+            why: echo::can_hang(self.open().plain()).then_some(CANCELLED),
+        };
         let result = self.unit.watch(work).await;
+        unfinished.why = None;
         self.keyed_events.note_statement();
         if result.as_ref().is_err_and(ends_transaction) {
             self.ended.get_or_init(|| ENDED);
@@ -205,20 +215,26 @@ impl Transaction {
     ) -> Result<DatabaseTransaction, DbErr> {
         let tx = self.watch(self.open().guarded()).await?;
         self.note_lent();
-        let mut unfinished = UnfinishedBegin(Some(&self.ended));
+        let mut unfinished = EndOnDrop {
+            ended: &self.ended,
+            why: Some(NESTED_BEGIN),
+        };
         let nested = tx.begin_with_options(options).await?;
-        unfinished.0 = None;
+        unfinished.why = None;
         Ok(nested)
     }
 }
 
-/// Records the end of a transaction whose nested `begin` has failed or was cancelled.
-struct UnfinishedBegin<'a>(Option<&'a OnceLock<&'static str>>);
+/// Ends a transaction for the reason `why` if it is dropped before the operation has finished.
+struct EndOnDrop<'a> {
+    ended: &'a OnceLock<&'static str>,
+    why: Option<&'static str>,
+}
 
-impl Drop for UnfinishedBegin<'_> {
+impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(ended) = self.0 {
-            ended.get_or_init(|| NESTED_BEGIN);
+        if let Some(why) = self.why {
+            self.ended.get_or_init(|| why);
         }
     }
 }

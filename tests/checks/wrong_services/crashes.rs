@@ -82,7 +82,7 @@ impl Scenario for Shop {
     fn service(&self, bus: &Bus) -> Runtime {
         let runtime = bus
             .runtime()
-            .state(Provider(bus.clone()))
+            .state(Provider(bus.may_repeat()))
             .state(self.mistake);
         runtime
             .consumer(handlers![check])

@@ -44,7 +44,7 @@ pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padde
 pub(crate) use planner::SESSION_FITS;
 pub(crate) use query::Query;
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
-pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify};
+pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify, read_identity};
 pub(crate) use statement::{portable, together};
 pub(crate) use transactions::{ConnectionOwner, Durability, Echo, ProbeQueries};
 pub(crate) use types::Types;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, QueryResult, Statement};
 
 use crate::db::{error::is_refusal, pool_role::PoolRole, rows::read_all};
 
@@ -121,7 +121,14 @@ pub(crate) async fn identify(
     sql: String,
 ) -> Result<Option<SessionIdentity>, DbErr> {
     let statement = Statement::from_string(db.get_database_backend(), sql);
-    let rows = match db.query_all_raw(statement).await {
+    read_identity(db.query_all_raw(statement).await)
+}
+
+/// Reads the answer to the query of [`identify`].
+pub(crate) fn read_identity(
+    answer: Result<Vec<QueryResult>, DbErr>,
+) -> Result<Option<SessionIdentity>, DbErr> {
+    let rows = match answer {
         Err(error) if is_refusal(&error) => return Ok(None),
         rows => rows?,
     };

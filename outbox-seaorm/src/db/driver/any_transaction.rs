@@ -21,6 +21,7 @@ use super::{
 use crate::db::{
     dialect::{self, Query, backend_of_driver},
     keyed_events::KeyedEvents,
+    pools::HangWatch,
 };
 
 /// The transaction of a handler, whether the handler uses SeaORM or sqlx.
@@ -31,6 +32,8 @@ pub struct AnyTransaction {
     inner: Inner,
     /// The events that the commit may have to renumber. `None` unless the transaction is a handler's.
     pub(crate) keyed_events: Option<Arc<KeyedEvents>>,
+    /// This is `None` if the driver cannot hang, or if the session is unknown.
+    pub(crate) hang_watch: Option<HangWatch>,
 }
 
 enum Inner {
@@ -70,6 +73,7 @@ impl AnyTransaction {
         Self {
             inner,
             keyed_events: None,
+            hang_watch: None,
         }
     }
 

@@ -11,6 +11,7 @@
 //! In the mode *shared*, which `share_connections` in the builder turns on, the user's pool does all of this work.
 
 mod demand;
+mod hung_session;
 mod idle_limit;
 mod monitor;
 mod pool;
@@ -42,16 +43,20 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
+pub(crate) use self::{hung_session::HangWatch, session::SessionFilter, settings::PoolLimits};
 use self::{
     monitor::Monitor,
     pool::{AcquiredConnection, ConnectionPool},
     server_limits::is_server_full,
     watchdog::{WatchOnDrop, Watchdog},
 };
-pub(crate) use self::{session::SessionFilter, settings::PoolLimits};
 pub(crate) use super::pool_role::PoolRole;
 use super::{
-    code::Staleness, dialect::Dialect, error::find_code, opaque::Opaque, upstream::sqlx_pool,
+    code::Staleness,
+    dialect::{Dialect, Echo},
+    error::find_code,
+    opaque::Opaque,
+    upstream::sqlx_pool,
 };
 
 /// The user's connections, the monitor, and one pool per [`PoolRole`].
@@ -412,6 +417,13 @@ impl Pools {
             let done = pools.within(limit, work).await;
             done.unwrap_or_else(|| Err(statement_timed_out()))
         })
+    }
+
+    /// Returns the watch for a transaction in `session`, if the driver can hang.
+    pub(crate) fn hang_watch(&self, session: Option<SessionFilter>) -> Option<HangWatch> {
+        let session = session.filter(|_| self.dialect().echo() == Some(Echo::Error))?;
+        let monitor = self.monitor.clone();
+        Some(HangWatch { monitor, session })
     }
 
     /// Returns a drop guard for the time in which a statement runs. If the caller is cancelled meanwhile, the guard

@@ -1,0 +1,50 @@
+//! Closes a connection whose driver waits for an answer that it has already read.
+//!
+//! The driver for MySQL can do that after a cancelled statement. It then sends nothing more, so only the server can close
+//! the connection. The user's pool would otherwise lose the connection until the server's `wait_timeout`.
+
+use std::{convert::Infallible, time::Duration};
+
+use tokio::time::sleep;
+
+use super::{monitor::Monitor, session::SessionFilter, watchdog};
+use crate::db::opaque::Opaque;
+
+/// The pause before each check. One check is not enough, because a statement or its answer can be on its way.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The session of a transaction whose driver can hang.
+#[derive(Clone)]
+pub(crate) struct HangWatch {
+    pub(super) monitor: Opaque<Monitor>,
+    pub(super) session: SessionFilter,
+}
+
+impl HangWatch {
+    /// Waits for one statement, and ends the session if that stays idle meanwhile. The statement then fails.
+    pub(crate) async fn run<T>(&self, statement: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            answer = statement => answer,
+            never = Box::pin(self.end_if_idle()) => match never {},
+        }
+    }
+
+    async fn end_if_idle(&self) -> Infallible {
+        let mut was_idle = false;
+        loop {
+            sleep(PAUSE).await;
+            let is_idle = matches!(self.session.is_running(&self.monitor).await, Ok(false));
+            if is_idle && was_idle {
+                watchdog::log_failure(&self.session.terminate(&self.monitor).await);
+            }
+            was_idle = is_idle;
+        }
+    }
+}
+
+impl std::fmt::Debug for HangWatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.session.fmt(f)
+    }
+}
