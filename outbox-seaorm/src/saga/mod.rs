@@ -17,6 +17,7 @@ mod arrival;
 mod handle;
 pub(crate) mod journal;
 pub(crate) mod letters;
+mod nested_fields;
 pub(crate) mod overdue;
 pub(crate) mod read;
 mod request;

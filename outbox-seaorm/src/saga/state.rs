@@ -1,6 +1,6 @@
 //! Defines the state of a saga, and converts it to and from JSON.
 //!
-//! After a rollback, an older build reads states that a newer build has written. It keeps the top-level fields that it
+//! After a rollback, an older build reads states that a newer build has written. It keeps the fields that it
 //! does not know, so that the newer build finds them again.
 
 use std::collections::BTreeMap;
@@ -12,13 +12,15 @@ use outbox_core::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
+use super::nested_fields::{StoredValue, is_within};
+
 /// The largest state in bytes. Each message of a saga reads and writes the whole state.
 const MAX_BYTES: usize = 1 << 20;
 
 /// The data that a saga keeps between its messages. Implement it with `#[derive(SagaState)]`.
 ///
 /// The state is stored as JSON, with at most 1 MiB. Give a field that you add later `#[serde(default)]`, or make it an
-/// `Option`. A build keeps the top-level fields that it does not know, unless the struct has
+/// `Option`. A build keeps the fields that it does not know, unless the struct has
 /// `#[serde(deny_unknown_fields)]`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not the state of a saga",
@@ -41,7 +43,13 @@ type Fields = BTreeMap<String, Box<RawValue>>;
 
 /// The fields of a stored state that this build does not know.
 #[derive(Debug, Default)]
-pub(super) struct UnknownFields(Fields);
+pub(super) struct UnknownFields {
+    top_level: Fields,
+    /// The stored fields that have unknown fields inside.
+    enclosing: Fields,
+    /// The fields as this build has read them.
+    known: Fields,
+}
 
 impl UnknownFields {
     /// Finds the fields of `stored` that `state` does not write. `state` must be the unchanged result of [`decode`].
@@ -50,8 +58,47 @@ impl UnknownFields {
         let (Some(known), Some(mut others)) = (fields(&written), fields(stored)) else {
             return Self::default();
         };
+        let loses_a_value = |name: &String, stored: &mut Box<RawValue>| {
+            known
+                .get(name)
+                .is_some_and(|known| !is_within(stored, known))
+        };
+        let enclosing = others.extract_if(.., loses_a_value).collect();
         others.retain(|name, value| fits_beside::<S>(&known, name, value));
-        Self(others)
+        Self {
+            top_level: others,
+            enclosing,
+            known,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.top_level.is_empty() && self.enclosing.is_empty()
+    }
+
+    /// Adds these fields to `new`, the fields of the changed state, wherever `S` still reads the same state.
+    fn add_to<S: SagaState>(mut self, mut new: Fields) -> Fields {
+        self.top_level
+            .retain(|name, value| fits_beside::<S>(&new, name, value));
+        for (name, stored) in self.enclosing {
+            let (Some(known), Some(value)) = (self.known.get(&name), new.get(&name)) else {
+                continue;
+            };
+            let Some(whole) = (StoredValue {
+                stored: &stored,
+                known,
+            })
+            .add_unknown(value) else {
+                continue;
+            };
+            let mut tried = new.clone();
+            tried.insert(name, whole);
+            if is_same_state::<S>(&new, &tried) {
+                new = tried;
+            }
+        }
+        new.extend(self.top_level);
+        new
     }
 }
 
@@ -64,6 +111,16 @@ fn fits_beside<S: SagaState>(known: &Fields, name: &str, value: &RawValue) -> bo
     let mut all = known.clone();
     all.insert(name.to_owned(), value.to_owned());
     serde_json::to_vec(&all).is_ok_and(|json| serde_json::from_slice::<S>(&json).is_ok())
+}
+
+/// Returns whether `S` reads `more` as it reads `known`. It does not if an added field is an `alias`.
+fn is_same_state<S: SagaState>(known: &Fields, more: &Fields) -> bool {
+    let rewritten = |fields| {
+        let state: S = serde_json::from_slice(&serde_json::to_vec(fields).ok()?).ok()?;
+        serde_json::to_vec(&state).ok()
+    };
+    let both = rewritten(known).zip(rewritten(more));
+    both.is_some_and(|(known, more)| keeps_values(&known, &more) && keeps_values(&more, &known))
 }
 
 fn fields(json: &[u8]) -> Option<Fields> {
@@ -104,13 +161,10 @@ pub(super) fn encode<S: SagaState>(state: &S, unknown: UnknownFields) -> Result<
              {LOSS_ADVICE}. If the loss is intended, add `lossy = true` to `#[saga(..)]`"
         ));
     }
-    let UnknownFields(mut others) = unknown;
-    if !others.is_empty()
+    if !unknown.is_empty()
         && let Some(known) = fields(&json)
     {
-        others.retain(|name, value| fits_beside::<S>(&known, name, value));
-        others.extend(known);
-        json = serde_json::to_vec(&others).map_err(unserialisable)?;
+        json = serde_json::to_vec(&unknown.add_to::<S>(known)).map_err(unserialisable)?;
     }
     if json.len() > MAX_BYTES {
         return Err(format!(

@@ -39,6 +39,41 @@ async fn record(_: Opened, tx: &DatabaseTransaction) -> Result<(), DbErr> {
         .map(drop)
 }
 
+/// A state with the field `refunded` in each part, which `EarlierParts` lacks.
+#[derive(Serialize, Deserialize, SagaState)]
+#[saga(name = "tally")]
+struct Parts {
+    #[serde(default)]
+    parts: Vec<serde_json::Value>,
+}
+
+#[derive(Serialize, Deserialize, SagaState)]
+#[saga(name = "tally")]
+struct EarlierParts {
+    parts: Vec<EarlierPart>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EarlierPart {
+    count: i64,
+}
+
+#[handler(consumer = "tallies")]
+async fn refund(_: Changed, mut tally: Saga<Parts>) -> Result<(), HandlerError> {
+    let part = |count| serde_json::json!({"count": count, "refunded": count});
+    tally.parts = vec![part(1), part(2), part(3)];
+    Ok(())
+}
+
+#[handler(consumer = "tallies")]
+async fn remove_or_count(_: Changed, mut tally: Saga<EarlierParts>) -> Result<(), HandlerError> {
+    match tally.parts.len() {
+        3 => tally.parts = tally.parts.split_off(1),
+        _ => tally.parts[0].count += 10,
+    }
+    Ok(())
+}
+
 async fn stored(desk: &Desk) -> String {
     let admin = desk.test.bus().admin();
     let state = admin.saga_state(&SagaRef::new("tally", "a"), "ann").await;
@@ -57,6 +92,20 @@ on_every_database! {
         desk.send(&add).await;
         let expected = r#"{"changes":36893488147419103230,"note":"a secret","reminders":[],"sum":1}"#;
         assert_eq!(stored(&desk).await, expected);
+        desk.stop().await;
+    }
+
+    async fn a_rollback_keeps_the_unknown_fields_inside_a_field(db: TestDatabase) {
+        let desk = Desk::open(&db, [tallies()]).await;
+        desk.send(&opened("a")).await;
+        let change = changed("a", Change::Add(1));
+        let desk = desk.deploy([handlers![refund]]).await;
+        desk.send(&change).await;
+        let desk = desk.deploy([handlers![remove_or_count]]).await;
+        desk.send(&change).await;
+        desk.send(&change).await;
+        let state = stored(&desk).await;
+        assert!(state.contains(r#""parts":[{"count":12,"refunded":2},{"count":3,"refunded":3}]"#), "{state}");
         desk.stop().await;
     }
 
