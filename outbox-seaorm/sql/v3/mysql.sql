@@ -26,4 +26,6 @@ INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_
 
 ALTER TABLE `outbox_job` ADD COLUMN progress_number BIGINT, LOCK = NONE;
 
+ALTER TABLE `outbox_job` ADD COLUMN checkpoint_of BINARY(16), LOCK = NONE;
+
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_job', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_job' AND version = 3);

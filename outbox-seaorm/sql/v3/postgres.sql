@@ -28,6 +28,8 @@ INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_
 
 ALTER TABLE "outbox_job" ADD COLUMN progress_number BIGINT;
 
+ALTER TABLE "outbox_job" ADD COLUMN checkpoint_of UUID;
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_job', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_job' AND version = 3);
 
 DO $revoke$ DECLARE entry record; BEGIN FOR entry IN
