@@ -22,8 +22,10 @@ use crate::{
 };
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "bench.unused")]
-struct Unused {}
+#[event(subject = "bench.unused", key = number)]
+struct Unused {
+    number: u64,
+}
 
 #[handler(consumer = "idle")]
 async fn idle(_: Unused) -> Result<(), HandlerError> {
