@@ -93,7 +93,7 @@ pub(super) fn with_groups(program: Command) -> Command {
     sections.push(section(&program, "Options", options));
 
     let template = format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}\n{FOOTER}",
+        "{{about}}\n{{usage-heading}} {{usage}}\n\n{}\n{FOOTER}",
         sections.join("\n")
     );
     program
