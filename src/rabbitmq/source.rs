@@ -17,7 +17,7 @@ use super::{
 
 /// The most unacknowledged messages that the server sends. The client keeps them in memory, and RabbitMQ has no such limit in
 /// bytes. So the number is only as large as a commit to the database needs to be efficient.
-const PREFETCH: u16 = 64;
+const PREFETCH: u16 = 128;
 
 /// Reads one queue of a [`RabbitMq`](super::RabbitMq) over its own connection. Dropping it closes the connection.
 pub(super) struct RabbitMqSource {

@@ -178,15 +178,16 @@ const WRITE_WITH_SEA_ORM: Writer = |bus, number| {
         let done = tx.execute_unprepared(&effect(number).0).await.unwrap();
         assert_eq!(done.rows_affected(), 1, "the answer to writer {number}");
         let mut script = Script::new(number);
-        while let Some(mut rng) = script.next_operation() {
-            if rng.bool() {
-                script.run(sea_orm_operation(&tx, rng)).await.ok()?;
-            } else {
-                if tx.get_database_backend() == sea_orm::DbBackend::MySql {
-                    // outbox learns the session with the first nested transaction. The limits describe the other case.
-                    tx.begin().await.ok()?.commit().await.ok()?;
-                }
+        let is_lent = script.rng.bool();
+        if is_lent && tx.get_database_backend() == sea_orm::DbBackend::MySql {
+            // outbox learns the session with the first nested transaction. The limits describe the other case.
+            tx.begin().await.unwrap().commit().await.unwrap();
+        }
+        while let Some(rng) = script.next_operation() {
+            if is_lent {
                 script.run(sea_orm_operation(&*tx, rng)).await.ok()?;
+            } else {
+                script.run(sea_orm_operation(&tx, rng)).await.ok()?;
             }
         }
         Some(tx.commit().await)

@@ -19,8 +19,10 @@ const CONSUMERS: i64 = 20;
 const MESSAGES: i64 = 20;
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.unused")]
-struct Unused {}
+#[event(subject = "shop.unused", key = number)]
+struct Unused {
+    number: i64,
+}
 
 #[handler(consumer = "idle")]
 async fn idle(_: Unused) -> Result<(), HandlerError> {
@@ -87,7 +89,7 @@ async fn order(shop: &Shop, number: i64) {
 async fn a_settlement_does_not_read_the_whole_chain() {
     let (_server, shop) = open().await;
     let tx = shop.bus.begin().await.unwrap();
-    let events = Vec::from_iter((0..6000).map(|_| Unused {}));
+    let events = Vec::from_iter((0..6000).map(|number| Unused { number }));
     shop.bus.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
     let runtime = shop
@@ -116,7 +118,7 @@ async fn rate_limited_consumers_count_the_processes_together() {
     reset(&shop).await;
     let began = std::time::Instant::now();
     let tx = shop.bus.begin().await.unwrap();
-    let events = Vec::from_iter((0..10).map(|_| Unused {}));
+    let events = Vec::from_iter((0..10).map(|number| Unused { number }));
     shop.bus.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
     await_count("the messages", 10 * CONSUMERS, async || {

@@ -28,8 +28,7 @@ use outbox_core::{
     failpoint::Failpoint,
 };
 use sea_orm::{
-    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, IsolationLevel, RuntimeErr,
-    TransactionTrait,
+    ConnectionTrait, DatabaseTransaction, DbErr, IsolationLevel, RuntimeErr, TransactionTrait,
 };
 
 use crate::db::{

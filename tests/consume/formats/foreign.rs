@@ -332,7 +332,11 @@ async fn structured_cloud_events_are_read_as_binary_ones() {
     world
         .send("shop.other", &claim, json!({"id": "6"}).to_string())
         .await;
-    audit.run(handlers![typed, everything].ordered()).await;
+    // The subject is the key of both broken messages.
+    let consumer = handlers![typed, everything].ordered();
+    audit
+        .run(consumer.on_dead_event(outbox::DeadKeyPolicy::Skip))
+        .await;
 
     let job = audit
         .calls
