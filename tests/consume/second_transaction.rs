@@ -192,3 +192,34 @@ async fn a_pool_beside_a_handlers_transaction_is_refused_at_the_start() {
         .unwrap();
     running.stop().await.unwrap();
 }
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Position {
+    File { file: u64 },
+    Line { file: u64, line: u64 },
+}
+
+/// The next attempt would read the checkpoint as a `File`, and repeat its lines.
+#[handler(consumer = "stock")]
+async fn ambiguous_job(
+    _: Placed,
+    bus: State<Bus>,
+    calls: State<Calls>,
+    cx: Context,
+) -> Result<(), BoxError> {
+    cx.checkpoint::<Position>().await?;
+    let tx = bus.begin().await?;
+    tx.execute_unprepared(EFFECT).await?;
+    let position = Position::Line { file: 1, line: 2 };
+    if cx.save_checkpoint(&tx, 2, &position).await.is_ok() {
+        tx.commit().await?;
+    }
+    calls.count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chunk_with_a_checkpoint_that_changes_in_decoding_does_not_commit() {
+    let db = Database::Sqlite.fresh().await;
+    assert_eq!(handle(&db, handlers![ambiguous_job]).await.effects, 0);
+}

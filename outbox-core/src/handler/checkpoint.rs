@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
+    message::round_trip::{LOSS_ADVICE, keeps_values},
     store::{Caller, Chunk, InboxStore, Interruption, PublishTx},
 };
 
@@ -34,7 +35,9 @@ impl Context {
     /// - [`Configuration`](StoreErrorKind::Configuration): the handler takes a transaction or a batch, or its consumer has
     ///   no inbox, or the stored JSON is no `T`.
     /// - [`Busy`](StoreErrorKind::Busy): the message is cancelled, or another process has handled it. The call then ends.
-    pub async fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, StoreError> {
+    pub async fn checkpoint<T: Serialize + DeserializeOwned>(
+        &self,
+    ) -> Result<Option<T>, StoreError> {
         let Some(job) = self.job() else {
             return Ok(None);
         };
@@ -56,7 +59,9 @@ impl Context {
             });
             used.claim = claim;
             used.readers.insert(type_name::<T>(), |json| {
-                serde_json::from_slice::<T>(json).is_ok()
+                let read =
+                    serde_json::from_slice::<T>(json).and_then(|read| serde_json::to_vec(&read));
+                read.is_ok_and(|read| keeps_values(json, &read))
             });
         }
         job.begin_rule.note_caller(Caller::LongJob);
@@ -162,7 +167,8 @@ fn check_readable(used: &UsedCheckpoint, json: &[u8]) -> Result<(), StoreError> 
         return Ok(());
     }
     let why = format!(
-        "`cx.checkpoint()` could not read it back as `{}`: save a value of that type, without a NaN or an infinite number",
+        "`cx.checkpoint()` could not read it back as `{}`: save a value of that type, without a NaN or an infinite number. \
+         If it is one, {LOSS_ADVICE}",
         Vec::from_iter(used.readers.keys().copied()).join("` or `")
     );
     Err(misuse(SAVE, why))

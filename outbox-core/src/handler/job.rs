@@ -34,7 +34,7 @@ pub(crate) struct UsedCheckpoint {
     pub(crate) claim: CheckpointClaim,
     /// The checkpoint's number when this attempt has begun.
     pub(crate) first_number: Option<i64>,
-    /// The types as which the handler has read the checkpoint, by name. Each function says whether its type accepts a JSON.
+    /// The types as which the handler has read the checkpoint, by name. Each function says whether its type reads each value of a JSON.
     pub(super) readers: BTreeMap<&'static str, fn(&[u8]) -> bool>,
     /// This attempt has saved a higher number than `first_number`. The chunk need not have committed.
     pub(crate) has_advanced: bool,
