@@ -309,7 +309,6 @@ impl SeaOrmBuilder {
                 notifier: Notifier::default(),
                 poll_rate: crate::state::poll_rate::PollRate::default(),
                 job_usage: JobUsage::default(),
-                lent_transactions: Default::default(),
                 #[cfg(feature = "sagas")]
                 reply_waiters: crate::state::reply_waiters::ReplyWaiters::default(),
                 coalesced: parking_lot::Mutex::default(),

@@ -20,10 +20,7 @@ use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use crate::{
-    db::{
-        Db, batches::Batches, error::refused, guard, keyed_events::LentTransactions,
-        opaque::Opaque, service::ServiceScope,
-    },
+    db::{Db, batches::Batches, error::refused, guard, opaque::Opaque, service::ServiceScope},
     state::{
         background::Background, handled_counts::HandledCounts, in_flight::InFlightToken,
         job_usage::JobUsage, notifier::Notifier, poll_rate::PollRate, subscriptions::Subscriptions,
@@ -125,7 +122,6 @@ pub(crate) struct Inner {
     pub(crate) background: Background,
     pub(crate) poll_rate: PollRate,
     pub(crate) job_usage: JobUsage,
-    pub(crate) lent_transactions: LentTransactions,
     #[cfg(feature = "sagas")]
     pub(crate) reply_waiters: crate::state::reply_waiters::ReplyWaiters,
     /// The rows of concurrent handlers that wait to be combined into one statement. There is one queue per consumer and

@@ -171,7 +171,9 @@ on_databases! { [postgres, mariadb, mysql]
         nested.commit().await.unwrap();
         bus.publish(&*second, &changed(-1)).await.unwrap();
         bus.publish_checked(&first, &changed(3)).await.unwrap();
-        bus.publish(&*first, &changed(4)).await.unwrap();
+        let store = outbox::SeaOrm::builder(db.connection.clone()).prefix(bus.store().table_prefix());
+        let second_bus = Bus::new("test", store.build().unwrap());
+        second_bus.publish(&*first, &changed(4)).await.unwrap();
         bus.publish_checked(&second, &changed(-2)).await.unwrap();
         update_and_commit(second, -2).await;
         let nested = first.begin().await.unwrap();

@@ -5,7 +5,7 @@
 //! *renumbers* the transaction's events with a key. The transaction has all its locks by then.
 //!
 //! Code can publish through the driver's own transaction, which does not lead back to outbox's. Such an INSERT is noted in
-//! each transaction that was *lent* in the same task, together with the transaction's identity on the server. The server
+//! each transaction that was *lent* in the same task by a bus on the same pool, together with the transaction's identity on the server. The server
 //! then renumbers it only in the right one.
 
 use std::sync::{
@@ -14,9 +14,13 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
+use sea_orm::DatabaseConnection;
 use tokio::task;
 
-use super::dialect::{Dialect, KeyedInsert};
+use super::{
+    dialect::{Dialect, KeyedInsert},
+    upstream::sqlx_pool,
+};
 
 /// The INSERTs of events with a key in one transaction that outbox commits.
 #[derive(Debug, Default)]
@@ -55,31 +59,46 @@ impl KeyedEvents {
     }
 }
 
-/// The open transactions on which code can publish unseen.
-#[derive(Default)]
-pub(crate) struct LentTransactions(Mutex<Vec<Loan>>);
+/// The open transactions on which code can publish unseen. The list is global, because the code can use another bus.
+static LOANS: Mutex<Vec<Loan>> = Mutex::new(Vec::new());
 
 struct Loan {
-    /// This is `None` in `block_on`.
-    task: Option<task::Id>,
+    borrower: Borrower,
     events: Weak<KeyedEvents>,
 }
 
-impl LentTransactions {
-    /// Notes that the current task has the driver's transaction behind `events`.
-    pub(crate) fn add(&self, events: &Arc<KeyedEvents>) {
-        let task = task::try_id();
-        let events = Arc::downgrade(events);
-        let mut loans = self.0.lock();
-        let is_replaced = |loan: &Loan| loan.task == task && loan.events.ptr_eq(&events);
+/// A task, and the pool of the bus that it uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Borrower {
+    /// This is `None` in `block_on`.
+    task: Option<task::Id>,
+    pool: usize,
+}
+
+impl Borrower {
+    fn current(user_pool: &DatabaseConnection) -> Self {
+        Self {
+            task: task::try_id(),
+            pool: sqlx_pool::identity(user_pool),
+        }
+    }
+}
+
+impl KeyedEvents {
+    /// Notes that the current task has the driver's transaction behind this value.
+    pub(crate) fn lend(self: &Arc<Self>, user_pool: &DatabaseConnection) {
+        let borrower = Borrower::current(user_pool);
+        let events = Arc::downgrade(self);
+        let mut loans = LOANS.lock();
+        let is_replaced = |loan: &Loan| loan.borrower == borrower && loan.events.ptr_eq(&events);
         loans.retain(|loan| loan.events.strong_count() > 0 && !is_replaced(loan));
-        loans.push(Loan { task, events });
+        loans.push(Loan { borrower, events });
     }
 
-    pub(crate) fn of_current_task(&self) -> Vec<Arc<KeyedEvents>> {
-        let task = task::try_id();
-        let loans = self.0.lock();
-        let own = loans.iter().filter(|loan| loan.task == task);
+    pub(crate) fn lent_to_current_task(user_pool: &DatabaseConnection) -> Vec<Arc<Self>> {
+        let borrower = Borrower::current(user_pool);
+        let loans = LOANS.lock();
+        let own = loans.iter().filter(|loan| loan.borrower == borrower);
         own.filter_map(|loan| loan.events.upgrade()).collect()
     }
 }

@@ -436,10 +436,8 @@ fn for_handler(store: &SeaOrm, writer: &InboxWriter, mut tx: AnyTransaction) -> 
     tx.hang_watch = store
         .connections
         .hang_watch(writer.session().map(SessionFilter));
-    store
-        .inner
-        .lent_transactions
-        .add(tx.keyed_events.insert(Arc::default()));
+    let events = tx.keyed_events.insert(Arc::default());
+    events.lend(store.connections.user());
     tx
 }
 

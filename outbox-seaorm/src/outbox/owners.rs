@@ -40,7 +40,7 @@ impl<'a> Owners<'a> {
         if let Some(events) = writer.keyed_events {
             return Self::Known(events);
         }
-        match store.inner.lent_transactions.of_current_task() {
+        match KeyedEvents::lent_to_current_task(store.connections.user()) {
             candidates if candidates.is_empty() => Self::None,
             candidates => Self::Possible {
                 candidates,

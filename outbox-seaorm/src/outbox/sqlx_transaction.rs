@@ -162,7 +162,7 @@ impl<D: SqlxDatabase> DerefMut for SqlxTransaction<D> {
     fn deref_mut(&mut self) -> &mut Self::Target {
         // Each statement of the application begins here.
         self.keyed_events.note_statement();
-        self.store.inner.lent_transactions.add(&self.keyed_events);
+        self.keyed_events.lend(self.store.connections.user());
         still_open(self.open.as_mut())
     }
 }

@@ -205,7 +205,7 @@ impl Transaction {
     /// Lets an INSERT on SeaORM's own transaction find this one.
     fn note_lent(&self) {
         let store = self.open().store();
-        store.inner.lent_transactions.add(&self.keyed_events);
+        self.keyed_events.lend(store.connections.user());
     }
 
     /// Sets the [guard savepoint](crate::db::guard), and begins a nested transaction.

@@ -211,6 +211,11 @@ pub(crate) fn connect_options(user: &DatabaseConnection) -> Arc<dyn Any + Send +
     with_pool!(user, pool => pool.connect_options(), Arc::new(()))
 }
 
+/// Returns a number that the clones of a pool share: the address of its options.
+pub(crate) fn identity(user: &DatabaseConnection) -> usize {
+    with_pool!(user, pool => std::ptr::from_ref(pool.options()).addr(), 0)
+}
+
 /// Returns whether the pool's connections lead to SQLite.
 pub(crate) const fn is_sqlite(user: &DatabaseConnection) -> bool {
     match &user.inner {
