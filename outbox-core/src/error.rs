@@ -290,7 +290,7 @@ impl fmt::Display for StoreError {
             StoreErrorKind::Unavailable => "no connection to the database, or no answer",
             StoreErrorKind::Busy => "the database is busy or found a deadlock",
             StoreErrorKind::TransactionLost => {
-                "the transaction had already ended, and nothing was committed"
+                "the transaction had already ended, and cannot commit"
             }
             StoreErrorKind::NoTransaction => "no transaction is open",
             StoreErrorKind::CommitUnknown => {

@@ -436,3 +436,14 @@ async fn the_letter_of_a_cancelled_nested_begin_names_that_cause() {
     assert!(count[0] <= 1, "the handler is not retried");
     running.stop().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_event_commits_alone_after_a_cancelled_nested_begin_of_sqlx() {
+    let db = Database::Postgres.fresh().await;
+    let test = open(&db).await;
+    let mut tx = test.bus().begin_sqlx::<Postgres>().await.unwrap();
+    while until_await(1, (&mut *tx).begin()).await.is_some() {}
+    let refused = test.bus().publish(&mut tx, &Placed { number: 1 }).await;
+    assert!(chain(&refused.unwrap_err()).contains("of a nested transaction"));
+    assert!(chain(&tx.commit().await.unwrap_err()).contains("can have committed alone"));
+}

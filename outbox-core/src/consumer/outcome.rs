@@ -100,10 +100,7 @@ fn after_ended_transaction<'a>(
     let class = FailureClass::Fatal(DeadReason::TransactionEnded);
     let end = match report.early_end {
         EarlyEnd::Statement => TransactionEnded.to_string(),
-        EarlyEnd::NestedBegin => format!(
-            "{}. The handler's later statements have committed one by one",
-            EarlyEnd::NESTED_BEGIN
-        ),
+        EarlyEnd::NestedBegin => EarlyEnd::NESTED_BEGIN.to_owned(),
     };
     let text = match cause.filter(|cause| cause.class != class && !cause.text.is_empty()) {
         Some(cause) => format!("{end}. Then: {}", cause.text),

@@ -81,7 +81,8 @@ pub enum EarlyEnd {
 impl EarlyEnd {
     /// The message for a transaction that sqlx has rolled back unasked.
     pub const NESTED_BEGIN: &str = "the `begin` of a nested transaction was cancelled or has failed, and sqlx has then \
-        rolled back the whole transaction: begin the nested transaction outside the time-out or the `select!`, and return its error";
+        rolled back the whole transaction, so a later statement can have committed alone: \
+        begin the nested transaction outside the time-out or the `select!`, and return its error";
 }
 
 /// A [`Store`] that also records handled messages, in the transactions of their handlers.

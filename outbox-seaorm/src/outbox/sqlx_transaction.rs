@@ -12,6 +12,7 @@ use outbox_core::{
     store::{BusTx, Coverage, PublishTx, Store, UnitOfWork},
 };
 use sqlx::Transaction;
+use sqlx_core::transaction::TransactionManager;
 use tokio::runtime::Handle;
 
 use super::{
@@ -23,7 +24,7 @@ use crate::{
     db::{
         dialect::backend_of_driver,
         driver::{AnyTransaction, SqlLibrary, SqlxDatabase},
-        error::{failed, refused},
+        error::{NESTED_BEGIN, failed, refused},
         guard::BEGIN,
         keyed_events::KeyedEvents,
         pools::HangWatch,
@@ -53,7 +54,8 @@ use crate::{
 /// a savepoint. On MySQL and MariaDB, that takes two round trips.
 ///
 /// On MySQL and MariaDB, never ignore a deadlock. The database has rolled everything back, and commits each of your
-/// later statements separately.
+/// later statements separately. The same holds on each database after the `begin` of a nested transaction was cancelled
+/// or has failed. `publish` and `commit` fail in both cases.
 pub struct SqlxTransaction<D: SqlxDatabase> {
     /// The open transaction. It is `None` only after `commit` or `rollback` has consumed this value.
     open: Option<Transaction<'static, D>>,
@@ -191,6 +193,14 @@ impl<'a, D: SqlxDatabase> PublishTx<'a, SeaOrm> for &'a mut SqlxGuard<'_, D> {
 
 impl<'a, D: SqlxDatabase> PublishTx<'a, SeaOrm> for &'a mut Transaction<'_, D> {
     fn into_bus_tx(self) -> Result<BusTx<'a, SeaOrm>, StoreError> {
+        // The driver has rolled back, so an event would commit alone.
+        if D::TransactionManager::get_transaction_depth(self) == 0 {
+            return Err(refused(
+                StoreErrorKind::TransactionLost,
+                "write an event",
+                NESTED_BEGIN,
+            ));
+        }
         Ok(BusTx::unwatched(Writer::of_sqlx::<D>(
             self,
             TransactionState::Open,
