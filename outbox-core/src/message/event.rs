@@ -77,7 +77,7 @@ pub trait IntegrationEvent: Sized + Send + Sync + 'static {
         Ok(Cow::Borrowed(Self::SUBJECT))
     }
 
-    /// The ordering key. Events with the same key are published in the order in which they were written.
+    /// The ordering key. Events with the same key are published in the order of their transactions.
     ///
     /// An event without a key has no order.
     fn key(&self) -> Option<Cow<'_, str>> {

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use crate::error::{StoreError, StoreErrorKind};
 
 const IN_HANDLER: &str = "a handler has called `bus.begin()`, `begin_sqlx` or `transaction`, and a retry would repeat the writes \
-    of that transaction: use the handler's argument `tx`, or `cx.begin()`. A long job calls `cx.checkpoint()` first. If the writes \
-    may repeat, call `bus.may_repeat().begin()`";
-const WITHOUT_CHECKPOINT: &str = "a long job has committed a transaction of the bus without a checkpoint, and a retry would \
+    of that transaction: let the function take `&impl InTransaction`, and pass the handler's `tx` or `cx.begin()`. A long job takes \
+    no `tx`, and calls `cx.checkpoint()` first. If the writes may repeat, call `bus.may_repeat().begin()`";
+const WITHOUT_CHECKPOINT: &str = "a transaction of a long job has saved no checkpoint, so it was rolled back, because a retry would \
     repeat its writes: call `cx.save_checkpoint(..)` in it, or use `cx.begin()` after the last chunk. If the writes may repeat, \
     call `bus.may_repeat().begin()`";
 

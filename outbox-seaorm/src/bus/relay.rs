@@ -25,7 +25,7 @@ use crate::{Bus, SeaOrm};
 /// # What is guaranteed
 ///
 /// An event of a committed transaction is published at least once. Its row is deleted only after the broker has
-/// confirmed it. Events of one ordering key are published in the order in which they were written. An event that cannot
+/// confirmed it. Events of one ordering key are published in the order of their transactions. An event that cannot
 /// be published is kept with the reason.
 ///
 /// An event can be published twice: if the process crashes before it deletes the row, if a confirmation is lost, or if
