@@ -379,8 +379,8 @@ impl<S: Store> Bus<S> {
                 PublishErrorKind::ReusedId,
                 format!(
                     "request `{}` has the id {}, which another request of this service has: give each request a new id. \
-                     Only a caller can repeat a request, with the same subject and payload. A `HashSet` changes its order, \
-                     and with it the payload: use `BTreeSet`",
+                     Only a caller can repeat a request, with the same subject and payload, and not after its cancellation. \
+                     A `HashSet` changes its order, and with it the payload: use `BTreeSet`",
                     first.event_type, first.id
                 ),
             )),

@@ -37,6 +37,8 @@ pub(crate) use crate::state::job_usage::MARK;
 
 pub(crate) const TIMER: &str = "timer";
 pub(crate) const REPUBLISHED: &str = "republished";
+/// The kinds of the rows that are cancellations.
+const CANCELLATIONS: &[&str] = &[MARK, TIMER];
 /// The name that stands for all consumers of a service. No consumer can have it.
 pub(crate) const ALL_CONSUMERS: &str = "*";
 /// The columns of the primary key.
@@ -55,7 +57,10 @@ pub(super) async fn record(
     HAS_CANCELLED.store(true, Relaxed);
     // The clock of the last cancellation's host can be ahead. The time keeps the order after old rows are pruned.
     let next = |latest: Uuid| Uuid::from_u128(latest.as_u128().saturating_add(1));
-    let lowest = latest(tx, id).await?.map(next).unwrap_or_default();
+    let lowest = latest(tx, id, CANCELLATIONS)
+        .await?
+        .map(next)
+        .unwrap_or_default();
     let columns = columns(
         tx.store,
         ALL_CONSUMERS,
@@ -71,7 +76,7 @@ pub(super) async fn follow(
     tx: CallerTransaction<'_>,
     message: MessageKey,
 ) -> Result<Option<Uuid>, StoreError> {
-    let Some(latest) = latest(tx, message.id()).await? else {
+    let Some(latest) = latest(tx, message.id(), CANCELLATIONS).await? else {
         return Ok(None);
     };
     let mut columns = columns(
@@ -86,6 +91,12 @@ pub(super) async fn follow(
     insert(tx, &columns).await.map(|()| Some(latest))
 }
 
+/// Returns whether the latest message with this `id` has a cancellation, which can have been too late.
+pub(super) async fn is_requested(tx: CallerTransaction<'_>, id: Uuid) -> Result<bool, StoreError> {
+    let cancellation = latest(tx, id, CANCELLATIONS).await?;
+    Ok(cancellation.is_some() && cancellation > latest(tx, id, &[REPUBLISHED]).await?)
+}
+
 /// Returns the INSERT of `record` for another library. The statement itself finds the cancellation that the event follows.
 pub(super) fn following_statement(
     store: &Db,
@@ -94,7 +105,7 @@ pub(super) fn following_statement(
     record: &OutboxRecord,
 ) -> SqlStatement {
     let backend = store.dialect().backend();
-    let query = |line: &str, id: &str| latest_query(store, line, &sql!("{id}")).sql;
+    let query = |line: &str, id: &str| latest_query(store, line, &sql!("{id}"), CANCELLATIONS).sql;
     let header = (AFTER_CANCELLATION, "attempt_id");
     let append = || exported::append_header(backend, &mut columns, header, query);
     let position = record.has_given_id.then(append).flatten();
@@ -105,10 +116,14 @@ pub(super) fn following_statement(
     statement
 }
 
-/// Returns the id of the service's latest cancellation of the message `id`, also if `tx` has written it.
-async fn latest(tx: CallerTransaction<'_>, id: Uuid) -> Result<Option<Uuid>, StoreError> {
+/// Returns the latest cancellation in the service's rows of these `kinds` for the message `id`, also if `tx` has written it.
+async fn latest(
+    tx: CallerTransaction<'_>,
+    id: Uuid,
+    kinds: &[&str],
+) -> Result<Option<Uuid>, StoreError> {
     let store = tx.store;
-    let select = || store.statement(latest_query(store, "attempt_id", &sql!("${id}")));
+    let select = || store.statement(latest_query(store, "attempt_id", &sql!("${id}"), kinds));
     let read = |row: SqlRow<'_>| row.get::<Uuid>("attempt_id");
     // On MySQL, a query would fix the snapshot of the application's transaction, or miss a cancellation that is newer than
     // that snapshot. So another connection reads, unless the application shares its pool.
@@ -124,9 +139,10 @@ async fn latest(tx: CallerTransaction<'_>, id: Uuid) -> Result<Option<Uuid>, Sto
 }
 
 /// Returns the query for the `expression` of the latest cancellation of a message. `id` is the SQL of the message's id.
-fn latest_query(store: &Db, expression: &str, id: &Fragment) -> Fragment {
+fn latest_query(store: &Db, expression: &str, id: &Fragment, kinds: &[&str]) -> Fragment {
+    let kinds = kinds.join("', '");
     let is_own = store.service.owns("service");
-    let is_cancellation = unindexed(&sql!("{is_own} AND kind IN ('{MARK}', '{TIMER}')"));
+    let is_cancellation = unindexed(&sql!("{is_own} AND kind IN ('{kinds}')"));
     sql!(
         "SELECT {expression} FROM {store.tables().job} WHERE message_id = {id} AND {is_cancellation} \
          ORDER BY attempt_id DESC LIMIT 1"

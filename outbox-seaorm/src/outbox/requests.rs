@@ -9,7 +9,7 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::caller_transaction::CallerTransaction;
+use super::{caller_transaction::CallerTransaction, cancellation};
 use crate::{
     SeaOrm,
     db::{
@@ -119,6 +119,12 @@ async fn reserve(
     let earlier = found.await?.pop().flatten();
     if earlier.is_none() {
         delete(tx, id).await?;
+    }
+    // A repetition is not sent, so a request that is meant to replace a cancelled one would never run.
+    if earlier == Some(Tracked::Repeated)
+        && cancellation::is_requested(tx, request.record.id).await?
+    {
+        return Ok(Some(Tracked::ReusedId));
     }
     Ok(earlier)
 }

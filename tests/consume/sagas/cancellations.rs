@@ -6,6 +6,7 @@ use outbox::{
     Bus, Context, HandlerError, IntegrationEvent, PendingReply, PublishOptions, ReplyError,
     Request,
     admin::{Action, MessageFilter, MessageRef},
+    error::PublishErrorKind,
     handler, handlers, replies,
     saga::NewSaga,
 };
@@ -25,6 +26,7 @@ use crate::{
 
 on_each_broker!(a_request_that_is_never_published_fails_as_cancelled);
 on_direct_brokers!(
+    the_id_of_a_cancelled_request_is_refused,
     the_failure_of_a_cancelled_request_has_its_dead_subject,
     a_step_that_an_operator_cancels_fails_in_its_saga,
     a_request_that_an_operator_takes_from_its_consumer_fails_as_cancelled,
@@ -109,6 +111,30 @@ async fn a_request_that_is_never_published_fails_as_cancelled(cell: Cell) {
     assert!(admin.act(restore).await.unwrap());
     assert!(!admin.replay(MessageFilter::default()).await.unwrap());
     running.stop().await.unwrap();
+}
+
+async fn the_id_of_a_cancelled_request_is_refused(cell: Cell) {
+    let world = World::open(cell).await;
+    let bus = &world.bus;
+    let check = || CheckCredit { cents: 1 };
+    for first in [PublishOptions::new(), tomorrow()] {
+        let id = uuid::Uuid::now_v7();
+        let with_id = || PublishOptions::new().id(id);
+        // This cancellation precedes the request, so the request can be repeated.
+        let tx = bus.begin().await.unwrap();
+        assert!(!bus.cancel(&tx, id).await.unwrap().is_cancelled());
+        tx.commit().await.unwrap();
+        let _first = ask(bus, check(), first.id(id)).await;
+        let _repeated = ask(bus, check(), with_id()).await;
+
+        let tx = bus.begin().await.unwrap();
+        let _cancellation = bus.cancel(&tx, id).await.unwrap();
+        let Err(refused) = bus.request_with(&tx, &check(), with_id()).await else {
+            panic!("the request is accepted");
+        };
+        assert_eq!(refused.kind(), PublishErrorKind::ReusedId);
+        tx.rollback().await.unwrap();
+    }
 }
 
 async fn the_failure_of_a_cancelled_request_has_its_dead_subject(cell: Cell) {
