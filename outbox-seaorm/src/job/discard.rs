@@ -5,6 +5,8 @@
 //! 2. If such a message still has no open attempt, it gets its inbox row, so its delivery has no effect.
 //!
 //! The consumer can be faster than the second step, and then writes the inbox row itself.
+//!
+//! The marks stay until a restore. A later message with the same id follows the mark, and takes over the inbox row.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -133,15 +135,7 @@ impl OperatorCancellation<'_> {
         messages.retain(|key| !has_started(&open_attempts, key) && !ended.contains(&key.id()));
         // The rows go in ascending order, as those of handlers do. That prevents deadlocks.
         messages.sort_by_key(MessageKey::id);
-        let mut statements =
-            discard::insert_all(store, self.consumer, &messages, discard::DISCARDED);
-
-        // The mark of a retrying message still has to end the retry's delay, so that its key is freed.
-        messages.retain(|key| !open_attempts.contains_key(&key.id_in_source()));
-        let needless_marks = Vec::from_iter(messages.iter().map(MessageKey::id));
-        if !needless_marks.is_empty() {
-            statements.push(cancellation::unmark(store, self.consumer, &needless_marks));
-        }
+        let statements = discard::insert_all(store, self.consumer, &messages, discard::CANCELLED);
         self.commit(statements).await
     }
 

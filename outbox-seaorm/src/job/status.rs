@@ -309,7 +309,7 @@ async fn add_letters(
 struct EndedMessage {
     consumer: String,
     state: JobState,
-    /// The consumer has cancelled the message, which no operator has discarded.
+    /// The message was cancelled, and is no dead letter that an operator has discarded.
     is_cancelled: bool,
 }
 

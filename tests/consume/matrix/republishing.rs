@@ -2,7 +2,12 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use outbox::{Bus, PublishOptions, SqlValue, Transaction, job::JobState, relay::Relay};
+use outbox::{
+    Bus, PublishOptions, SqlValue, Transaction,
+    admin::{Action, MessageFilter},
+    job::JobState,
+    relay::Relay,
+};
 use outbox_tests::{Database, eventually, test_on};
 use sea_orm::{ConnectionTrait, Statement};
 use uuid::Uuid;
@@ -167,6 +172,28 @@ async fn a_job_replaces_a_running_or_retrying_job_with_its_id(cell: Cell) {
     world.probe.repair();
     world.advance(RETRY_AFTER * 2).await;
     world.finish(running, [1, 2], &[]).await;
+}
+
+on_servers!(a_job_runs_after_an_operator_has_cancelled_its_id:
+    plain = Database Plain,
+    ordered = JetStream Ordered,
+    without_tx = Database WithoutTransaction,
+);
+
+async fn a_job_runs_after_an_operator_has_cancelled_its_id(cell: Cell) {
+    let world = World::open(cell).await;
+    world.start().await.stop().await.unwrap();
+    let all = jobs(3, |_| Vec::new());
+    commit(&world, &[Publish(1, &all[0]), Publish(2, &all[2])]).await;
+    let admin = world.admin();
+    let cancel = Action::Cancel(MessageFilter::default().into());
+    let outcome = admin.run(cancel, "ann", "").await.unwrap();
+    assert_eq!(outcome.summary, "2 messages cancelled");
+
+    // The later job has the same payload, or another.
+    commit(&world, &[Publish(1, &all[0]), Publish(2, &all[1])]).await;
+    world.finish(world.start().await, [1, 2], &[]).await;
+    assert_eq!(state(&world, 1).await, JobState::Done);
 }
 
 test_on!(a_delayed_job_runs_after_the_cancellation_of_its_id: postgres, mariadb, mysql, sqlite);
