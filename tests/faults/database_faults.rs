@@ -179,11 +179,11 @@ async fn a_server_with_strict_settings_changes_nothing(kind: Database) {
         _ => Act::Ship,
     });
     let consumer = shop.consumer(&script, shipping());
-    let expected = (1..=31).filter(|number| *number != 7);
-    shop.await_effects(expected).await;
     let dead = shop.await_dead_letters(1).await;
     let letters = shop.bus.admin().broker(shop.broker.clone());
     assert!(letters.discard(dead[0].id).await.unwrap());
+    let expected = (1..=31).filter(|number| *number != 7);
+    shop.await_effects(expected).await;
     shop.await_empty("outbox_held").await;
     shop.await_empty("outbox_attempt").await;
     consumer.stop().await;

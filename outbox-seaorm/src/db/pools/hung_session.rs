@@ -3,9 +3,10 @@
 //! The driver for MySQL can do that after a cancelled statement. It then sends nothing more, so only the server can close
 //! the connection. The user's pool would otherwise lose the connection until the server's `wait_timeout`.
 
-use std::{convert::Infallible, time::Duration};
+use std::{pin::pin, time::Duration};
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{monitor::Monitor, session::SessionFilter, watchdog};
 use crate::db::opaque::Opaque;
@@ -23,22 +24,27 @@ pub(crate) struct HangWatch {
 impl HangWatch {
     /// Waits for one statement, and ends the session if that stays idle meanwhile. The statement then fails.
     pub(crate) async fn run<T>(&self, statement: impl Future<Output = T>) -> T {
-        tokio::select! {
-            biased;
-            answer = statement => answer,
-            never = Box::pin(self.end_if_idle()) => match never {},
+        let mut statement = pin!(statement);
+        if let Ok(answer) = timeout(PAUSE, &mut statement).await {
+            return answer;
         }
+        // The checks have their own task. A caller that pauses or drops this future would block or break the monitor's
+        // connection.
+        let answered = CancellationToken::new();
+        tokio::spawn(self.clone().end_if_idle(answered.clone()));
+        let _answered = answered.drop_guard();
+        statement.await
     }
 
-    async fn end_if_idle(&self) -> Infallible {
+    async fn end_if_idle(self, answered: CancellationToken) {
         let mut was_idle = false;
-        loop {
-            sleep(PAUSE).await;
+        while !answered.is_cancelled() {
             let is_idle = matches!(self.session.is_running(&self.monitor).await, Ok(false));
-            if is_idle && was_idle {
+            if is_idle && was_idle && !answered.is_cancelled() {
                 watchdog::log_failure(&self.session.terminate(&self.monitor).await);
             }
             was_idle = is_idle;
+            sleep(PAUSE).await;
         }
     }
 }
