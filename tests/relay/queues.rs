@@ -139,7 +139,7 @@ on_every_database! {
         let in_the_way = "INSERT INTO outbox_stream_message (seq, subject, headers, payload, stored_at) \
             SELECT 1, subject, headers, payload, occurred_at FROM outbox_event WHERE seq = 1";
         run(&shop.db.connection, in_the_way).await;
-        run(&shop.db.connection, "INSERT INTO outbox_stream VALUES (1, 0, 0)").await;
+        run(&shop.db.connection, "INSERT INTO outbox_stream (singleton, last_seq, pruned_seq) VALUES (1, 0, 0)").await;
         let relay = Running::start(shop.bus.runtime());
         eventually("a failed commit", DEADLINE, async || {
             relay.health.report().relay.iter().any(|relay| !relay.unavailable.is_empty())

@@ -38,7 +38,7 @@ on_every_database! {
             let spoil = "UPDATE outbox_event SET headers = 'nonsense' \
                          WHERE seq = (SELECT seq FROM (SELECT MIN(seq) + 1 AS seq FROM outbox_event) AS o)";
             shop.db.connection.execute_unprepared(spoil).await.unwrap();
-            let relay = shop.relay_with(relay().max_buffered_bytes(bytes));
+            let relay = shop.relay_with(relay().max_buffered_bytes(bytes).on_dead_event(outbox::DeadKeyPolicy::Skip));
             expected.extend(numbers.filter(|number| *number != round as i64 * 20 + 2));
             shop.await_published(expected.clone()).await;
             relay.stop().await;

@@ -99,8 +99,9 @@ async fn dead_events_are_separate(kind: Database) {
     let (shop, depot) = (&pair.shop, &pair.depot);
     shop.place(0..3).await;
     depot.place(3..5).await;
-    execute(&shop.db, "UPDATE outbox_event SET headers = 'nonsense'").await;
-    // The shop's relay finds the events of both unreadable.
+    let spoil = "UPDATE outbox_event SET headers = 'nonsense', ordering_key = NULL";
+    execute(&shop.db, spoil).await;
+    // The shop's relay finds the events of both unreadable. Without keys, none waits behind another.
     let running = shop.start(handlers![confirm]).await;
     let dead = "outbox_held WHERE reason = 'dead'";
     eventually("five dead events", SOON, async || {

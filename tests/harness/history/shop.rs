@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, Context, HandlerError, IntegrationEvent, OpenTx, PublishOptions, SeaOrm, handler,
+    Bus, Context, Envelope, HandlerError, IntegrationEvent, OpenTx, PublishOptions, SeaOrm, handler,
 };
 use outbox_core::failpoint::Failpoint;
 use sea_orm::{
@@ -230,12 +230,13 @@ pub(super) async fn bill(
 /// The same in batches.
 #[handler(consumer = "booking")]
 pub(super) async fn book(
-    shipped: Vec<OrderShipped>,
+    shipped: Vec<Envelope<OrderShipped>>,
     tx: &DatabaseTransaction,
     cx: Context,
 ) -> Result<(), HandlerError> {
     for order in shipped {
-        insert_for(tx, "bookings", &service(&cx), order.number).await?;
+        let service = service(&cx.for_message(&order));
+        insert_for(tx, "bookings", &service, order.payload.number).await?;
     }
     Ok(())
 }
