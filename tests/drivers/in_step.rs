@@ -118,8 +118,11 @@ async fn sea_orm_operation(
     match rng.u8(..5) {
         0 => drop(tx.query_all_raw(statement(unprepared(&mut rng))).await?),
         1 => drop(tx.query_one_raw(statement(ROWS.to_owned())).await?),
-        2 => drop(tx.execute_unprepared("SELECT * FROM missing").await?),
-        3 => drop(tx.execute_unprepared(ROWS).await?),
+        2 => tx
+            .execute_unprepared("SELECT * FROM missing")
+            .await
+            .map(drop)?,
+        3 => tx.execute_unprepared(ROWS).await.map(drop)?,
         _ => {
             let nested = tx.begin().await?;
             nested
@@ -207,8 +210,8 @@ mod of_sqlx {
             match rng.u8(..4) {
                 0 => drop(sqlx::query(sqlx::AssertSqlSafe(unprepared(&mut rng))).fetch_all(connection).await?),
                 1 => drop(sqlx::query(ROWS).fetch(connection).take(rng.usize(..3)).count().await),
-                2 => drop(connection.execute("SELECT * FROM missing").await?),
-                _ => drop(connection.execute(ROWS).await?),
+                2 => connection.execute("SELECT * FROM missing").await.map(drop)?,
+                _ => connection.execute(ROWS).await.map(drop)?,
             }
             Ok(())
         }

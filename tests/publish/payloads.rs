@@ -70,7 +70,7 @@ events! {
 #[tokio::test]
 async fn an_id_sorts_the_keys_of_maps_and_nothing_else() {
     let db = Database::Sqlite.fresh().await;
-    let bus = Bus::new("shop", db.connection.clone());
+    let bus = Bus::new("shop", db.connection);
     let shelves = HashMap::from([10, 9, -1, 2, 100, 3].map(|shelf| (shelf, 0)));
     let nested = Nested {
         stock: vec![Some(Stock::Counted { shelves, by: 1 })],
@@ -188,7 +188,7 @@ async fn an_event_that_would_arrive_changed_is_refused() {
 #[tokio::test]
 async fn ordinary_types_are_not_refused() {
     let db = Database::Sqlite.fresh().await;
-    let bus = Bus::new("shop", db.connection.clone());
+    let bus = Bus::new("shop", db.connection);
     let line = |item| Line {
         item,
         currency: if item % 2 == 0 { "" } else { "USD" }.to_owned(),
@@ -216,7 +216,7 @@ struct ForOtherLanguages(Computed);
 #[tokio::test]
 async fn an_event_can_declare_that_it_loses_values() {
     let db = Database::Sqlite.fresh().await;
-    let bus = Bus::new("shop", db.connection.clone());
+    let bus = Bus::new("shop", db.connection);
     let event = ForOtherLanguages(Computed { total: 1 });
     assert_eq!(payload(&bus, &event).unwrap(), r#"{"total":1}"#);
 }
