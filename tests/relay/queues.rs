@@ -10,7 +10,8 @@ use outbox_core::{
     subject, wire,
 };
 use outbox_tests::{
-    Database, Postgres, PostgresConfig, TestDatabase, connect, eventually, on_every_database,
+    Database, Operate, Postgres, PostgresConfig, TestDatabase, connect, eventually,
+    on_every_database,
 };
 use sea_orm::{ConnectionTrait, DbBackend, Statement, TransactionTrait};
 
@@ -147,8 +148,12 @@ on_every_database! {
         .await;
         run(&shop.db.connection, "DELETE FROM outbox_stream_message").await;
         shop.await_empty("outbox_event").await;
+        assert_eq!(stored_orders(&shop.db).await, [1, 2, 3, 4]);
+        let dead = shop.await_dead_letters(1).await;
+        assert!(shop.bus.admin().discard(dead[0].id).await.unwrap());
+        shop.await_empty("outbox_held").await;
+        shop.await_empty("outbox_event").await;
         assert_eq!(stored_orders(&shop.db).await, [1, 2, 3, 4, 6, 7, 8, 9]);
-        assert_eq!(shop.count("outbox_held").await, 1);
     }
 }
 

@@ -89,7 +89,7 @@ async fn order(shop: &Shop, number: i64) {
 async fn a_settlement_does_not_read_the_whole_chain() {
     let (_server, shop) = open().await;
     let tx = shop.bus.begin().await.unwrap();
-    let events = Vec::from_iter((0..6000).map(|number| Unused { number }));
+    let events = Vec::from_iter((0..6000).map(|_| Unused { number: 0 }));
     shop.bus.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
     let runtime = shop
