@@ -319,6 +319,10 @@ async fn release(
 fn guard_failed(error: &DbErr, rollback: &Result<StateAtRollback, DbErr>) -> StoreError {
     match rollback {
         Ok(StateAtRollback::EndedByDriver) => lost(NESTED_BEGIN),
+        // The guard was still there, so the missing savepoint is that of a nested transaction. Nothing has committed alone.
+        Ok(StateAtRollback::Open) if code(error) == Some(Code::Postgres("3B001".to_owned())) => {
+            lost("the commit of a nested transaction was cancelled")
+        }
         _ => not_released(error),
     }
 }
