@@ -158,10 +158,13 @@ async fn events_without_a_queue_keep_their_order_for_a_later_consumer() {
     let are_held = async || shop.column::<i64>(returned).await == [2];
     eventually("both subjects are returned", SOON, are_held).await;
 
+    // A running relay tries the orders, which may pass the greetings if the queue is bound at that moment.
+    relay.stop().await.unwrap();
     let depot = Service::new("depot", &broker).await;
     let consumer = depot
         .start(outbox::handlers![greet, confirm].ordered())
         .await;
+    let relay = Box::pin(shop.runtime().start()).await.unwrap();
     depot
         .await_mails((0..CUSTOMERS).chain(100..100 + CUSTOMERS))
         .await;
