@@ -467,3 +467,28 @@ async fn what_waits_is_pulled_and_nothing_else_is_waited_for() {
         assert_eq!(text(&pull_one(&mut subscription, SOON).await), "b");
     }
 }
+
+#[tokio::test]
+async fn a_pull_has_a_bound_in_bytes_and_gets_a_message_above_it() {
+    const MIB: usize = 1 << 20;
+    let server = NatsServer::start_with(NatsConfig::default().max_payload(8 * MIB)).await;
+    let broker = shop().connect(server.nats().url()).await.expect("connect");
+    let spec = spec("c", &["shop.a"]);
+    let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
+    let publisher = publisher(&broker).await;
+    let sizes = [MIB, MIB, MIB, MIB, MIB, MIB, 5 * MIB, 5 * MIB, 1];
+    for size in sizes {
+        publish(&publisher, "shop.a", &"x".repeat(size)).await;
+    }
+    let mut received = Vec::new();
+    eventually("all messages", RECOVERY, async || {
+        let page = subscription.pull_waiting(100).await.expect("pull");
+        let bytes: usize = page.iter().map(|it| it.message.size()).sum();
+        assert!(page.len() == 1 || bytes <= 4 * MIB, "{bytes} bytes");
+        assert!(page.iter().all(|it| it.deliveries == 1));
+        received.extend(page.iter().map(|it| it.message.payload.len()));
+        received.len() == sizes.len()
+    })
+    .await;
+    assert_eq!(received, sizes);
+}

@@ -146,6 +146,9 @@ impl StreamSubscription {
             max_batch: limit("max_batch")
                 .and_then(|batch| usize::try_from(batch).ok())
                 .unwrap_or(usize::MAX),
+            max_bytes: limit("max_bytes")
+                .unwrap_or(u64::MAX)
+                .min(WireMessage::PAGE_BYTES as u64),
         };
         Self {
             api,

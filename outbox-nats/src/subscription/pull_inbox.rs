@@ -16,13 +16,18 @@ use crate::connection::{NatsConnection, NatsRequestError};
 /// The shortest expiry of a pull request. The server would never end a request with an expiry of zero.
 const MIN_EXPIRY: Duration = Duration::from_millis(5);
 
-/// The expiry, heartbeat interval and size limit of a durable's pull requests.
+/// A request for up to this many messages needs no bound in bytes: the default number of handlers keeps as many in memory.
+/// The bound would cost a status per request.
+const SMALL_BATCH: usize = 16;
+
+/// The expiry, heartbeat interval and size limits of a durable's pull requests.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PullTiming {
     pub(super) expires: Duration,
     pub(super) heartbeat: Duration,
     /// The largest batch that the durable's settings allow per request.
     pub(super) max_batch: usize,
+    pub(super) max_bytes: u64,
 }
 
 /// How long a pull request may wait at the server for messages.
@@ -98,6 +103,8 @@ pub(super) struct PullInbox {
     last_arrival: Instant,
     /// The number of messages and statuses that were read from the subscription.
     received_count: u64,
+    /// A request has run out of bytes since the last message. The next message may fit no bound, so it is requested alone.
+    next_is_large: bool,
 }
 
 impl PullInbox {
@@ -116,6 +123,7 @@ impl PullInbox {
             demand: PullDemand::default(),
             last_arrival: Instant::now(),
             received_count: 0,
+            next_is_large: false,
         })
     }
 
@@ -146,12 +154,19 @@ impl PullInbox {
         timing: &PullTiming,
         kind: PullKind,
     ) -> Result<(), NatsRequestError> {
-        let batch = batch.min(timing.max_batch);
-        let request = match kind {
+        let batch = if self.next_is_large {
+            1
+        } else {
+            batch.min(timing.max_batch)
+        };
+        let mut request = match kind {
             PullKind::Normal => timing.waiting_request(batch),
             PullKind::Until(deadline) => timing.until(deadline).waiting_request(batch),
             PullKind::NoWait => json!({ "batch": batch, "no_wait": true }),
         };
+        if batch > SMALL_BATCH {
+            request["max_bytes"] = timing.max_bytes.into();
+        }
         let number = self.demand.next_number();
         let reply = format!("{}{number}", self.prefix);
         let payload = Bytes::from(request.to_string());
@@ -210,6 +225,10 @@ impl PullInbox {
                     PullStatus::Ended { left } | PullStatus::Paused { left, .. } => {
                         self.demand.ended(number, *left)
                     }
+                    PullStatus::OutOfBytes { left } => {
+                        self.next_is_large = true;
+                        self.demand.ended(number, *left);
+                    }
                     PullStatus::NoResponders
                     | PullStatus::Deleted
                     | PullStatus::Unusable { .. } => self.demand.reset(),
@@ -219,6 +238,7 @@ impl PullInbox {
             }
             _ => {
                 self.demand.arrived();
+                self.next_is_large = false;
                 Arrival::Message(Box::new(message))
             }
         }

@@ -11,6 +11,8 @@ pub(super) enum PullStatus {
     Heartbeat,
     /// The request has ended normally, with `left` of its messages undelivered.
     Ended { left: Option<usize> },
+    /// The request has ended, because the next message would exceed its bytes.
+    OutOfBytes { left: Option<usize> },
     /// The server has ended the request early, and the next request should follow after a pause.
     Paused { left: Option<usize>, why: String },
     /// No server has taken the request, because the durable has no leader or does not exist.
@@ -36,6 +38,8 @@ impl PullStatus {
             409 if lower.contains("consumer deleted") => Self::Deleted,
             409 if lower.contains("push based") => Self::Unusable { why },
             409 if lower.contains("batch completed") => Self::Ended { left },
+            // `nextWaiting` in the server's `consumer.go` sends this status.
+            409 if lower.contains("size exceeds maxbytes") => Self::OutOfBytes { left },
             // The remaining statuses with these codes have causes such as a new leader, the server's shutdown, or a
             // limit of the durable.
             409 | 423 => Self::Paused { left, why },

@@ -28,7 +28,9 @@ impl StreamSubscription {
                     self.losses.record();
                 }
             }
-            Arrival::Status(PullStatus::Heartbeat | PullStatus::Ended { .. }) => {}
+            Arrival::Status(
+                PullStatus::Heartbeat | PullStatus::Ended { .. } | PullStatus::OutOfBytes { .. },
+            ) => {}
             Arrival::Status(PullStatus::Paused { why, .. }) => {
                 tracing::info!("{self}: the server ended a pull request: {why}");
                 // The cluster has elected another server as the leader. That server may lack the stream's last

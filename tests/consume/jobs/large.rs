@@ -180,10 +180,6 @@ async fn a_batch_of_large_messages_is_short(cell: Cell) {
     running.stop().await.unwrap();
     let sizes = sizes.lock();
     assert_eq!(sizes.iter().sum::<usize>() as i64, MESSAGES);
-    // A pull from JetStream has no bound in bytes.
     let is_bounded = |size: &usize| size * MESSAGE_BYTES < 2 * LARGEST_ANSWER;
-    assert!(
-        world.nats.is_some() || sizes.iter().all(is_bounded),
-        "{sizes:?}"
-    );
+    assert!(sizes.iter().all(is_bounded), "{sizes:?}");
 }
