@@ -81,6 +81,8 @@ pub struct Periods {
     /// If this process has no handler for a message, the message waits for a process that has one. The wait ends this
     /// long after the last heartbeat of such a process.
     pub missing_handler: Duration,
+    /// The time for which the old and the new processes of a service may publish to different brokers.
+    pub rollout: Duration,
     /// The test kit's `Test::settle`, which waits until all messages are handled, fails if nothing progresses for this
     /// time.
     pub settle: Duration,
@@ -117,6 +119,7 @@ impl Periods {
         start_margin: Duration::from_secs(60),
         position_expiry: Duration::from_hours(24),
         missing_handler: Duration::from_secs(60),
+        rollout: Duration::from_mins(10),
         settle: Duration::from_secs(30),
     };
 

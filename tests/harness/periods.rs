@@ -37,6 +37,7 @@ const SHORT: Periods = Periods {
     gap: Duration::from_secs(5),
     database_ping: Duration::from_secs(4),
     missing_handler: Duration::from_secs(3),
+    rollout: Duration::from_secs(10),
     ..Periods::DEFAULT
 };
 

@@ -3,9 +3,10 @@
 use outbox::admin::Action;
 use outbox::{JetStream, admin::AdminError, error::RuntimeError, handlers};
 use outbox_tests::sentences;
-use outbox_tests::{Database, NatsServer, chain, count_messages, test_on};
+use outbox_tests::{Database, NatsServer, chain, count_messages, eventually, test_on};
 
 use super::support::{Service, confirm, count, database, jetstream, stop};
+use crate::support::shop::DEADLINE;
 
 async fn assert_conflict(service: &Service) {
     let error = service.refusal(handlers![confirm]).await;
@@ -101,4 +102,25 @@ async fn one_service_changes_its_broker_by_a_rolling_deploy() {
     assert_eq!(count(&new.db, "mails").await, 40);
     let in_nats = count_messages(&server.nats().jetstream().await, "SHOP").await;
     assert!(in_nats >= 10, "{in_nats}");
+}
+
+/// One program of the service has forgotten `.broker(..)`.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_brokers_in_one_service_are_reported_after_the_time_of_a_deploy() {
+    let server = NatsServer::start().await;
+    let db = database(Database::Postgres).await;
+    let web = Service::new("shop", &db, None).await;
+    let worker = Service::new("shop", &db, Some(&jetstream(&server, None).await)).await;
+    let serving = web.start(handlers![confirm]).await;
+    let working = worker.start(handlers![confirm]).await;
+    let is_reported = || {
+        let problems = sentences(&working.health().report());
+        problems
+            .iter()
+            .any(|it| it.contains("the same `.broker(..)`"))
+    };
+    eventually("the report", DEADLINE, async || is_reported()).await;
+    stop([serving]).await;
+    eventually("its end", DEADLINE, async || !is_reported()).await;
+    stop([working]).await;
 }

@@ -60,6 +60,26 @@ pub(super) fn find(
     })
 }
 
+/// Describes a live runtime of the own `service` whose relay has another broker than one of `targets`. The start cannot
+/// refuse that, because a change of the broker and its rollback look the same.
+pub(super) fn within_service(
+    service: &str,
+    targets: &[TargetDescription],
+    processes: &[Process],
+) -> Option<String> {
+    targets.iter().filter(|own| own.relay).find_map(|own| {
+        let differs = |usage: &TargetUse<'_>| {
+            usage.process.is_live() && usage.target.relay && !usage.target.broker.is_same(&own.broker)
+        };
+        let other = uses_of(service, &own.name, processes).into_iter().find(differs)?;
+        Some(format!(
+            "one process of service `{service}` publishes target `{}` to {}, and another ({}) to {}. Each event reaches only the \
+             broker of the leading relay, so consumers can miss it. Give each runtime the same `.broker(..)`",
+            own.name, own.broker, other.process.description.host, other.target.broker
+        ))
+    })
+}
+
 /// One runtime, and its description of one target.
 struct TargetUse<'a> {
     process: &'a Process,

@@ -116,6 +116,7 @@ impl<S: RuntimeStore> Registration<S> {
         let mut log = OutageLog::new("sending the heartbeat", self.bus.metrics());
         let mut sent = ProcessStatus::default();
         let mut sent_at = Instant::now();
+        let mut brokers_agreed_at = Instant::now();
         loop {
             sleep(SAMPLE_EVERY).await;
             let status = health.sample();
@@ -141,16 +142,28 @@ impl<S: RuntimeStore> Registration<S> {
             log.worked("runtime");
             health.database().heartbeat_stored();
             sent = status;
-            self.report_problems(&health, &processes);
+            self.report_problems(&health, &processes, &mut brokers_agreed_at);
             self.delete_outdated(&processes).await;
         }
     }
 
-    /// Reports another service with a different broker, and consumers that a renamed service has left behind.
-    fn report_problems(&self, health: &Health, processes: &[Process]) {
+    /// Reports another runtime with a different broker, and consumers that a renamed service has left behind.
+    fn report_problems(
+        &self,
+        health: &Health,
+        processes: &[Process],
+        brokers_agreed_at: &mut Instant,
+    ) {
+        let mixed =
+            conflict::within_service(self.bus.service(), &self.description.targets, processes);
+        if mixed.is_none() {
+            *brokers_agreed_at = Instant::now();
+        }
         let conflict = self
             .conflict(processes)
-            .map(|conflict| Problem::setting("broker", &conflict.to_string()));
+            .map(|conflict| conflict.to_string())
+            .or(mixed.filter(|_| brokers_agreed_at.elapsed() > Periods::current().rollout))
+            .map(|conflict| Problem::setting("broker", &conflict));
         let abandoned =
             rename::abandoned(self.bus.service(), &self.description.consumers, processes);
         health.set_found("processes", conflict.into_iter().chain(abandoned));
