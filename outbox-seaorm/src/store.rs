@@ -80,6 +80,8 @@ pub(crate) struct CoalescedRow {
     /// For a statement on the inbox, the message's fingerprint. For a statement on the attempt log, the id of the
     /// attempt.
     pub(crate) token: Uuid,
+    /// The `OpenAttempt::copy_id` of an attempt that opens.
+    pub(crate) copy_id: Option<Uuid>,
 }
 
 /// The kind of a lease's renewal.

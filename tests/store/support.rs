@@ -118,6 +118,7 @@ impl ById for SeaOrm {
             first: false,
             isolated,
             exclusive_for: Duration::ZERO,
+            copy_id: None,
         };
         assert!(self.open_attempt(consumer, id, &start).await?);
         Ok(())

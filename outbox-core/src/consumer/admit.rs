@@ -106,6 +106,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let Some(log) = self.read_log(attempt).await else {
             return Admission::Settle(Settlement::REDELIVER_NOW);
         };
+        if let Some(cause) = self.refusal_of_shared_id(attempt, &log) {
+            return Admission::Settle(Settlement::DeadLetter(cause));
+        }
         if let Some(delay) = self.remaining_delay(attempt, &log) {
             return Admission::Settle(Settlement::Retry(delay));
         }

@@ -5,6 +5,8 @@
 //! attempt is also a lock: the log refuses other attempts at the message, so copies of the message cannot run at the
 //! same time. Heartbeats renew the lock. After a crash, it expires within the ack wait.
 //!
+//! A log belongs to the first event with its id. A different event with that id becomes a dead letter when it meets the log.
+//!
 //! Opening an attempt costs a commit, so it happens only where [`OpenPolicy`] asks for it.
 
 use std::{convert::Infallible, future::pending, time::Duration};
@@ -20,9 +22,10 @@ use super::{
     in_flight::{Attempt, InFlightDelivery, OwnAttempt},
     running_consumer::RunningConsumer,
     settings::HandlerSettings,
-    settlement::Settlement,
+    settlement::{LetterCause, LogOwner, Settlement},
 };
 use crate::{
+    broker::DeadReason,
     error::StoreErrorKind,
     store::{AttemptEnd, AttemptLog, Charge, MessageKey, OpenAttempt, Recorded, RuntimeStore},
     telemetry::Chain,
@@ -33,6 +36,9 @@ const LOOK_UP_PAGE: usize = 128;
 
 /// The text that the attempt log gets if the database refuses the text of an error.
 const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
+
+const SHARED_ID: &str = "a different event with the same source and id is still being retried; the publisher must give each \
+    event a new id. To handle this event too, replay it when the other one has ended";
 
 /// The time from the beginning of a stop until the attempts that still run are excused. Most handlers end earlier, and
 /// need no such statement.
@@ -66,9 +72,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if attempt.rejoins_batch {
             return Some(attempt.log.clone());
         }
-        if attempt.may_have_log() {
+        if attempt.may_have_log() || attempt.message.may_reuse_id() {
             let read = || self.store.attempt_log(consumer, id);
-            return self.until_database_works(read).await;
+            let log = self.until_database_works(read).await?;
+            if attempt.may_have_log() || self.refusal_of_shared_id(attempt, &log).is_some() {
+                return Some(log);
+            }
         }
         // A replayed dead letter starts again with zero attempts. Its old log still exists if a process has crashed
         // between storing the dead letter and clearing the log.
@@ -77,6 +86,27 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             self.until_database_works(clear).await?;
         }
         Some(AttemptLog::default())
+    }
+
+    fn copy_id(&self, message: &MessageKey) -> Option<Uuid> {
+        self.settings.has_inbox().then(|| message.copy_id())
+    }
+
+    /// Returns the cause of a message's dead letter, if `log` belongs to a different event with its id.
+    pub(super) fn refusal_of_shared_id(
+        &self,
+        attempt: &Attempt<'_>,
+        log: &AttemptLog,
+    ) -> Option<LetterCause> {
+        let own = self.copy_id(&attempt.message.key)?;
+        (log.copy_id? != own).then(|| LetterCause {
+            log_owner: LogOwner::OtherMessage,
+            ..LetterCause::new(
+                DeadReason::ReusedId,
+                SHARED_ID.to_owned(),
+                &AttemptLog::default(),
+            )
+        })
     }
 
     /// Opens the attempts of a group, if it needs that. Settles and removes the messages that cannot start.
@@ -122,6 +152,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             first: attempt.is_first(),
             isolated: is_isolated(&attempt.log),
             exclusive_for,
+            copy_id: self.copy_id(&attempt.message.key),
         };
         let Some(local) = OwnAttempt::new(id, open, &self.exclusive_attempts) else {
             return self.copy_is_running(attempt);
@@ -174,6 +205,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             charge: Charge::Nothing,
             missing: None,
             error: None,
+            copy_id: own.open.copy_id,
         };
         let consumer = &self.settings.name;
         match self.store.finish_attempt(consumer, own.id, &end).await {
@@ -208,6 +240,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             charge,
             missing: failure.missing(),
             error: (charge != Charge::Nothing).then(|| failure.text.clone()),
+            copy_id: self.copy_id(&attempt.message.key),
         };
         let without_text = AttemptEnd {
             error: end.error.as_ref().map(|_| REFUSED_TEXT.to_owned()),

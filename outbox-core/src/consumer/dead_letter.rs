@@ -16,7 +16,7 @@ use super::{
     pacing::Retry,
     running_consumer::RunningConsumer,
     settings::{AnnouncementSettings, DeadDetails},
-    settlement::LetterCause,
+    settlement::{LetterCause, LogOwner},
 };
 use crate::{
     broker::{DeadLetter, DeadLetterId, DeadReason, Delivered},
@@ -68,6 +68,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             let key = attempt.map(|attempt| attempt.message.key);
             match self.check_inbox(key, cause).await {
                 InboxCheck::NotHandled(cause) => {
+                    let log_owner = cause.log_owner;
                     let mut letter =
                         new_letter(&self.settings.name, &in_flight.delivered, key, cause);
                     if let Some(saga) = attempt.and_then(|attempt| self.saga_of(attempt)) {
@@ -85,8 +86,14 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                         let answers = handler.info.replies().to_string();
                         letter.message.headers.replace(ANSWERS, answers);
                     }
-                    self.store_dead_letter(in_flight, key, &letter, announcement.as_ref())
-                        .await;
+                    self.store_dead_letter(
+                        in_flight,
+                        key,
+                        log_owner,
+                        &letter,
+                        announcement.as_ref(),
+                    )
+                    .await;
                 }
                 InboxCheck::Handled => {
                     self.ack(in_flight).await;
@@ -161,6 +168,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         &self,
         in_flight: &InFlightDelivery,
         key: Option<MessageKey>,
+        log_owner: LogOwner,
         letter: &DeadLetter,
         announcement: Option<&Announcement>,
     ) {
@@ -185,7 +193,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if announcement.is_some() {
             self.bus.notify_relay();
         }
-        self.retries().pacer.remove(id);
+        let owns_log = log_owner == LogOwner::ThisMessage;
+        if owns_log {
+            self.retries().pacer.remove(id);
+        }
         self.retries().totals.dead += 1;
         self.report_dead_letter(letter, key, number);
         let handle = &in_flight.delivered.handle;
@@ -198,6 +209,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         // Most messages without a handler have no attempt log. There can be very many such messages, so the log's
         // DELETE is left out for them.
         let has_log = key.is_some()
+            && owns_log
             && (!letter.reason.is_missing_handler() || letter.first_failed_at.is_some());
         if self.answer(in_flight, terminate).await && has_log {
             self.clear_log(id, None).await;

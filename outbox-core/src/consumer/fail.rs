@@ -102,6 +102,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             Some(log) if failure.class != FailureClass::Stopped => log,
             _ => return self.settle(attempt, Settlement::REDELIVER_NOW).await,
         };
+        if let Some(mut cause) = self.refusal_of_shared_id(attempt, &log) {
+            cause.first_error = Some(failure.text.clone());
+            return self.settle(attempt, Settlement::DeadLetter(cause)).await;
+        }
         let settlement = self.retry_or_dead_letter(attempt, failure, &log, cost);
         let will_retry = !matches!(settlement, Settlement::DeadLetter(_));
         self.settle(attempt, settlement).await;

@@ -84,6 +84,14 @@ pub(super) struct LetterCause {
     pub(super) attempts: u32,
     pub(super) first_error: Option<String>,
     pub(super) first_failed_at: Option<SystemTime>,
+    pub(super) log_owner: LogOwner,
+}
+
+/// The message to which the attempt log under a message's id belongs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogOwner {
+    ThisMessage,
+    OtherMessage,
 }
 
 impl LetterCause {
@@ -94,6 +102,7 @@ impl LetterCause {
             attempts: log.attempts,
             first_error: log.first_error.clone(),
             first_failed_at: log.first_failed_at,
+            log_owner: LogOwner::ThisMessage,
         }
     }
 }

@@ -60,8 +60,8 @@ struct Inner {
     others: Arc<[Arc<Envelope<Bytes>>]>,
     options: CallOptions,
     origin: Option<Arc<StreamPosition>>,
-    /// The id that the inbox has given to a replayed message, because a different message has the same one.
-    second_id: Option<Uuid>,
+    /// The messages of the call that have a [second id](ReceivedMessage::second_id), each with that id.
+    second_ids: Vec<(Arc<Envelope<Bytes>>, Uuid)>,
     attempt: u32,
     deliveries: u64,
     /// This is `None` in a unit test.
@@ -106,7 +106,14 @@ impl Context {
                 .collect(),
             options,
             origin: Some(Arc::clone(&message.origin)),
-            second_id: Some(message.key.id()).filter(|id| *id != message.envelope.id),
+            second_ids: std::iter::once(message)
+                .chain(others)
+                .filter_map(|message| {
+                    message
+                        .second_id()
+                        .map(|id| (Arc::clone(&message.envelope), id))
+                })
+                .collect(),
             attempt: message.attempt,
             deliveries: message.deliveries,
             job: Some(Arc::clone(job)),
@@ -138,7 +145,7 @@ impl Context {
                 versions: VersionScope::TEST,
             },
             origin: None,
-            second_id: None,
+            second_ids: Vec::new(),
             attempt: 1,
             deliveries: 1,
             job: None,
@@ -241,10 +248,6 @@ impl Context {
             message: Arc::new(message.with_payload(Bytes::new())),
             others: Arc::default(),
             origin,
-            second_id: self
-                .inner
-                .second_id
-                .filter(|_| message.id == self.inner.message.id),
             options: CallOptions {
                 is_batch: false,
                 ..self.inner.options.clone()
@@ -441,7 +444,7 @@ impl Context {
 
     /// A key for effects outside the database, for example for a payment provider. It is the same for every delivery of
     /// this message to this consumer, including replays. Its form is `service.consumer:id`, with an id that is derived
-    /// from the message's source and id.
+    /// from the message's source and id. If that id was cancelled before, the payload counts, too.
     ///
     /// A provider ignores a second call with the same key. So if a handler makes several calls, give each one its key
     /// with [`idempotency_key_for`](Self::idempotency_key_for).
@@ -488,8 +491,10 @@ impl Context {
             "each message of a batch has its own idempotency key: take `Vec<Envelope<..>>`, and write \
              `cx.for_message(&message).idempotency_key()`"
         );
-        let id = self.inner.second_id.unwrap_or(self.inner.message.id);
-        store::in_source(&self.inner.message.source, id)
+        let Envelope { id, source, .. } = &*self.inner.message;
+        let mut second_ids = self.inner.second_ids.iter();
+        let second = second_ids.find(|(message, _)| message.id == *id && message.source == *source);
+        store::in_source(source, second.map_or(*id, |(_, second_id)| *second_id))
     }
 
     fn key_with(&self, id: Uuid) -> String {

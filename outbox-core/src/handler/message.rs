@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use crate::{
     broker::{DeadReason, StreamPosition},
@@ -50,6 +51,13 @@ impl ReceivedMessage {
     /// has a different message with the same id.
     pub(crate) fn may_reuse_id(&self) -> bool {
         self.replayed_after == Some(DeadReason::ReusedId)
+    }
+
+    /// Returns the id behind the idempotency key, if another message can have used the key of the message's own id. Equal
+    /// messages get the same value.
+    pub(crate) fn second_id(&self) -> Option<Uuid> {
+        let follows_other = self.may_reuse_id() || self.key.after_cancellation().is_some();
+        follows_other.then(|| self.key.apart().id())
     }
 
     /// Returns whether `other` is a clone of this value. A second copy of the message from the broker is not a clone.

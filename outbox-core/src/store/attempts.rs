@@ -42,6 +42,8 @@ pub struct AttemptLog {
     pub last_failed_at: Option<SystemTime>,
     /// What an operator has requested for the message's next delivery.
     pub request: Option<OperatorRequest>,
+    /// The [`copy_id`](OpenAttempt::copy_id) of the first attempt that had one.
+    pub copy_id: Option<Uuid>,
 }
 
 /// An operator's request for the next delivery of a message.
@@ -82,6 +84,9 @@ pub struct OpenAttempt {
     /// For this time, or until this attempt ends, the log refuses other attempts at the message. Zero lets copies of the
     /// message run at the same time.
     pub exclusive_for: Duration,
+    /// The value that tells the message from a different one with its id. A log with another value refuses the attempt.
+    /// `None` in a consumer without an inbox, which handles both messages.
+    pub copy_id: Option<Uuid>,
 }
 
 /// The end of an attempt that has not succeeded.
@@ -101,6 +106,8 @@ pub struct AttemptEnd {
     pub missing: Option<u64>,
     /// The failure's text.
     pub error: Option<String>,
+    /// As [`OpenAttempt::copy_id`]. A log with another value stays unchanged.
+    pub copy_id: Option<Uuid>,
 }
 
 /// How the end of an attempt changes the [`AttemptLog`].

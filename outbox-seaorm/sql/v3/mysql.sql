@@ -2,6 +2,8 @@ ALTER TABLE `outbox_attempt` ADD COLUMN forgiven_number BIGINT, LOCK = NONE;
 
 ALTER TABLE `outbox_attempt` ADD COLUMN missing_messages BIGINT, LOCK = NONE;
 
+ALTER TABLE `outbox_attempt` ADD COLUMN attempt_of BINARY(16), LOCK = NONE;
+
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_attempt', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_attempt' AND version = 3);
 
 ALTER TABLE `outbox_entity_version` ADD COLUMN entity_kind VARCHAR(64), LOCK = NONE;

@@ -2,6 +2,8 @@ ALTER TABLE "outbox_attempt" ADD COLUMN forgiven_number INTEGER;
 
 ALTER TABLE "outbox_attempt" ADD COLUMN missing_messages INTEGER;
 
+ALTER TABLE "outbox_attempt" ADD COLUMN attempt_of BLOB;
+
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 3);
 
 ALTER TABLE "outbox_entity_version" ADD COLUMN entity_kind TEXT;

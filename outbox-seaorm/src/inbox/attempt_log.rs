@@ -2,6 +2,8 @@
 //!
 //! The answer to a write can get lost, and the write is then repeated. So each attempt has an id, and the row keeps the ids
 //! of the last attempts that have started and ended. A repeated write finds its own id there, and counts nothing twice.
+//!
+//! `attempt_of` tells apart two messages to which one publisher has given the same id. Release 0.1 leaves it NULL.
 
 use outbox_core::{
     error::StoreError,
@@ -47,6 +49,7 @@ pub(super) async fn attempt_log(
             transaction_ended: row.get::<Option<_>>("transaction_ended")? == Some(true),
             missing: row.get("missing_messages")?,
             running: row.get("running")?,
+            copy_id: row.get("attempt_of")?,
             waiting_since: row.get("waiting_since")?,
             uncounted: row.get("uncounted")?,
             first_error: row.get("first_error")?,
@@ -77,6 +80,7 @@ pub(super) async fn open_attempt(
         let row = CoalescedRow {
             message_id: id,
             token: attempt.attempt_id,
+            copy_id: attempt.copy_id,
         };
         if store.coalesced(OPEN, step, consumer, [row]).await {
             return Ok(true);
@@ -181,6 +185,7 @@ pub(super) async fn clear(
         let row = CoalescedRow {
             message_id: id,
             token: own,
+            copy_id: None,
         };
         if store
             .coalesced(CLEAR, CoalescedStep::ClearAttempts, consumer, [row])
@@ -212,11 +217,17 @@ fn read(store: &SeaOrm, consumer: &str, id: Uuid) -> Statement {
     let waiting_since = store.micros("waiting_since");
     store.statement(sql!(
         "SELECT attempts, open_starts, isolated_starts, uncounted, first_error, last_error, waits, transaction_ended, request, \
-         missing_messages, \
+         missing_messages, attempt_of, \
          {first_failed_at} AS first_failed_at, {last_failed_at} AS last_failed_at, {waiting_since} AS waiting_since, \
          CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS running \
          FROM {store.tables().attempt} WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
     ))
+}
+
+/// Returns the further condition that a row is not that of a different message with the same id.
+fn belongs_to(copy_id: Option<Uuid>) -> Fragment {
+    let condition = copy_id.map(|own| sql!(" AND COALESCE(attempt_of, ${own}) = ${own}"));
+    condition.unwrap_or_default()
 }
 
 /// Returns the statements that record the start of an attempt. They change nothing while the `exclusive_until` of
@@ -238,14 +249,14 @@ fn record_open(store: &SeaOrm, consumer: &str, id: Uuid, attempt: &OpenAttempt) 
         "UPDATE {table} SET open_starts = CASE WHEN last_start = ${own} THEN open_starts ELSE open_starts + 1 END, \
          isolated_starts = CASE WHEN last_start = ${own} THEN isolated_starts ELSE isolated_starts + ${isolated} END, \
          last_start = ${own}, exclusive_until = {exclusive_until}, changed_at = {now}, next_attempt_at = NULL, \
-         receipt = NULL, request = NULLIF(request, 'retry') \
-         WHERE message_id = ${id} AND consumer = ${consumer} \
+         receipt = NULL, request = NULLIF(request, 'retry'), attempt_of = COALESCE(attempt_of, ${attempt.copy_id}) \
+         WHERE message_id = ${id} AND consumer = ${consumer}{belongs_to(attempt.copy_id)} \
          AND (last_start = ${own} OR exclusive_until IS NULL OR exclusive_until <= {now})"
     );
     let insert = sql!(
         "INSERT INTO {table} (message_id, consumer, changed_at, open_starts, isolated_starts, last_start, exclusive_until, \
-         attempts, uncounted) \
-         VALUES (${id}, ${consumer}, {now}, 1, ${isolated}, ${own}, {exclusive_until}, 0, 0)"
+         attempts, uncounted, attempt_of) \
+         VALUES (${id}, ${consumer}, {now}, 1, ${isolated}, ${own}, {exclusive_until}, 0, 0, ${attempt.copy_id})"
     );
     Upsert {
         update: store.statement(update),
@@ -334,15 +345,16 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
          first_failed_at = COALESCE(first_failed_at, {failed_at}), \
          last_failed_at = COALESCE({failed_at}, last_failed_at), \
          exclusive_until = CASE WHEN last_start = ${own} THEN NULL ELSE exclusive_until END, \
-         waiting_since = COALESCE({waiting_since}, waiting_since), last_end = ${own}, changed_at = {now} \
-         WHERE message_id = ${id} AND consumer = ${consumer} AND (last_end IS NULL OR last_end <> ${own})"
+         waiting_since = COALESCE({waiting_since}, waiting_since), last_end = ${own}, changed_at = {now}, \
+         attempt_of = COALESCE(attempt_of, ${end.copy_id}) \
+         WHERE message_id = ${id} AND consumer = ${consumer}{belongs_to(end.copy_id)} AND (last_end IS NULL OR last_end <> ${own})"
     );
     let first_uncounted = i32::from(end.charge == Charge::Uncounted);
     let insert = sql!(
         "INSERT INTO {table} (message_id, consumer, changed_at, attempts, uncounted, waits, transaction_ended, missing_messages, \
-         first_error, last_error, first_failed_at, last_failed_at, waiting_since, last_end, open_starts, isolated_starts) \
+         first_error, last_error, first_failed_at, last_failed_at, waiting_since, last_end, open_starts, isolated_starts, attempt_of) \
          VALUES (${id}, ${consumer}, {now}, ${attempts}, ${first_uncounted}, ${waits}, ${ended}, ${end.missing}, \
-         ${error}, ${error}, {failed_at}, {failed_at}, {waiting_since}, ${own}, 0, 0)"
+         ${error}, ${error}, {failed_at}, {failed_at}, {waiting_since}, ${own}, 0, 0, ${end.copy_id})"
     );
     Upsert {
         update: store.statement(update),

@@ -185,7 +185,9 @@ fn statement(
     let tokens: Vec<_> = rows.iter().map(|row| row.token).collect();
     match step {
         CoalescedStep::OpenAttempt(exclusive_for) => {
-            let columns = open_attempt_columns(store, tokens, exclusive_for);
+            let mut columns = open_attempt_columns(store, tokens, exclusive_for);
+            let copy_ids: Option<_> = rows.iter().map(|row| row.copy_id).collect();
+            columns.extend(copy_ids.map(|ids| Column::new("attempt_of", Items::Ids(ids))));
             insert(store, &store.tables().attempt, consumer, ids, columns)
         }
         CoalescedStep::CheckIsNew => count_new(store, consumer, ids),

@@ -465,6 +465,7 @@ fn coalesced_rows(messages: &[MessageKey]) -> Vec<CoalescedRow> {
     let row = |message: &MessageKey| CoalescedRow {
         message_id: message.id(),
         token: message.fingerprint(),
+        copy_id: None,
     };
     messages.iter().map(row).collect()
 }

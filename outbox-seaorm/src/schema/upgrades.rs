@@ -114,8 +114,8 @@ const PROGRESS: Upgrade = Upgrade {
     ],
 };
 
-/// The number of the checkpoint for which a job's failures and crashes were last forgiven, and the number of
-/// messages that an early message waits for.
+/// The number of the checkpoint for which a job's failures and crashes were last forgiven, the number of
+/// messages that an early message waits for, and the message to which the attempts belong.
 const ADVANCES: Upgrade = Upgrade {
     table: "outbox_attempt",
     version: 3,
@@ -131,6 +131,12 @@ const ADVANCES: Upgrade = Upgrade {
             postgres: "BIGINT",
             mysql: "BIGINT",
             sqlite: "INTEGER",
+        },
+        Change::AddColumn {
+            name: "attempt_of",
+            postgres: "UUID",
+            mysql: "BINARY(16)",
+            sqlite: "BLOB",
         },
     ],
 };

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -18,6 +19,8 @@ use crate::consume::{cell::Cell, sagas::stage::on_direct_brokers, world::World};
 on_direct_brokers!(
     an_event_with_a_map_is_a_copy_of_an_equal_event,
     a_different_event_does_not_continue_at_the_checkpoint_of_its_id,
+    a_different_event_does_not_share_the_attempts_of_its_id,
+    a_job_has_another_idempotency_key_than_the_cancelled_one,
 );
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -127,5 +130,104 @@ async fn a_different_event_does_not_continue_at_the_checkpoint_of_its_id(cell: C
     settle(world).await;
     upload(&[7, 8, 9]).await;
     assert_eq!(world.effects().await, [1, 2, 4, 7, 8, 9]);
+    shop.stop().await.unwrap();
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.cards.charge")]
+struct Charge(i64);
+
+const PAUSE: Duration = Duration::from_mins(10);
+
+/// The amount, the attempt and the idempotency key of each call.
+#[derive(Clone, Default)]
+struct Provider(Arc<Mutex<Vec<(i64, u32, String)>>>);
+
+impl Provider {
+    /// Fails the first call for each amount.
+    fn charge(&self, Charge(amount): Charge, cx: &Context) -> Result<(), HandlerError> {
+        let mut calls = self.0.lock().unwrap();
+        let is_first = calls.iter().all(|call| call.0 != amount);
+        calls.push((amount, cx.attempt(), cx.idempotency_key()));
+        match is_first {
+            true => Err(HandlerError::retry_after("the answer is lost", PAUSE)),
+            false => Ok(()),
+        }
+    }
+
+    fn calls(&self) -> Vec<(i64, u32, String)> {
+        self.0.lock().unwrap().clone()
+    }
+
+    async fn start(&self, world: &World, consumer: Consumer) -> Running {
+        let runtime = world.bus.runtime().state(self.clone());
+        world.start_as_it_is(runtime.consumer(consumer)).await
+    }
+}
+
+#[handler(consumer = "worker")]
+async fn charge(job: Charge, provider: State<Provider>, cx: Context) -> Result<(), HandlerError> {
+    provider.charge(job, &cx)
+}
+
+#[handler(consumer = "worker")]
+async fn charge_in_tx(
+    job: Charge,
+    _: &DatabaseTransaction,
+    provider: State<Provider>,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    provider.charge(job, &cx)
+}
+
+async fn until_retrying(world: &World) {
+    let is_retrying = async || {
+        let status = world.bus.status(Uuid::max()).await.unwrap();
+        status.of("worker").state == JobState::Retrying && status.of("worker").due_at.is_some()
+    };
+    world.until("the job waits for a retry", is_retrying).await;
+}
+
+async fn a_different_event_does_not_share_the_attempts_of_its_id(cell: Cell) {
+    for (consumer, calls) in [
+        (handlers![charge], vec![(1, 1), (1, 2)]),
+        // A first delivery with a transaction does not read the attempts.
+        (handlers![charge_in_tx], vec![(1, 1), (2, 1), (1, 2)]),
+    ] {
+        let world = &World::open(cell).await;
+        let provider = Provider::default();
+        let shop = provider.start(world, consumer).await;
+        publish(&world.bus, &Charge(1), Duration::ZERO).await;
+        until_retrying(world).await;
+        publish(&world.bus, &Charge(2), Duration::ZERO).await;
+        let letter = world.until_dead().await;
+        assert_eq!(letter.reason, "reused-id");
+
+        world.advance(PAUSE * 2).await;
+        let is_handled = async || world.count("outbox_inbox").await == 1;
+        world.until("the first event is handled", is_handled).await;
+        let seen = provider.calls().into_iter().map(|call| (call.0, call.1));
+        assert_eq!(Vec::from_iter(seen), calls);
+        shop.stop().await.unwrap();
+    }
+}
+
+async fn a_job_has_another_idempotency_key_than_the_cancelled_one(cell: Cell) {
+    let world = &World::open(cell).await;
+    let provider = Provider::default();
+    let shop = provider.start(world, handlers![charge]).await;
+    for (count, amount) in [(1, 1), (2, 2), (3, 2)] {
+        if count > 1 {
+            let tx = world.bus.begin().await.unwrap();
+            world.bus.cancel(&tx, Uuid::max()).await.unwrap();
+            tx.commit().await.unwrap();
+        }
+        publish(&world.bus, &Charge(amount), Duration::ZERO).await;
+        let is_called = async || provider.calls().len() == count;
+        world.until("the provider is called", is_called).await;
+    }
+    let keys = Vec::from_iter(provider.calls().into_iter().map(|call| call.2));
+    assert_ne!(keys[0], keys[1]);
+    assert_eq!(keys[1], keys[2], "the job is the same");
     shop.stop().await.unwrap();
 }
