@@ -91,6 +91,8 @@ pub struct FoundMessage {
     pub origin: StreamPosition,
     /// The message's subject and headers. The payload is empty.
     pub head: WireMessage,
+    /// The [size](WireMessage::size) of the message, as far as the search has read it.
+    pub size: usize,
     /// The consumers that may not have handled the message yet.
     pub waits_for: Vec<String>,
 }
@@ -110,6 +112,7 @@ impl FoundMessage {
                 causation_id: envelope.causation_id.and_then(|id| id.parse().ok()),
             },
             origin,
+            size: message.size(),
             head: WireMessage {
                 payload: Bytes::new(),
                 ..message

@@ -27,8 +27,8 @@ const CONCURRENT_READS: usize = 32;
 pub(super) enum BacklogPlace {
     /// The message has this number in the consumer's queue in the database.
     Queue(i64),
-    /// The message is in a stream of the broker.
-    Stream(StreamPosition),
+    /// The message is in a stream of the broker, and has this size in bytes.
+    Stream { origin: StreamPosition, size: u64 },
 }
 
 impl Admin {
@@ -108,7 +108,10 @@ impl Admin {
         let mut gaps = Vec::new();
         if let Some(direct) = self.direct().await? {
             let mut in_stream = |found: FoundMessage| {
-                let place = BacklogPlace::Stream(found.origin.clone());
+                let place = BacklogPlace::Stream {
+                    origin: found.origin.clone(),
+                    size: found.size as u64,
+                };
                 visit_found(found, place);
             };
             gaps = direct
@@ -163,7 +166,7 @@ impl Admin {
     ) -> Result<Vec<Option<StoredMessage>>, AdminError> {
         let seqs = Vec::from_iter(places.iter().filter_map(|place| match place {
             BacklogPlace::Queue(seq) => Some(*seq),
-            BacklogPlace::Stream(_) => None,
+            BacklogPlace::Stream { .. } => None,
         }));
         let queued = &sql::queued::load(self.store(), consumer, &seqs).await?;
         let direct = &self.direct().await?;
@@ -173,7 +176,7 @@ impl Admin {
                     foreign::normalize(&mut stored.message, &stored.origin);
                     stored
                 }),
-                (BacklogPlace::Stream(origin), Some(direct)) => {
+                (BacklogPlace::Stream { origin, .. }, Some(direct)) => {
                     let message = direct.read(&origin).await?;
                     message.map(|message| StoredMessage {
                         message,
@@ -181,7 +184,7 @@ impl Admin {
                         replay: None,
                     })
                 }
-                (BacklogPlace::Stream(_), None) => None,
+                (BacklogPlace::Stream { .. }, None) => None,
             })
         };
         stream::iter(places)

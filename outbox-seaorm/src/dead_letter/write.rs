@@ -57,7 +57,7 @@ pub(crate) async fn store(
             consumer: &letter.consumer,
             message,
         });
-    let row = LetterRow {
+    let mut row = LetterRow {
         store,
         consumer: &consumer,
         columns: failure_columns(store, &consumer, letter, dlq),
@@ -74,7 +74,7 @@ pub(crate) async fn store(
     let fingerprint = key.map_or_else(|| by_position(&letter.origin), |key| key.fingerprint());
     let is_new = row.insert(fingerprint, &letter.origin).await?;
     if !is_new {
-        // The message already has a letter, which is overwritten in only two cases. The letter is `deleted`, and so has
+        // The message already has a letter, which is overwritten in only three cases. The letter is `deleted`, and so has
         // no content. Or the letter says that the handler is missing, which is outdated if the rollback of a deploy has
         // brought the handler back and that handler has now failed.
         let removed = DeadReason::HandlerRemoved;
@@ -84,6 +84,12 @@ pub(crate) async fn store(
         );
         let number = row.find_number(fingerprint).await?;
         row.overwrite(number, &is_outdated).await?;
+        // Or the letter is that of an equal message, which was cancelled before this one was published.
+        if let Some(cancellation) = key.and_then(|key| key.after_cancellation()) {
+            row.columns.extend(origin_columns(store, &letter.origin));
+            let is_cancelled = format!("headers NOT LIKE '%{cancellation}%'");
+            row.overwrite(number, &is_cancelled).await?;
+        }
     }
     row.find_number(fingerprint).await
 }
@@ -234,16 +240,24 @@ fn identity_columns(
     consumer: &str,
     fingerprint: Uuid,
     origin: &StreamPosition,
-) -> [LetterColumn; 7] {
+) -> Vec<LetterColumn> {
     let column = LetterColumn::new;
-    [
+    let mut columns = vec![
         column("consumer", sql!("${consumer}")),
         column("fingerprint", sql!("${fingerprint}")),
+        column("service", sql!("{store.service.literal()}")),
+        column("replays", sql!("0")),
+    ];
+    columns.extend(origin_columns(store, origin));
+    columns
+}
+
+fn origin_columns(store: &SeaOrm, origin: &StreamPosition) -> [LetterColumn; 3] {
+    let column = LetterColumn::new;
+    [
         column("origin_stream", sql!("${without_nul(&origin.stream)}")),
         column("origin_seq", sql!("${origin.sequence}")),
         column("stored_at", store.timestamp(origin.stored_at)),
-        column("service", sql!("{store.service.literal()}")),
-        column("replays", sql!("0")),
     ]
 }
 

@@ -196,6 +196,40 @@ async fn a_job_runs_after_an_operator_has_cancelled_its_id(cell: Cell) {
     assert_eq!(state(&world, 1).await, JobState::Done);
 }
 
+on_servers!(an_operator_sees_and_cancels_a_job_with_a_cancelled_id:
+    plain = Database Plain,
+    ordered = JetStream Ordered,
+    without_tx = Database WithoutTransaction,
+);
+
+async fn an_operator_sees_and_cancels_a_job_with_a_cancelled_id(cell: Cell) {
+    let world = World::open(cell).await;
+    world.start().await.stop().await.unwrap();
+    let all = jobs(2, |number| match number {
+        2 => vec![Step::Reject],
+        _ => Vec::new(),
+    });
+    let cancel = async || {
+        let all = Action::Cancel(MessageFilter::default().into());
+        world.admin().run(all, "ann", "").await.unwrap();
+    };
+    commit(&world, &[Publish(1, &all[0]), Publish(2, &all[1])]).await;
+    cancel().await;
+    commit(&world, &[Publish(1, &all[0])]).await;
+    cancel().await;
+
+    // The discarded letter of the cancelled job must not hide the failure of the equal one.
+    commit(&world, &[Publish(2, &all[1])]).await;
+    let running = world.start().await;
+    let letter = world.until_dead().await;
+    assert_eq!(letter.reason, "rejected");
+    world.probe.repair();
+    world.replay(&letter).await;
+    world.until_effects(1).await;
+    world.finish(running, [2], &[]).await;
+    assert_eq!(state(&world, 1).await, JobState::Cancelled);
+}
+
 test_on!(a_delayed_job_runs_after_the_cancellation_of_its_id: postgres, mariadb, mysql, sqlite);
 
 async fn a_delayed_job_runs_after_the_cancellation_of_its_id(database: Database) {

@@ -48,9 +48,12 @@ impl Admin {
             for chunk in own.chunks(LOADED) {
                 let seqs = Vec::from_iter(chunk.iter().copied().filter_map(queue_seq));
                 let sizes = queued::sizes(store, consumer, &seqs).await?;
-                let pages = page::split(chunk, PAGE_BYTES, |message| {
-                    let size = queue_seq(message).and_then(|seq| sizes.get(&seq));
-                    size.copied().unwrap_or_default()
+                let pages = page::split(chunk, PAGE_BYTES, |message| match &message.location {
+                    MessageLocation::Waiting(BacklogPlace::Queue(seq)) => {
+                        sizes.get(seq).copied().unwrap_or_default()
+                    }
+                    MessageLocation::Waiting(BacklogPlace::Stream { size, .. }) => *size,
+                    _ => 0,
                 });
                 for page in pages {
                     let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
@@ -67,6 +70,12 @@ impl Admin {
             let own = message.message_id.zip(message.consumer.as_deref());
             match own.and_then(|(id, consumer)| settlements.state(id, consumer)) {
                 None => ChangeResult::Requested,
+                // The row can be that of the earlier message, while this one still runs.
+                Some(JobState::Cancelled)
+                    if own.is_some_and(|(id, _)| settlements.is_republished(id)) =>
+                {
+                    ChangeResult::Requested
+                }
                 Some(JobState::Cancelled) => ChangeResult::Changed,
                 Some(_) => ChangeResult::Skipped,
             }

@@ -466,6 +466,15 @@ impl Admin {
             let own = message.message_id.zip(message.consumer.as_deref());
             own.is_none_or(|(id, consumer)| settlements.state(id, consumer).is_none())
         });
+        // An earlier message has the inbox row and the discarded letter.
+        for DatedMessage { message, .. } in &mut found {
+            if message
+                .message_id
+                .is_some_and(|id| settlements.is_republished(id))
+            {
+                message.location = MessageLocation::InConsumer;
+            }
+        }
         found.sort_by_key(|dated| (dated.since, dated.position));
 
         let mut warnings = Vec::from_iter(search.warnings);

@@ -3,17 +3,21 @@
 //! A broker cannot tell this. JetStream reports only the position up to which all messages are acknowledged. A queue in
 //! the database keeps a message for a moment after its commit, and for as long as its dead letter blocks its key.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use outbox_core::{broker::FoundMessage, error::StoreError};
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::dialect::{Fragment, padded, sql},
+    db::{
+        dialect::{Fragment, padded, sql},
+        index_scan::unindexed,
+    },
     dead_letter::read::is_own_unindexed,
-    inbox::replaced::REPLACED,
+    inbox::{discard::CANCELLED, replaced::REPLACED},
     job::JobState,
+    outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
 };
 
 const CHECK: &str = "check the state of messages";
@@ -22,12 +26,25 @@ const CHUNK: usize = 256;
 
 /// The consumers of this service that have handled, replaced, cancelled or dead-lettered each message.
 #[derive(Debug, Default)]
-pub(crate) struct Settlements(HashMap<Uuid, Vec<SettledMessage>>);
+pub(crate) struct Settlements {
+    by_id: HashMap<Uuid, Vec<SettledMessage>>,
+    /// The ids that were published again after a consumer had cancelled them.
+    republished: HashSet<Uuid>,
+}
 
 #[derive(Debug)]
 struct SettledMessage {
     consumer: String,
     state: JobState,
+    /// The inbox row is that of a cancelled message, which a later message with its id can take over.
+    can_yield: bool,
+}
+
+/// A row of `outbox_job` that records a cancellation, or the message that follows one.
+struct CancellationRow {
+    consumer: String,
+    is_republished: bool,
+    cancellation: Uuid,
 }
 
 impl Settlements {
@@ -40,11 +57,28 @@ impl Settlements {
         ids.dedup();
         let mut settlements = Self::default();
         for chunk in ids.chunks(CHUNK) {
-            for (id, settlement) in read(store, chunk).await? {
-                settlements.0.entry(id).or_default().push(settlement);
+            let settled = read(store, chunk).await?;
+            let cancelled = settled
+                .iter()
+                .filter(|(_, settlement)| settlement.can_yield);
+            let cancelled = Vec::from_iter(cancelled.map(|(id, _)| *id));
+            let histories = cancellations(store, &cancelled).await?;
+            for (id, settlement) in settled {
+                let history = histories.get(&id).map_or(&[][..], Vec::as_slice);
+                if history.iter().any(|row| row.is_republished) {
+                    settlements.republished.insert(id);
+                }
+                if !settlement.can_yield || !ends_with_message(history, &settlement.consumer) {
+                    settlements.by_id.entry(id).or_default().push(settlement);
+                }
             }
         }
         Ok(settlements)
+    }
+
+    /// Returns whether an inbox row with this `id` can belong to an earlier, cancelled message.
+    pub(crate) fn is_republished(&self, id: Uuid) -> bool {
+        self.republished.contains(&id)
     }
 
     /// Returns the consumers in which the message `id` has ended with `state`.
@@ -62,7 +96,7 @@ impl Settlements {
     }
 
     fn of(&self, id: Uuid) -> impl Iterator<Item = &SettledMessage> {
-        self.0.get(&id).into_iter().flatten()
+        self.by_id.get(&id).into_iter().flatten()
     }
 }
 
@@ -85,9 +119,10 @@ async fn read(store: &SeaOrm, ids: &[Uuid]) -> Result<Vec<(Uuid, SettledMessage)
     let is_dead = is_own_unindexed(store, "dead");
     let select = sql!(
         "SELECT message_id, consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_done, \
-         CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, 0 AS is_dead FROM {tables.inbox} \
+         CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
+         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS can_yield, 0 AS is_dead FROM {tables.inbox} \
          WHERE message_id IN ({ids}) AND (unfinished = 0 OR discarded <> 0) \
-         UNION ALL SELECT message_id, consumer, 0, 0, 1 FROM {tables.dead_letter} WHERE message_id IN ({ids}) AND {is_dead}"
+         UNION ALL SELECT message_id, consumer, 0, 0, 0, 1 FROM {tables.dead_letter} WHERE message_id IN ({ids}) AND {is_dead}"
     );
     let rows = store.fetch(CHECK, store.statement(select), |row| {
         let qualified: String = row.get("consumer")?;
@@ -99,14 +134,54 @@ async fn read(store: &SeaOrm, ids: &[Uuid]) -> Result<Vec<(Uuid, SettledMessage)
         } else {
             JobState::of_inbox_row(row)?
         };
-        let consumer = consumer.to_owned();
-        Ok(Some((
-            row.get("message_id")?,
-            SettledMessage { consumer, state },
-        )))
+        let settlement = SettledMessage {
+            consumer: consumer.to_owned(),
+            state,
+            can_yield: row.get("can_yield")?,
+        };
+        Ok(Some((row.get("message_id")?, settlement)))
     });
     // With `ORDER BY consumer`, the planner could read all letters in that order.
     let mut settled: Vec<_> = rows.await?.into_iter().flatten().collect();
     settled.sort_by(|(_, left), (_, right)| left.consumer.cmp(&right.consumer));
     Ok(settled)
+}
+
+/// Reads the service's marks for the messages `ids`, and the records of the messages that have followed them.
+async fn cancellations(
+    store: &SeaOrm,
+    ids: &[Uuid],
+) -> Result<HashMap<Uuid, Vec<CancellationRow>>, StoreError> {
+    let mut histories: HashMap<_, Vec<_>> = HashMap::new();
+    if ids.is_empty() {
+        return Ok(histories);
+    }
+    let is_wanted = unindexed(&sql!("kind IN ('{MARK}', '{REPUBLISHED}')"));
+    let select = sql!(
+        "SELECT message_id, consumer, kind, attempt_id FROM {store.tables().job} \
+         WHERE message_id IN ({Fragment::list(padded(ids))}) AND {is_wanted}"
+    );
+    let rows = store.fetch(CHECK, store.statement(select), |row| {
+        let qualified: String = row.get("consumer")?;
+        if let Some(consumer) = store.service.unqualify(&qualified) {
+            let history = histories.entry(row.get("message_id")?).or_default();
+            history.push(CancellationRow {
+                consumer: consumer.to_owned(),
+                is_republished: row.get::<String>("kind")? == REPUBLISHED,
+                cancellation: row.get("attempt_id")?,
+            });
+        }
+        Ok(())
+    });
+    rows.await?;
+    Ok(histories)
+}
+
+/// Returns whether a message was published after the last cancellation of its id in `consumer`.
+fn ends_with_message(history: &[CancellationRow], consumer: &str) -> bool {
+    let own = history
+        .iter()
+        .filter(|row| [consumer, ALL_CONSUMERS].contains(&row.consumer.as_str()));
+    let last = own.max_by_key(|row| (row.cancellation, row.is_republished));
+    last.is_some_and(|row| row.is_republished)
 }
