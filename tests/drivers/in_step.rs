@@ -182,10 +182,6 @@ const WRITE_WITH_SEA_ORM: Writer = |bus, number| {
         assert_eq!(done.rows_affected(), 1, "the answer to writer {number}");
         let mut script = Script::new(number);
         let is_lent = script.rng.bool();
-        if is_lent && tx.get_database_backend() == sea_orm::DbBackend::MySql {
-            // outbox learns the session with the first nested transaction. The limits describe the other case.
-            tx.begin().await.unwrap().commit().await.unwrap();
-        }
         while let Some(rng) = script.next_operation() {
             if is_lent {
                 script.run(sea_orm_operation(&*tx, rng)).await.ok()?;
@@ -422,11 +418,29 @@ async fn skip_optional_work(
     Ok(())
 }
 
+/// Also leaves the connection out of step, so that the rollback cannot ask the server.
+#[handler(consumer = "books")]
+async fn skip_work_and_abandon_a_copy(
+    order: Placed,
+    connection: &mut PgConnection,
+    cx: Context,
+) -> Result<(), BoxError> {
+    while until_await(1, connection.begin()).await.is_some() {}
+    connection.execute(effect(order.number)).await?;
+    drop(connection.copy_in_raw("COPY effects FROM STDIN").await?);
+    Err(format!("attempt {} has a bad line", cx.attempt()).into())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_letter_of_a_cancelled_nested_begin_names_that_cause() {
+    assert_blames_the_nested_begin(handlers![skip_optional_work]).await;
+    assert_blames_the_nested_begin(handlers![skip_work_and_abandon_a_copy]).await;
+}
+
+async fn assert_blames_the_nested_begin(consumer: Consumer) {
     let db = Database::Postgres.fresh().await;
     let test = open(&db).await;
-    let running = start(&test, [handlers![skip_optional_work]]).await;
+    let running = start(&test, [consumer]).await;
     place(test.bus(), [1]).await;
     test.settle().await.unwrap();
     assert_dead(&test, "the `begin` of a nested transaction was cancelled").await;

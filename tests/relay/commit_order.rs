@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use outbox::{
-    BoxError, Bus, Context, IntegrationEvent, State, Transaction, handler, handlers, testing::Test,
+    BoxError, Bus, Context, IntegrationEvent, State, Transaction, error::StoreErrorKind, handler,
+    handlers, testing::Test,
 };
-use outbox_tests::{Database, TestDatabase, of_database, on_databases};
+use outbox_tests::{Database, TestDatabase, chain, eventually, of_database, on_databases};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::support::shop::numbers;
+use crate::support::shop::{DEADLINE, numbers};
 
 #[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.prices.changed", key = product)]
@@ -47,6 +48,20 @@ async fn overtake(bus: &Bus, price: i64) {
 async fn update_and_commit(tx: Transaction, price: i64) {
     tx.execute_unprepared(&update(price)).await.unwrap();
     tx.commit().await.unwrap();
+}
+
+/// Returns the INSERT with which a trigger would publish.
+fn by_sql(bus: &Bus, kind: Database, price: i64) -> String {
+    let id = match kind {
+        Database::Postgres => "gen_random_uuid()",
+        _ => "UNHEX(REPLACE(UUID(), '-', ''))",
+    };
+    format!(
+        r#"INSERT INTO {}outbox_event (message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at)
+           VALUES ({id}, '{1}', 1, '{1}', '1', 'ce-source: test', '{{"product":1,"price":{price}}}', now())"#,
+        bus.store().table_prefix(),
+        PriceChanged::TYPE
+    )
 }
 
 async fn published_prices(test: &Test) -> Vec<i64> {
@@ -183,6 +198,19 @@ on_databases! { [postgres, mariadb, mysql]
         assert_published(&db, &test, &[-1, -2, 1, 2, 3, 4]).await;
     }
 
+    async fn events_of_sql_keep_their_place_in_their_transactions(db: TestDatabase) {
+        let test = open(&db).await;
+        let bus = test.bus();
+        let tx = bus.begin().await.unwrap();
+        bus.publish(&tx, &changed(1)).await.unwrap();
+        tx.execute_unprepared(&by_sql(bus, db.kind, 2)).await.unwrap();
+        bus.publish(&tx, &changed(3)).await.unwrap();
+        db.connection.execute_unprepared(&by_sql(bus, db.kind, -1)).await.unwrap();
+        tx.execute_unprepared(&by_sql(bus, db.kind, 4)).await.unwrap();
+        update_and_commit(tx, 4).await;
+        assert_published(&db, &test, &[-1, 1, 2, 3, 4]).await;
+    }
+
     async fn an_overtaken_handler_publishes_after_the_other_transaction(db: TestDatabase) {
         assert_handler_is_ordered(&db, handlers![set_price]).await;
     }
@@ -231,13 +259,58 @@ async fn a_role_that_may_only_insert_and_a_triggers_event_keep_the_order() {
         .await
         .unwrap();
     bus.publish(&tx, &changed(1)).await.unwrap();
-    let by_sql = format!(
-        r#"INSERT INTO {table} (message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at, service)
-           VALUES (gen_random_uuid(), '{0}', 1, '{0}', '1', '', '{{"product":1,"price":2}}', now(), 'test')"#,
-        PriceChanged::TYPE
-    );
-    tx.execute_unprepared(&by_sql).await.unwrap();
+    tx.execute_unprepared(&by_sql(bus, db.kind, 2))
+        .await
+        .unwrap();
     overtake(bus, -1).await;
     update_and_commit(tx, 2).await;
     assert_published(&db, &test, &[-1, 1, 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_search_path_keeps_the_order() {
+    let db = Database::Postgres.fresh().await;
+    let test = open(&db).await;
+    let bus = test.bus();
+    let tx = bus.begin().await.unwrap();
+    bus.publish(&tx, &changed(1)).await.unwrap();
+    overtake(bus, -1).await;
+    let leave = format!("{}; SET LOCAL search_path = tenant", update(1));
+    tx.execute_unprepared(&leave).await.unwrap();
+    tx.commit().await.unwrap();
+    assert_published(&db, &test, &[-1, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_in_a_deferred_trigger_keeps_the_order() {
+    let db = Database::Postgres.fresh().await;
+    let test = open(&db).await;
+    let bus = test.bus();
+    let create = "CREATE TABLE offer (price BIGINT UNIQUE DEFERRABLE INITIALLY DEFERRED);
+        CREATE FUNCTION accept() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE product SET price = NEW.price; RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER accept AFTER INSERT ON offer INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION accept()";
+    db.connection.execute_unprepared(create).await.unwrap();
+    let offer = async || {
+        let tx = bus.begin().await.unwrap();
+        bus.publish(&tx, &changed(1)).await.unwrap();
+        let insert = "INSERT INTO offer VALUES (1)";
+        tx.execute_unprepared(insert).await.unwrap();
+        tx.commit().await
+    };
+
+    let other = bus.begin().await.unwrap();
+    other.execute_unprepared(&update(-1)).await.unwrap();
+    let overtaking = async {
+        let waiting = "SELECT COUNT(*) AS number FROM pg_stat_activity \
+                       WHERE datname = current_database() AND wait_event = 'transactionid'";
+        let waits = async || numbers(&db.connection, waiting).await == [1];
+        eventually("the trigger waits", DEADLINE, waits).await;
+        bus.publish(&other, &changed(-1)).await.unwrap();
+        other.commit().await.unwrap();
+    };
+    tokio::join!(offer(), overtaking).0.unwrap();
+    let refused = offer().await.unwrap_err();
+    assert!(chain(&refused).contains("offer_price_key"), "{refused}");
+    assert_ne!(refused.kind(), StoreErrorKind::TransactionLost);
+    assert_published(&db, &test, &[-1, 1]).await;
 }

@@ -26,6 +26,7 @@ use super::{
 
 /// The longest wait for an echo. It can follow a cancelled statement, which waits up to 50 seconds for a lock on MySQL.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
+const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// Each try reads at least one outstanding answer. A transaction has a few of them per abandoned operation.
 const MOST_TRIES: usize = 1000;
 /// If this many tries get the answer of an earlier try, the connection stays behind.
@@ -39,6 +40,19 @@ fn echo_of(tx: &AnyTransaction) -> Option<Echo> {
 /// Returns whether a cancelled statement can leave the driver waiting for an answer that never comes.
 pub(crate) fn can_hang(tx: &impl ConnectionTrait) -> bool {
     dialect::of_usable(tx).echo() == Some(Echo::Error)
+}
+
+/// Awaits short statements on `tx`. If the driver can hang and no [watch](super::pools::HangWatch) knows its session,
+/// only the time shows a hang. After that error, [close](AnyTransaction::close) the transaction.
+pub(super) async fn unless_hung<T>(
+    tx: &AnyTransaction,
+    statements: impl Future<Output = Result<T, DbErr>>,
+) -> Result<T, DbErr> {
+    if !can_hang(tx) || tx.hang_watch.is_some() {
+        return statements.await;
+    }
+    let answer = timeout(HUNG_AFTER, statements).await;
+    answer.unwrap_or_else(|_| Err(out_of_step()))
 }
 
 /// Runs `statements`, which return no row. Succeeds only if the answer is theirs.
@@ -76,7 +90,7 @@ pub(super) async fn run_before(
 /// read, which can be the late error of a cancelled statement.
 ///
 /// After an error, drop the transaction. Its connection is then broken, or has unread errors. sqlx's ping fails in both
-/// cases, so the pool closes the connection. Neither library has a method that closes the connection of a transaction.
+/// cases, so the pool closes the connection.
 pub(super) async fn catch_up(tx: &AnyTransaction) -> Result<Option<StoreErrorKind>, DbErr> {
     let Some(echo) = echo_of(tx) else {
         return Ok(None);

@@ -37,6 +37,7 @@ use crate::db::{
     driver::{AnyTransaction, Nesting, SqlLibrary},
     echo,
     error::{Code, DatabaseError, NESTED_BEGIN, code, failed, is_out_of_step, kind, was_answered},
+    last_statements::LastStatements,
     pools::{PoolRole, Pools, SessionFilter},
     rollback::{self, StateAtRollback},
     uncancelled::{DriverPanic, run_to_completion},
@@ -208,16 +209,17 @@ fn panic_as_error<T>(done: Result<Result<T, DbErr>, DriverPanic>) -> Result<T, D
 pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: AnyTransaction,
-    last_statements: Vec<String>,
+    last_statements: LastStatements,
     reset: Option<&'static str>,
 ) -> Result<(), StoreError> {
-    let can_combine = pools.dialect().combines_boundaries();
+    let own_pools = Arc::clone(pools);
     let work = async move {
+        let dialect = own_pools.dialect();
         // Only sqlx says whether a nested transaction is open, which a combined COMMIT would commit too.
-        if can_combine && matches!(tx.nesting().await, Nesting::Depth(1)) {
-            return release_and_commit(tx, &last_statements.join("; ")).await;
+        if dialect.combines_boundaries() && matches!(tx.nesting().await, Nesting::Depth(1)) {
+            return release_and_commit(tx, &last_statements.into_text(dialect)).await;
         }
-        let tx = release(tx, &last_statements, reset).await?;
+        let tx = release(&own_pools, tx, last_statements, reset).await?;
         Failpoint::after(|| format!("{COMMIT}: RELEASE")).passed();
         send_commit(tx, reset).await
     };
@@ -253,24 +255,6 @@ async fn release_and_commit(tx: AnyTransaction, last_statements: &str) -> Result
     }
 }
 
-/// Runs the last statements before a COMMIT, with an [echo]. They take one round trip, unless their text is very long.
-pub(super) async fn run_last(tx: &AnyTransaction, statements: &[String]) -> Result<(), DbErr> {
-    /// The length of a text, in bytes, above which it takes no further statement. MySQL limits the size of a packet.
-    const LONG_TEXT: usize = 256 << 10;
-    let mut text = String::new();
-    for statement in statements {
-        if text.len() > LONG_TEXT {
-            echo::run(tx, &std::mem::take(&mut text)).await?;
-        }
-        let separator = if text.is_empty() { "" } else { "; " };
-        text.extend([separator, statement]);
-    }
-    if text.is_empty() {
-        return Ok(());
-    }
-    echo::run(tx, &text).await
-}
-
 /// Runs `commit` to completion, even if the caller is cancelled.
 async fn complete_commit(
     pools: &Arc<Pools>,
@@ -290,11 +274,12 @@ async fn complete_commit(
 
 /// Runs `statements`, which release the guard. Rolls back and fails if the guarded transaction has ended, or cannot be committed.
 async fn release(
+    pools: &Pools,
     tx: AnyTransaction,
-    statements: &[String],
+    statements: LastStatements,
     reset: Option<&str>,
 ) -> Result<AnyTransaction, StoreError> {
-    if let Err(error) = run_last(&tx, statements).await {
+    if let Err(error) = statements.run(pools, &tx).await {
         return Err(guard_failed(&error, &rollback::end(tx, reset).await));
     }
     // Usually SeaORM's `commit()` detects an open nested transaction. Two cases need an earlier check. With a `reset`,

@@ -17,10 +17,7 @@ use parking_lot::Mutex;
 use sea_orm::DatabaseConnection;
 use tokio::task;
 
-use super::{
-    dialect::{Dialect, KeyedInsert},
-    upstream::sqlx_pool,
-};
+use super::{dialect::KeyedInsert, last_statements::LastStatements, upstream::sqlx_pool};
 
 /// The INSERTs of events with a key in one transaction that outbox commits.
 #[derive(Debug, Default)]
@@ -46,16 +43,11 @@ impl KeyedEvents {
     }
 
     /// Returns the statements that must precede the commit. There are none if no transaction can have overtaken this one.
-    pub(crate) fn renumbering(&self, dialect: &dyn Dialect) -> Vec<String> {
-        let mut inserts = std::mem::take(&mut *self.inserts.lock());
-        let is_needed = self.is_overtakable.load(Ordering::Relaxed);
-        let Some(renumbering) = dialect.renumbering().filter(|_| is_needed) else {
-            return Vec::new();
-        };
-        // The sort is stable, so the events of a table keep their order.
-        inserts.sort_by(|a, b| a.table.name.cmp(&b.table.name));
-        let tables = inserts.chunk_by(|a, b| a.table == b.table);
-        tables.flat_map(renumbering.statements).collect()
+    pub(crate) fn renumbering(&self) -> LastStatements {
+        if !self.is_overtakable.load(Ordering::Relaxed) {
+            return LastStatements::default();
+        }
+        LastStatements::renumbering(std::mem::take(&mut *self.inserts.lock()))
     }
 }
 

@@ -17,6 +17,7 @@ mod handle;
 pub(crate) mod handler_transaction;
 pub(crate) mod index_scan;
 pub(crate) mod keyed_events;
+pub(crate) mod last_statements;
 mod libraries;
 pub(crate) mod opaque;
 pub(crate) mod packet;

@@ -52,7 +52,13 @@ enum Placeholder {
 /// Rolls back a transaction that has the guard savepoint, and returns whether the transaction was still open. `reset`
 /// is the statement that undoes the settings that would outlast the transaction.
 pub(crate) async fn end(tx: AnyTransaction, reset: Option<&str>) -> Result<StateAtRollback, DbErr> {
-    let state = replace_guarded(&tx).await?;
+    let state = match replace_guarded(&tx).await {
+        // The pool closes the connection. Statements can have committed alone before, which the caller must still learn.
+        Err(_) if matches!(tx.nesting().await, Nesting::Depth(0)) => {
+            return Ok(StateAtRollback::EndedByDriver);
+        }
+        state => state?,
+    };
     if let Some(reset) = reset {
         tx.execute_unprepared(reset).await?;
     }
@@ -89,7 +95,7 @@ async fn replace_guarded(tx: &AnyTransaction) -> Result<StateAtRollback, DbErr> 
 /// Rolls a transaction without a guard back on the server. Then begins the placeholder: an empty transaction for the
 /// driver to end.
 pub(super) async fn replace_unguarded(tx: &AnyTransaction) -> Result<(), DbErr> {
-    skip_unread_answers(tx).await?;
+    echo::unless_hung(tx, skip_unread_answers(tx)).await?;
     // The errors of cancelled statements can arrive late, as the results of later statements. This loop consumes them,
     // so that they do not fail the statements of `force_placeholder`.
     for _ in 0..LATE_ERRORS {
@@ -116,7 +122,7 @@ async fn force_placeholder(tx: &AnyTransaction) -> Result<Placeholder, DbErr> {
 /// Consumes the error of a cancelled statement, which SeaORM's rollback would otherwise return as its own. `tx` must have
 /// no nested transactions.
 pub(super) async fn read_late_error(tx: &AnyTransaction) -> Result<(), DbErr> {
-    skip_unread_answers(tx).await?;
+    echo::unless_hung(tx, skip_unread_answers(tx)).await?;
     try_execute(tx, "ROLLBACK; BEGIN").await.map(drop)
 }
 

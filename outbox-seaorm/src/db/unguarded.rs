@@ -11,7 +11,9 @@ use sea_orm::{ConnectionTrait, DbErr, TransactionTrait};
 use super::{
     driver::{AnyTransaction, Nesting},
     echo,
+    error::is_out_of_step,
     guard::{self, RELEASE, SAVEPOINT},
+    last_statements::LastStatements,
     pools::Pools,
     rollback,
     upstream::NestedSavepoint,
@@ -42,11 +44,16 @@ pub(crate) async fn commit(
     pools: &Arc<Pools>,
     tx: AnyTransaction,
     history: TransactionHistory,
-    last_statements: Vec<String>,
+    last_statements: LastStatements,
 ) -> Result<(), StoreError> {
+    let own_pools = Arc::clone(pools);
     let checked = async move {
-        match probe(&tx, history, last_statements).await {
+        match probe(&own_pools, &tx, history, last_statements).await {
             Ok(()) => Ok(tx),
+            Err(error) if is_out_of_step(&error) => {
+                tx.close();
+                Err(guard::not_released(&error))
+            }
             Err(error) => {
                 let _ = roll_back(tx, history).await;
                 Err(guard::not_released(&error))
@@ -61,21 +68,20 @@ pub(crate) async fn commit(
 /// Setting and releasing a savepoint shows that the transaction is alive. PostgreSQL refuses a savepoint in a transaction
 /// that has failed. MySQL forgets a savepoint at once if no transaction is open.
 async fn probe(
+    pools: &Pools,
     tx: &AnyTransaction,
     history: TransactionHistory,
-    mut last_statements: Vec<String>,
+    last_statements: LastStatements,
 ) -> Result<(), DbErr> {
-    match history {
-        TransactionHistory::Intact => {}
-        TransactionHistory::Interrupted => {
-            last_statements.insert(0, format!("{SAVEPOINT}; {RELEASE}"))
-        }
+    let last_statements = match history {
+        TransactionHistory::Intact => last_statements,
+        TransactionHistory::Interrupted => last_statements.after(format!("{SAVEPOINT}; {RELEASE}")),
         TransactionHistory::Lent => {
-            probe_with_nested(tx).await?;
-            last_statements.insert(0, RELEASE.to_owned());
+            echo::unless_hung(tx, probe_with_nested(tx)).await?;
+            last_statements.after(RELEASE)
         }
-    }
-    guard::run_last(tx, &last_statements).await
+    };
+    last_statements.run(pools, tx).await
 }
 
 /// Sets the guard, whose release fails if the transaction has ended. Fails if a nested transaction is open.
@@ -101,10 +107,14 @@ pub(crate) async fn roll_back(
     tx: AnyTransaction,
     history: TransactionHistory,
 ) -> Result<(), DbErr> {
-    match history {
-        TransactionHistory::Intact => {}
-        TransactionHistory::Interrupted => rollback::read_late_error(&tx).await?,
-        TransactionHistory::Lent => rollback::replace_unguarded(&tx).await?,
+    let in_step = match history {
+        TransactionHistory::Intact => Ok(()),
+        TransactionHistory::Interrupted => rollback::read_late_error(&tx).await,
+        TransactionHistory::Lent => rollback::replace_unguarded(&tx).await,
+    };
+    if let Err(error) = in_step {
+        tx.close();
+        return Err(error);
     }
     tx.rollback().await
 }

@@ -89,12 +89,13 @@ impl InboxStore for SeaOrm {
         tx: AnyTransaction,
         writer: &InboxWriter,
     ) -> Result<(), StoreError> {
-        let mut last_statements = vec![handler_commit::before_commit(self, writer)];
-        if let Some(events) = &tx.keyed_events {
+        let renumbering = tx.keyed_events.as_ref().map(|events| {
             // outbox does not see the handler's statements.
             events.note_statement();
-            last_statements.extend(events.renumbering(self.dialect()));
-        }
+            events.renumbering()
+        });
+        let check = handler_commit::before_commit(self, writer);
+        let last_statements = renumbering.unwrap_or_default().after(check);
         let commit = guard::commit(
             &self.connections,
             tx,

@@ -32,6 +32,7 @@ use crate::{
         echo,
         error::failed,
         guard,
+        last_statements::LastStatements,
         pools::{HangWatch, SessionFilter},
         unguarded::{self, TransactionHistory, is_plain},
     },
@@ -174,7 +175,7 @@ impl LazyGuard {
     pub(super) async fn commit(
         self,
         seen: TransactionHistory,
-        renumbering: Vec<String>,
+        renumbering: LastStatements,
     ) -> Result<(), StoreError> {
         let history = self.unguarded_history(seen);
         let (store, tx) = self.into_parts();

@@ -32,6 +32,7 @@ use crate::{
         driver::{AnyTransaction, SqlLibrary},
         error::{self, failed, overdue, refused},
         guard,
+        last_statements::LastStatements,
     },
     notify::Notification,
     schema::migrate,
@@ -185,7 +186,7 @@ impl Store for SeaOrm {
     }
 
     async fn commit(&self, tx: AnyTransaction) -> Result<(), StoreError> {
-        self.commit_guarded(tx, Vec::new()).await
+        self.commit_guarded(tx, LastStatements::default()).await
     }
 
     async fn rollback(&self, tx: AnyTransaction) -> Result<(), StoreError> {
@@ -242,10 +243,10 @@ impl SeaOrm {
     pub(super) async fn commit_guarded(
         &self,
         tx: AnyTransaction,
-        mut renumbering: Vec<String>,
+        renumbering: LastStatements,
     ) -> Result<(), StoreError> {
-        renumbering.insert(0, guard::RELEASE.to_owned());
-        self.committed(guard::commit(&self.connections, tx, renumbering, None))
+        let statements = renumbering.after(guard::RELEASE);
+        self.committed(guard::commit(&self.connections, tx, statements, None))
             .await
     }
 }

@@ -116,7 +116,7 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
         let Some(tx) = self.take() else {
             return Ok(());
         };
-        let renumbering = self.keyed_events.renumbering(self.store.dialect());
+        let renumbering = self.keyed_events.renumbering();
         // outbox has not seen the application's statements, which can have rolled back to a savepoint.
         let commit = self.store.commit_guarded(tx, renumbering);
         self.unit

@@ -127,8 +127,8 @@ impl Transaction {
         if coverage == Coverage::Partial {
             self.keyed_events.note_statement();
         }
-        let renumbering = self.keyed_events.renumbering(store.dialect());
-        if !renumbering.is_empty() {
+        let renumbering = self.keyed_events.renumbering();
+        if renumbering.renumbers() {
             // The rows in memory have their old numbers.
             coverage = Coverage::Partial;
         }

@@ -38,7 +38,9 @@ use sea_orm::{
 pub(crate) use connections::NotificationMethod;
 pub(crate) use fragment::Fragment;
 pub(crate) use interface::Dialect;
-pub(crate) use outbox::{EndDetection, KeyedInsert, KeyedRow, MESSAGE, OutboxKey, ProbeFailure};
+pub(crate) use outbox::{
+    EndDetection, KeyedInsert, KeyedRow, MESSAGE, OutboxKey, ProbeFailure, UnseenEvents,
+};
 pub(crate) use outbox_macros::sql;
 pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padded};
 pub(crate) use planner::SESSION_FITS;

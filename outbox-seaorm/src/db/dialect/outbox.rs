@@ -90,6 +90,20 @@ pub(crate) struct Renumbering {
     /// Returns the statements for the INSERTs into one table. The statements return no row, and skip a row that a savepoint
     /// has rolled back.
     pub(crate) statements: fn(&[KeyedInsert]) -> Vec<String>,
+    /// This is `None` if `statements` also renumbers the later events of triggers and other SQL.
+    pub(crate) unseen: Option<&'static UnseenEvents>,
+}
+
+/// The SQL that finds the events of triggers and other SQL, which must stay behind the published events of their keys. Each
+/// function takes the INSERTs into one table, the earliest first. The queries return `seq` as the column `id`, and take no lock.
+pub(crate) struct UnseenEvents {
+    /// Returns the query for such events, of this transaction or of one that has committed.
+    pub(crate) visible: fn(&[KeyedInsert]) -> String,
+    /// Returns a statement without rows, which fails with `failure` if `visible` has a row.
+    pub(crate) fail_if_any: fn(&[KeyedInsert]) -> String,
+    pub(crate) failure: Code,
+    /// Returns the query with which another connection finds those of the events that have committed.
+    pub(crate) committed: fn(&[KeyedInsert]) -> String,
 }
 
 /// An INSERT into an outbox that has written events with a key.

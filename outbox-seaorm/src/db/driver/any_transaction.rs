@@ -188,6 +188,20 @@ impl AnyTransaction {
         }
     }
 
+    /// Closes the connection without a word to the server, which then rolls back.
+    ///
+    /// Neither library has a method for that, and the pool would wait for the answer to its ping. sqlx returns a connection in a
+    /// task of the current runtime. A runtime that has ended drops that task, and with it the connection.
+    pub(crate) fn close(self) {
+        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() else {
+            return;
+        };
+        let ended = runtime.handle().clone();
+        runtime.shutdown_background();
+        let _entered = ended.enter();
+        drop(self);
+    }
+
     fn connection(&self) -> &dyn Query {
         match &self.inner {
             Inner::SeaOrm(tx) => tx,

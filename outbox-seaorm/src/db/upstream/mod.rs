@@ -23,6 +23,7 @@
 //! | sqlx's `get_transaction_depth` counts nested transactions | `guard` | commit half of the nested work | `tests/publish/sqlx_traps.rs` |
 //! | sqlx rolls a dropped transaction back before it reuses the connection | `guard`, after `COMMIT AND CHAIN` | leave a connection inside a transaction | `tests/drivers/combined.rs` |
 //! | sqlx closes a returning connection that has an unread error | `echo` | leave a connection out of step | `tests/drivers/in_step.rs` |
+//! | sqlx closes a connection that returns in a runtime that has ended | `AnyTransaction::close` | let the user's pool lose a connection to MySQL | `tests/drivers/in_step.rs` |
 //! | The driver for PostgreSQL counts the answers of each operation of SeaORM | `echo`, which SeaORM's transactions skip there | take another statement's answer for a commit | `tests/drivers/in_step.rs` |
 //! | A clone of a pool's options keeps the hooks | [`sqlx_pool::derive`] | run without the user's role or search path | unit: `a_derived_pool_keeps_the_hooks` |
 //! | A connection becomes idle only after its statement has ended | [`sqlx_pool::returned`] | leave abandoned statements running | server: `a_connection_is_idle_only_after_its_statement` |
