@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use sea_orm::DatabaseConnection;
 use tokio::task;
 
-use super::{dialect::KeyedInsert, last_statements::LastStatements, upstream::sqlx_pool};
+use super::{dialect::KeyedInsert, upstream::sqlx_pool};
 
 /// The INSERTs of events with a key in one transaction that outbox commits.
 #[derive(Debug, Default)]
@@ -42,12 +42,12 @@ impl KeyedEvents {
         }
     }
 
-    /// Returns the statements that must precede the commit. There are none if no transaction can have overtaken this one.
-    pub(crate) fn renumbering(&self) -> LastStatements {
+    /// Returns the INSERTs that the commit must renumber. There are none if no transaction can have overtaken this one.
+    pub(crate) fn take_overtakable(&self) -> Vec<KeyedInsert> {
         if !self.is_overtakable.load(Ordering::Relaxed) {
-            return LastStatements::default();
+            return Vec::new();
         }
-        LastStatements::renumbering(std::mem::take(&mut *self.inserts.lock()))
+        std::mem::take(&mut *self.inserts.lock())
     }
 }
 

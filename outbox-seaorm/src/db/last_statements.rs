@@ -11,6 +11,7 @@ use super::{
     driver::AnyTransaction,
     echo,
     error::code,
+    keyed_events::KeyedEvents,
     pools::Pools,
     rows::read_all,
 };
@@ -27,10 +28,10 @@ pub(crate) struct LastStatements {
 }
 
 impl LastStatements {
-    pub(super) const fn renumbering(inserts: Vec<KeyedInsert>) -> Self {
+    pub(crate) fn renumbering(events: &KeyedEvents) -> Self {
         Self {
             checks: Vec::new(),
-            inserts,
+            inserts: events.take_overtakable(),
         }
     }
 

@@ -33,6 +33,7 @@ use crate::{
         driver::{SqlLibrary, for_each_database},
         error::{NESTED_BEGIN, OUT_OF_STEP, cause, find_code},
         guard,
+        last_statements::LastStatements,
         pools::SessionFilter,
         rollback::StateAtRollback,
         row_security,
@@ -92,7 +93,7 @@ impl InboxStore for SeaOrm {
         let renumbering = tx.keyed_events.as_ref().map(|events| {
             // outbox does not see the handler's statements.
             events.note_statement();
-            events.renumbering()
+            LastStatements::renumbering(events)
         });
         let check = handler_commit::before_commit(self, writer);
         let last_statements = renumbering.unwrap_or_default().after(check);

@@ -27,6 +27,7 @@ use crate::{
         error::{NESTED_BEGIN, failed, refused},
         guard::BEGIN,
         keyed_events::KeyedEvents,
+        last_statements::LastStatements,
         pools::HangWatch,
     },
 };
@@ -116,7 +117,7 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
         let Some(tx) = self.take() else {
             return Ok(());
         };
-        let renumbering = self.keyed_events.renumbering();
+        let renumbering = LastStatements::renumbering(&self.keyed_events);
         // outbox has not seen the application's statements, which can have rolled back to a savepoint.
         let commit = self.store.commit_guarded(tx, renumbering);
         self.unit

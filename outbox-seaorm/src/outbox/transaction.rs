@@ -33,6 +33,7 @@ use crate::{
         error::{Code, NESTED_BEGIN, code, refused},
         guard::COMMIT,
         keyed_events::KeyedEvents,
+        last_statements::LastStatements,
         unguarded::TransactionHistory,
     },
 };
@@ -127,7 +128,7 @@ impl Transaction {
         if coverage == Coverage::Partial {
             self.keyed_events.note_statement();
         }
-        let renumbering = self.keyed_events.renumbering();
+        let renumbering = LastStatements::renumbering(&self.keyed_events);
         if renumbering.renumbers() {
             // The rows in memory have their old numbers.
             coverage = Coverage::Partial;
