@@ -61,6 +61,10 @@ pub(crate) struct SubjectRequests {
     pub(crate) age: Duration,
 }
 
+pub(crate) async fn open_names(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
+    row::names(store, OPEN).await
+}
+
 /// Finds the open sagas with a deadline that has been due for more than `min_age`.
 pub(crate) async fn sagas(
     store: &SeaOrm,
@@ -69,7 +73,7 @@ pub(crate) async fn sagas(
     let open = row::with_status(store, "due", OPEN);
     let age = store.age("due_at");
     let mut overdue = Vec::new();
-    for name in row::names(store, OPEN).await? {
+    for name in open_names(store).await? {
         // A saga has no `event_type`, but the index has that column before `due_at`.
         let oldest_first = sql!(
             "{open} AND name = ${name} AND event_type IS NULL AND due_at < {store.ago(min_age)} ORDER BY event_type, due_at"

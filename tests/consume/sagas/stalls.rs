@@ -31,6 +31,7 @@ const DAY: Duration = Duration::from_hours(24);
 
 on_direct_brokers!(
     a_deadline_that_nothing_handles_is_refused,
+    a_renamed_saga_is_stalled,
     a_cancelled_deadline_is_named_in_the_plan_and_is_stalled,
     an_overdue_deadline_names_the_message_that_it_waits_for,
     a_request_that_nothing_will_answer_is_stalled,
@@ -47,6 +48,28 @@ async fn a_deadline_that_nothing_handles_is_refused(cell: Cell) {
         .assert_dead(&["sets the deadline `shop.batches.overdue`, and no handler"])
         .await;
     assert_eq!(stage.world.count("outbox_saga").await, 0);
+    stage.close([shop]).await;
+}
+
+async fn a_renamed_saga_is_stalled(cell: Cell) {
+    let stage = Stage::open(cell).await;
+    let shop = stage.start("shop", [tallies()]).await;
+    stage.send(&opened("a")).await;
+    assert_eq!(stage.stalls().await, []);
+    stage
+        .world
+        .run("UPDATE outbox_saga SET name = 'count'")
+        .await;
+    let stalls = stage.stalls().await;
+    let summaries = Vec::from_iter(stalls.iter().map(|stall| stall.summary()));
+    assert_eq!(
+        summaries,
+        ["sagas `count` are open, and no handler takes them"]
+    );
+    stage
+        .world
+        .run("UPDATE outbox_saga SET name = 'tally'")
+        .await;
     stage.close([shop]).await;
 }
 

@@ -1,4 +1,4 @@
-//! Reports the deadlines that are overdue, and the requests that nothing will answer.
+//! Reports the deadlines that are overdue, and the sagas and requests that nothing will move.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,7 @@ impl Admin {
             return Ok(Vec::new());
         }
         let mut problems = self.overdue_deadlines(overview).await?;
+        problems.extend(self.sagas_without_handler(overview).await?);
         let late = Periods::current().late;
         let has_steps = overdue::has_awaited_steps(self.store()).await?;
         let mut unanswered = Vec::new();
@@ -48,6 +49,36 @@ impl Admin {
             problems.extend(self.discarded_steps().await?);
         }
         Ok(problems)
+    }
+
+    /// Reports each name of open sagas that no handler takes any more.
+    async fn sagas_without_handler(&self, overview: &Overview) -> Result<Vec<Problem>, StoreError> {
+        // A service that has never run, or was forgotten, has no known handlers.
+        if overview.processes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let latest = overview
+            .consumers
+            .iter()
+            .flat_map(|consumer| &consumer.description);
+        let live = overview
+            .processes
+            .iter()
+            .filter(|process| process.is_live());
+        let consumers = latest.chain(live.flat_map(|process| &process.description.consumers));
+        let handlers = consumers.flat_map(|consumer| &consumer.handlers);
+        let taken = BTreeSet::from_iter(handlers.filter_map(|handler| handler.saga.as_ref()));
+        let mut names = overdue::open_names(self.store()).await?;
+        names.retain(|name| !taken.contains(name));
+        let problems = names.iter().map(|name| {
+            Problem::new(ProblemKind::Stalled, format!("sagas `{name}` are open, and no handler takes them"))
+                .about(&format!("handlers of {name}"))
+                .with_error(
+                    "if the saga was renamed, restore its `name`, because its messages miss the stored states. If it is \
+                     retired, end each one with `outbox sagas erase`",
+                )
+        });
+        Ok(problems.collect())
     }
 
     /// Reports each name of sagas with a deadline that has not been handled in time, for any reason.
