@@ -206,7 +206,8 @@ on_databases! { [postgres, mariadb, mysql]
         tx.execute_unprepared(&by_sql(bus, db.kind, 2)).await.unwrap();
         bus.publish(&tx, &changed(3)).await.unwrap();
         db.connection.execute_unprepared(&by_sql(bus, db.kind, -1)).await.unwrap();
-        tx.execute_unprepared(&by_sql(bus, db.kind, 4)).await.unwrap();
+        let with_service = by_sql(bus, db.kind, 4).replace("occurred_at)", "occurred_at, service)").replace("now())", "now(), 'test')");
+        tx.execute_unprepared(&with_service).await.unwrap();
         update_and_commit(tx, 4).await;
         assert_published(&db, &test, &[-1, 1, 2, 3, 4]).await;
     }

@@ -51,7 +51,7 @@ pub(super) async fn unless_hung<T>(
     if !can_hang(tx) || tx.hang_watch.is_some() {
         return statements.await;
     }
-    let answer = timeout(HUNG_AFTER, statements).await;
+    let answer = timeout(HUNG_AFTER, Box::pin(statements)).await;
     answer.unwrap_or_else(|_| Err(out_of_step()))
 }
 

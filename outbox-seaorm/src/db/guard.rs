@@ -279,7 +279,7 @@ async fn release(
     statements: LastStatements,
     reset: Option<&str>,
 ) -> Result<AnyTransaction, StoreError> {
-    if let Err(error) = statements.run(pools, &tx).await {
+    if let Err(error) = Box::pin(statements.run(pools, &tx)).await {
         return Err(guard_failed(&error, &rollback::end(tx, reset).await));
     }
     // Usually SeaORM's `commit()` detects an open nested transaction. Two cases need an earlier check. With a `reset`,

@@ -59,7 +59,10 @@ impl LastStatements {
         let unseen = dialect.renumbering().and_then(|it| it.unseen);
         let mut statements = std::mem::take(&mut self.checks);
         if let Some(unseen) = unseen {
-            statements.extend(self.by_table().map(unseen.fail_if_any));
+            let queries = self
+                .by_table()
+                .map(|inserts| visible(pools, unseen, inserts));
+            statements.extend(queries.map(|query| (unseen.fail_if_any)(&query)));
         }
         statements.extend(self.renumber(dialect));
         match (run_texts(tx, &statements).await, unseen) {
@@ -97,14 +100,19 @@ impl LastStatements {
         let mut added = Vec::new();
         for inserts in self.by_table() {
             let query =
-                Statement::from_string(tx.get_database_backend(), (unseen.visible)(inserts));
+                Statement::from_string(tx.get_database_backend(), visible(pools, unseen, inserts));
             let visible: Vec<i64> = read_all(&tx.query_all_raw(query).await?, |row| row.get("id"))?;
-            let committed = (unseen.committed)(inserts);
+            let (Some(first), Some(last)) = (visible.iter().min(), visible.iter().max()) else {
+                continue;
+            };
+            let table = &inserts[0].table;
+            let committed =
+                format!("SELECT seq AS id FROM {table} WHERE seq BETWEEN {first} AND {last}");
             let committed =
                 HashSet::<i64>::from_iter(pools.monitor.query(MONITOR_TIMEOUT, &committed).await?);
             let own = visible.into_iter().filter(|seq| !committed.contains(seq));
             added.extend(own.map(|seq| KeyedInsert {
-                table: inserts[0].table.clone(),
+                table: table.clone(),
                 first_seq: seq.cast_unsigned(),
                 rows: vec![KeyedRow {
                     id: Uuid::nil(),
@@ -116,6 +124,16 @@ impl LastStatements {
         self.inserts.append(&mut added);
         Ok(())
     }
+}
+
+fn visible(pools: &Pools, unseen: &UnseenEvents, inserts: &[KeyedInsert]) -> String {
+    // The other writers of a busy key can have all connections of a shared pool. So their events must not need a second one.
+    let of_sql = if pools.shared() {
+        " AND service IS NULL"
+    } else {
+        ""
+    };
+    (unseen.visible)(inserts) + of_sql
 }
 
 async fn run_texts(tx: &AnyTransaction, statements: &[String]) -> Result<(), DbErr> {

@@ -48,14 +48,14 @@ pub(crate) async fn commit(
 ) -> Result<(), StoreError> {
     let own_pools = Arc::clone(pools);
     let checked = async move {
-        match probe(&own_pools, &tx, history, last_statements).await {
+        match Box::pin(probe(&own_pools, &tx, history, last_statements)).await {
             Ok(()) => Ok(tx),
             Err(error) if is_out_of_step(&error) => {
                 tx.close();
                 Err(guard::not_released(&error))
             }
             Err(error) => {
-                let _ = roll_back(tx, history).await;
+                let _ = Box::pin(roll_back(tx, history)).await;
                 Err(guard::not_released(&error))
             }
         }

@@ -119,7 +119,7 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
         };
         let renumbering = LastStatements::renumbering(&self.keyed_events);
         // outbox has not seen the application's statements, which can have rolled back to a savepoint.
-        let commit = self.store.commit_guarded(tx, renumbering);
+        let commit = Box::pin(self.store.commit_guarded(tx, renumbering));
         self.unit
             .commit(Coverage::Partial, commit, || self.store.notify())
             .await

@@ -143,7 +143,10 @@ impl Transaction {
             let _ = open.rollback(self.history()).await;
             Err(refused(StoreErrorKind::TransactionLost, COMMIT, why))
         };
-        self.unit.commit(coverage, commit, || store.notify()).await
+        // The box keeps the caller's future small. In a debug build, each `await` of it takes its size on the stack.
+        self.unit
+            .commit(coverage, Box::pin(commit), || store.notify())
+            .await
     }
 
     /// Rolls back, and waits until the rollback is complete.
@@ -153,7 +156,7 @@ impl Transaction {
     /// [`StoreError`] if the connection broke. The database then rolls back on its own.
     pub async fn rollback(mut self) -> Result<(), StoreError> {
         match self.open.take() {
-            Some(open) => open.rollback(self.history()).await,
+            Some(open) => Box::pin(open.rollback(self.history())).await,
             None => Ok(()),
         }
     }

@@ -94,16 +94,14 @@ pub(crate) struct Renumbering {
     pub(crate) unseen: Option<&'static UnseenEvents>,
 }
 
-/// The SQL that finds the events of triggers and other SQL, which must stay behind the published events of their keys. Each
-/// function takes the INSERTs into one table, the earliest first. The queries return `seq` as the column `id`, and take no lock.
+/// The SQL that finds the events of triggers and other SQL, which must stay behind the published events of their keys. It takes no lock.
 pub(crate) struct UnseenEvents {
-    /// Returns the query for such events, of this transaction or of one that has committed.
+    /// Takes the INSERTs into one table, the earliest first. Returns the query for the `id`, which is the `seq`, of the later rows
+    /// with their keys. These include the rows of transactions that have committed. The query ends with its condition.
     pub(crate) visible: fn(&[KeyedInsert]) -> String,
-    /// Returns a statement without rows, which fails with `failure` if `visible` has a row.
-    pub(crate) fail_if_any: fn(&[KeyedInsert]) -> String,
+    /// Returns a statement without rows, which fails with `failure` if that query has a row.
+    pub(crate) fail_if_any: fn(&str) -> String,
     pub(crate) failure: Code,
-    /// Returns the query with which another connection finds those of the events that have committed.
-    pub(crate) committed: fn(&[KeyedInsert]) -> String,
 }
 
 /// An INSERT into an outbox that has written events with a key.

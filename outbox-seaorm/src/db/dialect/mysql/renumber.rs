@@ -19,35 +19,31 @@ pub(super) const RENUMBERING: Renumbering = Renumbering {
 
 static UNSEEN: UnseenEvents = UnseenEvents {
     visible,
-    fail_if_any: |inserts| {
-        format!(
-            "SELECT 1 FROM DUAL WHERE (SELECT 0 UNION ALL {}) = -1",
-            visible(inserts)
-        )
-    },
+    fail_if_any: |visible| format!("SELECT 1 FROM DUAL WHERE (SELECT 0 UNION ALL {visible}) = -1"),
     // A subquery has returned more than one row.
     failure: Code::MySql(1242),
-    committed: of_sql,
 };
-
-/// Returns the query for the events without a service that follow the first of `inserts`.
-fn of_sql(inserts: &[KeyedInsert]) -> String {
-    let KeyedInsert {
-        table, first_seq, ..
-    } = &inserts[0];
-    format!(
-        "SELECT CAST(t.seq AS SIGNED) AS id FROM {table} AS t FORCE INDEX (PRIMARY) WHERE t.seq > {first_seq} AND t.service IS NULL"
-    )
-}
 
 fn visible(inserts: &[KeyedInsert]) -> String {
     let KeyedInsert {
         table, first_seq, ..
     } = &inserts[0];
+    let (single, several): (Vec<_>, Vec<_>) =
+        inserts.iter().partition(|insert| insert.rows.len() == 1);
+    // The list is never empty.
+    let listed = Vec::from_iter(single.into_iter().flat_map(numbers).chain(["0".to_owned()]));
+    let ranges = several.into_iter().filter_map(|insert| {
+        let last = numbers(insert).last()?;
+        Some(format!(" OR seq BETWEEN {} AND {last}", insert.first_seq))
+    });
+    let is_known = format!(
+        "(seq IN ({}){})",
+        listed.join(", "),
+        String::from_iter(ranges)
+    );
+    let later = format!("FROM {table} FORCE INDEX (PRIMARY) WHERE seq >= {first_seq}");
     format!(
-        "{} AND t.ordering_key IN (\
-           SELECT p.ordering_key FROM {table} AS p FORCE INDEX (PRIMARY) WHERE p.seq >= {first_seq} AND p.service IS NOT NULL)",
-        of_sql(inserts)
+        "SELECT seq AS id {later} AND NOT {is_known} AND ordering_key IN (SELECT ordering_key {later} AND {is_known})"
     )
 }
 
