@@ -12,6 +12,7 @@ use crate::message::envelope::Envelope;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct MessageKey {
     id: Uuid,
+    published_id: Uuid,
     in_source: Uuid,
     content: Uuid,
     attempt_id: Uuid,
@@ -43,6 +44,7 @@ impl MessageKey {
         let in_source = in_source(source, id);
         Self {
             id,
+            published_id: id,
             in_source,
             attempt_id: in_source,
             after_cancellation: None,
@@ -89,6 +91,13 @@ impl MessageKey {
     #[must_use]
     pub const fn id(&self) -> Uuid {
         self.id
+    }
+
+    /// Returns the id that the message had before it was set [apart](Self::apart).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn published_id(&self) -> Uuid {
+        self.published_id
     }
 
     /// Returns an id that is unique across publishers: the UUIDv5 of the message's source and id. The attempt log

@@ -4,7 +4,7 @@
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    broker::{DeadLetter, Replayed},
+    broker::{DeadLetter, DeadReason, Replayed},
     error::StoreError,
     store::MessageKey,
 };
@@ -19,7 +19,7 @@ use crate::{
         system_transaction::SystemTransaction,
     },
     inbox::discard,
-    outbox::request_failure::CancelledRequest,
+    outbox::{cancellation, request_failure::CancelledRequest},
     queue::{
         claims,
         consumer_queue::Queue,
@@ -141,10 +141,13 @@ fn key(letter: &DeadLetter) -> Option<MessageKey> {
 
 /// Returns the statements that record the message in the inbox as discarded, so that a later copy has no effect.
 fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Vec<Statement> {
-    key(letter)
-        .into_iter()
-        .flat_map(|key| discard::statements(store, &letter.consumer, key))
-        .collect()
+    // A reused id belongs to another message, which can still need the inbox row.
+    let Some(key) = key(letter).filter(|_| letter.reason != DeadReason::ReusedId) else {
+        return Vec::new();
+    };
+    let mut statements = Vec::from(discard::statements(store, &letter.consumer, key));
+    statements.extend(cancellation::mark_exactly(store, &letter.consumer, key));
+    statements
 }
 
 /// Discards a dead letter. `entry` is the id of the operator's action in the audit log. Returns `false` if the letter

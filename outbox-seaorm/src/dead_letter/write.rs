@@ -83,10 +83,11 @@ pub(crate) async fn store(
             "(state = 'deleted' OR state = 'dead' AND reason IN ('{removed}', '{excluded}'))"
         );
         let number = row.find_number(fingerprint).await?;
+        // A queue finds the letter of its blocking message by the origin.
+        row.columns.extend(origin_columns(store, &letter.origin));
         row.overwrite(number, &is_outdated).await?;
         // Or the letter is that of an equal message, which was cancelled before this one was published.
         if let Some(cancellation) = key.and_then(|key| key.after_cancellation()) {
-            row.columns.extend(origin_columns(store, &letter.origin));
             let is_cancelled = format!("headers NOT LIKE '%{cancellation}%'");
             row.overwrite(number, &is_cancelled).await?;
         }

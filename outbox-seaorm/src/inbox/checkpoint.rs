@@ -93,6 +93,18 @@ pub(super) async fn claim(
 /// builds, the status and the pruning find a checkpoint.
 async fn make_room(store: &SeaOrm, consumer: &str, message: MessageKey) -> Result<(), StoreError> {
     let table = &store.tables().job;
+    if message.id() != message.published_id() {
+        // The job can have run before the other message has taken its id.
+        let own = unindexed(&sql!(
+            "consumer = ${store.service.qualify(consumer)} AND kind = '{CHECKPOINT}' AND checkpoint_of = ${message.copy_id()}"
+        ));
+        let follow = sql!(
+            "UPDATE {table} SET message_id = ${message.id()}, attempt_id = ${message.id_in_source()} \
+             WHERE message_id = ${message.published_id()} AND {own} \
+             AND attempt_id IN (${message.id_in_source()}, ${aside(message, message.copy_id())})"
+        );
+        store.execute(READ, store.statement(follow)).await?;
+    }
     let of_id = sql!(
         "message_id = ${message.id()} AND consumer = ${store.service.qualify(consumer)} AND kind = '{CHECKPOINT}'"
     );
@@ -103,7 +115,7 @@ async fn make_room(store: &SeaOrm, consumer: &str, message: MessageKey) -> Resul
     let rows: HashMap<Uuid, Option<Uuid>> = rows.await?.into_iter().collect();
     let usual = message.id_in_source();
     let own = message.copy_id();
-    let aside = |copy_id: Uuid| Uuid::new_v5(&usual, copy_id.as_bytes());
+    let aside = |copy_id| aside(message, copy_id);
     let rename = |from: Uuid, to: Uuid| {
         let update = sql!(
             "UPDATE {table} SET attempt_id = ${to}, owner = NULL WHERE {of_id} AND attempt_id = ${from}"
@@ -121,6 +133,11 @@ async fn make_room(store: &SeaOrm, consumer: &str, message: MessageKey) -> Resul
         rename(aside(own), usual).await?;
     }
     Ok(())
+}
+
+/// Returns the `attempt_id` of the checkpoint of `copy_id` while a different message has the usual one.
+fn aside(message: MessageKey, copy_id: Uuid) -> Uuid {
+    Uuid::new_v5(&message.id_in_source(), copy_id.as_bytes())
 }
 
 async fn read(store: &SeaOrm, claim: &CheckpointClaim) -> Result<SavedCheckpoint, StoreError> {

@@ -18,6 +18,12 @@ pub(crate) const DISCARDED: i32 = 1;
 /// The value of the column `discarded` for a cancelled message.
 pub(crate) const CANCELLED: i32 = 3;
 
+/// Returns the condition for the row of a message that has ended without an effect. A message that follows a cancellation of
+/// its id takes such a row over.
+pub(crate) fn can_yield() -> String {
+    format!("(discarded = {CANCELLED} OR discarded = {DISCARDED} AND unfinished = 0)")
+}
+
 /// Returns the statements that record a message as discarded. They must run in their order:
 ///
 /// 1. If a handler has left an [unfinished](super::handler_commit) row, the first statement marks it as discarded.

@@ -6,7 +6,7 @@
 //! Two sources (publishers) can use the same id for different messages. The later message is then recorded under a
 //! substitute id, [`id_in_source`](MessageKey::id_in_source), which is a hash of its source and its id.
 //!
-//! A message that was published after a cancellation of its id takes over the row of the cancelled message.
+//! A message that was published after a cancellation of its id takes over the row of the cancelled or discarded message.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -22,7 +22,7 @@ use outbox_core::{
 use sea_orm::{ConnectionTrait, DbErr, ExecResult, IsolationLevel, QueryResult, Statement};
 use uuid::Uuid;
 
-use super::{discard::CANCELLED, handler_commit};
+use super::{discard::can_yield, handler_commit};
 use crate::{
     AnyTransaction, SeaOrm,
     db::{
@@ -73,7 +73,7 @@ pub(super) fn existing_rows(
 ) -> Fragment {
     sql!(
         "message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished, \
-         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled \
+         CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield \
          FROM {store.tables().inbox} \
          WHERE consumer = ${store.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
     )
@@ -101,7 +101,7 @@ pub(super) struct ExistingInboxRow {
     fingerprint: Uuid,
     /// Whether a handler's own COMMIT has saved the row before the handler finished. See [`handler_commit`].
     unfinished: bool,
-    is_cancelled: bool,
+    can_yield: bool,
 }
 
 impl ExistingInboxRow {
@@ -110,15 +110,13 @@ impl ExistingInboxRow {
         Ok(Self {
             fingerprint: row.get("fingerprint")?,
             unfinished: row.get("unfinished")?,
-            is_cancelled: row.get("is_cancelled")?,
+            can_yield: row.get("can_yield")?,
         })
     }
 
-    /// Returns whether the row is that of a cancelled message, and `message` was published with its id after a cancellation.
+    /// Returns whether the row is that of a message without an effect, and `message` was published with its id after a cancellation.
     pub(super) fn yields_to(self, message: &MessageKey) -> bool {
-        self.is_cancelled
-            && message.after_cancellation().is_some()
-            && self.compare(message).is_some()
+        self.can_yield && message.after_cancellation().is_some() && self.compare(message).is_some()
     }
 
     /// Compares the row with a message that has the row's id. Returns `None` if the row belongs to another source.
@@ -381,7 +379,7 @@ impl InsertRound {
             let row = ExistingInboxRow {
                 fingerprint,
                 unfinished: false,
-                is_cancelled: false,
+                can_yield: false,
             };
             self.existing.insert(id, row);
             return Some(Recorded::New);
@@ -454,7 +452,7 @@ async fn take_over(
     let update = sql!(
         "UPDATE {store.tables().inbox} SET fingerprint = ${fingerprint}, discarded = 0, \
          unfinished = {initial_unfinished(store)}, processed_at = {store.now()} \
-         WHERE message_id = ${id} AND consumer = ${store.service.qualify(writer.consumer())} AND discarded = {CANCELLED}"
+         WHERE message_id = ${id} AND consumer = ${store.service.qualify(writer.consumer())} AND {can_yield()}"
     );
     let updating = tx.execute_raw(store.connections.tagged(store.statement(update)));
     // Usually a copy was faster. The next delivery reads the row again.
@@ -468,7 +466,7 @@ async fn take_over(
     *row = ExistingInboxRow {
         fingerprint,
         unfinished: false,
-        is_cancelled: false,
+        can_yield: false,
     };
     Ok(Recorded::New)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use outbox_core::{SqlStatement, error::StoreError, store::MessageKey};
 
 use super::{
-    discard::CANCELLED,
+    discard::can_yield,
     record::{RECORD, by_id, retention_extension},
 };
 use crate::{
@@ -35,7 +35,7 @@ pub(super) async fn build(
             // The mark still stops the copies of the cancelled message.
             let delete = sql!(
                 "DELETE FROM {store.tables().inbox} WHERE message_id = ${message.id()} \
-                 AND consumer = ${store.service.qualify(consumer)} AND discarded = {CANCELLED}"
+                 AND consumer = ${store.service.qualify(consumer)} AND {can_yield()}"
             );
             store.execute(RECORD, store.statement(delete)).await?;
         }

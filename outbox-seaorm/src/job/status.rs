@@ -14,7 +14,7 @@ use crate::{
         index_scan::unindexed,
         rows::SqlRow,
     },
-    inbox::{checkpoint::CHECKPOINT, discard::CANCELLED, replaced::REPLACED},
+    inbox::{checkpoint::CHECKPOINT, discard::can_yield, replaced::REPLACED},
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
 };
 
@@ -184,7 +184,7 @@ pub(crate) async fn read(
         let Some(job) = status.entry(store, &row.consumer) else {
             continue;
         };
-        let has_yielded = row.is_cancelled && followed.is_some() && !job.is_cancellation_requested;
+        let has_yielded = row.can_yield && followed.is_some() && !job.is_cancellation_requested;
         // The row is that of an earlier message with this id.
         if !has_yielded && !with_reused_id.contains(&row.consumer) {
             *job = JobStatus {
@@ -309,22 +309,22 @@ async fn add_letters(
 struct EndedMessage {
     consumer: String,
     state: JobState,
-    /// The message was cancelled, and is no dead letter that an operator has discarded.
-    is_cancelled: bool,
+    /// The message has had no effect, so a later one with its id can take its row.
+    can_yield: bool,
 }
 
 async fn inbox_rows(store: &SeaOrm, id: Uuid) -> Result<Vec<EndedMessage>, StoreError> {
     let select = sql!(
         "SELECT consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_done, \
          CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled \
+         CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield \
          FROM {store.tables().inbox} WHERE message_id = ${id} AND (unfinished = 0 OR discarded <> 0)"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(EndedMessage {
             consumer: row.get("consumer")?,
             state: JobState::of_inbox_row(row)?,
-            is_cancelled: row.get("is_cancelled")?,
+            can_yield: row.get("can_yield")?,
         })
     });
     rows.await

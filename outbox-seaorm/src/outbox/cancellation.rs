@@ -56,7 +56,6 @@ pub(super) async fn record(
     let kind = if result.is_cancelled() { TIMER } else { MARK };
     HAS_CANCELLED.store(true, Relaxed);
     // The clock of the last cancellation's host can be ahead. The time keeps the order after old rows are pruned.
-    let next = |latest: Uuid| Uuid::from_u128(latest.as_u128().saturating_add(1));
     let lowest = latest(tx, id, CANCELLATIONS)
         .await?
         .map(next)
@@ -69,6 +68,21 @@ pub(super) async fn record(
         lowest.max(Uuid::now_v7()),
     );
     insert(tx, &columns).await
+}
+
+const fn next(cancellation: Uuid) -> Uuid {
+    Uuid::from_u128(cancellation.as_u128().saturating_add(1))
+}
+
+/// Returns the INSERT of a mark that hits `message` in `consumer`, and no later message with its id. Returns `None` if the
+/// message follows no cancellation, because its copies then take over no inbox row.
+pub(crate) fn mark_exactly(store: &Db, consumer: &str, message: MessageKey) -> Option<Statement> {
+    let mark = next(message.after_cancellation()?);
+    Some(store.statement(sql!(
+        "INSERT INTO {store.tables().job} ({KEY}, service, changed_at) \
+         SELECT ${message.id()}, ${store.service.qualify(consumer)}, '{MARK}', ${mark}, {store.service.literal()}, {store.now()}\
+         {store.dialect().dummy_table()} WHERE NOT EXISTS ({hit_query(store, consumer, message)})"
+    )))
 }
 
 /// Returns the latest cancellation of the id of `message`, and records that the message follows it.

@@ -130,6 +130,15 @@ async fn a_different_event_does_not_continue_at_the_checkpoint_of_its_id(cell: C
     settle(world).await;
     upload(&[7, 8, 9]).await;
     assert_eq!(world.effects().await, [1, 2, 4, 7, 8, 9]);
+    // The first replay finds that the id is taken, and the second one runs.
+    for _ in 0..2 {
+        world.replay(&first).await;
+        settle(world).await;
+    }
+    let letters = world.dead_letters().await;
+    let replayed = letters.iter().find(|letter| letter.id == first.id);
+    assert_eq!(replayed.unwrap().reason, "rejected");
+    assert_eq!(world.effects().await, [1, 2, 4, 7, 8, 9]);
     shop.stop().await.unwrap();
 }
 
@@ -202,6 +211,7 @@ async fn a_different_event_does_not_share_the_attempts_of_its_id(cell: Cell) {
         publish(&world.bus, &Charge(2), Duration::ZERO).await;
         let letter = world.until_dead().await;
         assert_eq!(letter.reason, "reused-id");
+        world.discard(&letter).await;
 
         world.advance(PAUSE * 2).await;
         let is_handled = async || world.count("outbox_inbox").await == 1;

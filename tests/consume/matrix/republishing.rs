@@ -230,6 +230,60 @@ async fn an_operator_sees_and_cancels_a_job_with_a_cancelled_id(cell: Cell) {
     assert_eq!(state(&world, 1).await, JobState::Cancelled);
 }
 
+on_servers!(a_discarded_letter_stops_no_later_job_with_its_id:
+    plain = Database Plain,
+    ordered = JetStream Ordered,
+    without_tx = Database WithoutTransaction,
+);
+
+async fn a_discarded_letter_stops_no_later_job_with_its_id(cell: Cell) {
+    let world = World::open(cell).await;
+    let job = &jobs(1, |_| vec![Step::Reject])[0];
+    let die = async || {
+        let running = world.start().await;
+        let letter = world.until_dead().await;
+        running.stop().await.unwrap();
+        letter
+    };
+    commit(&world, &[Publish(1, job)]).await;
+    // The letter is discarded before the cancellation, and the next one after it.
+    world.discard(&die().await).await;
+    commit(&world, &[Cancel(1), Publish(1, job)]).await;
+    let second = die().await;
+    commit(&world, &[Cancel(1), Publish(1, job)]).await;
+    world.discard(&second).await;
+    world.probe.repair();
+    world.finish(world.start().await, [1], &[]).await;
+    assert_eq!(state(&world, 1).await, JobState::Done);
+}
+
+on_servers!(the_letter_of_a_later_job_with_the_same_id_blocks_its_key: ordered = JetStream Ordered);
+
+async fn the_letter_of_a_later_job_with_the_same_id_blocks_its_key(cell: Cell) {
+    let world = World::open(cell).await;
+    let mut all = jobs(2, |number| {
+        Vec::from_iter((number == 1).then_some(Step::Reject))
+    });
+    all[1].key = all[0].key.clone();
+    commit(&world, &[Publish(1, &all[0])]).await;
+    let running = world.start().await;
+    let first = world.until_dead().await;
+    commit(
+        &world,
+        &[Cancel(1), Publish(1, &all[0]), Publish(2, &all[1])],
+    )
+    .await;
+    world.replay(&first).await;
+    let blocks = "outbox_dead_letter WHERE state = 'dead' AND blocking_seq IS NOT NULL AND headers LIKE '%aftercancellation%'";
+    world
+        .until("the later job blocks", async || {
+            world.count(blocks).await == 1
+        })
+        .await;
+    assert_eq!(world.effects().await, [0; 0]);
+    running.stop().await.unwrap();
+}
+
 test_on!(a_delayed_job_runs_after_the_cancellation_of_its_id: postgres, mariadb, mysql, sqlite);
 
 async fn a_delayed_job_runs_after_the_cancellation_of_its_id(database: Database) {

@@ -15,7 +15,7 @@ use crate::{
         index_scan::unindexed,
     },
     dead_letter::read::is_own_unindexed,
-    inbox::{discard::CANCELLED, replaced::REPLACED},
+    inbox::{discard::can_yield, replaced::REPLACED},
     job::JobState,
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
 };
@@ -36,7 +36,7 @@ pub(crate) struct Settlements {
 struct SettledMessage {
     consumer: String,
     state: JobState,
-    /// The inbox row is that of a cancelled message, which a later message with its id can take over.
+    /// The inbox row is that of a cancelled or discarded message, which a later message with its id can take over.
     can_yield: bool,
 }
 
@@ -120,7 +120,7 @@ async fn read(store: &SeaOrm, ids: &[Uuid]) -> Result<Vec<(Uuid, SettledMessage)
     let select = sql!(
         "SELECT message_id, consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_done, \
          CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS can_yield, 0 AS is_dead FROM {tables.inbox} \
+         CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield, 0 AS is_dead FROM {tables.inbox} \
          WHERE message_id IN ({ids}) AND (unfinished = 0 OR discarded <> 0) \
          UNION ALL SELECT message_id, consumer, 0, 0, 0, 1 FROM {tables.dead_letter} WHERE message_id IN ({ids}) AND {is_dead}"
     );
