@@ -105,8 +105,7 @@ impl Advice {
         Some(match problem.circumstance()? {
             Circumstance::AnnouncedLetter => Self::show(
                 "Look at the dead letters, and correct their causes. The latest letter was announced, so a saga may have \
-                 compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted. \
-                 A failed request is replayed only by its id.",
+                 compensated, or a caller has got the failure. Discard such letters, unless their work is still wanted.",
                 View::DeadLetters(consumer),
             ),
             Circumstance::LockContention if !problem.is_notice() => Self::show(
