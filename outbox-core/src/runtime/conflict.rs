@@ -69,7 +69,9 @@ pub(super) fn within_service(
 ) -> Option<String> {
     targets.iter().filter(|own| own.relay).find_map(|own| {
         let differs = |usage: &TargetUse<'_>| {
-            usage.process.is_live() && usage.target.relay && !usage.target.broker.is_same(&own.broker)
+            // Addresses do not count, because each process can name another server of one cluster.
+            let [ours, theirs] = [own, usage.target].map(|it| (&it.broker.kind, &it.broker.namespace));
+            usage.process.is_live() && usage.target.relay && ours != theirs
         };
         let other = uses_of(service, &own.name, processes).into_iter().find(differs)?;
         Some(format!(
