@@ -8,14 +8,15 @@
 
 use std::{
     env, fs,
-    net::TcpListener,
+    io::{BufRead, BufReader, Write},
+    net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
 use outbox::{
-    BoxError, Bus, IntegrationEvent, JetStream, RelayOptions, Running, StreamSpec,
+    BoxError, Bus, IntegrationEvent, JetStream, Running, StreamSpec,
     admin::{Action, Component},
     handler, handlers,
 };
@@ -128,10 +129,8 @@ impl Incident {
         let nats_url = format!("nats://127.0.0.1:{port}");
         let broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
         let broker = broker.connect(&nats_url).await?;
-        // Without `keep_confirmed`, the lost events would be gone.
-        let relay = RelayOptions::default().keep_confirmed(Duration::from_secs(300));
         let admin = bus.admin().broker(broker.clone());
-        let runtime = bus.runtime().broker(broker).relay(relay);
+        let runtime = bus.runtime().broker(broker);
         let running = runtime.consumer(handlers![ship]).start().await?;
 
         place(&bus, 0..ORDERS / 2).await?;
@@ -154,11 +153,12 @@ impl Incident {
             sleep(Duration::from_millis(100)).await;
         }
         place(&bus, ORDERS / 2..ORDERS).await?;
-        // Waits until the runtime has counted these orders in the stream.
+        publish_without_outbox(port)?;
+        // Waits until the runtime has counted these messages in the stream.
         let counted = || {
             raw_sql!(
                 Sqlite,
-                "SELECT 1 FROM outbox_loss WHERE checkpoint LIKE '%\"last_sequence\":100,%'"
+                "SELECT 1 FROM outbox_loss WHERE checkpoint LIKE '%\"last_sequence\":101,%'"
             )
         };
         while db.query_one_raw(counted()).await?.is_none() {
@@ -192,6 +192,17 @@ async fn place(bus: &Bus, orders: std::ops::Range<usize>) -> Result<(), BoxError
         Ok(())
     })
     .await
+}
+
+/// No relay can publish this message again.
+fn publish_without_outbox(port: u16) -> Result<(), BoxError> {
+    let mut nats = TcpStream::connect(("127.0.0.1", port))?;
+    nats.write_all(b"CONNECT {}\r\nPUB shop.orders.imported 2\r\n{}\r\nPING\r\n")?;
+    let mut answers = BufReader::new(nats).lines().map_while(Result::ok);
+    Ok(answers
+        .find(|line| line == "PONG")
+        .map(drop)
+        .ok_or("NATS did not answer")?)
 }
 
 async fn shipped(db: &DatabaseConnection) -> Result<usize, BoxError> {

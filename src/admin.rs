@@ -33,12 +33,12 @@ pub use outbox_core::{
 #[doc(inline)]
 pub use outbox_seaorm::admin::{
     Action, Activity, Admin, AdminError, Advice, AuditEntry, AuditState, Blocker, ConsumerOverview,
-    DeadLetterCause, DeadLetterSummary, DiscardedMessage, Effect, EntryKind, HandlerStatistics,
-    HistoryEntry, InvalidMessageRef, JobProgress, LastHandled, LastMessage, Lineage,
-    LocatedMessage, LocatedState, MessageContent, MessageFilter, MessageHistory, MessageRef,
-    MessageState, Outcome, Overview, PendingMessage, Plan, PlannedMessage, RESTORABLE_FOR, Replay,
-    ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage, ScheduleSummary, Selection, Step,
-    SubjectCount, SubjectRemoval, TargetOverview, View,
+    ConsumerReset, DeadLetterCause, DeadLetterSummary, DiscardedMessage, Effect, EntryKind,
+    HandlerStatistics, HistoryEntry, InvalidMessageRef, JobProgress, LastHandled, LastMessage,
+    Lineage, LocatedMessage, LocatedState, MessageContent, MessageFilter, MessageHistory,
+    MessageRef, MessageState, Outcome, Overview, PendingMessage, Plan, PlannedMessage,
+    RESTORABLE_FOR, Replay, ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage,
+    ScheduleSummary, Selection, Step, SubjectCount, SubjectRemoval, TargetOverview, View,
 };
 #[cfg(feature = "sagas")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]

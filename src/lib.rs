@@ -237,6 +237,7 @@ pub mod __private {
 #[doc = include_str!("../docs/guide/handle.md")]
 #[doc = include_str!("../docs/guide/job-recipes.md")]
 #[doc = include_str!("../docs/guide/jobs.md")]
+#[doc = include_str!("../docs/guide/read-models.md")]
 #[doc = include_str!("../docs/guide/layers.md")]
 #[doc = include_str!("../docs/guide/long-jobs.md")]
 #[doc = include_str!("../docs/guide/order.md")]

@@ -37,6 +37,7 @@ mod message;
 mod name;
 mod pauses;
 mod policy;
+mod position;
 mod problem;
 mod redact;
 mod relay;
@@ -102,7 +103,7 @@ pub mod internal {
         loss::{self, expiry},
         message::{
             dead::{AnnouncedEvent, announcement_type},
-            request::ReturnAddress,
+            request::{ANSWERS, ReturnAddress},
             round_trip::{LOSS_ADVICE, keeps_values},
             row::OWN_KEY_LINE,
             saga::{DEADLINE_OF, SagaHandler, answered_request},
@@ -111,6 +112,11 @@ pub mod internal {
             unread::source_if_needed,
         },
         name::check as check_name,
+        position::{
+            MAX_REREAD,
+            checkpoint::{Checkpoint, RecordedPosition},
+            notices,
+        },
         problem::{Circumstance, retries, stage, subjects},
         runtime::{HandledMessages, ReadServiceState, ServiceState},
         telemetry::Chain,

@@ -61,6 +61,7 @@ pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, IGNORE_SUBJECT_FIELDS, LOSSY, C
 pub(crate) const HANDLER: &str = "handler";
 
 pub(crate) const CONSUMER: &str = "consumer";
+pub(crate) const MOVED_FROM: &str = "moved_from";
 pub(crate) const ID: &str = "id";
 pub(crate) const SAGA_KEY: &str = "saga_key";
 pub(crate) const OBSERVES_REPLIES: &str = "observes_replies";
@@ -73,6 +74,7 @@ pub(crate) const TIMEOUT: &str = "timeout";
 /// All options of `#[handler(..)]`.
 pub(crate) const HANDLER_OPTIONS: &[&str] = &[
     CONSUMER,
+    MOVED_FROM,
     SUBJECT,
     ID,
     KEY,

@@ -12,6 +12,7 @@ use outbox_core::broker::{
 use serde_json::Value;
 
 use crate::{
+    api::AckSubject,
     api::Api,
     connection::{ConnectSettings, ReconnectingClient},
     consumer::{ConsumerReader, JetStreamSubscription},
@@ -21,8 +22,8 @@ use crate::{
     inspect::{
         found, permissions,
         progress::{merge, of_durable, progress},
+        repair::is_repaired,
         search::find,
-        stream_change::stream_change,
         streams::{event_streams, has_consumer},
         waiting::visit_waiting,
         warnings::losses,
@@ -31,9 +32,8 @@ use crate::{
     provision::Provision,
     publisher::JetStreamPublisher,
     scope::NatsScope,
-    stream::spec::StreamSpec,
-    subscription::{AckSubject, JetStreamDelivery},
-    topology::Topology,
+    stream::{change::stream_change, spec::StreamSpec},
+    subscription::JetStreamDelivery,
 };
 
 /// The longest name of a consumer's durable, in bytes. NATS accepts a little more. That leaves room for the suffixes
@@ -175,6 +175,23 @@ impl PublishingBroker for JetStream {
         )))
     }
 
+    fn can_lose_confirmed(&self) -> bool {
+        true
+    }
+
+    async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
+        for stream in self
+            .inner
+            .provision
+            .streams
+            .iter()
+            .filter(|stream| !stream.copies())
+        {
+            permissions::require_for_positions(&self.inner.api, &stream.name, None).await?;
+        }
+        Ok(())
+    }
+
     fn describe(&self) -> BrokerInfo {
         let addresses = self
             .inner
@@ -216,7 +233,7 @@ impl SubscribingBroker for JetStream {
     }
 
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError> {
-        if self.inner.provision.topology == Topology::Verify || spec.subjects.is_empty() {
+        if spec.subjects.is_empty() {
             return Ok(false);
         }
         self.reader(spec).unsubscribe(subject).await
@@ -329,6 +346,7 @@ impl Inspect for JetStream {
             start: StartAt::default(),
             order: None,
             history: History::Unknown,
+            recorded: Default::default(),
             keys: Default::default(),
             sagas: Default::default(),
             limits: Default::default(),
@@ -404,7 +422,8 @@ impl Inspect for JetStream {
         let streams = event_streams(api, &self.scope, &self.dlq.stream).await?;
         let warnings = streams
             .iter()
-            .flat_map(|stream| losses(&stream.name, &stream.info.config));
+            .flat_map(|stream| losses(&stream.name, &stream.info.config))
+            .map(|setting| setting.text);
         Ok(ServerInfo::new(version, warnings.collect()))
     }
 
@@ -417,7 +436,11 @@ impl Inspect for JetStream {
     }
 
     async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError> {
-        stream_change(&self.inner.api, &self.inner.positions, since).await
+        stream_change(&self.inner.api, since).await
+    }
+
+    async fn is_repaired(&self, before: &StreamWindow) -> Result<bool, BrokerError> {
+        is_repaired(&self.inner.api, before).await
     }
 }
 

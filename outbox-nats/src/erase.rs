@@ -3,7 +3,7 @@
 use outbox_core::{broker::StreamPosition, subject};
 
 use crate::{
-    api::{Api, ApiError, ListedConsumer, origin},
+    api::{Api, ApiError, ListedConsumer, Part, origin},
     durable::settings::filters,
 };
 
@@ -17,7 +17,7 @@ pub(crate) async fn erase(
     let StreamPosition {
         stream, sequence, ..
     } = position;
-    let stored = match api.message_at(stream, *sequence).await {
+    let stored = match api.message_at(stream, *sequence, Part::Whole).await {
         Err(error) if error.is_missing() => None,
         stored => stored?,
     };

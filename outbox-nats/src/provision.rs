@@ -11,10 +11,11 @@ use std::{
 
 use outbox_core::broker::BrokerError;
 use parking_lot::Mutex;
+use serde_json::Value;
 
 use crate::{
     api::{Api, JsonSettings},
-    inspect::warnings::{check_confirms, warn_of_losses},
+    inspect::warnings::{LossySetting, check_confirms, losses},
     stream::spec::StreamSpec,
     text::chain,
     topology::Topology,
@@ -33,8 +34,8 @@ pub(crate) struct Provision {
     is_ensured: AtomicBool,
     /// A background task is creating the missing streams, or has just done so.
     is_recreating: AtomicBool,
-    /// The streams that were already checked for risky settings, so that each warning is logged only once.
-    warned: Mutex<BTreeSet<String>>,
+    /// The streams whose settings have passed [`check`](Self::check).
+    accepted: Mutex<BTreeSet<String>>,
 }
 
 impl Provision {
@@ -45,7 +46,7 @@ impl Provision {
             topology,
             is_ensured: AtomicBool::new(false),
             is_recreating: AtomicBool::new(false),
-            warned: Mutex::default(),
+            accepted: Mutex::default(),
         }
     }
 
@@ -57,6 +58,7 @@ impl Provision {
         }
         for stream in &self.streams {
             stream.ensure(&self.api, self.topology).await?;
+            self.check_once(&stream.name).await?;
         }
         self.is_ensured.store(true, Ordering::Release);
         Ok(())
@@ -100,23 +102,52 @@ impl Provision {
             .any(|spec| spec.name == stream && spec.copies())
     }
 
-    /// Reads a stream's settings, and warns once of those that can lose unhandled events. The result is empty without
-    /// the permission to read the settings.
-    pub(crate) async fn inspect(&self, stream: &str) -> Result<JsonSettings, BrokerError> {
-        let settings = match self.api.stream(stream).await {
-            Ok(info) => info.config,
-            Err(error) if error.is_denied() => return Ok(JsonSettings::new()),
+    /// Reads a stream's settings. The result is empty without the permission to read them.
+    pub(crate) async fn settings(&self, stream: &str) -> Result<JsonSettings, BrokerError> {
+        match self.api.stream(stream).await {
+            Ok(info) => Ok(info.config),
+            Err(error) if error.is_denied() => Ok(JsonSettings::new()),
             Err(error) => {
-                return Err(
-                    error.while_doing(format_args!("read the settings of stream `{stream}`"))
-                );
+                Err(error.while_doing(format_args!("read the settings of stream `{stream}`")))
             }
-        };
-        let is_first_inspection = self.warned.lock().insert(stream.to_owned());
-        check_confirms(stream, &settings)?;
-        if is_first_inspection {
-            warn_of_losses(stream, &settings);
         }
-        Ok(settings)
+    }
+
+    /// Refuses a stream that can lose unhandled events by a setting which the application has not asked for. Warns once of
+    /// the other such settings.
+    pub(crate) fn check(&self, stream: &str, settings: &JsonSettings) -> Result<(), BrokerError> {
+        check_confirms(stream, settings)?;
+        let spec = self.streams.iter().find(|spec| spec.name == stream);
+        let lossy = losses(stream, settings);
+        for LossySetting { field, text } in &lossy {
+            let actual = settings.get(*field).unwrap_or(&Value::Null);
+            if spec.is_none_or(|spec| !spec.asks_for(field, actual)) {
+                let remedy = match *field {
+                    "storage" => "NATS cannot change a stream's `storage`, so let its consumers finish, stop the services, and replace the stream".to_owned(),
+                    _ => format!("Change the stream's `{field}`"),
+                };
+                return Err(BrokerError::configuration(format!(
+                    "{text}. {remedy}. To accept the loss, give `JetStream::builder()` the stream's \
+                     `StreamSpec`, with `.setting(\"{field}\", {actual}.into())`"
+                )));
+            }
+        }
+        if self.accepted.lock().insert(stream.to_owned()) {
+            for setting in lossy {
+                tracing::warn!("{}", setting.text);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads and [checks](Self::check) a stream's settings, unless they were accepted before. A missing stream passes.
+    pub(crate) async fn check_once(&self, stream: &str) -> Result<(), BrokerError> {
+        if self.accepted.lock().contains(stream) {
+            return Ok(());
+        }
+        match self.api.stream(stream).await {
+            Ok(info) => self.check(stream, &info.config),
+            Err(_) => Ok(()),
+        }
     }
 }

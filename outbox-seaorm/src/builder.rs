@@ -297,6 +297,7 @@ impl SeaOrmBuilder {
                 connections: Arc::new(Pools::new(self.db, dialect, self.limits)),
                 single_flight: Arc::default(),
                 assumptions: Arc::default(),
+                server_mark: Arc::default(),
                 problem,
             }),
             inner: Opaque::new(Inner {
@@ -309,6 +310,8 @@ impl SeaOrmBuilder {
                 notifier: Notifier::default(),
                 poll_rate: crate::state::poll_rate::PollRate::default(),
                 job_usage: JobUsage::default(),
+                appended: Default::default(),
+                notices: Default::default(),
                 #[cfg(feature = "sagas")]
                 reply_waiters: crate::state::reply_waiters::ReplyWaiters::default(),
                 coalesced: parking_lot::Mutex::default(),

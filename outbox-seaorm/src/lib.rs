@@ -24,6 +24,7 @@ pub mod fuzzing;
 mod inbox;
 mod ingest;
 pub mod job;
+mod moves;
 mod new_runtime;
 mod notify;
 mod outbox;

@@ -22,8 +22,9 @@ use uuid::Uuid;
 use crate::{
     db::{Db, batches::Batches, error::refused, guard, opaque::Opaque, service::ServiceScope},
     state::{
-        background::Background, handled_counts::HandledCounts, in_flight::InFlightToken,
-        job_usage::JobUsage, notifier::Notifier, poll_rate::PollRate, subscriptions::Subscriptions,
+        appended::Appended, background::Background, handled_counts::HandledCounts,
+        in_flight::InFlightToken, job_usage::JobUsage, notices::Notices, notifier::Notifier,
+        poll_rate::PollRate, subscriptions::Subscriptions,
     },
 };
 
@@ -124,6 +125,8 @@ pub(crate) struct Inner {
     pub(crate) background: Background,
     pub(crate) poll_rate: PollRate,
     pub(crate) job_usage: JobUsage,
+    pub(crate) appended: Appended,
+    pub(crate) notices: Notices,
     #[cfg(feature = "sagas")]
     pub(crate) reply_waiters: crate::state::reply_waiters::ReplyWaiters,
     /// The rows of concurrent handlers that wait to be combined into one statement. There is one queue per consumer and
@@ -147,6 +150,11 @@ pub(crate) struct Inner {
 }
 
 impl SeaOrm {
+    /// Keeps a notice for the health report of this process.
+    pub(crate) fn note(&self, notice: outbox_core::Problem) {
+        self.inner.notices.add(self.service.name(), notice);
+    }
+
     /// Returns whether the relay gets its rows by logical replication.
     pub(crate) fn has_replication(&self) -> bool {
         #[cfg(feature = "replication")]

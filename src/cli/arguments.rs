@@ -11,6 +11,7 @@ use clap::{Args, Subcommand, ValueEnum, value_parser};
 use humantime::parse_duration;
 use outbox_core::store::Component;
 use outbox_seaorm::admin::{MessageRef, MessageState, ReplayOptions};
+use std::time::SystemTime;
 
 use super::{
     change::ChangeFlags,
@@ -117,6 +118,10 @@ pub(crate) enum Command {
     RemoveConsumer(ConsumerChange),
     /// Unsubscribe a consumer from a subject whose handler is no longer in the code
     RemoveSubject(SubjectChange),
+    /// Let a paused consumer handle its stream again, to rebuild a read model
+    ///
+    /// The plan says how far back the stream reaches, and which effects repeat. The consumer stays paused
+    Reset(ResetChange),
     /// Make this database the owner of the service's consumers in NATS
     ///
     /// This is needed after the database was recreated or renamed. It includes the dead letters in NATS
@@ -347,6 +352,31 @@ pub(crate) struct SubjectChange {
     pub(crate) discard: bool,
     #[command(flatten)]
     pub(crate) options: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResetChange {
+    /// The consumer's name
+    pub(crate) consumer: String,
+    /// Only the messages since this age or time in UTC, such as 2h or 2026-01-31T12:00:00Z. Default: all
+    #[arg(long, value_name = "TIME", value_parser = parse_past)]
+    pub(crate) since: Option<SystemTime>,
+    /// Also reset if the stream no longer has the first of these messages
+    #[arg(long)]
+    pub(crate) allow_gap: bool,
+    #[command(flatten)]
+    pub(crate) options: ChangeFlags,
+}
+
+fn parse_past(text: &str) -> Result<SystemTime, String> {
+    let by_age = parse_duration(text)
+        .ok()
+        .and_then(|age| SystemTime::now().checked_sub(age));
+    let time = by_age.or_else(|| humantime::parse_rfc3339_weak(text).ok());
+    time.map(|time| time.max(SystemTime::UNIX_EPOCH))
+        .ok_or_else(|| {
+            "write an age such as 2h, or a time in UTC such as 2026-01-31T12:00:00Z".to_owned()
+        })
 }
 
 #[derive(Debug, Args)]

@@ -22,7 +22,7 @@ use super::{
     show::{self, Detail},
     status, trace,
 };
-use crate::admin::SubjectRemoval;
+use crate::admin::{ConsumerReset, SubjectRemoval};
 
 pub(crate) async fn dispatch(
     mut session: CommandSession<'_>,
@@ -198,6 +198,12 @@ async fn requested_change<'a>(
             let mut removal = SubjectRemoval::new(&change.consumer, &change.subject);
             removal.discard = change.discard;
             R::new(Action::RemoveSubject(removal), &change.options)
+        }
+        Command::Reset(change) => {
+            let mut reset = ConsumerReset::new(&change.consumer);
+            reset.since = change.since;
+            reset.allow_gap = change.allow_gap;
+            R::new(Action::Reset(reset), &change.options)
         }
         Command::RemoveConsumer(change) => {
             R::new(Action::RemoveConsumer(change.name.clone()), &change.options)

@@ -14,6 +14,10 @@ pub(super) struct GroupCheckpoint {
     /// Whether a check has found that the group's offsets have expired. Only new offsets end this.
     #[serde(default)]
     pub(super) has_expired: bool,
+    /// Whether the database's position follows the group's offsets. Version 0.1 does not advance that position, and drops
+    /// this field.
+    #[serde(default)]
+    pub(super) has_position: bool,
 }
 
 impl GroupCheckpoint {

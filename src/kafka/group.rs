@@ -4,11 +4,11 @@
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, SourceBacklog, SourceSpec},
+    broker::{BrokerError, BrokerErrorKind, Rewound, SourceBacklog, SourceSpec},
     periods::Periods,
 };
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ use super::{
     checkpoint::GroupCheckpoint,
     client::{ClientCallbacks, Detached},
     offsets::{Offsets, PartitionOffsets, UnreadRecord},
+    position::GroupPosition,
     settings::KafkaSettings,
 };
 
@@ -85,6 +86,8 @@ pub(super) struct ConsumerGroup {
     members: Mutex<Option<CachedMembers>>,
     /// The metadata to commit with each offset: [`OWNER`] and the id of this installation.
     pub(super) owner: Mutex<String>,
+    /// The earlier offsets that the next source must commit.
+    pub(super) rewind_to: Mutex<Option<TopicPartitionList>>,
 }
 
 impl ConsumerGroup {
@@ -98,6 +101,7 @@ impl ConsumerGroup {
             waiting_since: Mutex::default(),
             committed_reader: Mutex::default(),
             owner: Mutex::default(),
+            rewind_to: Mutex::default(),
         }
     }
 
@@ -157,6 +161,73 @@ impl ConsumerGroup {
                 end.set_metadata(&*self.owner.lock());
             }
             client.commit(&ends, CommitMode::Sync)
+        })
+    }
+
+    /// Returns where the group continues in each partition.
+    pub(super) fn position(&self, topics: &BTreeSet<String>) -> Result<GroupPosition, BrokerError> {
+        self.call("read the offsets", |client| {
+            let mut position = GroupPosition::default();
+            for (topic, partitions) in offsets(client, &partitions(client, topics)?.readable)?.0 {
+                for (id, partition) in partitions {
+                    position.set(&topic, id, partition.next());
+                }
+            }
+            Ok(position)
+        })
+    }
+
+    /// Lets the next source move each offset that outbox has committed beyond `stored` back to it. An operator's offsets stay.
+    pub(super) fn rewind(
+        &self,
+        topics: &BTreeSet<String>,
+        stored: &GroupPosition,
+        limit: Option<Duration>,
+    ) -> Result<Rewound, BrokerError> {
+        *self.rewind_to.lock() = None;
+        self.call("return to the offsets that the database has", |client| {
+            let mut target = TopicPartitionList::new();
+            let mut committed = Vec::new();
+            let mut records = 0;
+            for (topic, partitions) in offsets(client, &partitions(client, topics)?.readable)?.0 {
+                for (id, now) in partitions.into_iter().filter(|(_, now)| !now.is_foreign) {
+                    let ahead = now
+                        .committed
+                        .zip(stored.get(&topic, id))
+                        .filter(|(committed, stored)| committed > stored);
+                    if let Some((offset, stored)) = ahead {
+                        target.add_partition_offset(
+                            &topic,
+                            id,
+                            Offset::Offset(stored.cast_signed()),
+                        )?;
+                        committed.push(offset);
+                        records += offset - stored;
+                    }
+                }
+            }
+            if committed.is_empty() {
+                return Ok(Rewound::NotNeeded);
+            }
+            let latest = limit.map(|limit| Duration::from_secs(stored.at) + limit);
+            if let Some(latest) =
+                latest.filter(|latest| UNIX_EPOCH.elapsed().is_ok_and(|now| now > *latest))
+            {
+                let millis = latest.as_millis().try_into().unwrap_or(i64::MAX);
+                let later = numbers(&offsets_at(client, &target, Offset::Offset(millis))?)?;
+                if later
+                    .iter()
+                    .zip(&committed)
+                    .any(|(later, committed)| later.is_some_and(|later| later < *committed))
+                {
+                    return Ok(Rewound::TooFar);
+                }
+            }
+            for mut partition in target.elements() {
+                partition.set_metadata(&*self.owner.lock());
+            }
+            *self.rewind_to.lock() = Some(target);
+            Ok(Rewound::Messages(records))
         })
     }
 

@@ -5,6 +5,7 @@ mod client;
 mod compaction;
 mod group;
 mod offsets;
+mod position;
 mod record;
 mod session;
 mod settings;

@@ -34,7 +34,7 @@ pub(super) struct UnreadRecord {
 
 impl PartitionOffsets {
     /// Returns the offset at which the group continues.
-    fn next(self) -> u64 {
+    pub(super) fn next(self) -> u64 {
         self.committed.unwrap_or(0).max(self.start)
     }
 

@@ -13,14 +13,18 @@ use std::{
 
 use futures_util::{FutureExt, StreamExt};
 use outbox_core::broker::{
-    BrokerError, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage, async_trait,
+    BrokerError, Rewound, Source, SourceBacklog, SourceBroker, SourceSpec, StartAt, WireMessage,
+    async_trait,
 };
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer, StreamConsumer},
     error::{KafkaError, RDKafkaErrorCode as Code},
 };
-use tokio::{task::coop::consume_budget, time::Instant};
+use tokio::{
+    task::coop::consume_budget,
+    time::{Instant, timeout},
+};
 use uuid::Uuid;
 
 use super::{
@@ -28,6 +32,7 @@ use super::{
     checkpoint::GroupCheckpoint,
     client::{ClientCallbacks, Detached, blocking},
     group::ConsumerGroup,
+    position::GroupPosition,
     record::{self, SkippedRecord},
     skipped::SkippedRecords,
 };
@@ -42,6 +47,10 @@ pub(super) struct KafkaSource {
     group: Arc<ConsumerGroup>,
     spec: SourceSpec,
     skipped: SkippedRecords,
+    /// The group's position when the source was opened.
+    opened_at: GroupPosition,
+    /// The earlier offsets that this source commits, in place of reading.
+    rewind_to: Option<TopicPartitionList>,
     /// The offsets of the last commit, by topic and partition. An unchanged position is not committed again.
     committed: HashMap<(String, i32), Offset>,
     /// The error that ends the source. `receive` first returns the messages that came before the error.
@@ -51,7 +60,11 @@ pub(super) struct KafkaSource {
 }
 
 impl KafkaSource {
-    pub(super) fn open(kafka: &Kafka, spec: &SourceSpec) -> Result<Self, BrokerError> {
+    fn open(
+        kafka: &Kafka,
+        spec: &SourceSpec,
+        opened_at: GroupPosition,
+    ) -> Result<Self, BrokerError> {
         let group = kafka.group(&spec.name);
         let consumer: Detached<StreamConsumer<_>> = kafka
             .settings
@@ -60,15 +73,38 @@ impl KafkaSource {
         let names: Vec<_> = topics.iter().map(String::as_str).collect();
         let subscribed = consumer.subscribe(&names);
         subscribed.map_err(|error| group.failed("subscribe to the topics", &error))?;
+        let rewind_to = group.rewind_to.lock().take();
         Ok(Self {
             consumer: Arc::new(consumer),
+            rewind_to,
             group,
             spec: spec.clone(),
             skipped: SkippedRecords::new(&spec.subjects),
+            opened_at,
             committed: HashMap::new(),
             error: None,
             has_warned: false,
         })
+    }
+
+    /// Commits `offsets` as a member, because Kafka refuses the commits of others while the group has any member.
+    async fn commit_as_member(&self, offsets: TopicPartitionList) -> Result<(), BrokerError> {
+        const POLL: Duration = Duration::from_millis(100);
+        let failed = |error| {
+            self.group
+                .failed("return to the offsets that the database has", &error)
+        };
+        while self.consumer.assignment().map_err(failed)?.count() == 0 {
+            if let Ok(Err(error)) = timeout(POLL, self.consumer.recv()).await
+                && !is_transient(&error)
+            {
+                return Err(failed(error));
+            }
+        }
+        let consumer = Arc::clone(&self.consumer);
+        blocking(move || consumer.commit(&offsets, CommitMode::Sync))
+            .await?
+            .map_err(failed)
     }
 }
 
@@ -103,7 +139,27 @@ impl SourceBroker for Kafka {
     }
 
     async fn open(&self, spec: &SourceSpec) -> Result<Box<dyn Source>, BrokerError> {
-        Ok(Box::new(KafkaSource::open(self, spec)?))
+        let position = self.on_group(spec, ConsumerGroup::position).await?;
+        Ok(Box::new(KafkaSource::open(self, spec, position)?))
+    }
+
+    fn can_rewind(&self) -> bool {
+        true
+    }
+
+    async fn rewind(
+        &self,
+        spec: &SourceSpec,
+        limit: Option<Duration>,
+    ) -> Result<Rewound, BrokerError> {
+        let stored = GroupPosition::parse(spec.position.as_deref());
+        let Some(stored) = stored.filter(|_| GroupCheckpoint::of(spec).has_position) else {
+            return Ok(Rewound::NotNeeded);
+        };
+        self.on_group(spec, move |group, topics| {
+            group.rewind(topics, &stored, limit)
+        })
+        .await
     }
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
@@ -131,6 +187,12 @@ impl SourceBroker for Kafka {
 #[async_trait]
 impl Source for KafkaSource {
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError> {
+        if let Some(offsets) = self.rewind_to.clone() {
+            self.commit_as_member(offsets).await?;
+            return Err(BrokerError::unavailable(
+                "the group has returned to the offsets that the database has, and is joined again",
+            ));
+        }
         let mut messages = Vec::new();
         let began = Instant::now();
         let mut records = self.consumer.stream();
@@ -175,23 +237,35 @@ impl Source for KafkaSource {
         }
     }
 
-    fn amend_checkpoint(&self, saved: Option<&str>) -> Option<String> {
-        if self.skipped.is_empty() {
+    fn position(&self) -> Option<String> {
+        if self.rewind_to.is_some() {
             return None;
         }
+        // A partition that a rebalance has taken away keeps the offset of the last commit.
+        let mut known = self.opened_at.clone();
+        for ((topic, partition), offset) in &self.committed {
+            known.set(topic, *partition, offset.to_raw()?.try_into().ok()?);
+        }
+        known.to_json(&self.consumer.position().ok()?)
+    }
+
+    fn amend_checkpoint(&self, saved: Option<&str>) -> Option<String> {
         let mut checkpoint = GroupCheckpoint::parse(saved);
         let before = checkpoint.skipped.clone();
-        checkpoint.skipped.merge(&self.skipped);
-        if checkpoint.skipped == before {
+        if !self.skipped.is_empty() {
+            checkpoint.skipped.merge(&self.skipped);
+        }
+        if checkpoint.skipped == before && checkpoint.has_position {
             return None;
         }
+        checkpoint.has_position = true;
         checkpoint.to_json()
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {
         // After an offset reset, Kafka has deleted records that this group had not read. Only the old committed offsets
         // show that loss, so they are not overwritten until the loss is recorded in the database.
-        if self.group.context.has_reset.load(Ordering::Relaxed) {
+        if self.rewind_to.is_some() || self.group.context.has_reset.load(Ordering::Relaxed) {
             return Ok(());
         }
         let failed = |error| self.group.failed("commit the offsets", &error);
@@ -199,8 +273,10 @@ impl Source for KafkaSource {
         // also past skipped records and transaction markers. It has only the partitions that this member owns.
         let mut position = self.consumer.position().map_err(failed)?.to_topic_map();
         position.retain(|_, offset| matches!(offset, Offset::Offset(_)));
-        if position.is_empty() || position == self.committed {
-            self.committed = position;
+        if position
+            .iter()
+            .all(|(partition, offset)| self.committed.get(partition) == Some(offset))
+        {
             return Ok(());
         }
         let offsets = TopicPartitionList::from_topic_map(&position).map_err(failed)?;
@@ -209,7 +285,7 @@ impl Source for KafkaSource {
         }
         let consumer = Arc::clone(&self.consumer);
         match blocking(move || consumer.commit(&offsets, CommitMode::Sync)).await? {
-            Ok(()) => self.committed = position,
+            Ok(()) => self.committed.extend(position),
             // A commit that fails during a rebalance is ignored. Returning the error would close the source, and
             // leaving the group would start another rebalance. Either the next call commits the offsets, or the records
             // are redelivered.

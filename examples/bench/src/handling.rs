@@ -13,7 +13,7 @@ use outbox::{
     relay::Relay,
 };
 use outbox_core::{
-    broker::{ConsumerSpec, History, StartAt},
+    broker::{ConsumerSpec, History, RecordedStart, StartAt},
     store::QueueStore,
 };
 use outbox_tests::Database;
@@ -169,6 +169,7 @@ pub(crate) async fn fill_queue(
         start: StartAt::Now,
         order: None,
         history: History::Unknown,
+        recorded: RecordedStart::default(),
         keys: Default::default(),
         sagas: Default::default(),
         limits: Default::default(),

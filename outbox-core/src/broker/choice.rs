@@ -51,6 +51,14 @@ impl PublishingBroker for Broker {
             ..self.publishing().describe()
         }
     }
+
+    fn can_lose_confirmed(&self) -> bool {
+        self.publishing().can_lose_confirmed()
+    }
+
+    async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
+        self.publishing().check_loss_permissions().await
+    }
 }
 
 impl fmt::Debug for Broker {

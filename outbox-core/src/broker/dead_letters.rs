@@ -90,7 +90,7 @@ pub enum DeadReason {
     /// No running process has a handler for the message. When a process with the handler runs again, that process
     /// replays the message.
     HandlerRemoved,
-    /// The message's handler has moved to another consumer. Only an operator replays the message, because the other
+    /// Version 0.1 has found that the message's handler has moved to another consumer. Only an operator replays the message, because the other
     /// consumer may have handled the message already.
     HandlerMoved,
     /// The consumer's `subjects` exclude the message. Only an operator replays the message, because a consumer with

@@ -161,4 +161,12 @@ pub trait Inspect: Send + Sync {
     ///
     /// The broker is unavailable.
     async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError>;
+
+    /// Returns whether relays have published all messages again that the stream had at the observation `before`, that
+    /// the consumer had not settled, and that the stream has lost since.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable.
+    async fn is_repaired(&self, before: &StreamWindow) -> Result<bool, BrokerError>;
 }

@@ -7,12 +7,14 @@ mod error;
 mod identity;
 mod inspect;
 mod limits;
+mod position;
 mod progress;
 mod publishing;
 mod reconnecting;
 mod search;
 mod source;
 mod subscribing;
+mod window;
 
 #[doc(no_inline)]
 pub use async_trait::async_trait;
@@ -26,15 +28,19 @@ pub use self::{
     identity::{BrokerInfo, Owner},
     inspect::{Inspect, ServerInfo},
     limits::{ConsumerLimits, DeliveryMode, KeyLimit, Replace, TenantReader},
-    progress::{ConsumerProgress, StreamChange, StreamWindow},
+    position::{
+        DurableActivity, InheritedSubject, ReadPosition, RecordedStart, Resume, ServerMark,
+    },
+    progress::ConsumerProgress,
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},
     reconnecting::{PublishRequest, PublishRequests, ReconnectingPublisher, Session},
     search::{Causality, FoundMessage, MessageQuery, SearchResult},
-    source::{Source, SourceBacklog, SourceBroker, SourceSpec},
+    source::{Rewound, Source, SourceBacklog, SourceBroker, SourceSpec},
     subscribing::{
         ConsumerBacklog, ConsumerSpec, Delivered, DeliveryHandle, History, Instance, StartAt,
         SubscribingBroker, Subscription,
     },
+    window::{StreamChange, StreamWindow},
 };
 pub use crate::message::saga::SagaRouting;
 pub use crate::message::wire_message::{StreamPosition, WireMessage};

@@ -25,6 +25,22 @@ pub trait PublishingBroker: Send + Sync + 'static {
     fn describe(&self) -> BrokerInfo {
         BrokerInfo::new(std::any::type_name::<Self>())
     }
+
+    /// Returns whether the broker can lose messages that it has confirmed, and its publishers
+    /// [notice that](Publisher::has_lost). Relays then keep confirmed events for some minutes. The default is `false`.
+    fn can_lose_confirmed(&self) -> bool {
+        false
+    }
+
+    /// Checks the permissions that [`Publisher::has_lost`] needs. A runtime whose relay keeps confirmed events calls this
+    /// method at its start.
+    ///
+    /// # Errors
+    ///
+    /// [`Configuration`](super::BrokerErrorKind::Configuration), with the missing permissions.
+    async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
+        Ok(())
+    }
 }
 
 /// The publishing side of a broker.
@@ -92,6 +108,8 @@ pub struct Confirmed {
     pub stream: String,
     /// The message's sequence in the stream.
     pub sequence: u64,
+    /// The message's size in bytes, if the relay knows it.
+    pub size: Option<usize>,
 }
 
 /// The error for a message that the broker has not confirmed.

@@ -54,6 +54,29 @@ pub trait SourceBroker: PublishingBroker {
     /// The broker is unavailable, or a permission is missing.
     async fn declare(&self, spec: &SourceSpec) -> Result<(), BrokerError>;
 
+    /// Returns whether the broker keeps acknowledged messages, and can [`rewind`](Self::rewind). The default is `false`, so
+    /// the store reports a loss when its database has lost commits.
+    fn can_rewind(&self) -> bool {
+        false
+    }
+
+    /// Moves the consumer back to [`SourceSpec::position`], if the consumer has acknowledged later messages. The database
+    /// has then lost these messages. The store calls this method before each [`open`](Self::open).
+    ///
+    /// Changes nothing if the consumer has read for longer than `limit` since that position.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or a permission is missing.
+    async fn rewind(
+        &self,
+        spec: &SourceSpec,
+        limit: Option<Duration>,
+    ) -> Result<Rewound, BrokerError> {
+        let _ = (spec, limit);
+        Ok(Rewound::NotNeeded)
+    }
+
     /// Starts to read a [declared](Self::declare) consumer.
     ///
     /// Only the process that has the consumer's lease calls this method. But a frozen process can still have an open
@@ -111,6 +134,12 @@ pub trait Source: Send + 'static {
     ///
     /// The connection has ended, or the consumer was deleted.
     async fn receive(&mut self, max: usize) -> Result<Vec<WireMessage>, BrokerError>;
+
+    /// Describes the position after the messages that [`receive`](Self::receive) has returned. The store commits the text
+    /// with these messages. The default suits a broker that cannot [rewind](SourceBroker::rewind).
+    fn position(&self) -> Option<String> {
+        None
+    }
 
     /// Adds what this source has skipped to the saved [checkpoint](SourceSpec::checkpoint). Returns `None` if the
     /// checkpoint needs no change, as the default does.
@@ -182,6 +211,20 @@ pub struct SourceSpec {
     /// If the service has changed its broker, another adapter has written the text. Ignore a text that you cannot
     /// parse.
     pub checkpoint: Option<String>,
+    /// The last [position](Source::position) that the database has. It is set for `rewind` and `open`. Ignore a text that
+    /// you cannot parse.
+    pub position: Option<String>,
+}
+
+/// The result of [`SourceBroker::rewind`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rewound {
+    /// The database has all acknowledged messages.
+    NotNeeded,
+    /// The consumer reads up to this number of messages again.
+    Messages(u64),
+    /// Nothing was changed, because the position is further back than the limit.
+    TooFar,
 }
 
 /// The messages and readers of one consumer in a [`SourceBroker`].

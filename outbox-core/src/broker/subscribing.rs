@@ -18,6 +18,8 @@ use super::{
     identity::Owner,
     inspect::Inspect,
     limits::{ConsumerLimits, DeliveryMode},
+    position::RecordedStart,
+    position::ServerMark,
 };
 use crate::{
     message::saga::SagaRouting,
@@ -72,8 +74,7 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
     /// Stops the delivery of `subject` to a consumer, at an operator's command. `spec.subjects` are the subjects that
     /// the consumer keeps.
     ///
-    /// Returns `false` if one of `spec.subjects` reaches the consumer only through `subject`, or if outbox is not
-    /// allowed to change the broker. Otherwise removes all subjects except `spec.subjects` from the consumer, and
+    /// Returns `false` if one of `spec.subjects` reaches the consumer only through `subject`. Otherwise removes all subjects except `spec.subjects` from the consumer, and
     /// returns `true`.
     ///
     /// # Errors
@@ -142,6 +143,8 @@ pub struct ConsumerSpec {
     /// position starts. The value is [`Unknown`](History::Unknown) until the broker has returned
     /// [`BrokerErrorKind::PositionLost`](super::BrokerErrorKind::PositionLost).
     pub history: History,
+    /// The positions that the database has recorded.
+    pub recorded: RecordedStart,
     /// The functions from `#[handler(key = ..)]`, which compute a message's ordering key. The consumer's queue in the
     /// database calls them.
     pub keys: KeyFunctions,
@@ -362,6 +365,18 @@ pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns the database's server that has given the message its turn, if the message must keep the order of its key.
+    /// Another server can lack the effects of the key's earlier messages.
+    fn ordered_on(&self) -> Option<ServerMark> {
+        None
+    }
+
+    /// Returns whether the consumer can have got the message before it has returned to its recorded position. The count of
+    /// deliveries has then begun again.
+    fn is_read_again(&self) -> bool {
+        false
+    }
+
     /// Returns the next page of the waiting messages that this message can replace, the oldest first. The caller
     /// acknowledges the messages that it replaces, and the others keep waiting.
     ///
@@ -397,6 +412,26 @@ pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
     /// As [`nak`](Self::nak).
     async fn wait_for_start(&self, delay: Duration) -> Result<(), BrokerError> {
         self.nak(delay).await
+    }
+
+    /// Works like [`nak`](Self::nak), for the copy of a message whose handler has moved to another consumer. The later
+    /// messages of its key continue meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// As [`nak`](Self::nak).
+    async fn wait_aside(&self, delay: Duration) -> Result<(), BrokerError> {
+        self.nak(delay).await
+    }
+
+    /// Returns the messages of this message's key that [wait aside](Self::wait_aside), and whose handler has returned, to
+    /// their places in the key's order. Returns whether this message is still the first of its key.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable.
+    async fn restore_order(&self) -> Result<bool, BrokerError> {
+        Ok(true)
     }
 
     /// Sends a heartbeat for a message that is still in flight. The broker's [`ConsumerSpec::ack_wait`] then starts

@@ -235,7 +235,9 @@ impl EventEncoder {
             timer_name::check(event.event_type, name)?;
         }
         let tracking = track_request(&event, &mut options, provenance)?;
-        let id = options.id.unwrap_or_else(Uuid::now_v7);
+        let id = options
+            .id
+            .unwrap_or_else(|| provenance.next_id(event.event_type));
         let trace = options
             .trace
             .unwrap_or_else(|| self.current_trace(id, &event, provenance));

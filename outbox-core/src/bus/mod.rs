@@ -3,6 +3,7 @@
 mod as_bus;
 mod builder;
 mod encoder;
+mod event_id;
 mod future;
 mod hooks;
 mod options;
@@ -45,6 +46,7 @@ use crate::{
 
 pub(crate) use self::{
     encoder::EventEncoder,
+    event_id::IdSource,
     provenance::{Provenance, PublishObservers},
     saga_scope::SagaEvents,
 };
@@ -242,9 +244,10 @@ impl<S: Store> Bus<S> {
         event: &E,
         options: PublishOptions,
     ) -> Publishing<'a> {
-        let provenance = Provenance::current();
+        let tx = tx.into_bus_tx();
+        let provenance = Provenance::current().within(&tx);
         let record = self.encoder().record(event, options, &provenance);
-        self.write(tx.into_bus_tx(), record, &provenance)
+        self.write(tx, record, &provenance)
     }
 
     /// Tells the asker of `request` that it has failed, outside a handler.
@@ -267,9 +270,10 @@ impl<S: Store> Bus<S> {
         events: impl IntoIterator<Item = &'e E>,
         options: &PublishOptions,
     ) -> Publishing<'a, Vec<Uuid>> {
-        let provenance = Provenance::current();
+        let tx = tx.into_bus_tx();
+        let provenance = Provenance::current().within(&tx);
         let records = self.encoder().records(events, options, &provenance);
-        self.write_all(tx.into_bus_tx(), records, provenance)
+        self.write_all(tx, records, provenance)
     }
 
     /// Writes encoded events of one type. One INSERT writes many events.

@@ -8,11 +8,16 @@ use std::sync::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use uuid::Uuid;
 
-use super::saga_scope::SagaScope;
+use super::{
+    event_id::{IdSource, Ordinals},
+    saga_scope::SagaScope,
+};
 use crate::{
-    error::{PublishError, PublishErrorKind},
+    error::{PublishError, PublishErrorKind, StoreError},
     message::envelope::Envelope,
+    store::{BusTx, Store},
 };
 
 tokio::task_local! {
@@ -28,6 +33,7 @@ pub(crate) struct PublishObservers {
     pub(crate) has_published: AtomicBool,
     /// The saga that the handler has locked.
     pub(crate) saga: Mutex<Option<Arc<SagaScope>>>,
+    ordinals: Ordinals,
 }
 
 /// Where an event comes from: the handled messages, if it is published by a handler.
@@ -36,6 +42,7 @@ pub(crate) struct Provenance {
     /// The handled messages. Only the handler of a batch has more than one.
     messages: Vec<Arc<Envelope<Bytes>>>,
     observers: Option<Arc<PublishObservers>>,
+    ids: Option<IdSource>,
 }
 
 impl Provenance {
@@ -46,7 +53,28 @@ impl Provenance {
         Self {
             messages,
             observers,
+            ids: None,
         }
+    }
+
+    pub(crate) fn with_ids(self, ids: Option<IdSource>) -> Self {
+        Self { ids, ..self }
+    }
+
+    /// Returns the provenance of the events that are published in `tx`.
+    pub(crate) fn within<S: Store>(mut self, tx: &Result<BusTx<'_, S>, StoreError>) -> Self {
+        if let Some(unit) = tx.as_ref().ok().and_then(|tx| tx.unit) {
+            self.ids = self.ids.and_then(|ids| ids.within(unit));
+        }
+        self
+    }
+
+    /// Returns the id of an event for which the publisher has given none.
+    pub(super) fn next_id(&self, event_type: &str) -> Uuid {
+        let derived = self.ids.as_ref().zip(self.observers.as_ref());
+        derived
+            .and_then(|(ids, observers)| ids.next(&self.messages, event_type, &observers.ordinals))
+            .unwrap_or_else(Uuid::now_v7)
     }
 
     pub(crate) const fn none() -> Self {

@@ -93,7 +93,22 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         &self,
         attempt: &mut Attempt<'_>,
     ) -> Admission<&HandlerSettings> {
-        let handler = match self.settings.handler(&attempt.message.envelope) {
+        let handler = self.settings.handler(&attempt.message.envelope);
+        let mut settled = None;
+        if attempt.is_read_again && attempt.message.deliveries == 1 {
+            settled = Box::pin(self.settle_reread(attempt)).await;
+        }
+        let settled = match (settled, handler) {
+            (None, None) => Box::pin(self.settle_copy(attempt)).await,
+            (None, Some(_)) if self.settings.has_unfinished_move => {
+                Box::pin(self.settle_shared(attempt)).await
+            }
+            (settled, _) => settled,
+        };
+        if let Some(settlement) = settled {
+            return Admission::Settle(settlement);
+        }
+        let handler = match handler {
             Some(handler) => Ok(handler),
             None => match Box::pin(self.locate_handler(attempt)).await {
                 Some(HandlerLocation::Missing(missing)) => Err(missing),
@@ -146,7 +161,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
         let recorded = self
             .store
-            .look_up(&self.settings.name, &[attempt.message.key])
+            .look_up(&attempt.message.inbox, &[attempt.message.key])
             .await;
         match recorded.ok()?.first()? {
             Recorded::Duplicate => Some(Admission::Settle(Settlement::Finished)),
@@ -232,11 +247,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     /// Returns `false` if the inbox will drop all messages of the group, so that the group needs no token.
     async fn will_call_handler(&self, group: &[Attempt<'_>]) -> bool {
-        if !self.settings.has_inbox() {
+        let Some(first) = group.first().filter(|_| self.settings.has_inbox()) else {
             return true;
-        }
+        };
         let keys: Vec<_> = group.iter().map(|attempt| attempt.message.key).collect();
-        let recorded = self.store.look_up(&self.settings.name, &keys).await;
+        let recorded = self.store.look_up(&first.message.inbox, &keys).await;
         let is_dropped =
             |state: &Recorded| matches!(state, Recorded::Duplicate | Recorded::Cancelled);
         !recorded.is_ok_and(|recorded| recorded.iter().all(is_dropped))

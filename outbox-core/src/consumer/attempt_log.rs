@@ -276,8 +276,13 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     /// Removes the rows of those `possible_copies` that another call has handled. That call knew of no row, and its
     /// acknowledgement has ended the redeliveries of the copy.
     pub(super) async fn clear_handled(&self, possible_copies: &[MessageKey]) {
-        for keys in possible_copies.chunks(LOOK_UP_PAGE) {
-            let Ok(found) = self.store.look_up(&self.settings.name, keys).await else {
+        let inboxes = self.settings.inboxes.iter().map(|(_, inbox)| inbox);
+        let inboxes = std::collections::BTreeSet::from_iter(inboxes.chain([&self.settings.name]));
+        let pages = possible_copies.chunks(LOOK_UP_PAGE);
+        let searches =
+            Vec::from_iter(pages.flat_map(|keys| inboxes.iter().map(move |inbox| (*inbox, keys))));
+        for (inbox, keys) in searches {
+            let Ok(found) = self.store.look_up(inbox, keys).await else {
                 return;
             };
             for (key, recorded) in keys.iter().zip(found) {

@@ -10,7 +10,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     /// Records the message as cancelled, and acknowledges it. Returns `false` if the message has no mark, or if the
     /// database has failed. The caller must then redeliver the message.
     pub(super) async fn try_cancel(&self, attempt: &Attempt<'_>) -> bool {
-        let consumer = &self.settings.name;
+        let consumer = &attempt.message.inbox;
         // The call can have been interrupted for another message, which has left its group since.
         let keys = [attempt.message.key];
         let marked = self.store.marked_for_cancellation(consumer, &keys).await;

@@ -75,7 +75,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) {
         let read = || {
             self.store
-                .checkpoint_counts(&self.settings.name, checkpoint.claim.message)
+                .checkpoint_counts(&checkpoint.claim.consumer, checkpoint.claim.message)
         };
         let Some(number) = self
             .until_database_works(read)
@@ -101,7 +101,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> Option<AttemptLog> {
         let read = || {
             self.store
-                .checkpoint_counts(&self.settings.name, attempt.message.key)
+                .checkpoint_counts(&attempt.message.inbox, attempt.message.key)
         };
         match self.until_database_works(read).await?.number {
             Some(number) => self.forgive(attempt, number).await,

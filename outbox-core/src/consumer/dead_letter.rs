@@ -66,7 +66,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let key = attempt.map(|attempt| attempt.message.key);
-            match self.check_inbox(key, cause).await {
+            match self.check_inbox(attempt, cause).await {
                 InboxCheck::NotHandled(cause) => {
                     let log_owner = cause.log_owner;
                     let mut letter =
@@ -137,12 +137,16 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         })
     }
 
-    async fn check_inbox(&self, key: Option<MessageKey>, mut cause: LetterCause) -> InboxCheck {
-        let Some(key) = key.filter(|_| self.settings.has_inbox()) else {
+    async fn check_inbox(
+        &self,
+        attempt: Option<&Attempt<'_>>,
+        mut cause: LetterCause,
+    ) -> InboxCheck {
+        let Some(Attempt { message, .. }) = attempt.filter(|_| self.settings.has_inbox()) else {
             return InboxCheck::NotHandled(cause);
         };
-        let keys = [key];
-        let look_up = || self.store.look_up(&self.settings.name, &keys);
+        let keys = [message.key];
+        let look_up = || self.store.look_up(&message.inbox, &keys);
         let Some(recorded) = self.until_database_works(look_up).await else {
             return InboxCheck::Stopped;
         };
@@ -217,13 +221,10 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     }
 
     /// Returns whether the later messages of a letter's key continue, although the consumer keeps their order. The asker of a
-    /// failed request has reacted to the failure, and its compensation usually has the same key. The message of a moved
-    /// handler is a copy, which the handler gets in its new consumer.
+    /// failed request has reacted to the failure, and its compensation usually has the same key.
     fn blocks_nothing(&self, letter: &DeadLetter) -> bool {
-        let is_finished_elsewhere =
-            letter.message.is_failed_request() || letter.reason == DeadReason::HandlerMoved;
         letter.reason.is_foreign_to_saga()
-            || is_finished_elsewhere && !self.settings.has_explicit_block
+            || letter.message.is_failed_request() && !self.settings.has_explicit_block
     }
 
     /// Reports that a dead letter could not be stored. Returns the delay before its message is delivered again.

@@ -1,5 +1,7 @@
 //! The executor's first step decodes the headers of a fetched message. The handler decodes the payload later.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{
@@ -35,11 +37,13 @@ pub(super) fn decode<'a>(
         }
         has_own_id = apply_id_and_key(handler, &mut envelope)?;
     }
-    let mut message = ReceivedMessage::new(envelope, delivered.origin.clone());
+    let inbox = Arc::clone(settings.inbox(&envelope));
+    let mut message = ReceivedMessage::new(envelope, delivered.origin.clone(), inbox);
     if has_own_id {
         message.key = message.key.trusting_its_id();
     }
     message.deliveries = delivered.deliveries;
+    message.ordered_on = delivered.handle.ordered_on();
     if let Some(replay) = delivered.replay {
         message.replayed_after = Some(replay.reason);
         message.key = message.key.as_original(replay.fingerprint);
@@ -50,6 +54,7 @@ pub(super) fn decode<'a>(
         log: AttemptLog::default(),
         rejoins_batch: false,
         has_inherited_log: false,
+        is_read_again: delivered.handle.is_read_again(),
         progress: Progress::Unchanged,
     })
 }

@@ -121,6 +121,14 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 Ok(mut attempt) => match self.replace_older(&mut attempt).await {
                     Ok(()) => {
                         self.check_rejoining(&mut attempt).await;
+                        // Admission checks only the first message of a group.
+                        if self.settings.has_unfinished_move
+                            && deliveries.len() > 1
+                            && let Some(settlement) = Box::pin(self.settle_shared(&attempt)).await
+                        {
+                            Box::pin(self.settle(&attempt, settlement)).await;
+                            continue;
+                        }
                         join_group(&self.settings, &mut groups, attempt);
                     }
                     Err(settlement) => Box::pin(self.settle(&attempt, settlement)).await,

@@ -31,13 +31,12 @@ use super::{
     status::{ConsumerState, SharedConsumerStatus},
 };
 use crate::{
-    broker::{
-        BrokerError, BrokerErrorKind, Delivered, DeliveryMode, History, Instance, Subscription,
-    },
+    broker::{BrokerError, Delivered, DeliveryMode, Instance, Subscription},
     loss,
     periods::Periods,
     policy::Backoff,
-    store::{HandledAges, InboxStore, RuntimeStore},
+    position::PositionKeeper,
+    store::RuntimeStore,
     telemetry::{self, Metrics, OutageLog},
 };
 
@@ -85,6 +84,7 @@ pub(super) enum Opening {
 pub(super) struct Fetcher<S: RuntimeStore> {
     pub(super) consumer: Arc<RunningConsumer<S>>,
     pub(super) feed: FeedKind,
+    pub(super) positions: PositionKeeper<S>,
     pub(super) tasks: TaskTracker,
 }
 
@@ -95,17 +95,10 @@ impl<S: RuntimeStore> Fetcher<S> {
         opening: Opening,
     ) -> Result<Box<dyn Subscription>, BrokerError> {
         let RunningConsumer { store, broker, .. } = &*self.consumer;
-        let mut spec = self.consumer.settings.spec();
+        let spec = self.consumer.settings.spec();
         match self.feed {
             FeedKind::Durable => {
-                let subscription = match store.subscribe(broker, &spec).await {
-                    // The inbox shows what the consumer has handled, and thus where the broker should continue.
-                    Err(error) if error.kind() == BrokerErrorKind::PositionLost => {
-                        spec.history = history(store, &spec.name).await?;
-                        store.subscribe(broker, &spec).await?
-                    }
-                    opened => opened?,
-                };
+                let subscription = Box::pin(self.positions.subscribe(&spec)).await?;
                 Ok(match &self.consumer.rate_limiter {
                     Some(limiter) if spec.delivery_mode() != DeliveryMode::Plain => {
                         let processes = self.consumer.processes.clone();
@@ -467,21 +460,5 @@ impl BacklogReport {
             }
             consumer.clear_handled(&possible_copies).await;
         })));
-    }
-}
-
-/// Reads from the inbox what a consumer has handled, after the broker has lost the consumer's position.
-async fn history<S: InboxStore>(store: &S, consumer: &str) -> Result<History, BrokerError> {
-    match store.handled(consumer).await {
-        Ok(Some(HandledAges { oldest, latest })) => Ok(History::Handled { oldest, latest }),
-        Ok(None) => Ok(History::Empty),
-        // The fetcher retries after `Unavailable`. Without its history, the consumer would start as a new one and could
-        // miss messages.
-        Err(error) => {
-            let message = format!(
-                "the broker does not know the position of consumer `{consumer}`, and the inbox does not answer"
-            );
-            Err(BrokerError::new(BrokerErrorKind::Unavailable, message).with_source(error))
-        }
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 /// delay each batch that it was in.
 const MOST_GROUPED_DELIVERIES: u64 = 5;
 
-/// Messages that run in one call of the stack. They have the same handler.
+/// Messages that run in one call of the stack. They have the same handler and the same inbox.
 pub(super) type AttemptGroup<'a> = Vec<Attempt<'a>>;
 
 /// Adds a message to the group that it can run with, or to a new group.
@@ -27,7 +27,9 @@ pub(super) fn join_group<'a>(
     attempt: Attempt<'a>,
 ) {
     let route = group_route(settings, &attempt);
-    let has_route = |other: &Attempt<'_>| group_route(settings, other) == route;
+    let has_route = |other: &Attempt<'_>| {
+        group_route(settings, other) == route && other.message.inbox == attempt.message.inbox
+    };
     match groups
         .iter_mut()
         .find(|group| route.is_some() && group.first().is_some_and(has_route))

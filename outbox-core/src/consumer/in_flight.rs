@@ -45,6 +45,7 @@ impl InFlightDelivery {
 }
 
 /// A message in flight whose headers were decoded.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Attempt<'a> {
     pub(super) in_flight: &'a InFlightDelivery,
     pub(super) message: ReceivedMessage,
@@ -54,6 +55,8 @@ pub(super) struct Attempt<'a> {
     pub(super) rejoins_batch: bool,
     /// The message has taken over the attempt log of a message that it replaces.
     pub(super) has_inherited_log: bool,
+    /// The consumer has returned to its position, so the count of deliveries says nothing about earlier attempts.
+    pub(super) is_read_again: bool,
     /// Whether the last call has committed a checkpoint with a higher number.
     pub(super) progress: Progress,
 }
@@ -74,12 +77,12 @@ impl Attempt<'_> {
 
     /// Returns whether the attempt log can have earlier attempts that count for the message.
     pub(super) const fn may_have_log(&self) -> bool {
-        self.message.deliveries > 1 || self.has_inherited_log
+        self.message.deliveries > 1 || self.has_inherited_log || self.is_read_again
     }
 
     /// Returns whether this is the message's first attempt, and not a replay.
     pub(super) const fn is_first(&self) -> bool {
-        self.message.deliveries == 1 && !self.has_inherited_log && !self.message.is_replayed()
+        self.message.deliveries == 1 && !self.may_have_log() && !self.message.is_replayed()
     }
 }
 

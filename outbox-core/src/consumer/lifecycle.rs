@@ -29,6 +29,7 @@ use crate::{
     broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog, Subscription},
     bus::Bus,
     pauses::Pauses,
+    position::PositionKeeper,
     store::{Component, RuntimeStore},
     telemetry::Chain,
 };
@@ -80,6 +81,7 @@ impl ConsumerSet {
         consumers: Vec<(BuiltConsumer, SharedConsumerStatus)>,
         database: &DatabaseWatch,
         pauses: &Pauses,
+        positions: &PositionKeeper<S>,
     ) -> Result<Self, BrokerError> {
         let store = bus.store();
         let mut set = Self {
@@ -114,6 +116,7 @@ impl ConsumerSet {
             fetchers.extend(consumer.settings.mode.feeds().iter().map(|&feed| Fetcher {
                 consumer: Arc::clone(&consumer),
                 feed,
+                positions: positions.clone(),
                 tasks: set.tasks.clone(),
             }));
         }
@@ -170,6 +173,7 @@ impl ConsumerSet {
             store: bus.store().clone(),
             broker: environment.broker.clone(),
             processes: environment.processes.clone(),
+            subscriptions: Default::default(),
             process: environment.process,
             started: std::time::Instant::now(),
             component: Component::Consumer(built.settings.name.to_string()).to_string(),

@@ -65,7 +65,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         newest: &mut Attempt<'_>,
         page: &[InFlightDelivery],
     ) -> Result<PageOutcome, Settlement> {
-        let consumer = &self.settings.name;
+        let consumer = &newest.message.inbox.clone();
         let newest_inbox_key = newest.message.key;
         // A message that cannot be decoded stays in the queue, and later becomes a dead letter.
         let older: Vec<_> = page

@@ -20,6 +20,7 @@ use super::{
     rate_limit::RateLimiter,
     settings::ConsumerSettings,
     status::{SharedConsumerStatus, retries::Retries},
+    subscription_cache::SubscriptionCache,
     unhandled_state::UnhandledState,
 };
 use crate::{
@@ -42,6 +43,7 @@ pub(super) struct RunningConsumer<S: Store> {
     pub(super) store: S,
     pub(super) broker: Broker,
     pub(super) processes: ProcessList<S>,
+    pub(super) subscriptions: SubscriptionCache,
     /// The id of the runtime in the table of processes.
     pub(super) process: Uuid,
     /// The time at which the runtime started its consumers.

@@ -13,11 +13,11 @@ use crate::{
         foreign::KeyFunctions,
         route::Routes,
         saga::{SagaHandler, SagaRouting},
-        subject::matches,
+        subject::{covers, matches, overlaps},
     },
     middleware::{InboxMode, TransactionOwner},
     policy::DeadKeyPolicy,
-    store::{ConsumerDescription, HandlerDescription},
+    store::{ConsumerDescription, HandlerDescription, SubjectRecord},
 };
 
 /// A consumer is not valid. The text says why, and what to change.
@@ -99,23 +99,20 @@ pub(crate) struct Grouping {
     pub(crate) linger: Duration,
 }
 
-/// The options that the program sets for a consumer, of those that show whether a new consumer is intended.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ExplicitOptions {
-    /// The name is set at run time, so one function can be in several consumers.
-    pub(crate) name: bool,
+/// What the program says about the past of a consumer's handlers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Declarations {
+    /// Filters, each with the name of a consumer that has had the handlers of its subjects.
+    pub(crate) moves: Vec<(String, String)>,
     /// The program says where a new consumer or an added handler starts.
-    pub(crate) start_at: bool,
-}
-
-impl ExplicitOptions {
-    pub(crate) const fn is_any(self) -> bool {
-        self.name || self.start_at
-    }
+    pub(crate) has_start: bool,
+    /// The consumer only stores replies, which does no harm twice.
+    pub(crate) is_built_in: bool,
 }
 
 /// The settings of one consumer.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub(crate) struct ConsumerSettings {
     pub(crate) name: Arc<str>,
     pub(crate) subjects: Vec<String>,
@@ -124,7 +121,11 @@ pub(crate) struct ConsumerSettings {
     pub(crate) concurrency: usize,
     /// The least time between two calls across all processes, if the consumer has a rate limit.
     pub(crate) call_interval: Option<Duration>,
-    pub(crate) explicit: ExplicitOptions,
+    pub(crate) declared: Declarations,
+    /// The recorded subjects with their inboxes, if a handler has moved to this consumer. The narrowest subject is first.
+    pub(super) inboxes: Vec<(String, Arc<str>)>,
+    /// Whether one of the subjects had a partner in another consumer when the runtime started.
+    pub(super) has_unfinished_move: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) unsupported_retry_delay: Duration,
     pub(crate) versions: VersionScope,
@@ -220,6 +221,51 @@ impl ConsumerSettings {
         !self.mode.is_durable()
     }
 
+    /// Takes the inboxes of moved handlers from the record of the service.
+    pub(crate) fn adopt_inboxes(&mut self, recorded: &SubjectRecord) {
+        if self.is_every_instance() {
+            return;
+        }
+        let shared = recorded.shared_subjects(&self.name);
+        self.has_unfinished_move = recorded.has_copies_aside(&self.name)
+            || self
+                .subjects
+                .iter()
+                .any(|own| shared.iter().any(|other| overlaps(own, other)));
+        if recorded.inboxes(&self.name).len() == 1 {
+            return;
+        }
+        let mut entries = Vec::from_iter(recorded.of(&self.name));
+        entries.sort_by_cached_key(|wide| {
+            let covered = recorded
+                .of(&self.name)
+                .filter(|entry| covers(&wide.subject, &entry.subject));
+            (wide.is_removed, covered.count())
+        });
+        self.inboxes = entries
+            .iter()
+            .map(|entry| (entry.subject.clone(), Arc::from(&*entry.inbox)))
+            .collect();
+    }
+
+    /// Returns the name of the inbox that records this message.
+    pub(super) fn inbox<T>(&self, message: &Envelope<T>) -> &Arc<str> {
+        let mut entries = self.inboxes.iter();
+        let by_subject = entries
+            .clone()
+            .find(|(filter, _)| matches(filter, &message.subject));
+        // A stream can store a message under another subject.
+        let by_handler = || {
+            entries.find(|(filter, _)| {
+                self.handler(message)
+                    .is_some_and(|handler| overlaps(filter, handler.info.subject))
+            })
+        };
+        by_subject
+            .or_else(by_handler)
+            .map_or(&self.name, |(_, inbox)| inbox)
+    }
+
     /// Returns the settings of the handler that takes this message.
     pub(crate) fn handler<T>(&self, message: &Envelope<T>) -> Option<&HandlerSettings> {
         self.handlers
@@ -309,6 +355,7 @@ impl ConsumerSettings {
             start: self.start_at,
             order: self.order,
             history: History::Unknown,
+            recorded: Default::default(),
             limits: self.consumer_limits.clone(),
             sagas: self.sagas.clone(),
             keys: KeyFunctions(

@@ -43,6 +43,17 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 let waiting = in_flight.delivered.handle.wait_for_start(delay);
                 self.answer(in_flight, waiting).await;
             }
+            Settlement::WaitAside(delay) => {
+                self.answer(in_flight, in_flight.delivered.handle.wait_aside(delay))
+                    .await;
+            }
+            Settlement::StayDead(reason) => {
+                self.answer(
+                    in_flight,
+                    in_flight.delivered.handle.terminate(reason.as_str()),
+                )
+                .await;
+            }
             Settlement::DeadLetter(cause) => {
                 self.dead_letter(in_flight, Some(attempt), cause).await
             }

@@ -40,7 +40,7 @@ pub(super) enum Settlement {
     Skip {
         error: String,
     },
-    /// Acknowledges a copy of a message that still waits in the queue.
+    /// Acknowledges a copy of a message that still waits in the queue, or is a dead letter.
     SkipCopy,
     /// Acknowledges a message that the inbox has already recorded.
     Finished,
@@ -51,6 +51,10 @@ pub(super) enum Settlement {
     /// Works like `Retry`, for a message that has arrived before the start of its saga, or before an earlier version.
     Early(Duration),
     DeadLetter(LetterCause),
+    /// Redelivers the copy of a moved handler's message after this delay. The copy blocks no key meanwhile.
+    WaitAside(Duration),
+    /// Lets a message block its key, because it is a dead letter for this reason.
+    StayDead(DeadReason),
 }
 
 impl Settlement {

@@ -7,9 +7,8 @@
 //! A missing heartbeat does not prove that a handler is gone. So it causes only the wait and the dead letter, which can
 //! both be undone. The consumer stays subscribed to the subject until an operator removes it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{
@@ -21,9 +20,9 @@ use super::{
 };
 use crate::{
     broker::DeadReason,
-    message::{envelope::Envelope, subject::matches},
+    message::subject::matches,
     policy::Backoff,
-    store::{ConsumerDescription, Process, RuntimeStore},
+    store::{Process, RuntimeStore},
     text::one_line,
 };
 
@@ -49,8 +48,6 @@ pub(super) enum HandlerLocation {
 pub(super) enum MissingHandler {
     /// The processes that had the handler have ended.
     Removed,
-    /// The processes that had the handler have ended, and another consumer now has a handler function of the same name.
-    Moved,
     /// No known process has had the handler.
     Unknown,
 }
@@ -85,18 +82,34 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         Some(snapshot.processes)
     }
 
-    fn location_among(&self, attempt: &Attempt<'_>, processes: &[Process]) -> HandlerLocation {
+    /// Returns whether a live process has the handler of a message. Returns `None` if the runtime stops first.
+    pub(super) async fn has_live_handler(&self, attempt: &Attempt<'_>) -> Option<bool> {
+        let now = Instant::now();
+        let recent = self
+            .processes_since(now.checked_sub(RECENT).unwrap_or(now))
+            .await?;
+        Some(
+            recent
+                .iter()
+                .any(|process| process.is_live() && self.has_handler(process, attempt)),
+        )
+    }
+
+    fn has_handler(&self, process: &Process, attempt: &Attempt<'_>) -> bool {
         let envelope = &attempt.message.envelope;
-        let is_excluded = self.settings.excludes(&envelope.subject);
-        let has_handler = |process: &&Process| {
-            process
-                .consumer(&self.settings.name)
-                .is_some_and(|consumer| {
-                    consumer.takes(&envelope.event_type, &envelope.subject)
-                        && (!is_excluded || is_among(&consumer.subjects, &envelope.subject))
-                })
-        };
-        let with_handler = processes.iter().filter(has_handler);
+        process
+            .consumer(&self.settings.name)
+            .is_some_and(|consumer| {
+                consumer.takes(&envelope.event_type, &envelope.subject)
+                    && (!self.settings.excludes(&envelope.subject)
+                        || is_among(&consumer.subjects, &envelope.subject))
+            })
+    }
+
+    fn location_among(&self, attempt: &Attempt<'_>, processes: &[Process]) -> HandlerLocation {
+        let with_handler = processes
+            .iter()
+            .filter(|process| self.has_handler(process, attempt));
         if with_handler.clone().any(Process::is_live) {
             return HandlerLocation::Elsewhere(REDELIVERY.delay(attempt.in_flight.deliveries()));
         }
@@ -110,9 +123,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             // to return in a moment.
             Some(left) if !left.is_zero() => {
                 HandlerLocation::Elsewhere(left.min(silence / 2).max(REDELIVERY.base(1)))
-            }
-            _ if has_moved(&self.settings.name, envelope, processes) => {
-                HandlerLocation::Missing(MissingHandler::Moved)
             }
             _ => HandlerLocation::Missing(MissingHandler::Removed),
         }
@@ -140,12 +150,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                  replay it"
             );
             dead_letter(DeadReason::SubjectExcluded, error)
-        } else if missing == MissingHandler::Moved {
-            let error = format!(
-                "the handler for `{subject}` has moved from consumer `{name}` to another one; replay the message only \
-                 if that consumer has not handled it"
-            );
-            dead_letter(DeadReason::HandlerMoved, error)
         } else if missing == MissingHandler::Removed
             || !is_among(&self.settings.subjects, &envelope.subject)
         {
@@ -185,38 +189,6 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             ),
         }
     }
-}
-
-/// Returns whether the handler function of this message has moved from `consumer` to another consumer. This compares
-/// the handlers' names in the processes that have the function in `consumer` with those in the other processes.
-fn has_moved(consumer: &str, envelope: &Envelope<Bytes>, processes: &[Process]) -> bool {
-    let own_function = |process: &Process| function(process.consumer(consumer)?, envelope);
-    let Some(moved) = processes.iter().rev().find_map(own_function) else {
-        return false;
-    };
-    let consumers_with_function = |builds: &[&Process]| {
-        let all = builds
-            .iter()
-            .flat_map(|process| &process.description.consumers);
-        let found = all.filter(|consumer| function(consumer, envelope).as_ref() == Some(&moved));
-        BTreeSet::from_iter(found.map(|consumer| consumer.name.clone()))
-    };
-    let (before, after): (Vec<_>, Vec<_>) = processes
-        .iter()
-        .partition(|process| own_function(process).is_some());
-    // One function can be in two consumers at once. So only a consumer that has newly got the function shows a move.
-    !consumers_with_function(&after).is_subset(&consumers_with_function(&before))
-}
-
-/// Returns the name of the consumer's handler function for a message, without its module path.
-fn function(consumer: &ConsumerDescription, envelope: &Envelope<Bytes>) -> Option<String> {
-    let mut handlers = consumer.handlers.iter();
-    let handler = handlers.find(|handler| {
-        handler
-            .route()
-            .takes(&envelope.event_type, &envelope.subject)
-    })?;
-    handler.name.rsplit("::").next().map(str::to_owned)
 }
 
 fn is_among(filters: &[String], subject: &str) -> bool {

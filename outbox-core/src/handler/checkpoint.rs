@@ -13,7 +13,7 @@ use super::{
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     message::round_trip::{LOSS_ADVICE, keeps_values},
-    store::{Caller, Chunk, InboxStore, Interruption, PublishTx},
+    store::{Caller, CheckpointCounts, InboxStore, Interruption, PublishTx},
 };
 
 const READ: &str = "read the job's checkpoint";
@@ -65,6 +65,10 @@ impl Context {
             });
         }
         job.begin_rule.note_caller(Caller::LongJob);
+        job.begin_rule.note_checkpoint(CheckpointCounts {
+            saves: found.saves,
+            number: found.number,
+        });
         job.checkpoint_changed.notify_one();
         let decoded = found
             .value
@@ -139,9 +143,13 @@ impl Context {
             let saves = written
                 .await?
                 .map_err(|reason| interrupt(job, SAVE, reason))?;
+            let saved = CheckpointCounts {
+                saves,
+                number: Some(number),
+            };
             match tx.unit {
-                Some(unit) => unit.chunk.iter().for_each(Chunk::note_save),
-                None => job.begin_rule.note_unwatched_save(),
+                Some(unit) => unit.chunk.iter().for_each(|chunk| chunk.note_save(saved)),
+                None => job.begin_rule.note_unwatched_save(saved),
             }
             job.record_save(number, saves);
             Ok(())

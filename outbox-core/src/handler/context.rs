@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     broker::StreamPosition,
-    bus::{Bus, Provenance, SagaScope},
+    bus::{Bus, IdSource, Provenance, SagaScope},
     error::StoreError,
     message::{
         envelope::{Envelope, TraceContext},
@@ -77,6 +77,8 @@ struct Inner {
 #[derive(Clone)]
 pub(crate) struct CallOptions {
     pub(crate) consumer: Arc<str>,
+    /// The name of the handler's inbox. It differs from `consumer` after a move.
+    pub(crate) inbox: Arc<str>,
     /// The context stands for a batch, also if the batch has one message.
     pub(crate) is_batch: bool,
     pub(crate) versions: VersionScope,
@@ -141,6 +143,7 @@ impl Context {
             others: Arc::default(),
             options: CallOptions {
                 consumer: Arc::from("test"),
+                inbox: Arc::from("test"),
                 is_batch: false,
                 versions: VersionScope::TEST,
             },
@@ -294,6 +297,10 @@ impl Context {
     #[must_use]
     pub fn consumer(&self) -> &str {
         &self.inner.options.consumer
+    }
+
+    pub(super) fn inbox(&self) -> &str {
+        &self.inner.options.inbox
     }
 
     pub(super) fn version_scope(&self) -> VersionScope {
@@ -491,14 +498,20 @@ impl Context {
             "each message of a batch has its own idempotency key: take `Vec<Envelope<..>>`, and write \
              `cx.for_message(&message).idempotency_key()`"
         );
-        let Envelope { id, source, .. } = &*self.inner.message;
+        let message = &self.inner.message;
+        store::in_source(&message.source, self.distinct_id(message))
+    }
+
+    /// Returns an id that no other message of the same source has.
+    fn distinct_id(&self, message: &Envelope<Bytes>) -> Uuid {
+        let Envelope { id, source, .. } = message;
         let mut second_ids = self.inner.second_ids.iter();
         let second = second_ids.find(|(message, _)| message.id == *id && message.source == *source);
-        store::in_source(source, second.map_or(*id, |(_, second_id)| *second_id))
+        second.map_or(*id, |(_, second_id)| *second_id)
     }
 
     fn key_with(&self, id: Uuid) -> String {
-        format!("{}.{}:{id}", self.service(), self.consumer())
+        format!("{}.{}:{id}", self.service(), self.inbox())
     }
 
     /// The current time: the system's time, or in a test that of the [test's clock](testing/struct.Test.html#method.clock).
@@ -544,7 +557,12 @@ impl Context {
             EventSink::Bus { observers, .. } => Some(Arc::clone(observers)),
             EventSink::Test(_) => None,
         };
-        Provenance::new(messages.cloned().collect(), observers)
+        let ids = self.inner.job.as_ref().map(|job| {
+            let messages = messages.clone().map(|message| self.distinct_id(message));
+            let inbox = Arc::clone(&self.inner.options.inbox);
+            IdSource::new(inbox, messages.collect(), Arc::clone(&job.begin_rule))
+        });
+        Provenance::new(messages.cloned().collect(), observers).with_ids(ids)
     }
 }
 

@@ -32,6 +32,8 @@ pub trait Handler: Default + Send + Sync + 'static {
     const NAME: &'static str;
     /// The name of the handler's consumer.
     const CONSUMER: &'static str;
+    /// The consumer that had the handler before.
+    const MOVED_FROM: Option<&'static str> = None;
     /// `true` if the handler takes a `Vec` of events.
     const TAKES_BATCHES: bool = false;
     /// `true` if the handler may use the delivery's transaction. Otherwise no transaction is open when the handler
@@ -47,6 +49,7 @@ pub trait Handler: Default + Send + Sync + 'static {
     const INFO: HandlerInfo = HandlerInfo {
         name: Self::NAME,
         consumer: Self::CONSUMER,
+        moved_from: Self::MOVED_FROM,
         route: Route {
             event_type: match <Self::Event as Payload>::EVENT {
                 Some((event_type, _)) => Some(event_type),

@@ -10,6 +10,7 @@ use crate::{
 pub struct HandlerInfo {
     pub(crate) name: &'static str,
     pub(crate) consumer: &'static str,
+    pub(crate) moved_from: Option<&'static str>,
     pub(crate) route: Route<'static>,
     /// The filter that the consumer subscribes to for this handler.
     pub(crate) subject: &'static str,

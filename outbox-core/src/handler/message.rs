@@ -6,6 +6,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::{
+    broker::ServerMark,
     broker::{DeadReason, StreamPosition},
     message::envelope::Envelope,
     store::MessageKey,
@@ -17,6 +18,8 @@ pub(crate) struct ReceivedMessage {
     pub(crate) envelope: Arc<Envelope<Bytes>>,
     pub(crate) origin: Arc<StreamPosition>,
     pub(crate) key: MessageKey,
+    /// The name of the inbox that records the message. It differs from the consumer's name after a move.
+    pub(crate) inbox: Arc<str>,
     /// The number of this attempt, starting at 1.
     pub(crate) attempt: u32,
     /// How often the broker has delivered the message, including this time.
@@ -26,19 +29,23 @@ pub(crate) struct ReceivedMessage {
     /// An earlier attempt has started and not ended. The process of that attempt may have crashed. It may also be
     /// frozen, with its transaction still open.
     pub(crate) has_open_attempt: bool,
+    /// The only server of the database on which the message may have its effect.
+    pub(crate) ordered_on: Option<ServerMark>,
 }
 
 impl ReceivedMessage {
     /// Creates a message as it is at its first delivery.
-    pub(crate) fn new(envelope: Envelope<Bytes>, origin: StreamPosition) -> Self {
+    pub(crate) fn new(envelope: Envelope<Bytes>, origin: StreamPosition, inbox: Arc<str>) -> Self {
         Self {
             key: MessageKey::of(&envelope),
             envelope: Arc::new(envelope),
             origin: Arc::new(origin),
+            inbox,
             attempt: 1,
             deliveries: 1,
             replayed_after: None,
             has_open_attempt: false,
+            ordered_on: None,
         }
     }
 

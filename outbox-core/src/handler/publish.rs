@@ -74,11 +74,12 @@ impl Context {
         events: impl IntoIterator<Item = &'e E>,
         options: PublishOptions,
     ) -> Publishing<'a, Vec<Uuid>> {
-        let provenance = self.provenance();
+        let tx = tx.into_bus_tx();
+        let provenance = self.provenance().within(&tx);
         let sink = self.sink();
         let records = sink.encoder().records(events, &options, &provenance);
         match sink.bus::<S>() {
-            Ok(Some(bus)) => bus.write_all(tx.into_bus_tx(), records, provenance),
+            Ok(Some(bus)) => bus.write_all(tx, records, provenance),
             Ok(None) => Publishing::new(async move {
                 let records = records?;
                 let ids = records.iter().map(|record| record.id).collect();
@@ -144,11 +145,12 @@ impl Context {
         tx: impl PublishTx<'a, S>,
         encode: impl FnOnce(&EventEncoder, &Provenance) -> Result<OutboxRecord, PublishError>,
     ) -> Publishing<'a> {
-        let provenance = self.provenance();
+        let tx = tx.into_bus_tx();
+        let provenance = self.provenance().within(&tx);
         let sink = self.sink();
         let record = encode(sink.encoder(), &provenance);
         match sink.bus::<S>() {
-            Ok(Some(bus)) => bus.write(tx.into_bus_tx(), record, &provenance),
+            Ok(Some(bus)) => bus.write(tx, record, &provenance),
             Ok(None) => Publishing::new(async move {
                 let record = record?;
                 let id = record.id;

@@ -127,7 +127,7 @@ impl Context {
                 return Ok(true);
             };
             let writer = tx?.writer;
-            let consumer = self.consumer();
+            let consumer = self.inbox();
             let kind = entity.kind.to_owned();
             let stored = store
                 .versions(writer.clone(), consumer, entity.names())

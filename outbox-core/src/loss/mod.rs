@@ -5,14 +5,13 @@
 
 pub mod expiry;
 mod positions;
+mod repair;
 pub(crate) mod retries;
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use self::positions::Interval;
 pub use self::positions::ReadActivity;
+use self::{positions::Interval, repair::Repair};
 use crate::{
     broker::{
         Broker, BrokerError, ConsumerProgress, ConsumerSpec, StreamChange, StreamWindow,
@@ -20,19 +19,11 @@ use crate::{
     },
     error::BoxError,
     periods::Periods,
+    position::checkpoint::{self, Checkpoint},
     problem::{Problem, ProblemKind},
     store::{Loss, RuntimeStore},
     text::counted,
 };
-
-/// One observation of a consumer's position in its streams. The database keeps the latest checkpoint as JSON, and the
-/// next observation is compared with it to find lost messages.
-#[derive(Default, Serialize, Deserialize)]
-struct Checkpoint {
-    /// The time of the observation, in seconds since 1970.
-    at: u64,
-    windows: Vec<StreamWindow>,
-}
 
 /// Returns the problem that reports a recorded loss, or `None` if the record has no loss.
 #[must_use]
@@ -66,7 +57,7 @@ pub(crate) async fn record_before_reading(
     if let Some(new) = observe(
         &*broker,
         &spec.name,
-        stored,
+        record,
         progress.as_slice(),
         ReadActivity::Unread,
     )
@@ -86,12 +77,12 @@ pub(crate) async fn record_before_reading(
 pub async fn observe(
     broker: &dyn SubscribingBroker,
     consumer: &str,
-    stored: Option<&str>,
+    stored: Option<&Loss>,
     progress: &[ConsumerProgress],
     activity: ReadActivity,
 ) -> Result<Option<Loss>, BrokerError> {
-    let last: Checkpoint = serde_json::from_str(stored.unwrap_or("")).unwrap_or_default();
-    let at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut last = Checkpoint::of(stored);
+    let at = checkpoint::now();
     let elapsed = Duration::from_secs(at.saturating_sub(last.at) + 1);
     let own_progress = progress.iter().find(|progress| progress.name == consumer);
     let present = own_progress.map_or(&[][..], |progress| &progress.windows);
@@ -106,20 +97,24 @@ pub async fn observe(
     let mut count = 0;
     let mut reason = None;
     let mut windows = present.to_vec();
+    let mut truncated = Vec::new();
     for then in &last.windows {
         match comparison.compare(broker, then).await? {
             StreamVerdict::NoLoss => {}
             StreamVerdict::Undecided => windows.push(then.clone()),
             StreamVerdict::Lost { at_least, event } => {
                 count += at_least;
-                reason = Some(format!(
-                    "stream `{}` {event}. At the last count before that, it had {} for the consumer",
-                    then.stream,
-                    counted(then.pending + then.ack_pending, "message")
-                ));
+                reason = Some(describe(then, event));
+            }
+            StreamVerdict::Truncated { event } => {
+                truncated.push((then.clone(), describe(then, event)))
             }
         }
     }
+    let repair = Repair::of(broker, stored, last.repairable.take(), truncated).await?;
+    let repairable = repair.open.filter(|_| reason.is_none());
+    let repaired = repair.repaired;
+    let reason = reason.or(repair.new_reason);
 
     // The messages of other consumers change the stream's sequences, too. To limit writes, such a change is saved only
     // once per `Periods::consumer_watch`, across all processes. A change of the consumer's own backlog is written at
@@ -138,16 +133,28 @@ pub async fn observe(
         .eq(windows.iter().map(backlog));
     let is_up_to_date = has_same_backlog
         && (elapsed < Periods::current().consumer_watch || windows == last.windows);
-    if reason.is_none() && is_up_to_date {
+    if reason.is_none() && repaired.is_none() && is_up_to_date {
         return Ok(None);
     }
+    last.at = at;
+    last.windows = windows;
+    last.repairable = repairable;
     Ok(Some(Loss {
         consumer: consumer.to_owned(),
-        checkpoint: serde_json::to_string(&Checkpoint { at, windows }).unwrap_or_default(),
+        checkpoint: last.to_json(),
         reason,
         count,
-        at: None,
+        repaired,
+        ..Loss::default()
     }))
+}
+
+fn describe(then: &StreamWindow, event: &str) -> String {
+    format!(
+        "stream `{}` {event}. At the last count before that, it had {} for the consumer",
+        then.stream,
+        counted(then.pending + then.ack_pending, "message")
+    )
 }
 
 /// The current observation of a consumer's streams. Each stream's earlier observation in the stored checkpoint is
@@ -169,6 +176,8 @@ enum StreamVerdict {
     Undecided,
     /// The stream has lost messages, or may have. `event` continues a sentence that begins with the stream's name.
     Lost { at_least: u64, event: &'static str },
+    /// The stream has lost its last messages, which relays can publish again.
+    Truncated { event: &'static str },
 }
 
 impl WindowComparison<'_> {
@@ -179,11 +188,7 @@ impl WindowComparison<'_> {
         then: &StreamWindow,
     ) -> Result<StreamVerdict, BrokerError> {
         let now = self.present.iter().find(|now| now.stream == then.stream);
-        // A stream that still ends with the same message was neither recreated nor truncated. The broker then need not
-        // be asked.
-        let end =
-            |window: &StreamWindow| (window.created, window.last_sequence, window.last_stored);
-        let change = if now.map(end) == Some(end(then)) {
+        let change = if now.is_some_and(|now| now.ends_like(then)) {
             StreamChange::Continued
         } else {
             broker.stream_change(then).await?
@@ -200,10 +205,12 @@ impl WindowComparison<'_> {
         let uncounted_loss = |event| StreamVerdict::Lost { at_least: 0, event };
         let had_backlog = then.pending + then.ack_pending > 0;
         match (change, now) {
-            (StreamChange::Recreated, _) => {
-                uncounted_loss("was created again, without its messages")
-            }
-            (StreamChange::Truncated, _) => uncounted_loss("has lost its last messages"),
+            (StreamChange::Recreated, _) => StreamVerdict::Truncated {
+                event: "was created again, without its messages",
+            },
+            (StreamChange::Truncated, _) => StreamVerdict::Truncated {
+                event: "has lost its last messages",
+            },
             (StreamChange::Missing, None) if self.has_new_stream && had_backlog => {
                 uncounted_loss("was deleted")
             }

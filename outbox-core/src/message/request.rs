@@ -10,7 +10,7 @@ pub(crate) const REPLY_TO: &str = "replyto";
 /// The attribute of a request that names the subject of its failure, if its event has the option `dead_subject`.
 pub(crate) const DEAD_SUBJECT: &str = "deadsubject";
 /// The header of a dead request that says whether its handler answers it (`true`), or only observes it (`false`).
-pub(crate) const ANSWERS: &str = "outbox-answers";
+pub const ANSWERS: &str = "outbox-answers";
 /// The attribute of an outcome that names its request: the value of [`REPLY_TO`], a slash, and the request's id.
 pub(crate) const IN_REPLY_TO: &str = "inreplyto";
 

@@ -59,6 +59,9 @@ pub const ANNOUNCEMENT: &str = "outbox-announcement";
 /// The header of a dead letter that has the address of the saga for which the consumer has taken the message.
 pub(crate) const SAGA: &str = "outbox-saga";
 
+/// The header of an event that a relay has published again, with the sequence at which its stream had lost it.
+#[doc(hidden)]
+pub const LOST_SEQUENCE: &str = "ce-lostsequence";
 /// The header of a message whose id was cancelled before it was published. The value is the id of that cancellation.
 pub const AFTER_CANCELLATION: &str = "ce-aftercancellation";
 

@@ -165,6 +165,10 @@ impl Delivery {
         self.first().deliveries
     }
 
+    pub(crate) fn inbox(&self) -> &Arc<str> {
+        &self.first().inbox
+    }
+
     pub(crate) fn first(&self) -> &ReceivedMessage {
         &self.messages[0]
     }
@@ -229,7 +233,7 @@ fn test_message<E: IntegrationEvent>(
         sequence,
         stored_at: envelope.occurred_at,
     };
-    Ok(ReceivedMessage::new(envelope, origin))
+    Ok(ReceivedMessage::new(envelope, origin, Arc::from("test")))
 }
 
 /// The result of a successful delivery: one outcome per message.

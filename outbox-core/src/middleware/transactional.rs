@@ -35,6 +35,7 @@ impl TransactionalDelivery {
             &delivery.messages[1..],
             CallOptions {
                 consumer: Arc::clone(&delivery.consumer),
+                inbox: Arc::clone(delivery.inbox()),
                 is_batch: delivery.is_batch(),
                 versions: delivery.versions,
             },

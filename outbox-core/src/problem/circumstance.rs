@@ -20,6 +20,8 @@ pub enum Circumstance {
     Loop,
     /// No consumer has taken the events that wait, so no process would help.
     UnreadEvents,
+    /// The handlers have moved, and their old consumer only keeps copies for a rollback.
+    Moved,
     /// A newer version of outbox has reported the problem.
     #[serde(other)]
     Unknown,

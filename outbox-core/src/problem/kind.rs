@@ -38,6 +38,9 @@ pub enum ProblemKind {
     Retrying,
     /// Events or messages have been waiting for more than a minute, although their relay or consumer makes progress.
     Behind,
+    /// A consumer has read messages again, a relay has published lost events again, or a new consumer has started on a
+    /// stream whose beginning is gone. The problem is always a notice, and ends after an hour.
+    StreamHistory,
     /// A part of the state cannot be read, or a newer version of outbox reports another kind.
     #[serde(other)]
     Unknown,
@@ -53,6 +56,7 @@ impl ProblemKind {
     pub(super) const fn severity(self) -> Severity {
         match self {
             Self::MessagesLost | Self::DeadLetters | Self::MessagesExpiring => Severity::Critical,
+            Self::StreamHistory => Severity::Notice,
             _ => Severity::Error,
         }
     }

@@ -170,6 +170,10 @@ impl Problem {
         }
     }
 
+    pub fn history(summary: impl AsRef<str>) -> Self {
+        Self::new(ProblemKind::StreamHistory, summary).began(SystemTime::now())
+    }
+
     pub fn failure(summary: impl AsRef<str>, error: &str) -> Self {
         Self::new(ProblemKind::OperationFailing, summary).with_error(error)
     }

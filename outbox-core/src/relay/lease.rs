@@ -429,7 +429,7 @@ pub(super) fn engine_parts<S: RelayStore>(
         store: relay.bus.store().clone(),
         publisher,
         signal: Arc::clone(relay.bus.signal()),
-        options: relay.options.clone(),
+        options: relay.options.clone().for_broker(&*relay.broker),
         source_name: relay.bus.encoder().source().to_owned(),
         metrics: relay.bus.metrics().clone(),
         status: relay.status.clone(),

@@ -11,9 +11,11 @@ use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::{
     broker::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, WireMessage},
+    message::wire::LOST_SEQUENCE,
     telemetry::Chain,
 };
 
@@ -23,6 +25,8 @@ use crate::{
 const VALID_FOR: Duration = Duration::from_millis(100);
 /// The most subjects whose stream is remembered.
 const MAX_SUBJECTS: usize = 10_000;
+/// The largest message that gets the header [`LOST_SEQUENCE`]. With it, a larger one could exceed the broker's limit.
+const MAX_MARKED: usize = 1_000_000;
 
 pub(super) struct LossCheck {
     publisher: Arc<dyn Publisher>,
@@ -36,6 +40,8 @@ pub(super) struct LossCheck {
 struct WatchedStreams {
     streams: HashMap<Arc<str>, WatchedStream>,
     stream_by_subject: HashMap<String, Arc<str>>,
+    /// The former sequence of each lost event that is not confirmed again yet.
+    lost_sequences: HashMap<Uuid, u64>,
 }
 
 struct WatchedStream {
@@ -113,13 +119,23 @@ impl LossCheck {
         self.state().watch(message);
     }
 
+    /// Remembers the former sequences of lost events. Their consumers learn from these that the loss is repaired.
+    pub(super) fn note_lost(&self, events: Vec<(Uuid, u64)>) {
+        self.state().lost_sequences.extend(events);
+    }
+
     /// Publishes a message after a check that its stream has lost no confirmed message. If the stream cannot be
     /// checked, the publish fails with `FailureKind::Unavailable`.
     pub(super) async fn publish(
         self: Arc<Self>,
-        message: WireMessage,
+        mut message: WireMessage,
     ) -> Result<PublishAck, PublishFailure> {
         let id = message.id.unwrap_or_default();
+        let size = message.size();
+        let lost_sequence = self.state().lost_sequences.get(&id).copied();
+        if let Some(sequence) = lost_sequence.filter(|_| size <= MAX_MARKED) {
+            message.headers.replace(LOST_SEQUENCE, sequence.to_string());
+        }
         let subject = message.subject.clone();
         let connection = self.publisher.connection();
         let checked = self.check_subject(&subject).await;
@@ -139,6 +155,9 @@ impl LossCheck {
             self.check(&ack.stream).await.map_err(unavailable)?;
         }
         let mut state = self.state();
+        if lost_sequence.is_some() {
+            state.lost_sequences.remove(&id);
+        }
         if state.stream_by_subject.len() >= MAX_SUBJECTS {
             state.stream_by_subject.clear();
         }
@@ -149,6 +168,7 @@ impl LossCheck {
             id,
             stream: ack.stream.to_string(),
             sequence: ack.sequence,
+            size: Some(size),
         });
         stream.last_check = Some(CheckResult {
             at: Instant::now(),
@@ -236,7 +256,7 @@ impl LossCheck {
         };
         let stream = &message.stream;
         Err(format!(
-            "`keep_confirmed` cannot check whether stream `{stream}` has lost events: {cause}"
+            "the relay cannot check whether stream `{stream}` has lost events: {cause}"
         ))
     }
 

@@ -42,7 +42,11 @@ pub use options::RelayOptions;
 pub(crate) use status::{PublishedKind, SharedStatus};
 pub use status::{RelayState, RelayStatus};
 
-use crate::{broker::PublishingBroker, bus::Bus, store::RelayStore};
+use crate::{
+    broker::{BrokerError, BrokerErrorKind, PublishingBroker},
+    bus::Bus,
+    store::RelayStore,
+};
 
 /// The relay, generic over the database layer `S`. Users see its wrapper `outbox::relay::Relay`, which has the full
 /// documentation of the methods.
@@ -70,6 +74,25 @@ impl<S: RelayStore> Relay<S> {
     pub fn with_options(mut self, options: RelayOptions) -> Self {
         self.options = options;
         self
+    }
+
+    /// Fails if the broker denies a permission that the relay needs with `options` to find lost events.
+    pub(crate) async fn check_permissions(
+        &self,
+        options: &RelayOptions,
+    ) -> Result<(), BrokerError> {
+        if options
+            .clone()
+            .for_broker(&*self.broker)
+            .keep_confirmed
+            .is_none()
+        {
+            return Ok(());
+        }
+        match self.broker.check_loss_permissions().await {
+            Err(error) if error.kind() == BrokerErrorKind::Configuration => Err(error),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) const fn shared_status(&self) -> &SharedStatus {

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use crate::{
+    broker::PublishingBroker,
     error::check_settings,
     policy::{Backoff, DeadKeyPolicy},
 };
+
+const KEEP_CONFIRMED: Duration = Duration::from_mins(5);
 
 /// Options of a relay. The defaults suit most services. The runtime refuses a value that is out of range.
 ///
@@ -151,10 +154,10 @@ impl RelayOptions {
     }
 
     /// Keeps events for this long after the broker has confirmed them, so that the relay can publish them again if the
-    /// broker loses them. Default: events are deleted when they are confirmed.
+    /// broker loses them. Default: five minutes on JetStream, and zero with other brokers.
     ///
-    /// A broker can lose messages that it has confirmed. JetStream, for example, writes its files to disk only every two
-    /// minutes, unless you change `sync_interval`. Choose a longer time than this interval, for example five minutes.
+    /// JetStream writes its files to disk only every two minutes, unless you change `sync_interval`. Choose a longer time
+    /// than this interval. With zero, events are deleted when they are confirmed.
     ///
     /// The relay publishes exactly the lost events again, in their order, with their ids, and before any new event of
     /// the stream. While the relay cannot check a stream for lost events, the stream's new events wait, and its kept
@@ -163,6 +166,16 @@ impl RelayOptions {
     /// The relay cannot check RabbitMQ and Kafka for lost events, so the runtime refuses this option for these brokers.
     pub const fn keep_confirmed(mut self, time: Duration) -> Self {
         self.keep_confirmed = Some(time);
+        self
+    }
+
+    /// Fills in the default of `keep_confirmed` for `broker`. `None` then means that no event is kept.
+    pub(crate) fn for_broker(mut self, broker: &dyn PublishingBroker) -> Self {
+        let default = broker.can_lose_confirmed().then_some(KEEP_CONFIRMED);
+        self.keep_confirmed = self
+            .keep_confirmed
+            .or(default)
+            .filter(|time| !time.is_zero());
         self
     }
 

@@ -11,7 +11,9 @@ use super::loss_check::LossCheck;
 use crate::{
     broker::Confirmed,
     error::StoreError,
+    problem::Problem,
     store::{Lease, RelayStore},
+    text::counted,
 };
 
 /// The most events that return to the outbox in one transaction.
@@ -33,17 +35,22 @@ pub(super) async fn restore_lost_events<S: RelayStore>(
     let found = try_join_all(searches).await?;
     for (stream, first) in streams.into_iter().zip(found) {
         if let Some(first) = first {
-            let events = restore_from(store, lease, &stream, first).await?;
+            let events = restore_from(store, check, lease, &stream, first).await?;
             tracing::warn!(
                 target_name = %lease.target, stream, events,
                 "the stream has lost events that it had confirmed; they are published again"
             );
+            let lost = counted(events, "event");
+            let summary =
+                format!("stream `{stream}` had lost {lost}, and the relay publishes them again");
+            store.add_notice(Problem::history(summary).about(&stream).with_count(events));
         }
         if let Some((sequence, id)) = store.last_kept(&lease.target, &stream, u64::MAX).await? {
             check.watch(Confirmed {
                 id,
                 stream,
                 sequence,
+                size: None,
             });
         }
     }
@@ -83,6 +90,7 @@ async fn first_lost<S: RelayStore>(
             id,
             stream: stream.to_owned(),
             sequence,
+            size: None,
         };
         match check.has_lost(&confirmed).await {
             Ok(true) => lost = Some(sequence),
@@ -96,6 +104,7 @@ async fn first_lost<S: RelayStore>(
 /// how many events it has moved.
 async fn restore_from<S: RelayStore>(
     store: &S,
+    check: &LossCheck,
     lease: &Lease,
     stream: &str,
     first: u64,
@@ -105,8 +114,10 @@ async fn restore_from<S: RelayStore>(
         let returned = store
             .return_kept(lease, stream, first, ROWS_PER_TRANSACTION)
             .await?;
-        events += returned;
-        if returned < u64::from(ROWS_PER_TRANSACTION) {
+        let count = returned.len() as u64;
+        check.note_lost(returned);
+        events += count;
+        if count < u64::from(ROWS_PER_TRANSACTION) {
             return Ok(events);
         }
     }

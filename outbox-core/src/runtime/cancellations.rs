@@ -18,10 +18,10 @@ pub(super) async fn carry_out(
     for consumer in health.consumers() {
         let name = consumer.name();
         let running = consumer.running().keys();
-        if running.is_empty() {
-            continue;
+        let mut cancelled = Vec::new();
+        for (inbox, keys) in running {
+            cancelled.extend(store.marked_for_cancellation(&inbox, &keys).await?);
         }
-        let cancelled = store.marked_for_cancellation(&name, &running).await?;
         if with_inbox.iter().any(|spec| spec.name == name) {
             consumer.running().interrupt(&cancelled);
         } else if let Some(key) = cancelled.first() {

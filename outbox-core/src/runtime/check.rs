@@ -84,7 +84,7 @@ impl<S: RuntimeStore> Runtime<S> {
                 "`stop_timeout` must be at most an hour",
             ),
             (
-                relay.keep_confirmed.is_none() || !has_only_a_source,
+                relay.keep_confirmed.is_none_or(|time| time.is_zero()) || !has_only_a_source,
                 "this broker cannot tell which events it has lost: remove `keep_confirmed`",
             ),
         ])
@@ -128,6 +128,7 @@ impl<S: RuntimeStore> Runtime<S> {
                 .map(|settings| settings.describe())
                 .collect(),
             schedules: schedules.describe(),
+            records_subjects: true,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! This periodic job watches a service's consumers for lost messages. A running consumer counts its own backlog, so
+//! This periodic job records the positions of a service's consumers, and watches them for lost messages. A running consumer counts its own backlog, so
 //! this job counts the backlogs of consumers that are paused or have no process.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -15,6 +15,7 @@ use crate::{
     health::Health,
     loss::{self, ReadActivity, expiry},
     periods::Periods,
+    position::PositionKeeper,
     problem::{
         stage::{Flow, Stage},
         subjects,
@@ -29,6 +30,7 @@ pub(super) struct ConsumerWatch<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) broker: Broker,
     pub(super) health: Health,
+    pub(super) positions: PositionKeeper<S>,
     /// The consumers of this runtime that the broker remembers across restarts: all except those that run on every
     /// instance.
     pub(super) own: Vec<ConsumerSpec>,
@@ -54,27 +56,41 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         processes.retain(|process| process.service == self.bus.service());
         let unattended = self.unattended(&processes);
         let read = self.currently_read();
-        let losses = self.report_losses().await?;
+        let mut losses = self.report_losses().await?;
+        let server = self.positions.server(&self.own).await?;
         let direct = self.bus.store().direct_broker(&self.broker).await?;
         let observed_at = Instant::now();
         let progress = self
             .fetch_progress(direct.as_deref(), &unattended, &read)
             .await?;
-        self.report_backlogs(&progress, &unattended, &read);
+        let mut abandoned = unattended.clone();
+        if !abandoned.is_empty() {
+            // The operators' overview reports a consumer whose handlers have moved.
+            let recorded = self.bus.store().subscriptions().await?;
+            abandoned.retain(|name, _| recorded.shared_subjects(name).is_empty());
+        }
+        self.report_backlogs(&progress, &abandoned, &read);
         if !self.has_logged_subjects {
             self.has_logged_subjects = true;
-            self.log_unhandled_subjects(&progress, &processes);
+            self.log_unhandled_subjects(&progress, &processes).await?;
         }
 
-        let Some(broker) = direct else { return Ok(()) };
-        for name in self
-            .own
-            .iter()
-            .map(|spec| &spec.name)
-            .chain(unattended.keys())
-        {
-            self.update_checkpoint(&*broker, name, &losses, &progress)
-                .await?;
+        if let Some(broker) = direct {
+            for name in self
+                .own
+                .iter()
+                .map(|spec| &spec.name)
+                .chain(unattended.keys())
+            {
+                self.update_checkpoint(&*broker, name, &mut losses, &progress)
+                    .await?;
+            }
+        }
+        // One consumer that cannot rewind must not keep the positions of the others from advancing.
+        let mut watched = Ok(());
+        for (spec, server) in self.own.iter().zip(server.iter().cycle()) {
+            watched =
+                watched.and(Box::pin(self.positions.watch(spec, &losses, server, &progress)).await);
         }
         for consumer in progress
             .iter()
@@ -91,7 +107,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             }
         }
         self.previously_read = read;
-        Ok(())
+        watched
     }
 
     /// Returns the names of the durable consumers that this process reads now.
@@ -146,27 +162,36 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
         &self,
         broker: &dyn SubscribingBroker,
         consumer: &String,
-        losses: &[Loss],
+        losses: &mut [Loss],
         progress: &[ConsumerProgress],
     ) -> Result<(), BoxError> {
-        let stored = losses.iter().find(|loss| loss.consumer == *consumer);
-        let old = stored.map(|loss| &*loss.checkpoint);
+        let stored = losses.iter_mut().find(|loss| loss.consumer == *consumer);
+        let old = stored.as_ref().map(|loss| &*loss.checkpoint);
         let activity = if self.previously_read.contains(consumer) {
             ReadActivity::Read
         } else {
             ReadActivity::Unread
         };
-        if let Some(new) = loss::observe(broker, consumer, old, progress, activity).await?
+        if let Some(new) =
+            loss::observe(broker, consumer, stored.as_deref(), progress, activity).await?
             && self.bus.store().save_checkpoint(old, &new).await?
-            && new.reason.is_some()
         {
-            self.report_losses().await?;
+            if new.reason.is_some() || new.repaired.is_some() {
+                self.report_losses().await?;
+            }
+            if let Some(stored) = stored {
+                stored.checkpoint = new.checkpoint;
+            }
         }
         Ok(())
     }
 
     /// Logs the subjects that this runtime's consumers are subscribed to, and for which this runtime has no handler.
-    fn log_unhandled_subjects(&self, all: &[ConsumerProgress], processes: &[Process]) {
+    async fn log_unhandled_subjects(
+        &self,
+        all: &[ConsumerProgress],
+        processes: &[Process],
+    ) -> Result<(), BoxError> {
         for progress in all {
             let consumer = &progress.name;
             let Some(own) = self.own.iter().find(|spec| spec.name == *consumer) else {
@@ -178,6 +203,22 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
                 .flat_map(|described| &described.subjects);
             let of_no_build = subjects::unhandled(progress, &Vec::from_iter(of_all));
             for subject in subjects::unhandled(progress, &Vec::from_iter(&own.subjects)) {
+                if self
+                    .bus
+                    .store()
+                    .subscriptions()
+                    .await?
+                    .partners(consumer, subject)
+                    .next()
+                    .is_some()
+                {
+                    tracing::info!(
+                        consumer,
+                        subject,
+                        "the handler of this subject has moved. To finish the move, run `outbox remove-subject {consumer} '{subject}'`"
+                    );
+                    continue;
+                }
                 let remedy = format!(
                     "If the handler will not return, run `outbox remove-subject {consumer} '{subject}' --discard`"
                 );
@@ -196,6 +237,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
                 }
             }
         }
+        Ok(())
     }
 
     /// Returns the service's consumers that this runtime lacks, and whose processes have all stopped sending

@@ -50,6 +50,9 @@ impl<S: RuntimeStore> DeadLetterWatch<S> {
             }
         }
         self.unsearched_sagas = None;
+        if count > 0 && !self.consumers.is_empty() {
+            store.settle_moved_letters().await?;
+        }
 
         // The search reads all letters of missing handlers, so it is skipped while the count is
         // unchanged. But counting stops at `Backlog::COUNT_LIMIT`, so an unchanged count can hide new dead letters. The

@@ -26,10 +26,9 @@ use crate::{
     error::BoxError,
     pauses::Pauses,
     periods::Periods,
+    position::{PositionKeeper, checkpoint::Checkpoint},
     problem::Problem,
-    store::{
-        ConsumerDescription, HandlerDescription, InboxStore, PruneProgress, RuntimeStore, SagaRows,
-    },
+    store::{ConsumerDescription, HandlerDescription, PruneProgress, RuntimeStore, SagaRows},
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,11 +45,12 @@ const CLOCK_SKEW: Duration = Duration::from_secs(600);
 
 /// The values that the periodic jobs share.
 #[derive(Clone)]
-pub(super) struct Maintenance<S: InboxStore> {
+pub(super) struct Maintenance<S: RuntimeStore> {
     pub(super) bus: Bus<S>,
     pub(super) broker: Broker,
     pub(super) health: Health,
     pub(super) pauses: Pauses,
+    pub(super) positions: PositionKeeper<S>,
     /// Whether the last poll has found cancellations or checkpoints.
     pub(super) has_jobs: Arc<AtomicBool>,
     pub(super) read_service_state: ReadServiceState<S>,
@@ -91,6 +91,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             bus: self.bus.clone(),
             broker: self.broker.clone(),
             health: self.health.clone(),
+            positions: self.positions.clone(),
             own: self.durable.clone(),
             waiting_since: Default::default(),
             previously_read: Vec::new(),
@@ -208,6 +209,7 @@ impl<S: RuntimeStore> Maintenance<S> {
     /// Reads which components the operators have paused, and wakes the components whose pause has changed.
     async fn poll_operator_state(&self) -> Result<(), BoxError> {
         let store = self.bus.store();
+        self.health.set_found("notices", store.notices());
         let state = store.operator_state().await?;
         self.pauses.replace(state.pauses);
         self.has_jobs.store(state.has_jobs, Ordering::Relaxed);
@@ -259,7 +261,11 @@ impl<S: RuntimeStore> Maintenance<S> {
             store.prune_jobs(&self.broker, self.retention).await?;
         }
         let specs = &self.with_inbox;
-        let consumers: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
+        let subscriptions = store.subscriptions().await?;
+        let inboxes = specs
+            .iter()
+            .flat_map(|spec| subscriptions.inboxes(&spec.name));
+        let consumers = Vec::from_iter(inboxes.map(str::to_owned));
         let waited = match oldest_waiting(store, &self.broker, specs, self.retention).await {
             // Without the age of the oldest unsettled message, no row is safe to delete. The job does not report a
             // failure: the age is normally unknown while a consumer is paused, and the consumers already report a real
@@ -267,7 +273,16 @@ impl<S: RuntimeStore> Maintenance<S> {
             Err(error) if is_outage(&error) => return Ok(()),
             waited => waited?.map(|waited| waited + CLOCK_SKEW),
         };
-        let age = self.retention.max(waited.unwrap_or_default());
+        // The rows of an inbox serve each consumer that has it, also one that no process runs since a move.
+        let sharing = subscriptions
+            .current()
+            .filter(|entry| consumers.contains(&entry.inbox));
+        let sharing = Vec::from_iter(sharing.map(|entry| &entry.consumer));
+        let needed = match self.oldest_needed(&sharing).await {
+            Err(error) if is_outage(&error) => return Ok(()),
+            needed => needed?,
+        };
+        let age = self.retention.max(waited.max(needed).unwrap_or_default());
 
         pruned.complete = consumers.is_empty();
         while !pruned.complete {
@@ -280,6 +295,35 @@ impl<S: RuntimeStore> Maintenance<S> {
         let waited = waited.max(self.oldest_for_sagas_elsewhere().await?);
         let age = self.retention.saturating_add(waited.unwrap_or_default());
         Ok(store.prune_sagas(&self.sagas, age).await?)
+    }
+
+    /// Returns the age of the oldest message that one of `consumers` reads after a return to its position, or that waits
+    /// for one of them in another runtime.
+    async fn oldest_needed(&self, consumers: &[&String]) -> Result<Option<Duration>, BoxError> {
+        let store = self.bus.store();
+        let mut oldest = None;
+        if matches!(self.broker, Broker::Direct(_)) {
+            let rows = store.losses().await?;
+            let own = rows.iter().filter(|row| consumers.contains(&&row.consumer));
+            oldest = own
+                .filter_map(|row| Checkpoint::of(Some(row)).position().reach(CLOCK_SKEW))
+                .max();
+        }
+        let is_elsewhere = |name: &String| self.durable.iter().all(|spec| spec.name != *name);
+        if consumers.iter().any(|name| is_elsewhere(name)) {
+            let backlogs = within_timeout(store.known_consumers(&self.broker)).await?;
+            for backlog in backlogs
+                .iter()
+                .filter(|backlog| consumers.contains(&&backlog.name) && is_elsewhere(&backlog.name))
+            {
+                // RabbitMQ and Kafka do not report the age of a backlog.
+                if backlog.pending > 0 && matches!(self.broker, Broker::Source(_)) {
+                    return Err(BrokerError::unavailable("the age of a backlog is unknown").into());
+                }
+                oldest = oldest.max(backlog.oldest.map(|age| age + CLOCK_SKEW));
+            }
+        }
+        Ok(oldest)
     }
 
     /// Returns the age of the oldest message that waits for one of this runtime's sagas, in a consumer that only other
@@ -393,7 +437,7 @@ fn compare_retention(
         None => tracing::info!(
             consumer,
             ?retention,
-            "the stream has no age limit; if the durable consumer is ever deleted and created again, messages are handled \
+            "the stream has no age limit; a handler that returns after `outbox remove-subject` gets messages \
              again that the inbox has forgotten: set the stream's max age below `inbox_retention`"
         ),
     }

@@ -1,7 +1,7 @@
 //! This module keeps a runtime's *entry*, its row in `outbox_process`, up to date, and compares it with the entries of
 //! other runtimes.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -9,18 +9,18 @@ use uuid::Uuid;
 use super::{
     RuntimeError,
     conflict::{self, BrokerConflict},
-    rename,
+    moves::{self, Starting},
     unknown_reader::find_unknown_reader,
 };
 use crate::{
     Health,
-    broker::Broker,
+    broker::{Broker, ConsumerSpec},
     bus::Bus,
-    consumer::ExplicitOptions,
+    consumer::ConsumerSettings,
     error::StoreError,
     periods::Periods,
     problem::Problem,
-    store::{Process, ProcessDescription, ProcessStatus, RuntimeStore},
+    store::{Process, ProcessDescription, ProcessStatus, RuntimeStore, SubjectRecord},
     telemetry::{Chain, OutageLog},
 };
 
@@ -38,25 +38,34 @@ pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     pub(super) bus: Bus<S>,
     description: ProcessDescription,
-    /// The explicit options of each consumer, by its name.
-    explicit: HashMap<String, ExplicitOptions>,
+    consumers: Vec<(Starting, ConsumerSpec)>,
 }
 
 /// The result of the checks against the entries of other runtimes.
 pub(super) enum RegistrationOutcome {
-    Accepted,
+    /// The runtime may start, with this record of its service's consumers.
+    Accepted(SubjectRecord),
     /// The runtime must not start, for this reason.
     Refused(RuntimeError),
 }
 
 impl<S: RuntimeStore> Registration<S> {
-    pub(super) fn new(
+    pub(super) fn new<'a>(
         bus: &Bus<S>,
         description: ProcessDescription,
-        explicit: HashMap<String, ExplicitOptions>,
+        consumers: impl Iterator<Item = &'a ConsumerSettings>,
     ) -> Self {
+        let durable = consumers.filter(|settings| !settings.is_every_instance());
+        let starting = |settings: &ConsumerSettings| {
+            let starting = Starting {
+                name: settings.name.to_string(),
+                subjects: settings.subjects.clone(),
+                declared: settings.declared.clone(),
+            };
+            (starting, settings.spec())
+        };
         Self {
-            explicit,
+            consumers: durable.map(starting).collect(),
             id: Uuid::now_v7(),
             bus: bus.clone(),
             description,
@@ -70,25 +79,50 @@ impl<S: RuntimeStore> Registration<S> {
     ) -> Result<RegistrationOutcome, StoreError> {
         let store = self.bus.store();
         let service = self.bus.service();
-        let processes = store.processes().await?;
-        if let Err(error) = rename::check(
-            service,
-            &self.description.consumers,
-            &self.explicit,
-            &processes,
-        ) {
-            return Ok(RegistrationOutcome::Refused(error.into()));
-        }
         if let Some(error) = find_unknown_reader(store, service, &self.description, broker).await? {
             return Ok(RegistrationOutcome::Refused(error.into()));
         }
         // The other entries are read after this entry is written. Of two runtimes with different brokers that start
         // together, at least one then sees the other.
         let registered = self.heartbeat(&ProcessStatus::default()).await?;
-        Ok(match self.conflict(&registered) {
-            Some(conflict) => RegistrationOutcome::Refused(conflict.into()),
-            None => RegistrationOutcome::Accepted,
-        })
+        match self.conflict(&registered) {
+            Some(conflict) => Ok(RegistrationOutcome::Refused(conflict.into())),
+            None => self.record_subjects(broker, &registered).await,
+        }
+    }
+
+    /// Records the subjects of the runtime's consumers, and gives moved handlers their unhandled messages.
+    async fn record_subjects(
+        &self,
+        broker: &Broker,
+        processes: &[Process],
+    ) -> Result<RegistrationOutcome, StoreError> {
+        if self.consumers.is_empty() {
+            return Ok(RegistrationOutcome::Accepted(SubjectRecord::default()));
+        }
+        let store = self.bus.store();
+        let build = Vec::from_iter(self.consumers.iter().map(|(starting, _)| starting.clone()));
+        loop {
+            let recorded = store.subscriptions().await?;
+            let plan = match moves::plan(self.bus.service(), &build, &recorded, processes) {
+                Ok(plan) => plan,
+                Err(error) => return Ok(RegistrationOutcome::Refused(error.into())),
+            };
+            for (_, spec) in &self.consumers {
+                for planned in plan.moves.iter().filter(|planned| planned.to == spec.name) {
+                    if let Err(error) = store.prepare_move(broker, spec, planned).await {
+                        return Ok(RegistrationOutcome::Refused(error.into()));
+                    }
+                }
+            }
+            if plan.subscriptions == recorded
+                || store
+                    .record_subscriptions(&recorded, &plan.subscriptions, &plan.moves)
+                    .await?
+            {
+                return Ok(RegistrationOutcome::Accepted(plan.subscriptions));
+            }
+        }
     }
 
     /// Deletes the entry after a refused start, so that other runtimes do not take its refused configuration for the
@@ -147,7 +181,7 @@ impl<S: RuntimeStore> Registration<S> {
         }
     }
 
-    /// Reports another runtime with a different broker, and consumers that a renamed service has left behind.
+    /// Reports another runtime with a different broker.
     fn report_problems(
         &self,
         health: &Health,
@@ -164,9 +198,7 @@ impl<S: RuntimeStore> Registration<S> {
             .map(|conflict| conflict.to_string())
             .or(mixed.filter(|_| brokers_agreed_at.elapsed() > Periods::current().rollout))
             .map(|conflict| Problem::setting("broker", &conflict));
-        let abandoned =
-            rename::abandoned(self.bus.service(), &self.description.consumers, processes);
-        health.set_found("processes", conflict.into_iter().chain(abandoned));
+        health.set_found("processes", conflict);
     }
 
     async fn delete_outdated(&self, processes: &[Process]) {

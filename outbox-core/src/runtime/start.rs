@@ -21,9 +21,10 @@ use crate::{
     error::StoreErrorKind,
     pauses::Pauses,
     policy::Backoff,
+    position::PositionKeeper,
     relay::Relay,
     schedule::ScheduleKeeper,
-    store::{ProcessDescription, RuntimeStore},
+    store::{ProcessDescription, RuntimeStore, SubjectRecord},
     telemetry::{Chain, OutageLog},
 };
 
@@ -33,7 +34,7 @@ const START_RETRY: Backoff =
 /// How the wait for the database has ended.
 enum DatabaseWait {
     /// The tables are usable, and the runtime has written its row in `outbox_process`.
-    Registered,
+    Registered(SubjectRecord),
     /// A stop was requested first.
     Stopped,
 }
@@ -76,7 +77,7 @@ impl<S: RuntimeStore> Runtime<S> {
         shutdown: &CancellationToken,
     ) -> Result<Option<StartedParts<S>>, RuntimeError> {
         let CheckedParts {
-            consumers,
+            mut consumers,
             schedules,
             description,
         } = self.check()?;
@@ -89,10 +90,17 @@ impl<S: RuntimeStore> Runtime<S> {
             relay = self.relay.is_some(),
             "the runtime starts"
         );
-        let maintenance = self.maintenance(&consumers, &description);
+        if shutdown
+            .run_until_cancelled(self.check_relay_permissions().boxed())
+            .await
+            .transpose()?
+            .is_none()
+        {
+            return Ok(None);
+        }
         let settings = consumers.iter().map(|(built, _)| &built.settings);
-        let explicit = settings.map(|settings| (settings.name.to_string(), settings.explicit));
-        let registration = Registration::new(&self.bus, description, explicit.collect());
+        let registration = Registration::new(&self.bus, description.clone(), settings);
+        let maintenance = self.maintenance(&consumers, &description, registration.id);
         let waiting = wait_for_database(
             &self.bus,
             &self.broker,
@@ -103,11 +111,28 @@ impl<S: RuntimeStore> Runtime<S> {
         );
         match waiting.await? {
             DatabaseWait::Stopped => Ok(None),
-            DatabaseWait::Registered => {
+            DatabaseWait::Registered(subscriptions) => {
+                for (built, _) in &mut consumers {
+                    built.settings.adopt_inboxes(&subscriptions);
+                }
                 let spawning =
                     self.spawn_parts(consumers, schedules, registration, maintenance, shutdown);
                 Ok(Some(spawning.await?))
             }
+        }
+    }
+
+    fn check_relay_permissions(&self) -> impl Future<Output = Result<(), RuntimeError>> + Send {
+        let own = Relay::new(self.bus.clone(), self.broker.clone());
+        let others = Vec::from_iter(self.targets.iter().map(|other| &other.relay));
+        let options = self.relay.as_ref();
+        async move {
+            if let Some(options) = options {
+                for relay in others.into_iter().chain([&own]) {
+                    relay.check_permissions(options).await?;
+                }
+            }
+            Ok(())
         }
     }
 
@@ -128,6 +153,8 @@ impl<S: RuntimeStore> Runtime<S> {
             relays: JoinSet::new(),
             relay_stop: stop_relays.clone().drop_guard(),
             registration,
+            positions: maintenance.positions.clone(),
+            durable: maintenance.durable.clone(),
             health: self.health.clone(),
             stop_timeout: self.stop_timeout,
         };
@@ -149,7 +176,15 @@ impl<S: RuntimeStore> Runtime<S> {
 
         let id = parts.registration.id;
         let database = self.health.database();
-        let starting = ConsumerSet::start(&self.bus, id, &self.broker, consumers, database, pauses);
+        let starting = ConsumerSet::start(
+            &self.bus,
+            id,
+            &self.broker,
+            consumers,
+            database,
+            pauses,
+            &maintenance.positions,
+        );
         tokio::select! {
             started = starting => match started {
                 Ok(consumers) => parts.consumers = Some(consumers),
@@ -187,13 +222,16 @@ impl<S: RuntimeStore> Runtime<S> {
         &self,
         consumers: &[(BuiltConsumer, SharedConsumerStatus)],
         description: &ProcessDescription,
+        process: uuid::Uuid,
     ) -> Maintenance<S> {
+        let pauses = Pauses::default();
         Maintenance {
+            positions: PositionKeeper::new(&self.bus, &self.broker, process, &pauses),
             has_jobs: Default::default(),
             bus: self.bus.clone(),
             broker: self.broker.clone(),
             health: self.health.clone(),
-            pauses: Pauses::default(),
+            pauses,
             read_service_state: self.read_service_state,
             with_inbox: specs(consumers, |built| built.settings.has_inbox()),
             durable: specs(consumers, |built| !built.settings.is_every_instance()),
@@ -234,7 +272,7 @@ async fn wait_for_database<S: RuntimeStore>(
             store.check_schema().await?;
             // The pauses are read before any part starts, so that a paused consumer or relay does not run for a moment.
             pauses.replace(store.operator_state().await?.pauses);
-            registration.register(broker).await
+            Box::pin(registration.register(broker)).await
         };
         let checked = tokio::select! {
             checked = checking => checked,
@@ -245,12 +283,16 @@ async fn wait_for_database<S: RuntimeStore>(
             Ok(outcome) => {
                 outage.worked("start");
                 database.mark_up();
-                if let RegistrationOutcome::Refused(refusal) = outcome {
-                    registration.withdraw().await;
-                    return Err(refusal);
-                }
-                database.heartbeat_stored();
-                return Ok(DatabaseWait::Registered);
+                return match outcome {
+                    RegistrationOutcome::Refused(refusal) => {
+                        registration.withdraw().await;
+                        Err(refusal)
+                    }
+                    RegistrationOutcome::Accepted(subscriptions) => {
+                        database.heartbeat_stored();
+                        Ok(DatabaseWait::Registered(subscriptions))
+                    }
+                };
             }
             Err(error)
                 if matches!(

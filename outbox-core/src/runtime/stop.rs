@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use tokio::{
     task::{JoinError, JoinSet},
     time::{Instant, sleep_until, timeout},
@@ -18,13 +19,19 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{RuntimeError, registration::Registration};
-use crate::{Health, consumer::ConsumerSet, store::RuntimeStore};
+use crate::{
+    Health, broker::ConsumerSpec, consumer::ConsumerSet, position::PositionKeeper,
+    store::RuntimeStore,
+};
 
 /// How long a runtime whose start has failed waits for the relays to release their leases.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a stop waits for the store's tasks. Without them, messages wait for their ack wait or for a poll.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a stop waits until the last positions are recorded. Without them, the next start reads some messages again.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,6 +102,9 @@ pub(super) struct StartedParts<S: RuntimeStore> {
     /// Dropping this guard tells the relays to stop.
     pub(super) relay_stop: DropGuard,
     pub(super) registration: Registration<S>,
+    pub(super) positions: PositionKeeper<S>,
+    /// The consumers that have a position.
+    pub(super) durable: Vec<ConsumerSpec>,
     pub(super) health: Health,
     pub(super) stop_timeout: Duration,
 }
@@ -168,7 +178,16 @@ impl<S: RuntimeStore> StartedParts<S> {
                 )
                 .await;
             };
-            tokio::join!(releasing, self.registration.mark_stopped(&self.health));
+            let recording = self
+                .durable
+                .iter()
+                .map(|spec| Box::pin(self.positions.record_last(spec)));
+            let recording = timeout(POSITION_TIMEOUT, join_all(recording));
+            let _ = tokio::join!(
+                releasing,
+                recording,
+                self.registration.mark_stopped(&self.health)
+            );
         };
         tokio::select! {
             biased;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::jobs::CheckpointCounts;
 use crate::error::{StoreError, StoreErrorKind};
 
 const IN_HANDLER: &str = "a handler has called `bus.begin()`, `begin_sqlx` or `transaction`, and a retry would repeat the writes \
@@ -27,18 +28,21 @@ tokio::task_local! {
 }
 
 /// The rule for one call of a handler.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct BeginRule(Mutex<RuleState>);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct RuleState {
     caller: Caller,
     /// The saves in the driver's own transactions, which can belong to any transaction of the bus that is open.
     unwatched_saves: u64,
     refusal: Option<&'static str>,
+    /// The job's last committed checkpoint.
+    checkpoint: CheckpointCounts,
+    has_inbox_transaction: bool,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Caller {
     #[default]
     WithoutInbox,
@@ -60,6 +64,7 @@ impl BeginRule {
         let RuleState {
             caller,
             unwatched_saves,
+            checkpoint,
             ..
         } = *rule.0.lock();
         match caller {
@@ -68,7 +73,8 @@ impl BeginRule {
             Caller::LongJob => Ok(Some(Chunk {
                 rule,
                 unwatched_saves,
-                has_saved: Mutex::new(false),
+                began_at: checkpoint,
+                saved: Mutex::new(None),
             })),
         }
     }
@@ -78,8 +84,25 @@ impl BeginRule {
         state.caller = state.caller.max(caller);
     }
 
-    pub(crate) fn note_unwatched_save(&self) {
+    pub(crate) fn note_unwatched_save(&self, saved: CheckpointCounts) {
         self.0.lock().unwatched_saves += 1;
+        self.note_checkpoint(saved);
+    }
+
+    pub(crate) fn note_checkpoint(&self, committed: CheckpointCounts) {
+        let known = &mut self.0.lock().checkpoint;
+        known.saves = known.saves.max(committed.saves);
+        known.number = known.number.max(committed.number);
+    }
+
+    pub(crate) fn note_inbox_transaction(&self) {
+        self.0.lock().has_inbox_transaction = true;
+    }
+
+    /// Returns whether a transaction that does not come from `bus.begin()` is expected to have the message's inbox row.
+    pub(crate) fn commits_with_inbox_row(&self) -> bool {
+        let state = self.0.lock();
+        state.caller == Caller::Handler || state.has_inbox_transaction
     }
 
     /// Returns why the handler must fail, even if it has ignored or replaced the error. A retry would be refused again.
@@ -98,16 +121,22 @@ pub(crate) struct Chunk {
     rule: Arc<BeginRule>,
     /// The rule's count when the transaction began.
     unwatched_saves: u64,
-    has_saved: Mutex<bool>,
+    pub(crate) began_at: CheckpointCounts,
+    saved: Mutex<Option<CheckpointCounts>>,
 }
 
 impl Chunk {
-    pub(crate) fn note_save(&self) {
-        *self.has_saved.lock() = true;
+    pub(crate) fn note_save(&self, saved: CheckpointCounts) {
+        *self.saved.lock() = Some(saved);
     }
 
     pub(crate) fn check_commit(&self) -> Result<(), StoreError> {
-        if *self.has_saved.lock() || self.rule.0.lock().unwatched_saves > self.unwatched_saves {
+        let saved = *self.saved.lock();
+        if let Some(saved) = saved {
+            self.rule.note_checkpoint(saved);
+            return Ok(());
+        }
+        if self.rule.0.lock().unwatched_saves > self.unwatched_saves {
             return Ok(());
         }
         Err(self.rule.refuse("commit a transaction", WITHOUT_CHECKPOINT))

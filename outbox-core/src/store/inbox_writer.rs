@@ -5,6 +5,8 @@ use std::{any::TypeId, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::broker::ServerMark;
+
 /// The state of one inbox transaction: its consumer, and the inbox rows that it has inserted as *unfinished*.
 ///
 /// The store marks these rows as finished just before its own commit. So a saved row that is still unfinished shows
@@ -15,6 +17,7 @@ pub struct InboxWriter {
     unfinished: Mutex<Vec<Uuid>>,
     session: Mutex<Option<String>>,
     idle_limit: Option<Duration>,
+    server: Option<ServerMark>,
     borrowed: Mutex<Option<TypeId>>,
 }
 
@@ -26,6 +29,7 @@ impl InboxWriter {
             unfinished: Mutex::default(),
             session: Mutex::default(),
             idle_limit: None,
+            server: None,
             borrowed: Mutex::default(),
         }
     }
@@ -36,6 +40,18 @@ impl InboxWriter {
     pub const fn with_idle_limit(mut self, limit: Duration) -> Self {
         self.idle_limit = Some(limit);
         self
+    }
+
+    /// Lets the transaction begin only on this server of the database.
+    #[must_use]
+    pub const fn only_on(mut self, server: Option<ServerMark>) -> Self {
+        self.server = server;
+        self
+    }
+
+    /// The value of [`only_on`](Self::only_on).
+    pub const fn server(&self) -> Option<ServerMark> {
+        self.server
     }
 
     /// The value of [`with_idle_limit`](Self::with_idle_limit).

@@ -9,7 +9,7 @@ use super::MessageKey;
 /// The right of one attempt to save the checkpoint of its message.
 #[derive(Debug, Clone)]
 pub struct CheckpointClaim {
-    /// The consumer's name.
+    /// The name of the handler's inbox.
     pub consumer: Arc<str>,
     /// The message that the checkpoint belongs to.
     pub message: MessageKey,
@@ -24,6 +24,8 @@ pub struct SavedCheckpoint {
     pub value: Option<Vec<u8>>,
     /// The highest number that a save has had. Version 0.1 saves no number.
     pub number: Option<i64>,
+    /// The number of saves of all attempts.
+    pub saves: u64,
 }
 
 /// How far a job has come, by its committed saves.

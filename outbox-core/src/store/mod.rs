@@ -36,6 +36,7 @@ mod runtime;
 mod sagas;
 mod schedules;
 mod statement;
+mod subscriptions;
 mod timers;
 mod unit_of_work;
 mod versions;
@@ -50,7 +51,7 @@ pub use self::{
     inbox::{Aborted, CallFailure, EarlyEnd, HandledAges, InboxStore, PruneCursor, PruneProgress},
     inbox_writer::InboxWriter,
     lease::Lease,
-    loss::Loss,
+    loss::{DatabaseServer, Loss},
     message_key::{Identity, MessageKey, Recorded, in_source},
     process_status::{HandlerSample, LastReceived, ProcessStatus, RunningMessage, Sample},
     processes::{
@@ -59,18 +60,19 @@ pub use self::{
     },
     publishing::{BusTx, DEFAULT_TARGET, OpenTx, PoolKind, PublishTx, Store},
     queue_writer::{EncodedRow, QueueWriter, WriteOutcome},
-    queues::{Announcement, QueueStore},
+    queues::{Announcement, EarlierOutcome, QueueStore},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     runtime::RuntimeStore,
     sagas::{CanReadState, OpenSagas, SagaRows, Tracked},
     schedules::{PeriodState, StoredSchedule},
     statement::{SqlStatement, SqlValue},
+    subscriptions::{Move, SubjectRecord, Subscribed},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
     unit_of_work::{Coverage, UnitOfWork},
     versions::{KindVersion, VersionRow, VersionTarget},
 };
 pub(crate) use self::{
-    begin_rule::{BeginRule, Caller, Chunk},
+    begin_rule::{BeginRule, Caller},
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
     field_values::FieldValues,
     processes::DEFAULT_TENANT,

@@ -102,6 +102,9 @@ pub struct ProcessDescription {
     pub instance_consumers: Vec<ConsumerDescription>,
     /// The names of the runtime's schedules, each with a hash of the expression, the time zone and the event.
     pub schedules: BTreeMap<String, Uuid>,
+    /// Whether the runtime records its consumers' subjects in `outbox_consumer`. Version 0.1 does not.
+    #[doc(hidden)]
+    pub records_subjects: bool,
 }
 
 /// A target of a runtime.

@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 
-use super::{ConsumerDescription, MessageKey, OutboxRecord, Store};
+use super::{ConsumerDescription, MessageKey, Move, OutboxRecord, Store, SubjectRecord};
 use crate::{
     broker::{
-        Broker, BrokerError, ConsumerProgress, ConsumerSpec, DeadLetter, Instance,
-        SubscribingBroker, Subscription,
+        Broker, BrokerError, ConsumerProgress, ConsumerSpec, DeadLetter, DeadReason, Instance,
+        StreamPosition, SubscribingBroker, Subscription,
     },
     error::StoreError,
 };
@@ -22,6 +22,15 @@ pub struct Announcement {
     pub targets: Vec<String>,
     /// Whether the event tells an asker that its request has failed. No copy of the request may then succeed.
     pub is_outcome: bool,
+}
+
+/// What a consumer has decided about a message before, although the broker counts no earlier delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EarlierOutcome {
+    /// The message is a dead letter.
+    Dead,
+    /// The message is a dead letter that has blocked its key in the consumer from which it has come.
+    Blocking(DeadReason),
 }
 
 /// Keeps the queues and the dead letters of a service's consumers.
@@ -53,6 +62,45 @@ pub trait QueueStore: Store {
         spec: &ConsumerSpec,
         instance: &Instance,
     ) -> Result<Box<dyn Subscription>, BrokerError>;
+
+    /// Returns the recorded subjects of the service's consumers.
+    async fn subscriptions(&self) -> Result<SubjectRecord, StoreError>;
+
+    /// Fails with the steps to take, if `broker` cannot give the consumer `spec` what it needs for the move.
+    async fn prepare_move(
+        &self,
+        broker: &Broker,
+        spec: &ConsumerSpec,
+        planned: &Move,
+    ) -> Result<(), BrokerError>;
+
+    /// Replaces the record `old` by `new`. The same transaction copies the unhandled messages for `moves`. Returns `false`
+    /// and changes nothing if the record is no longer `old`.
+    async fn record_subscriptions(
+        &self,
+        old: &SubjectRecord,
+        new: &SubjectRecord,
+        moves: &[Move],
+    ) -> Result<bool, StoreError>;
+
+    /// Deletes the dead letters whose message a partner has handled or discarded. Frees the keys that the letters of a
+    /// moved handler block in its old consumer.
+    async fn settle_moved_letters(&self) -> Result<(), StoreError>;
+
+    /// Returns whether the message at `origin` is a dead letter of `consumer`.
+    async fn earlier_outcome(
+        &self,
+        consumer: &str,
+        key: MessageKey,
+        origin: &StreamPosition,
+    ) -> Result<Option<EarlierOutcome>, StoreError>;
+
+    /// Returns the time until the next attempt at the message `id` of the attempt log, if the message waits for one.
+    async fn retry_delay(
+        &self,
+        consumer: &str,
+        id: uuid::Uuid,
+    ) -> Result<Option<Duration>, StoreError>;
 
     /// Delivers the dead letters of a consumer when their replay is due.
     fn subscribe_replays(&self, spec: &ConsumerSpec) -> Box<dyn Subscription>;

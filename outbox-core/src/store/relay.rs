@@ -375,8 +375,14 @@ pub trait RelayStore: Store {
         stream: &str,
         from: u64,
         limit: u32,
-    ) -> Result<u64, StoreError> {
+    ) -> Result<Vec<(Uuid, u64)>, StoreError> {
         let _ = (lease, stream, from, limit);
-        Ok(0)
+        Ok(Vec::new())
+    }
+
+    /// Keeps a notice for the health report of this process.
+    #[doc(hidden)]
+    fn add_notice(&self, notice: crate::problem::Problem) {
+        let _ = notice;
     }
 }

@@ -9,12 +9,13 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    Backlog, InboxStore, Loss, OpenSagas, OutboxRecord, Process, ProcessDescription, ProcessStatus,
-    QueueStore, RelayStore, SagaRows, StoredSchedule,
+    Backlog, DatabaseServer, InboxStore, Loss, OpenSagas, OutboxRecord, Process,
+    ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows, StoredSchedule,
 };
 use crate::{
     broker::{Broker, ConsumerSpec},
     error::{BoxError, StoreError},
+    problem::Problem,
 };
 
 /// What each runtime polls for.
@@ -98,6 +99,23 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// also adds that loss of messages to the consumer's row. Returns `false` and changes nothing if another process
     /// has already replaced `old`, so that each loss is counted once.
     async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError>;
+
+    /// Identifies the server that answers now.
+    async fn database_server(&self) -> Result<DatabaseServer, StoreError>;
+
+    /// Replaces the checkpoint of `old` by that of `new`, records `new.server`, and ends a rewind that was due. Returns
+    /// `false` and changes nothing if the row has changed since `old`, or if the server is not `new.server`.
+    async fn save_position(&self, old: Option<&Loss>, new: &Loss) -> Result<bool, StoreError>;
+
+    /// Records that the consumer must return to its position, unless the row has changed since `old`.
+    async fn request_rewind(&self, consumer: &str, old: Option<&Loss>) -> Result<(), StoreError>;
+
+    /// Pauses a consumer that would read too much again, unless that was done before. Returns whether an operator has
+    /// resumed the consumer since.
+    async fn confirm_rewind(&self, consumer: &str) -> Result<bool, StoreError>;
+
+    /// Returns the service's [notices](RelayStore::add_notice) of the last hour.
+    fn notices(&self) -> Vec<Problem>;
 
     /// Returns the messages in a consumer's attempt log that the broker should redeliver, and whose last attempt ended
     /// at least `min_age` ago. The result omits messages in the consumer's queue, and messages with an inbox row or a

@@ -15,13 +15,14 @@ use crate::{
     root::Root,
     symbol::{
         BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, KEY, MAX_ATTEMPTS,
-        MAX_CRASHES, MAX_WAIT, OBSERVES_REPLIES, SAGA_KEY, SUBJECT, TIMEOUT,
+        MAX_CRASHES, MAX_WAIT, MOVED_FROM, OBSERVES_REPLIES, SAGA_KEY, SUBJECT, TIMEOUT,
     },
 };
 
 /// The checked options of `#[handler(..)]`. An option with a mistake is left out.
 pub(crate) struct HandlerAttr {
     pub(crate) consumer: String,
+    pub(crate) moved_from: Option<String>,
     subject: Option<String>,
     functions: Vec<FunctionOption>,
     observes_replies: Option<LitBool>,
@@ -46,6 +47,7 @@ impl HandlerAttr {
     pub(crate) fn read(tokens: TokenStream, root: Root, ctxt: &Ctxt) -> Self {
         let mut this = Self {
             consumer: String::new(),
+            moved_from: None,
             subject: None,
             functions: Vec::new(),
             observes_replies: None,
@@ -71,6 +73,7 @@ impl HandlerAttr {
     fn set(&mut self, name: &str, input: ParseStream<'_>) -> syn::Result<()> {
         match name {
             CONSUMER => self.consumer = options::name(input, "consumer")?,
+            MOVED_FROM => self.moved_from = Some(options::name(input, "consumer")?),
             SUBJECT => {
                 // If parsing fails, this placeholder keeps `handlers!` from also reporting a missing subject.
                 self.subject = Some(">".to_owned());

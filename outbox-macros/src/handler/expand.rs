@@ -121,6 +121,7 @@ fn constants(
     let private = attr.root.private();
     let options = attr.options();
     let consumer = &attr.consumer;
+    let moved_from = attr.moved_from.iter();
     let name = function.sig.ident.unraw().to_string();
     let event = match event {
         Event::Bare(ty) | Event::Enveloped(ty) => quote_spanned!(ty.span()=> type Event = #ty;),
@@ -136,6 +137,7 @@ fn constants(
         #selection
         const NAME: &'static #private::str = ::core::concat!(::core::module_path!(), "::", #name);
         const CONSUMER: &'static #private::str = #consumer;
+        #(const MOVED_FROM: #private::Option<&'static #private::str> = #private::Some(#moved_from);)*
         const TAKES_BATCHES: #private::bool = #takes_batches;
         const TAKES_TRANSACTION: #private::bool = #takes_transaction;
         #options

@@ -24,6 +24,16 @@ pub(crate) mod code {
     pub(crate) const DELETE_FAILED: u32 = 10057;
     pub(crate) const INVALID_CONFIG: u32 = 10052;
     pub(crate) const REPLICAS_NOT_SUPPORTED: u32 = 10074;
+    /// The server is no cluster, or the cluster or the account lacks servers, storage or a tier.
+    pub(crate) const NO_ROOM_FOR_REPLICAS: [u32; 7] = [
+        REPLICAS_NOT_SUPPORTED,
+        NO_PEERS,
+        10002,
+        10023,
+        10028,
+        10047,
+        10120,
+    ];
     pub(crate) const MAX_BYTES_REQUIRED: u32 = 10113;
 }
 

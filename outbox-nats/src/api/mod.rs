@@ -4,19 +4,25 @@
 //! frees requests that are never answered. It also keeps settings as JSON, so an update preserves the fields that this
 //! version does not know.
 
+mod ack_subject;
 mod error;
 pub(crate) mod metadata;
+mod peek;
 mod stored;
 
-use std::time::Duration;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use async_nats::Subject;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
+use time::OffsetDateTime;
 
 pub(crate) use self::{
+    ack_subject::AckSubject,
     error::{ApiError, Refusal, code},
+    peek::{Part, Peek, Selector},
     stored::{RawStreamMessage, origin, parse_headers},
 };
 use crate::connection::{NatsRequestError, ReconnectingClient};
@@ -31,6 +37,8 @@ pub(crate) struct Api {
     /// The prefix of the API's subjects: `$JS.API`, or `$JS.<domain>.API`.
     prefix: String,
     pub(crate) timeout: Duration,
+    /// Whether each stream is behind a link to other servers, by its name. The number is that of the connection.
+    remote: Arc<Mutex<HashMap<String, (u64, bool)>>>,
 }
 
 #[derive(Deserialize)]
@@ -154,6 +162,7 @@ impl Api {
             client,
             prefix,
             timeout,
+            remote: Arc::default(),
         }
     }
 
@@ -161,6 +170,7 @@ impl Api {
     pub(crate) fn with_client(&self, client: ReconnectingClient) -> Self {
         Self {
             client,
+            remote: Arc::default(),
             ..self.clone()
         }
     }
@@ -337,8 +347,8 @@ impl Api {
         }
     }
 
-    /// Reads one message from a stream. Returns `None` if no message matches `selector`.
-    async fn message(
+    /// Reads one message with `STREAM.MSG.GET`. Returns `None` if no message matches `selector`.
+    pub(crate) async fn get_message(
         &self,
         stream: &str,
         selector: &Value,
@@ -357,12 +367,103 @@ impl Api {
         }
     }
 
+    /// Creates a temporary consumer. `selection` has its start and its filter.
+    pub(crate) async fn peek(
+        &self,
+        stream: &str,
+        part: Part,
+        selection: Value,
+    ) -> Result<Peek, ApiError> {
+        let suffix = format!("CONSUMER.CREATE.{stream}");
+        let subject = self.subject(&suffix);
+        let disconnected = || ApiError::Request {
+            error: NatsRequestError::Disconnected,
+            subject: subject.clone(),
+            jetstream: true,
+        };
+        let connection = self.client.current().ok_or_else(disconnected)?;
+        let inbox = connection.nats.new_inbox();
+        let messages = connection
+            .nats
+            .subscribe(inbox.clone())
+            .await
+            .map_err(|_| disconnected())?;
+        let body =
+            json!({ "stream_name": stream, "config": peek::settings(&inbox, part, selection) });
+        let info: ConsumerInfo = self.request(&suffix, &body).await?;
+        Ok(Peek {
+            messages,
+            left: info.num_pending + info.delivered.consumer_seq,
+            subject,
+            timeout: self.timeout,
+        })
+    }
+
+    /// Returns whether a stream lies outside the cluster of the connected server, for example behind a leaf node's link.
+    async fn is_remote(&self, stream: &str) -> Result<bool, ApiError> {
+        let Some(connection) = self.client.current() else {
+            return Ok(false);
+        };
+        if let Some(&(_, is_remote)) = self
+            .remote
+            .lock()
+            .get(stream)
+            .filter(|known| known.0 == connection.number)
+        {
+            return Ok(is_remote);
+        }
+        let cluster = match self.stream(stream).await {
+            Err(error) if error.is_denied() => None,
+            info => info?.cluster,
+        };
+        let server = connection.nats.server_info();
+        let is_remote = cluster.map_or(!server.jetstream, |cluster| {
+            let text = |field| cluster.get(field).and_then(Value::as_str);
+            let is_in_cluster =
+                server.cluster.is_some() && text("name") == server.cluster.as_deref();
+            !is_in_cluster && text("leader") != Some(&server.server_name)
+        });
+        self.remote
+            .lock()
+            .insert(stream.to_owned(), (connection.number, is_remote));
+        Ok(is_remote)
+    }
+
+    /// Reads one message through a temporary consumer. A work queue, or a stream with its most consumers, refuses that
+    /// consumer, and gets `STREAM.MSG.GET` instead.
+    pub(crate) async fn peek_one(
+        &self,
+        stream: &str,
+        part: Part,
+        wanted: Selector<'_>,
+    ) -> Result<Option<RawStreamMessage>, ApiError> {
+        match self.peek(stream, part, wanted.for_consumer()).await {
+            Ok(mut peek) => Ok(peek.next().await?.filter(|found| wanted.accepts(found))),
+            Err(ApiError::Refused(_)) => self.get_message(stream, &wanted.for_get()).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads one message in a way that cannot break a link between servers.
+    pub(crate) async fn message(
+        &self,
+        stream: &str,
+        part: Part,
+        wanted: Selector<'_>,
+    ) -> Result<Option<RawStreamMessage>, ApiError> {
+        if self.is_remote(stream).await? {
+            return Box::pin(self.peek_one(stream, part, wanted)).await;
+        }
+        self.get_message(stream, &wanted.for_get()).await
+    }
+
     pub(crate) async fn message_at(
         &self,
         stream: &str,
         sequence: u64,
+        part: Part,
     ) -> Result<Option<RawStreamMessage>, ApiError> {
-        self.message(stream, &json!({ "seq": sequence })).await
+        self.message(stream, part, Selector::At(sequence)).await
     }
 
     /// Reads the first message at or after `sequence` whose subject matches `filter`.
@@ -371,8 +472,9 @@ impl Api {
         stream: &str,
         filter: &str,
         sequence: u64,
+        part: Part,
     ) -> Result<Option<RawStreamMessage>, ApiError> {
-        self.message(stream, &json!({ "seq": sequence, "next_by_subj": filter }))
+        self.message(stream, part, Selector::Next(filter, sequence))
             .await
     }
 
@@ -380,9 +482,28 @@ impl Api {
         &self,
         stream: &str,
         subject: &str,
+        part: Part,
     ) -> Result<Option<RawStreamMessage>, ApiError> {
-        self.message(stream, &json!({ "last_by_subj": subject }))
-            .await
+        self.message(stream, part, Selector::Last(subject)).await
+    }
+
+    /// Finds the sequence of the first message that was stored at `since` or later, by a binary search up to `last`.
+    pub(crate) async fn first_since(
+        &self,
+        stream: &str,
+        since: OffsetDateTime,
+        last: u64,
+    ) -> Result<u64, ApiError> {
+        let mut low = 1;
+        let mut high = last + 1;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.next_message(stream, ">", middle, Part::Head).await? {
+                Some(stored) if stored.stored_at < since => low = stored.sequence + 1,
+                _ => high = middle,
+            }
+        }
+        Ok(low)
     }
 
     /// Deletes a message from a stream. Returns `false` if the message was not there.
@@ -404,7 +525,7 @@ impl Api {
             // If two processes delete a message at once, one can get this general code. The message is then gone
             // anyway.
             Err(error) if error.is(code::DELETE_FAILED) => {
-                match self.message_at(stream, sequence).await {
+                match self.message_at(stream, sequence, Part::Head).await {
                     Ok(None) => Ok(false),
                     _ => Err(error),
                 }

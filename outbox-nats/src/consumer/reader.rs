@@ -10,10 +10,12 @@ use crate::{
     durable::{
         old_filters::{FilterConflict, conflict},
         position::DurablePositions,
+        recorded::RecordedDurable,
         settings::filters,
         spec::Durable,
         transform::stored_filter,
     },
+    inspect::permissions::require_for_positions,
     provision::Provision,
     scope::{NatsScope, holds_dead_letters},
     stream::{
@@ -166,6 +168,12 @@ impl ConsumerReader {
 
             instance: self.instance,
             since: None,
+            recorded: Arc::new(RecordedDurable::new(
+                &spec.recorded,
+                stream,
+                settings,
+                &self.scope.namespace,
+            )),
         })
     }
 
@@ -180,7 +188,20 @@ impl ConsumerReader {
         if self.is_foreign(planned).await? {
             return Ok(None);
         }
-        let settings = self.provision.inspect(&planned.stream).await?;
+        let settings = self.provision.settings(&planned.stream).await?;
+        // A consumer on every instance has no recorded position, and gets only what arrives while it runs.
+        if self.instance.is_none() {
+            self.provision.check(&planned.stream, &settings)?;
+            let name = self.name();
+            if self
+                .positions
+                .of(&planned.stream, &name)
+                .settings()
+                .is_none()
+            {
+                require_for_positions(&self.api, &planned.stream, Some(&name)).await?;
+            }
+        }
         let mut durable = self.durable(&planned.stream, &planned.subjects, &settings)?;
         durable.filters.extend(planned.filters.iter().cloned());
         durable.since = planned.since;

@@ -28,7 +28,7 @@ impl ConsumerReader {
         for stream in self.streams_to_change(removed).await? {
             let settings = match positions.of(&stream, &name).stream_settings() {
                 Some(settings) => settings,
-                None => Arc::new(self.provision.inspect(&stream).await?),
+                None => Arc::new(self.provision.settings(&stream).await?),
             };
             let durable = self.durable(&stream, &self.subjects(), &settings)?;
             let is_needed =

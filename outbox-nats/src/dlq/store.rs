@@ -4,7 +4,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, DeadLetter, StreamPositi
 
 use super::{Dlq, letter, subjects::DlqKey};
 use crate::{
-    api::{ApiError, code},
+    api::{ApiError, Part, code},
     connection::NatsRequestError,
     topology::Topology,
 };
@@ -79,7 +79,11 @@ impl Dlq {
         };
         // The server returns `STORE_FAILED` both if the subject already has a message and if the stream is full. If the
         // subject has no message, the error has another cause, and is returned.
-        let Some(stored) = self.api.last_message(&self.stream, subject).await? else {
+        let Some(stored) = self
+            .api
+            .last_message(&self.stream, subject, Part::Whole)
+            .await?
+        else {
             return Err(refused);
         };
         let dead_at = headers
@@ -105,7 +109,11 @@ impl Dlq {
         let key = DlqKey::new(consumer, origin);
         let failed = |error| self.failed("delete the copy of a dead letter", &error);
         for subject in [self.subjects.letter(&key), self.subjects.body(&key)] {
-            let found = match self.api.last_message(&self.stream, &subject).await {
+            let found = match self
+                .api
+                .last_message(&self.stream, &subject, Part::Whole)
+                .await
+            {
                 Err(error) if error.is(code::STREAM_NOT_FOUND) => None,
                 found => found.map_err(failed)?,
             };

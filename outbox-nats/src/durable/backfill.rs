@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{backfill_state::BackfillState, position::ack_floor, settings::filters, spec::Durable};
 use crate::{
-    api::{Api, ConsumerInfo, RawStreamMessage, origin},
+    api::{Api, ConsumerInfo, Part, RawStreamMessage, origin},
     namespace,
     text::chain,
     topology::Topology,
@@ -135,7 +135,11 @@ impl Durable {
         let end_if_empty = async {
             let passed = self.passed(api, &info).await?;
             for filter in &state.filters {
-                if self.next_message(api, filter, 0, passed).await?.is_some() {
+                if self
+                    .next_message(api, filter, state.start_of(filter), passed)
+                    .await?
+                    .is_some()
+                {
                     return Ok(None);
                 }
             }
@@ -178,7 +182,10 @@ impl Durable {
         // The filters that the durable already had are read only after the ack floor, because all their earlier
         // messages are acknowledged.
         let others_after = state.after.max(ack_floor(info));
-        let added = state.filters.iter().map(|filter| (filter, state.after));
+        let added = state
+            .filters
+            .iter()
+            .map(|filter| (filter, state.after.max(state.start_of(filter))));
         let others = other_filters.iter().map(|filter| (filter, others_after));
         let starts: Vec<_> = added.chain(others).collect();
 
@@ -240,8 +247,9 @@ impl Durable {
                 .any(|old| matches(old, &stored.subject));
         let is_foreign = self.matches_any_namespace(&stored.subject)
             && stored.headers().get(namespace::HEADER).is_some();
+        let has_moved = state.was_settled_elsewhere(&stored.subject, stored.sequence);
         let message = wire::from_stored(stored, &self.scope.namespace);
-        if is_delivered || is_foreign || message.headers.get(wire::MARKER).is_some() {
+        if is_delivered || is_foreign || has_moved || message.headers.get(wire::MARKER).is_some() {
             return None;
         }
         Some((message, origin))
@@ -258,7 +266,7 @@ impl Durable {
             return Ok(None);
         }
         let next = api
-            .next_message(&self.stream, filter, after + 1)
+            .next_message(&self.stream, filter, after + 1, Part::Whole)
             .await
             .map_err(|error| self.api_error(&error, "read older messages for"))?;
         Ok(next.filter(|stored| stored.sequence <= until))

@@ -1,6 +1,8 @@
 //! Stores the progress of a backfill in the durable's metadata, so that any process can continue the backfill.
 
-use outbox_core::subject::{covers, overlaps, union};
+use std::collections::BTreeMap;
+
+use outbox_core::subject::{covers, matches, overlaps, union};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -26,6 +28,9 @@ pub(crate) struct BackfillState {
     pub(super) after: u64,
     /// The last sequence to read. The first page sets it.
     pub(super) until: Option<u64>,
+    /// For each filter that has come from another consumer, the sequence up to which that consumer has settled it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    moved_after: BTreeMap<String, u64>,
 }
 
 /// The treatment of the older messages of a filter that is added to a durable.
@@ -54,22 +59,54 @@ impl BackfillState {
 
     /// Returns a new run of the backfill, which reads the same filters from the first message.
     pub(crate) fn restarted(self) -> Self {
+        let starts = self.filters.iter().map(|filter| self.start_of(filter));
         Self {
             id: Uuid::new_v4(),
-            filters: self.filters,
-            delivered: self.delivered,
-            after: 0,
+            after: starts.min().unwrap_or_default(),
             until: None,
+            ..self
         }
+    }
+
+    /// Returns the sequence after which the backfill of `filter` begins.
+    pub(super) fn start_of(&self, filter: &str) -> u64 {
+        let moved = self
+            .moved_after
+            .iter()
+            .filter(|(moved, _)| covers(moved, filter));
+        moved.map(|(_, after)| *after).min().unwrap_or_default()
+    }
+
+    /// Returns whether the old consumer of a moved filter has settled this message.
+    pub(super) fn was_settled_elsewhere(&self, subject: &str, sequence: u64) -> bool {
+        self.moved_after
+            .iter()
+            .any(|(filter, after)| sequence <= *after && matches(filter, subject))
+    }
+
+    /// Returns the sequence up to which a pending backfill of `filter` is done.
+    pub(super) fn done_up_to(&self, filter: &str) -> Option<u64> {
+        let is_pending = self.filters.iter().any(|pending| overlaps(pending, filter));
+        is_pending.then(|| self.after.max(self.start_of(filter)))
     }
 
     /// Returns the state after the durable's filters have changed from `old` to `new`. If an added filter needs a
     /// backfill, the backfill starts again from the first message.
-    pub(crate) fn with_filters(self, old: &[String], new: &[String], older: OlderMessages) -> Self {
+    pub(crate) fn with_filters(
+        mut self,
+        old: &[String],
+        new: &[String],
+        older: OlderMessages,
+        moved_after: &BTreeMap<String, u64>,
+    ) -> Self {
+        self.moved_after.extend(moved_after.clone());
         let mut filters = Vec::new();
         let mut added = false;
         for filter in new {
-            if older == OlderMessages::Backfill && !old.iter().any(|other| covers(other, filter)) {
+            let has_moved = moved_after.keys().any(|moved| covers(moved, filter));
+            if (older == OlderMessages::Backfill || has_moved)
+                && !old.iter().any(|other| covers(other, filter))
+            {
                 added = true;
                 filters.push(filter.as_str());
             }

@@ -9,6 +9,7 @@ pub(crate) mod disjoint;
 pub(crate) mod moved;
 pub(crate) mod old_filters;
 pub(crate) mod position;
+pub(crate) mod recorded;
 pub(crate) mod restart;
 pub(crate) mod settings;
 pub(crate) mod spec;

@@ -10,7 +10,7 @@ use super::{
     backfill_state::BackfillState, position::ack_floor, settings::filters, transform::stored_filter,
 };
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, StreamInfo},
+    api::{Api, ApiError, ConsumerInfo, Part, StreamInfo},
     stream::ensure::subjects,
 };
 
@@ -42,7 +42,7 @@ pub(crate) async fn moved_at(
     stream: &str,
     filter: &str,
 ) -> Result<OffsetDateTime, ApiError> {
-    let last = api.last_message(stream, filter).await?;
+    let last = api.last_message(stream, filter, Part::Head).await?;
     Ok(last.map_or(OffsetDateTime::UNIX_EPOCH, |message| message.stored_at))
 }
 
@@ -61,7 +61,10 @@ pub(crate) async fn has_unsettled(
         return Ok(false);
     }
     for filter in filters {
-        match api.next_message(stream, filter, ack_floor(info) + 1).await {
+        match api
+            .next_message(stream, filter, ack_floor(info) + 1, Part::Head)
+            .await
+        {
             Ok(None) => {}
             Ok(Some(_)) => return Ok(true),
             // Without the permission to read messages, only the durable's counts are known, and they are not zero.

@@ -20,7 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::settings::filters;
-use crate::api::{Api, ConsumerInfo, JsonSettings, StreamInfo, code};
+use crate::api::{Api, ConsumerInfo, JsonSettings, Part, StreamInfo, code};
 
 /// The positions of all durables that this process reads.
 #[derive(Debug, Clone, Default)]
@@ -119,7 +119,10 @@ pub(crate) async fn first_unsettled(
     }
     let mut found = Vec::new();
     for filter in filters(&info.config) {
-        match api.next_message(stream, &filter, ack_floor(info) + 1).await {
+        match api
+            .next_message(stream, &filter, ack_floor(info) + 1, Part::Head)
+            .await
+        {
             Ok(Some(stored)) => {
                 let age = server_time(&info.ts) - stored.stored_at;
                 found.push(Unsettled {
@@ -164,7 +167,7 @@ pub(super) struct KnownPosition {
     /// pass the test.
     pub(super) awaits_check: bool,
     /// The durable's settings when they were last read. They include its filters and the state of a backfill.
-    settings: Arc<JsonSettings>,
+    pub(super) settings: Arc<JsonSettings>,
     /// The stream's settings when the durable was opened. Empty without the permission to read them.
     stream_settings: Arc<JsonSettings>,
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, History, StartAt},
+    broker::{BrokerError, BrokerErrorKind, History, Resume, StartAt},
     periods::Periods,
 };
 use serde_json::Value;
@@ -12,10 +12,11 @@ use time::OffsetDateTime;
 
 use super::{
     position::{DurablePosition, KnownPosition, LastDelivery, ack_floor, server_time},
+    recorded::rewind_of,
     spec::Durable,
     start::Start,
 };
-use crate::api::{Api, ApiError, ConsumerInfo, StreamInfo};
+use crate::api::{Api, ApiError, ConsumerInfo, Part, StreamInfo};
 
 /// The time by which a durable starts earlier than computed, because the clocks of servers and database differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(300);
@@ -56,6 +57,22 @@ impl Durable {
                 _ => Start::All,
             });
         }
+        // This process can know a later position than the database, unless the consumer has returned to that one since.
+        let known = position
+            .lock()
+            .clone()
+            .filter(|known| rewind_of(&known.settings) == self.recorded.rewind);
+        let recorded = self
+            .recorded
+            .position
+            .as_ref()
+            .map(|position| position.resume);
+        let is_known_later = known.as_ref().is_some_and(
+            |known| matches!(recorded, Some(Resume::After(settled)) if known.ack_floor > settled),
+        );
+        if !is_known_later && let Some(start) = self.recorded.start(api, stream).await? {
+            return Ok(start);
+        }
         if let Some(since) = self.since {
             return Ok(if since == OffsetDateTime::UNIX_EPOCH {
                 Start::Sequence(1)
@@ -63,7 +80,6 @@ impl Durable {
                 Start::Time(since - Periods::current().start_margin)
             });
         }
-        let known = position.lock().clone();
         match known {
             Some(known) => self.start_from_position(api, stream, &known).await,
             None => self.start_from_history(stream, history),
@@ -164,6 +180,11 @@ impl Durable {
         if Self::is_work_queue(stream.as_ref()) {
             return Ok(Some(Start::All));
         }
+        if position.of(info).is_none()
+            && let Some(start) = self.recorded.start(api, stream.as_ref()).await?
+        {
+            return Ok(Some(start));
+        }
         let latest = match (position.of(info), history) {
             (Some(known), _) => known.complete_at(),
             (None, History::Handled { latest, .. }) => server_time(&info.ts) - latest,
@@ -176,6 +197,32 @@ impl Durable {
             .resume_at(api, ack_floor(info), latest - CLOCK_MARGIN)
             .await?;
         Ok(Some(Start::Time(time)))
+    }
+
+    /// Returns the start of the durable that replaces `info`, if the consumer has returned to its recorded position since
+    /// that durable was created. A stream that deletes acknowledged messages has nothing to read again.
+    pub(super) async fn start_if_rewound(
+        &self,
+        api: &Api,
+        stream: Option<&StreamInfo>,
+        info: &ConsumerInfo,
+    ) -> Result<Option<Start>, BrokerError> {
+        let keeps_messages = stream
+            .and_then(|stream| stream.config.get("retention"))
+            .is_some_and(|retention| retention == "limits");
+        let is_current = self
+            .recorded
+            .rewind
+            .is_none_or(|rewind| rewind_of(&info.config) == Some(rewind));
+        if is_current || !keeps_messages {
+            return Ok(None);
+        }
+        Ok(Some(
+            self.recorded
+                .start(api, stream)
+                .await?
+                .unwrap_or_else(|| Start::of(info)),
+        ))
     }
 
     /// Returns whether the durable's position includes messages that the stream has lost.
@@ -228,7 +275,7 @@ impl Durable {
         else {
             return Ok(StreamEnd::Complete);
         };
-        match api.message_at(&self.stream, sequence).await {
+        match api.message_at(&self.stream, sequence, Part::Head).await {
             // A newer message has taken the sequence of the delivered one.
             Ok(Some(stored)) if stored.stored_at != stored_at => Ok(StreamEnd::Lost),
             Err(error) if !error.is_denied() => Err(failed(&error)),
@@ -245,7 +292,10 @@ impl Durable {
     ) -> Result<OffsetDateTime, BrokerError> {
         let mut time = latest;
         for filter in &self.filters {
-            match api.next_message(&self.stream, filter, ack_floor + 1).await {
+            match api
+                .next_message(&self.stream, filter, ack_floor + 1, Part::Head)
+                .await
+            {
                 Ok(Some(stored)) => time = time.min(stored.stored_at),
                 Ok(None) => {}
                 Err(error) if error.is_denied() => {}
@@ -262,7 +312,7 @@ impl Durable {
 
     /// Returns whether the stream deletes each message when it is settled. So each message in such a stream still has
     /// to be handled.
-    fn is_work_queue(stream: Option<&StreamInfo>) -> bool {
+    pub(super) fn is_work_queue(stream: Option<&StreamInfo>) -> bool {
         let retention = stream.and_then(|stream| stream.config.get("retention"));
         retention.and_then(Value::as_str) == Some("workqueue")
     }

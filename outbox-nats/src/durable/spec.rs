@@ -1,9 +1,14 @@
 //! Describes the durable that a consumer needs, and creates or corrects that durable on the server.
 
-use std::{fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use outbox_core::{
-    broker::{BrokerError, BrokerErrorKind, History, Instance, StartAt},
+    broker::{BrokerError, BrokerErrorKind, History, Instance, Resume, StartAt},
     subject::{covers, matches, overlaps, union},
 };
 use serde_json::{Value, json};
@@ -14,6 +19,7 @@ use super::{
     disjoint::disjoint,
     old_filters::for_old_server,
     position::DurablePosition,
+    recorded::{self, RecordedDurable},
     settings::{filters, mark, record_subjects, recorded_subjects, subscribe, subscribed},
     start::Start,
 };
@@ -28,7 +34,7 @@ use crate::{
 };
 
 /// The time after which the server deletes a stand-in. That is a temporary consumer, which keeps a stream from dropping
-/// messages while a durable is replaced: see [`Durable::delete_ahead`].
+/// messages while a durable is replaced: see [`Durable::delete_replaced`].
 const STAND_IN_EXPIRY: Duration = Duration::from_secs(60);
 
 /// The description of the durable that a subscription needs.
@@ -55,6 +61,7 @@ pub(crate) struct Durable {
     /// If the durable has to be created, it delivers the messages that were stored since this time. For example, its
     /// subjects have moved to this stream at that time.
     pub(crate) since: Option<OffsetDateTime>,
+    pub(crate) recorded: Arc<RecordedDurable>,
 }
 
 /// The result of [`Durable::remove_extra_filters`].
@@ -66,7 +73,7 @@ pub(crate) enum FilterRemoval {
     NoFilterLeft,
 }
 
-/// The result of deleting a durable whose position includes messages that its stream has lost.
+/// The result of deleting a durable that has to be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DurableDeletion {
     Deleted,
@@ -192,18 +199,27 @@ impl Durable {
     /// Writes the filters `new` into `settings`. If the older messages of an added filter have to be read, that
     /// backfill is recorded there too. `old` has the durable's previous settings. One update stores filters and
     /// backfill, so a crash cannot separate them.
-    fn set_filters(&self, settings: &mut JsonSettings, old: &JsonSettings, new: &[String]) {
+    fn set_filters(
+        &self,
+        settings: &mut JsonSettings,
+        old: &JsonSettings,
+        new: &[String],
+        moved: &BTreeMap<String, u64>,
+    ) {
+        BackfillState::read(old)
+            .with_filters(&subscribed(old), new, self.older_messages(), moved)
+            .write(settings);
+        subscribe(settings, new, &self.on_server(new));
+    }
+
+    fn older_messages(&self) -> OlderMessages {
         // `since` is set if a subject has moved to this stream. The consumer already handled that subject, so it needs
         // the older messages even with `StartAt::Now`.
-        let older = if self.start == StartAt::Beginning || self.since.is_some() {
+        if self.start == StartAt::Beginning || self.since.is_some() {
             OlderMessages::Backfill
         } else {
             OlderMessages::Skip
-        };
-        BackfillState::read(old)
-            .with_filters(&subscribed(old), new, older)
-            .write(settings);
-        subscribe(settings, new, &self.on_server(new));
+        }
     }
 
     /// Removes the filters that the code does not need, and narrows the filters that are too wide.
@@ -233,7 +249,7 @@ impl Durable {
             .collect();
         if !removed.is_empty() {
             let mut settings = info.config.clone();
-            self.set_filters(&mut settings, &info.config, &needed);
+            self.set_filters(&mut settings, &info.config, &needed, &BTreeMap::new());
             self.update(api, &settings).await?;
             tracing::info!("{self} is unsubscribed from `{}`", removed.join("`, `"));
         }
@@ -247,12 +263,12 @@ impl Durable {
         info: &ConsumerInfo,
     ) -> Result<(), BrokerError> {
         let mut settings = info.config.clone();
-        self.set_filters(&mut settings, &info.config, &self.filters);
+        self.set_filters(&mut settings, &info.config, &self.filters, &BTreeMap::new());
         self.update(api, &settings).await.map(drop)
     }
 
-    /// Makes sure that the durable exists with the right settings. Replaces a durable whose position includes messages
-    /// that the stream has lost.
+    /// Makes sure that the durable exists with the right settings. Replaces a durable that is ahead of its stream or of
+    /// its database.
     pub(crate) async fn ensure(
         &self,
         api: &Api,
@@ -268,24 +284,41 @@ impl Durable {
             let settings = match api.consumer(stream, name).await {
                 Ok(info) => {
                     self.check_owner(&info, MissingOwner::under(topology))?;
-                    let Some(start) = self.start_if_ahead(api, position, history, &info).await?
-                    else {
-                        return self.reuse(api, topology, stream_info, position, info).await;
-                    };
-                    match self
-                        .delete_ahead(api, topology, stream_info, &info, start)
-                        .await?
+                    let (start, complete) =
+                        match self.start_if_rewound(api, stream_info, &info).await? {
+                            Some(start) => (start, self.recorded.settings()),
+                            None => match self.start_if_ahead(api, position, history, &info).await?
+                            {
+                                Some(start) => (start, None),
+                                None => {
+                                    return self
+                                        .reuse(api, topology, stream_info, position, info)
+                                        .await;
+                                }
+                            },
+                        };
+                    let complete = complete.unwrap_or_else(|| info.config.clone());
+                    let moved = self
+                        .recorded
+                        .moved_after(api, stream_info, Some(&complete))
+                        .await?;
+                    if self.delete_replaced(api, stream_info, &info, start).await?
+                        == DurableDeletion::Skipped
                     {
-                        DurableDeletion::Deleted => self.for_replacement(start, Some(info.config)),
-                        DurableDeletion::Skipped => continue,
+                        continue;
                     }
+                    let mut settings =
+                        self.for_replacement(start, Some(&complete), Some(&info.config), &moved);
+                    let read_before = info
+                        .delivered
+                        .stream_seq
+                        .max(recorded::read_before(&info.config));
+                    recorded::stamp(&mut settings, self.recorded.rewind, read_before);
+                    settings
                 }
                 Err(error) if error.is(code::CONSUMER_NOT_FOUND) => {
                     self.check_creatable(topology, stream_info)?;
-                    let start = self
-                        .start_of_missing(api, stream_info, position, history)
-                        .await?;
-                    self.for_replacement(start, position.settings())
+                    Box::pin(self.for_missing(api, stream_info, position, history)).await?
                 }
                 Err(error) => {
                     return Err(error.while_doing(format_args!(
@@ -333,14 +366,14 @@ impl Durable {
         if inactivity_limit(stream_info).is_some() {
             self.check_never_expires(stream_info, &found)?;
         }
-        let corrected = self.reconcile(api, topology, found).await?;
+        let corrected = self.reconcile(api, topology, stream_info, found).await?;
         self.check_never_expires(stream_info, &corrected)?;
         let info = self.skip_empty_backfill(api, topology, corrected).await;
         position.opened(stream_info, &info);
         Ok(info)
     }
 
-    /// Fails if [`Topology::Verify`] forbids creating the durable, or if the stream's settings would make the server
+    /// Fails if [`Topology::Verify`] forbids creating a durable without a recorded position, or if the stream's settings would make the server
     /// delete the durable when it is idle.
     fn check_creatable(
         &self,
@@ -348,7 +381,7 @@ impl Durable {
         stream_info: Option<&StreamInfo>,
     ) -> Result<(), BrokerError> {
         let Self { stream, name, .. } = self;
-        if topology == Topology::Verify {
+        if topology == Topology::Verify && self.recorded.position.is_none() {
             return Err(configuration(format!(
                 "consumer `{name}` of stream `{stream}` does not exist; create it, or let the application do \
                  so with `Topology::Ensure`"
@@ -360,17 +393,95 @@ impl Durable {
         Ok(())
     }
 
-    /// Returns the settings of a new durable. `old` has the settings of the durable that it replaces, if there is one.
-    fn for_replacement(&self, start: Start, old: Option<JsonSettings>) -> JsonSettings {
+    /// Returns the settings of a durable that the server lacks.
+    async fn for_missing(
+        &self,
+        api: &Api,
+        stream_info: Option<&StreamInfo>,
+        position: &DurablePosition,
+        history: History,
+    ) -> Result<JsonSettings, BrokerError> {
+        let latest = position.settings().or_else(|| self.recorded.settings());
+        let complete = self.recorded.settings().or_else(|| latest.clone());
+        let mut moved = self
+            .recorded
+            .moved_after(api, stream_info, complete.as_ref())
+            .await?;
+        let end = stream_info.map_or(0, |stream| stream.state.last_seq);
+        let mut settings =
+            if complete.is_none() && !moved.is_empty() && !Self::is_work_queue(stream_info) {
+                // If all filters come from one position, the durable starts there. Otherwise each filter needs a backfill.
+                let starts = BTreeSet::from_iter(
+                    self.filters.iter().map(|filter| moved.get(filter).copied()),
+                );
+                if let [Some(after)] = Vec::from_iter(starts).as_slice() {
+                    self.for_creation(Start::Sequence(after + 1))
+                } else {
+                    let mut settings = self.for_creation(Start::Sequence(end + 1));
+                    let new = subscribed(&settings);
+                    BackfillState::default()
+                        .with_filters(
+                            &[],
+                            &new,
+                            self.older_messages(),
+                            &std::mem::take(&mut moved),
+                        )
+                        .write(&mut settings);
+                    settings
+                }
+            } else {
+                let start = self
+                    .start_of_missing(api, stream_info, position, history)
+                    .await?;
+                self.for_replacement(start, complete.as_ref(), latest.as_ref(), &moved)
+            };
+        let has_read = self
+            .recorded
+            .position
+            .as_ref()
+            .is_some_and(|position| matches!(position.resume, Resume::After(_)));
+        recorded::stamp(
+            &mut settings,
+            self.recorded.rewind,
+            if has_read { end } else { 0 },
+        );
+        Ok(settings)
+    }
+
+    /// Returns the settings of a durable that replaces another one. `complete` has the other durable's settings at the time
+    /// of `start`, and `latest` has its last ones.
+    fn for_replacement(
+        &self,
+        start: Start,
+        complete: Option<&JsonSettings>,
+        latest: Option<&JsonSettings>,
+        moved: &BTreeMap<String, u64>,
+    ) -> JsonSettings {
         let mut settings = self.for_creation(start);
+        // An operator can have provisioned the durable, and another build can need its other filters.
+        for field in [
+            "description",
+            "num_replicas",
+            "mem_storage",
+            "max_waiting",
+            "sample_freq",
+        ] {
+            settings.extend(
+                latest
+                    .and_then(|latest| latest.get(field))
+                    .map(|value| (field.to_owned(), value.clone())),
+            );
+        }
+        let of_others = latest.map(subscribed).unwrap_or_default();
+        let new = union(self.filters.iter().chain(&of_others).map(String::as_str));
+        subscribe(&mut settings, &new, &self.on_server(&new));
         // The old durable can have an unfinished backfill of older messages. The new durable starts after these
         // messages, and would never deliver them. So the backfill is copied to the new durable, and starts again.
-        if let Some(mut old) = old
+        if let Some(mut old) = complete.cloned()
             && start != Start::All
         {
             BackfillState::read(&old).restarted().write(&mut old);
-            let new = subscribed(&settings);
-            self.set_filters(&mut settings, &old, &new);
+            self.set_filters(&mut settings, &old, &new, moved);
         }
         settings
     }
@@ -387,12 +498,10 @@ impl Durable {
         }
     }
 
-    /// Deletes a durable whose position includes messages that the stream has lost, so that the caller can create it
-    /// again at `start`.
-    async fn delete_ahead(
+    /// Deletes a durable that is ahead of its stream or of its database, so that the caller can create it again at `start`.
+    async fn delete_replaced(
         &self,
         api: &Api,
-        topology: Topology,
         stream_info: Option<&StreamInfo>,
         info: &ConsumerInfo,
         start: Start,
@@ -402,18 +511,9 @@ impl Durable {
         if !present.is_ok_and(|present| present.created == info.created) {
             return Ok(DurableDeletion::Skipped);
         }
-        let what = format!(
-            "stream `{stream}` has lost its last messages, and consumer `{name}` of stream `{stream}` is at \
-             message {}, which was one of them: it would miss new messages that get the same numbers",
-            info.delivered.stream_seq
-        );
-        if topology == Topology::Verify {
-            return Err(configuration(format!(
-                "{what}; delete the consumer and create it again with a start some minutes before the loss"
-            )));
-        }
         tracing::warn!(
-            "{what}; it is created again and starts earlier ({start}), and the inbox drops messages that were handled"
+            "{self} is at message {}, and is created again. It starts {start}, and the inbox drops the messages that were handled",
+            info.delivered.stream_seq
         );
         // A stream with interest retention drops messages that no consumer waits for. Until the durable is created
         // again, a temporary consumer with the same filters, the stand-in, makes the stream keep them.
@@ -482,6 +582,7 @@ impl Durable {
         &self,
         api: &Api,
         topology: Topology,
+        stream_info: Option<&StreamInfo>,
         info: ConsumerInfo,
     ) -> Result<ConsumerInfo, BrokerError> {
         let Self { stream, name, .. } = self;
@@ -516,13 +617,17 @@ impl Durable {
                 diff::list(&found)
             );
         }
+        let moved = self
+            .recorded
+            .moved_after(api, stream_info, Some(&info.config))
+            .await?;
         let mut settings = actual;
         if unrecorded {
             tracing::info!("{self} records no owner, and is assigned to this installation");
             self.stamp(&mut settings);
         }
         record_subjects(&mut settings, &self.all_subjects);
-        self.set_filters(&mut settings, &info.config, &wanted);
+        self.set_filters(&mut settings, &info.config, &wanted, &moved);
         for Difference { field, desired, .. } in found {
             if field == "priority_policy" {
                 settings.remove("priority_groups");
@@ -592,17 +697,7 @@ impl Durable {
                 text("ack_policy")
             ));
         }
-        match (text("deliver_policy"), self.start) {
-            ("all", StartAt::Now) => refuse(
-                "was created to start at the beginning, but the code says `StartAt::Now`"
-                    .to_owned(),
-            ),
-            ("new", StartAt::Beginning) => refuse(
-                "was created with `StartAt::Now`, but the code says `StartAt::Beginning`"
-                    .to_owned(),
-            ),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Returns the error for a failed request about this durable. If a work queue is the cause, the text explains that.

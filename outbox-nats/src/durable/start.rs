@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use crate::api::JsonSettings;
+use crate::api::{ConsumerInfo, JsonSettings};
 
 /// The first message that a new durable delivers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,8 +17,31 @@ pub(crate) enum Start {
 }
 
 impl Start {
+    /// Returns the start with which an existing durable has begun.
+    pub(super) fn of(info: &ConsumerInfo) -> Self {
+        let setting = |field| info.config.get(field);
+        let time = |text: &str| {
+            OffsetDateTime::parse(text, &Rfc3339).map_or(Self::Sequence(1), Self::Time)
+        };
+        match setting("deliver_policy").and_then(Value::as_str) {
+            Some("new") => time(&info.created),
+            Some("by_start_time") => time(
+                setting("opt_start_time")
+                    .and_then(Value::as_str)
+                    .unwrap_or_default(),
+            ),
+            _ => Self::Sequence(
+                setting("opt_start_seq")
+                    .and_then(Value::as_u64)
+                    .unwrap_or(1),
+            ),
+        }
+    }
+
     /// Writes the start into the settings of a new durable.
     pub(crate) fn write(self, settings: &mut JsonSettings) {
+        settings.remove("opt_start_seq");
+        settings.remove("opt_start_time");
         let mut set = |field: &str, value| settings.insert(field.to_owned(), value);
         match self {
             Self::All => {

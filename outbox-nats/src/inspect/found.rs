@@ -3,7 +3,7 @@
 use outbox_core::broker::{BrokerError, FoundMessage, StreamPosition, WireMessage};
 
 use crate::{
-    api::{Api, RawStreamMessage, origin},
+    api::{Api, Part, RawStreamMessage, origin},
     namespace::{self, Namespace},
 };
 
@@ -26,7 +26,7 @@ pub(crate) async fn read(
     let StreamPosition {
         stream, sequence, ..
     } = position;
-    let stored = api.message_at(stream, *sequence).await;
+    let stored = api.message_at(stream, *sequence, Part::Whole).await;
     let stored = stored.map_err(|error| {
         error.while_doing(format_args!("read message {sequence} of stream `{stream}`"))
     })?;

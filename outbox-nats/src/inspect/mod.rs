@@ -3,8 +3,8 @@
 pub(crate) mod found;
 pub(crate) mod permissions;
 pub(crate) mod progress;
+pub(crate) mod repair;
 pub(crate) mod search;
-pub(crate) mod stream_change;
 pub(crate) mod streams;
 pub(crate) mod waiting;
 pub(crate) mod warnings;

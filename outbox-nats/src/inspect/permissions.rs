@@ -82,6 +82,63 @@ impl PermissionProbe {
     }
 }
 
+/// Returns the API's subjects with which a relay finds lost events in `stream`, and a consumer returns to its position.
+fn for_positions<'a>(
+    api: &'a Api,
+    stream: &str,
+    durable: Option<&str>,
+) -> impl Iterator<Item = String> + use<'a> {
+    let mut requests = Vec::from(
+        ["STREAM.INFO", "STREAM.MSG.GET", "CONSUMER.CREATE"]
+            .map(|request| format!("{request}.{stream}")),
+    );
+    if let Some(durable) = durable {
+        requests.extend(
+            ["CREATE", "DELETE"].map(|request| format!("CONSUMER.{request}.{stream}.{durable}")),
+        );
+    }
+    requests.into_iter().map(|request| api.subject(&request))
+}
+
+/// Fails with the names of the missing permissions that a relay needs in `stream`, or the consumer with this `durable`.
+pub(crate) async fn require_for_positions(
+    api: &Api,
+    stream: &str,
+    durable: Option<&str>,
+) -> Result<(), BrokerError> {
+    let subjects = Vec::from_iter(for_positions(api, stream, durable));
+    let answers = join_all(
+        subjects
+            .iter()
+            .map(|subject| PermissionProbe::Request.send(api, subject)),
+    )
+    .await;
+    let mut missing = Vec::new();
+    for (subject, answer) in subjects.iter().zip(answers) {
+        if PermissionProbe::Request
+            .interpret(subject, answer)?
+            .is_some()
+        {
+            missing.push(subject.as_str());
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let purpose = match durable {
+        Some(durable) => format!(
+            "Consumer `{durable}` needs that to read messages again after a failover of its database"
+        ),
+        None => format!(
+            "The relay needs that to find the events that stream `{stream}` has lost in a power failure"
+        ),
+    };
+    Err(BrokerError::configuration(format!(
+        "the NATS user has no permission to publish to `{}`: grant it. {purpose}",
+        missing.join("`, `")
+    )))
+}
+
 /// Describes each permission that the user lacks to publish to `publishes` and to consume `reads`. An entry of `reads`
 /// is a consumer's name and a subject.
 pub(crate) async fn missing(
@@ -114,6 +171,10 @@ pub(crate) async fn missing(
             );
         }
         for stream in &streams {
+            probes.extend(
+                for_positions(api, stream, Some(&durable))
+                    .map(|subject| (subject, PermissionProbe::Request)),
+            );
             for request in ["INFO", "MSG.NEXT"] {
                 let subject = api.subject(&format!("CONSUMER.{request}.{stream}.{durable}"));
                 probes.insert(subject, PermissionProbe::Request);

@@ -3,22 +3,25 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{BrokerError, ConsumerProgress, StreamWindow},
+    broker::{BrokerError, ConsumerProgress, DurableActivity, ReadPosition, Resume, StreamWindow},
     subject::{covers, union},
 };
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::stream_change::{created, micros};
 use crate::{
-    api::{Api, ConsumerInfo, JsonSettings, ListedConsumer},
+    api::{Api, ConsumerInfo, JsonSettings, ListedConsumer, Part},
     dlq::Dlq,
     durable::{
-        position::{DurablePositions, first_unsettled},
+        position::{DurablePositions, ack_floor, first_unsettled},
+        recorded::rewind_of,
         settings::subscribed,
     },
     scope::NatsScope,
-    stream::ensure::subjects,
+    stream::{
+        change::{created, micros, unix_micros},
+        ensure::subjects,
+    },
 };
 
 /// Returns the progress of each consumer of the service that `scope` names, summed over its streams.
@@ -75,6 +78,7 @@ pub(crate) fn merge(one: ConsumerProgress, other: ConsumerProgress) -> ConsumerP
     };
     progress.is_transformed = one.is_transformed || other.is_transformed;
     progress.windows = [one.windows, other.windows].concat();
+    progress.positions = [one.positions, other.positions].concat();
     progress.name = one.name;
     progress
 }
@@ -92,6 +96,7 @@ pub(crate) async fn of_durable(
     let first = first_unsettled(api, positions, stream, &scope.durable(consumer), info).await?;
     let oldest = first.map(|message| message.age);
     let mut is_transformed = false;
+    let mut first_kept = None;
     let filters = subscribed(&info.config);
     let name = stream;
     let window = match api.stream(stream).await {
@@ -101,6 +106,10 @@ pub(crate) async fn of_durable(
                 .config
                 .get("max_msgs_per_subject")
                 .and_then(Value::as_u64);
+            first_kept = (stream.state.first_seq > 1).then(|| match stream.state.messages {
+                0 => micros(&stream.ts),
+                _ => micros(&stream.state.first_ts),
+            });
             is_transformed = has(&stream.config, "subject_transform");
             Some(StreamWindow {
                 messages: stream.state.messages,
@@ -141,8 +150,60 @@ pub(crate) async fn of_durable(
     progress.redelivered = info.num_redelivered;
     progress.oldest = oldest;
     progress.is_transformed = is_transformed;
-    progress.windows = Vec::from_iter(window);
+    if let Some(window) = window {
+        let mut position = position(api, &window, info).await;
+        position.activity.first_kept = first_kept;
+        progress.positions.push(position);
+        progress.windows.push(window);
+    }
     Ok(progress)
+}
+
+async fn position(api: &Api, window: &StreamWindow, info: &ConsumerInfo) -> ReadPosition {
+    let mut last_active =
+        micros(&info.delivered.last_active).max(micros(&info.ack_floor.last_active));
+    // A restart of the server has lost these times. The last delivered message was stored at about the same time.
+    if last_active == 0 && window.deliveries > 0 {
+        last_active = window.last_stored;
+        if window.delivered_sequence < window.last_sequence {
+            let last = api
+                .message_at(&window.stream, window.delivered_sequence, Part::Head)
+                .await;
+            last_active = last
+                .ok()
+                .flatten()
+                .map_or(0, |last| unix_micros(last.stored_at));
+        }
+    }
+    // Without deliveries, the sequence is the durable's start. Server 2.10 reports no such floor while messages run.
+    let before_start = info
+        .config
+        .get("opt_start_seq")
+        .and_then(Value::as_u64)
+        .unwrap_or_default()
+        .saturating_sub(1);
+    let started_later = info
+        .config
+        .get("deliver_policy")
+        .is_some_and(|policy| policy == "new" || policy == "by_start_time");
+    let settled = ack_floor(info).max(before_start);
+    ReadPosition {
+        window: window.clone(),
+        observed_at: micros(&info.ts),
+        resume: if settled == 0 && started_later && window.deliveries > 0 {
+            Resume::Origin
+        } else {
+            Resume::After(settled)
+        },
+        settings: Value::Object(info.config.clone()).to_string(),
+        activity: DurableActivity {
+            created_at: micros(&info.created),
+            last_active,
+            has_reader: info.num_waiting > 0,
+            rewind: rewind_of(&info.config),
+            first_kept: None,
+        },
+    }
 }
 
 /// Returns whether the filters match each message that a stream with these settings stores.

@@ -21,7 +21,7 @@ use super::{
     streams::{EventStream, event_streams},
 };
 use crate::{
-    api::{Api, ApiError, ConsumerInfo},
+    api::{Api, ApiError, ConsumerInfo, Part},
     durable::{position::ack_floor, settings::filters},
     scope::NatsScope,
 };
@@ -72,7 +72,7 @@ async fn search(
         None => waiting_and_latest(kept, &durables),
     };
     let mut messages = stream::iter(ranges.clone().into_iter().flatten())
-        .map(|sequence| api.message_at(stream, sequence))
+        .map(|sequence| api.message_at(stream, sequence, Part::Whole))
         .buffered(CONCURRENT_READS);
     let mut result = SearchResult::default();
     while let Some(stored) = messages.next().await {
@@ -128,9 +128,11 @@ async fn range_after(
     created: OffsetDateTime,
 ) -> Result<RangeInclusive<u64>, ApiError> {
     let last = *kept.end();
-    let first = first_since(api, stream, created - CLOCK_SKEW, last).await?;
+    let first = api.first_since(stream, created - CLOCK_SKEW, last).await?;
     let first = first.max(*kept.start());
-    let expected_end = first_since(api, stream, created + USUAL_RELAY_DELAY, last).await?;
+    let expected_end = api
+        .first_since(stream, created + USUAL_RELAY_DELAY, last)
+        .await?;
     let end = expected_end.clamp(first + MIN_SEARCHED, first + MAX_SEARCHED);
     Ok(first..=end.min(last))
 }
@@ -154,25 +156,6 @@ fn waiting_and_latest(
     }
     let last_waiting = first + MAX_SEARCHED - MIN_SEARCHED - 1;
     vec![first..=last_waiting, first_latest..=last]
-}
-
-/// Finds the sequence of the first message that was stored at `since` or later, by a binary search.
-async fn first_since(
-    api: &Api,
-    stream: &str,
-    since: OffsetDateTime,
-    last: u64,
-) -> Result<u64, ApiError> {
-    let mut low = 1;
-    let mut high = last + 1;
-    while low < high {
-        let middle = low + (high - low) / 2;
-        match api.next_message(stream, ">", middle).await? {
-            Some(stored) if stored.stored_at < since => low = stored.sequence + 1,
-            _ => high = middle,
-        }
-    }
-    Ok(low)
 }
 
 /// Returns whether a durable may still have to settle a message. The server reports only the ack floor, the sequence up

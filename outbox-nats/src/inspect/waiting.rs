@@ -13,7 +13,7 @@ use super::{
     streams::{EventStream, event_streams},
 };
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, ListedConsumer, RawStreamMessage},
+    api::{Api, ApiError, ConsumerInfo, ListedConsumer, Part, RawStreamMessage},
     durable::{position::ack_floor, settings::filters},
     scope::NatsScope,
 };
@@ -142,7 +142,7 @@ impl<'a> BacklogReader<'a> {
             }
             let stored = self
                 .api
-                .next_message(self.stream, self.filter, next)
+                .next_message(self.stream, self.filter, next, Part::Whole)
                 .await?;
             let Some(stored) = stored.filter(|stored| stored.sequence <= last) else {
                 return Ok(None);

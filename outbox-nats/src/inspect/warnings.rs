@@ -15,19 +15,18 @@ pub(crate) fn check_confirms(name: &str, settings: &JsonSettings) -> Result<(), 
     Ok(())
 }
 
-/// Logs a warning for each setting by which a stream can lose events that are not handled yet.
-pub(crate) fn warn_of_losses(name: &str, settings: &JsonSettings) {
-    for loss in losses(name, settings) {
-        tracing::warn!("{loss}");
-    }
-}
-
 fn is_set(settings: &JsonSettings, field: &str) -> bool {
     settings.get(field).and_then(Value::as_bool) == Some(true)
 }
 
+/// A setting by which a stream can lose events that are not handled yet.
+pub(crate) struct LossySetting {
+    pub(crate) field: &'static str,
+    pub(crate) text: String,
+}
+
 /// Describes each way in which a stream with these settings can lose events that are not handled yet.
-pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<String> {
+pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<LossySetting> {
     let text = |field: &str| {
         settings
             .get(field)
@@ -41,32 +40,45 @@ pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<String> {
             .unwrap_or_default()
     };
     let mut losses = Vec::new();
+    let mut add = |field, text| losses.push(LossySetting { field, text });
     let limited = ["max_msgs", "max_bytes"]
         .into_iter()
         .find(|field| number(field) > 0);
     if let (Some(limit), "old") = (limited, text("discard")) {
-        losses.push(format!(
-            "stream `{name}` drops its oldest messages, handled or not, when `{limit}` is reached; with `discard: new` \
+        add(
+            "discard",
+            format!(
+                "stream `{name}` drops its oldest messages, handled or not, when `{limit}` is reached; with `discard: new` \
              further events would wait in the outbox instead"
-        ));
+            ),
+        );
     }
     // Unlike the other limits, `max_msgs_per_subject` drops old messages even with `discard: new`.
     let refuses = text("discard") == "new" && is_set(settings, "discard_new_per_subject");
     if number("max_msgs_per_subject") > 0 && !refuses {
-        losses.push(format!(
-            "stream `{name}` drops the oldest message of a subject, handled or not, when `max_msgs_per_subject` is \
+        add(
+            "max_msgs_per_subject",
+            format!(
+                "stream `{name}` drops the oldest message of a subject, handled or not, when `max_msgs_per_subject` is \
              reached; with `discard: new` and `discard_new_per_subject` further events would wait in the outbox instead"
-        ));
+            ),
+        );
     }
     if text("storage") == "memory" {
-        losses.push(format!(
-            "stream `{name}` is kept in memory: a restart of the server loses its messages"
-        ));
+        add(
+            "storage",
+            format!(
+                "stream `{name}` is kept in memory: a restart of the server loses its messages"
+            ),
+        );
     }
     if text("retention") == "interest" {
-        losses.push(format!(
-            "stream `{name}` keeps a message only for consumers that exist when it is published"
-        ));
+        add(
+            "retention",
+            format!(
+                "stream `{name}` keeps a message only for consumers that exist when it is published"
+            ),
+        );
     }
     losses
 }

@@ -133,6 +133,7 @@ impl Publisher for JetStreamPublisher {
     }
 
     async fn has_lost(&self, message: &Confirmed) -> Result<bool, BrokerError> {
+        self.provision.check_once(&message.stream).await?;
         lost::has_lost(&self.api, message).await
     }
 

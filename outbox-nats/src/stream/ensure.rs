@@ -50,7 +50,24 @@ impl StreamSpec {
     }
 
     async fn create(&self, api: &Api) -> Result<(), BrokerError> {
-        match api.create_stream(&self.name, self.for_creation()).await {
+        let mut settings = self.for_creation();
+        let mut created = api.create_stream(&self.name, settings.clone()).await;
+        if let Err(error) = &created
+            && code::NO_ROOM_FOR_REPLICAS
+                .iter()
+                .any(|code| error.is(*code))
+            && !self.settings.contains_key("num_replicas")
+        {
+            if !error.is(code::REPLICAS_NOT_SUPPORTED) {
+                tracing::warn!(
+                    "stream `{}` gets one replica, because there is no room for three: {error}",
+                    self.name
+                );
+            }
+            settings.insert("num_replicas".to_owned(), json!(1));
+            created = api.create_stream(&self.name, settings).await;
+        }
+        match created {
             Ok(()) => {
                 tracing::info!(
                     "created stream `{}` for {}",

@@ -13,8 +13,8 @@ use crate::{
 
 /// A stream that the application needs.
 ///
-/// A new stream has file storage, one replica, no limits, `discard: new` and a duplicate window of two minutes, unless
-/// you change these settings. With `discard: new`, a full stream refuses new events, and they wait in the outbox. If
+/// A new stream has file storage, no limits, `discard: new` and a duplicate window of two minutes, unless you change these
+/// settings. It has three replicas if the cluster has room for them, and otherwise one. With `discard: new`, a full stream refuses new events, and they wait in the outbox. If
 /// the stream exists already, only the settings that you change here are compared.
 ///
 /// ```
@@ -22,7 +22,7 @@ use crate::{
 /// # extern crate outbox_nats as outbox;
 /// use outbox::StreamSpec;
 ///
-/// let stream = StreamSpec::new("SHOP", ["shop.>"]).replicas(3).max_age(Duration::from_secs(30 * 86_400));
+/// let stream = StreamSpec::new("SHOP", ["shop.>"]).max_age(Duration::from_secs(30 * 86_400));
 /// # let _ = stream;
 /// ```
 #[derive(Debug, Clone, PartialEq)]
@@ -55,7 +55,7 @@ impl StreamSpec {
         }
     }
 
-    /// The number of servers that store the stream. Use 3 if the data must survive the loss of a server.
+    /// The number of servers that store the stream. With this setting, a cluster without room for them is an error.
     pub fn replicas(self, replicas: u8) -> Self {
         self.set("num_replicas", json!(replicas))
     }
@@ -77,6 +77,9 @@ impl StreamSpec {
     }
 
     /// Sets any other field of the server's stream configuration by its JSON name.
+    ///
+    /// outbox refuses a stream that can lose unhandled events, unless this method asks for that: `storage: memory`,
+    /// `retention: interest`, `discard: old` with a limit, and `max_msgs_per_subject`.
     pub fn setting(self, name: &str, value: Value) -> Self {
         self.set(name, value)
     }
@@ -84,6 +87,10 @@ impl StreamSpec {
     fn set(mut self, name: &str, value: Value) -> Self {
         self.settings.insert(name.to_owned(), value);
         self
+    }
+
+    pub(crate) fn asks_for(&self, field: &str, value: &Value) -> bool {
+        self.settings.get(field) == Some(value)
     }
 
     /// Returns the stream as the server has it: in the scope's namespace, and with the scope's owner.
@@ -126,7 +133,7 @@ impl StreamSpec {
         settings.insert("storage".to_owned(), json!("file"));
         settings.insert("retention".to_owned(), json!("limits"));
         settings.insert("discard".to_owned(), json!("new"));
-        settings.insert("num_replicas".to_owned(), json!(1));
+        settings.insert("num_replicas".to_owned(), json!(3));
         for limit in [
             "max_consumers",
             "max_msgs",

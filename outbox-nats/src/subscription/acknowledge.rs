@@ -15,11 +15,16 @@ const MAX_REASON: usize = 256;
 pub(crate) struct JetStreamDelivery {
     api: Api,
     reply: Subject,
+    pub(super) is_read_again: bool,
 }
 
 impl JetStreamDelivery {
     pub(crate) fn new(api: Api, reply: Subject) -> Self {
-        Self { api, reply }
+        Self {
+            api,
+            reply,
+            is_read_again: false,
+        }
     }
 
     async fn settle(&self, what: &str, payload: Bytes) -> Result<(), BrokerError> {
@@ -48,6 +53,10 @@ impl JetStreamDelivery {
 
 #[async_trait]
 impl DeliveryHandle for JetStreamDelivery {
+    fn is_read_again(&self) -> bool {
+        self.is_read_again
+    }
+
     /// Returns the subject for acknowledgements, with which any connection can settle the delivery.
     fn receipt(&self) -> Option<String> {
         Some(self.reply.to_string())

@@ -4,8 +4,9 @@ use async_nats::Message;
 use bytes::Bytes;
 use outbox_core::{broker::Delivered, subject::matches};
 
-use super::{AckSubject, JetStreamDelivery, StreamSubscription};
+use super::{JetStreamDelivery, StreamSubscription};
 use crate::{
+    api::AckSubject,
     api::{Api, origin},
     durable::{
         settings::{filters, subscribed},
@@ -33,8 +34,15 @@ impl StreamSubscription {
                 self.arrived.pop_front();
                 continue;
             }
-            let delivered = to_delivery(&self.api, &self.durable.scope.namespace, message);
+            let delivered = to_delivery(
+                &self.api,
+                &self.durable.scope.namespace,
+                message,
+                self.read_before,
+            );
             if let Some(ack_subject) = message.reply.as_deref().and_then(AckSubject::parse) {
+                // Another process can replace the durable without a failure of this subscription.
+                self.read_before = self.read_before.max(ack_subject.sequence);
                 self.position
                     .delivered(ack_subject.sequence, ack_subject.stored_at);
             }
@@ -69,7 +77,12 @@ impl StreamSubscription {
 }
 
 /// Converts a message into a delivery. Returns `None` if its reply subject shows that no stream has delivered it.
-fn to_delivery(api: &Api, namespace: &Namespace, message: &Message) -> Option<Delivered> {
+fn to_delivery(
+    api: &Api,
+    namespace: &Namespace,
+    message: &Message,
+    read_before: u64,
+) -> Option<Delivered> {
     let reply = message.reply.clone()?;
     let Some(ack_subject) = AckSubject::parse(&reply) else {
         tracing::warn!(
@@ -83,6 +96,8 @@ fn to_delivery(api: &Api, namespace: &Namespace, message: &Message) -> Option<De
         .as_ref()
         .map(wire::from_nats)
         .unwrap_or_default();
+    let mut handle = JetStreamDelivery::new(api.clone(), reply);
+    handle.is_read_again = ack_subject.deliveries == 1 && ack_subject.sequence <= read_before;
     Some(Delivered {
         message: wire::received(
             &message.subject,
@@ -97,7 +112,7 @@ fn to_delivery(api: &Api, namespace: &Namespace, message: &Message) -> Option<De
         ),
         deliveries: ack_subject.deliveries,
         replay: None,
-        handle: Box::new(JetStreamDelivery::new(api.clone(), reply)),
+        handle: Box::new(handle),
     })
 }
 

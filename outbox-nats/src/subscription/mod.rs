@@ -29,7 +29,6 @@
 //! Messages that have waited here for half of the ack wait are dropped, and the server redelivers them. The module
 //! `unreadable` deals with messages whose headers break the connection.
 
-mod ack_subject;
 mod acknowledge;
 mod backlog;
 mod deliver;
@@ -62,14 +61,14 @@ use crate::{
     durable::{
         backfill::{BackfillReader, PageContent},
         position::DurablePosition,
+        recorded::read_before,
         spec::Durable,
         truncation::TruncationCheck,
     },
 };
 
 pub(crate) use self::{
-    ack_subject::AckSubject, acknowledge::JetStreamDelivery, backlog::BacklogQuery,
-    resubscribe::ResubscribeSignal,
+    acknowledge::JetStreamDelivery, backlog::BacklogQuery, resubscribe::ResubscribeSignal,
 };
 
 /// The time after which the server ends a pull request. The time is short, because the server can keep a request open
@@ -91,6 +90,8 @@ pub(crate) struct StreamSubscription {
     position: DurablePosition,
     timing: PullTiming,
     pull_subject: Subject,
+    /// The sequence up to which a first delivery repeats one of an earlier durable.
+    read_before: u64,
     inbox: Option<PullInbox>,
     /// The messages that were read from the inbox, and are not yet converted to deliveries.
     arrived: VecDeque<Message>,
@@ -154,6 +155,7 @@ impl StreamSubscription {
             api,
             durable,
             position,
+            read_before: read_before(&info.config),
             timing,
             pull_subject,
             inbox: None,

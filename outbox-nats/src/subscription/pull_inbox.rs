@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 
-use super::{ack_subject::AckSubject, demand::PullDemand, status::PullStatus};
+use super::{demand::PullDemand, status::PullStatus};
+use crate::api::AckSubject;
 use crate::connection::{NatsConnection, NatsRequestError};
 
 /// The shortest expiry of a pull request. The server would never end a request with an expiry of zero.

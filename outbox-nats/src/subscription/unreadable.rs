@@ -16,7 +16,7 @@ use outbox_core::broker::Delivered;
 
 use super::JetStreamDelivery;
 use crate::{
-    api::{Api, ApiError, ConsumerInfo, RawStreamMessage, origin},
+    api::{Api, ApiError, ConsumerInfo, RawStreamMessage, Selector, origin},
     durable::spec::Durable,
     wire,
 };
@@ -173,7 +173,10 @@ async fn search_range(
     for filter in &durable.filters {
         let mut sequence = first;
         while sequence <= last {
-            let Some(stored) = api.next_message(&durable.stream, filter, sequence).await? else {
+            let Some(stored) = api
+                .get_message(&durable.stream, &Selector::Next(filter, sequence).for_get())
+                .await?
+            else {
                 break;
             };
             if stored.sequence > last {

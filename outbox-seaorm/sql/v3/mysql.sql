@@ -26,8 +26,34 @@ CREATE INDEX `outbox_stream_message_unread` ON `outbox_stream_message` (is_unrea
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_stream_message', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_stream_message' AND version = 3);
 
+ALTER TABLE `outbox_queue` ADD COLUMN source_position MEDIUMTEXT, LOCK = NONE;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_queue', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_queue' AND version = 3);
+
+ALTER TABLE `outbox_loss` ADD COLUMN server_identity TEXT, LOCK = NONE;
+
+ALTER TABLE `outbox_loss` ADD COLUMN server_started TEXT, LOCK = NONE;
+
+ALTER TABLE `outbox_loss` ADD COLUMN rewind_id BINARY(16), LOCK = NONE;
+
+ALTER TABLE `outbox_loss` ADD COLUMN rewind_paused INT, LOCK = NONE;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_loss', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_loss' AND version = 3);
+
 ALTER TABLE `outbox_job` ADD COLUMN progress_number BIGINT, LOCK = NONE;
 
 ALTER TABLE `outbox_job` ADD COLUMN checkpoint_of BINARY(16), LOCK = NONE;
 
 INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_job', 3, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_job' AND version = 3);
+
+CREATE TABLE IF NOT EXISTS `outbox_consumer` (
+    service VARCHAR(64) NOT NULL,
+    name VARCHAR(64) NOT NULL,
+    subjects MEDIUMTEXT NOT NULL,
+    PRIMARY KEY (service, name)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin
+COMMENT = 'outbox (messaging library): the subjects of each consumer, and the inboxes of moved handlers. Deleting a row can repeat effects.';
+
+SELECT t.service, t.name, t.subjects FROM `outbox_consumer` AS t WHERE 1 = 0;
+
+INSERT INTO `outbox_migration` (table_name, version, applied_at) SELECT 'outbox_consumer', 1, UTC_TIMESTAMP(6) FROM DUAL WHERE NOT EXISTS (SELECT 1 FROM `outbox_migration` WHERE table_name = 'outbox_consumer' AND version = 1);

@@ -28,11 +28,38 @@ CREATE INDEX "outbox_stream_message_unread" ON "outbox_stream_message" (is_unrea
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_stream_message', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_stream_message' AND version = 3);
 
+ALTER TABLE "outbox_queue" ADD COLUMN source_position TEXT;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue' AND version = 3);
+
+ALTER TABLE "outbox_loss" ADD COLUMN server_identity TEXT;
+
+ALTER TABLE "outbox_loss" ADD COLUMN server_started TEXT;
+
+ALTER TABLE "outbox_loss" ADD COLUMN rewind_id UUID;
+
+ALTER TABLE "outbox_loss" ADD COLUMN rewind_paused INTEGER;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_loss', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_loss' AND version = 3);
+
 ALTER TABLE "outbox_job" ADD COLUMN progress_number BIGINT;
 
 ALTER TABLE "outbox_job" ADD COLUMN checkpoint_of UUID;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_job', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_job' AND version = 3);
+
+CREATE TABLE IF NOT EXISTS "outbox_consumer" (
+    service TEXT COLLATE "C" NOT NULL,
+    name TEXT COLLATE "C" NOT NULL,
+    subjects TEXT NOT NULL,
+    PRIMARY KEY (service, name)
+);
+
+SELECT t.service, t.name, t.subjects FROM "outbox_consumer" AS t WHERE 1 = 0;
+
+COMMENT ON TABLE "outbox_consumer" IS 'outbox (messaging library): the subjects of each consumer, and the inboxes of moved handlers. Deleting a row can repeat effects.';
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_consumer', 1, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_consumer' AND version = 1);
 
 DO $revoke$ DECLARE entry record; BEGIN FOR entry IN
 WITH anonymous AS (

@@ -26,8 +26,33 @@ CREATE INDEX "outbox_stream_message_unread" ON "outbox_stream_message" (is_unrea
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_stream_message', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_stream_message' AND version = 3);
 
+ALTER TABLE "outbox_queue" ADD COLUMN source_position TEXT;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_queue', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_queue' AND version = 3);
+
+ALTER TABLE "outbox_loss" ADD COLUMN server_identity TEXT;
+
+ALTER TABLE "outbox_loss" ADD COLUMN server_started TEXT;
+
+ALTER TABLE "outbox_loss" ADD COLUMN rewind_id BLOB;
+
+ALTER TABLE "outbox_loss" ADD COLUMN rewind_paused INTEGER;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_loss', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_loss' AND version = 3);
+
 ALTER TABLE "outbox_job" ADD COLUMN progress_number INTEGER;
 
 ALTER TABLE "outbox_job" ADD COLUMN checkpoint_of BLOB;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_job', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_job' AND version = 3);
+
+CREATE TABLE IF NOT EXISTS "outbox_consumer" (
+    service TEXT NOT NULL,
+    name TEXT NOT NULL,
+    subjects TEXT NOT NULL,
+    PRIMARY KEY (service, name)
+) STRICT;
+
+SELECT t.service, t.name, t.subjects FROM "outbox_consumer" AS t WHERE 1 = 0;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_consumer', 1, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_consumer' AND version = 1);

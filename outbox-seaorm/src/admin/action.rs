@@ -1,6 +1,9 @@
 //! Defines the changes that operators can make, and the words with which tools describe each change.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use outbox_core::{serde_time, store::Component};
 use serde::{Deserialize, Serialize};
@@ -72,11 +75,14 @@ pub enum Action {
     /// warnings name the messages that it does not reach, such as those that still wait in RabbitMQ or Kafka.
     Cancel(Selection),
     /// Deletes a consumer that no process runs: its pending messages, its position in the broker, its inbox rows and its
-    /// pause. Its dead letters stay. A later consumer of this name handles the stream's messages again.
+    /// pause. Its dead letters stay. A later consumer of this name handles the stream's messages again. After a move, the
+    /// other consumer keeps the inbox.
     RemoveConsumer(String),
     /// Ends a consumer's subscription to a subject that no running process handles. A later handler of the subject
     /// counts as a new handler, and misses the messages that are published in the meantime.
     RemoveSubject(SubjectRemoval),
+    /// Makes a paused consumer handle the messages of its streams again when it is resumed. This cannot be undone.
+    Reset(ConsumerReset),
     /// Removes the problem which reports that this consumer has lost messages. The messages are not brought back.
     AcknowledgeLoss(String),
     /// Accepts that no consumer takes the events of this subject, which can have wildcards. The broker in the database
@@ -144,6 +150,7 @@ impl Action {
             Self::Cancel(_) => ActionWords::new("cancel", "Cancel", "cancelled"),
             Self::RemoveConsumer(_) => ActionWords::new("remove", "Remove", "removed"),
             Self::RemoveSubject(_) => ActionWords::new("remove-subject", "Remove", "removed"),
+            Self::Reset(_) => ActionWords::new("reset", "Reset", "reset"),
             Self::AcknowledgeLoss(_) => {
                 ActionWords::new("acknowledge", "Acknowledge", "acknowledged")
             }
@@ -159,6 +166,7 @@ impl Action {
             Self::Erase(_)
             | Self::RemoveConsumer(_)
             | Self::RemoveSubject(_)
+            | Self::Reset(_)
             | Self::AcceptUnread(_) => true,
             #[cfg(feature = "sagas")]
             Self::EraseSaga(_) | Self::ForgetRequests(_) => true,
@@ -233,6 +241,30 @@ impl SubjectRemoval {
             consumer: consumer.into(),
             subject: subject.into(),
             discard: false,
+        }
+    }
+}
+
+/// The consumer that [`Action::Reset`] resets, and how far.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ConsumerReset {
+    /// The consumer's name.
+    pub consumer: String,
+    /// The consumer handles the messages again that were stored since this time. Default: all messages.
+    pub since: Option<SystemTime>,
+    /// If `true`, the reset is also done if a stream no longer has the first of these messages. Default `false`.
+    pub allow_gap: bool,
+}
+
+impl ConsumerReset {
+    /// Creates a reset to the beginning of the consumer's streams.
+    #[must_use]
+    pub fn new(consumer: impl Into<String>) -> Self {
+        Self {
+            consumer: consumer.into(),
+            since: None,
+            allow_gap: false,
         }
     }
 }

@@ -81,6 +81,16 @@ impl Advice {
             Some(Component::Consumer(name)) => Some(name),
             _ => None,
         };
+        if let (Some(consumer), Some(Circumstance::Moved)) = (&consumer, problem.circumstance()) {
+            let finish = match problem.subject() {
+                Some(subject) => Action::RemoveSubject(SubjectRemoval::new(consumer, subject)),
+                None => Action::RemoveConsumer(consumer.clone()),
+            };
+            return Self::apply(
+                "Finish the move when you no longer need the other build.",
+                finish,
+            );
+        }
         if let (Some(consumer), Some(subject)) = (&consumer, problem.subject()) {
             let mut removal = SubjectRemoval::new(consumer, subject);
             removal.discard = true;
@@ -247,6 +257,11 @@ impl Advice {
             ),
             (ProblemKind::NoProcess, _) => Self::show(
                 "If the process runs, read its log. Otherwise start one.",
+                View::Processes,
+            ),
+            (ProblemKind::StreamHistory, _) => Self::show(
+                "No action is needed, unless a new consumer needs the events that its stream no longer has. The notice \
+                 ends after an hour.",
                 View::Processes,
             ),
             (ProblemKind::Behind, _) => Self::for_backlog(problem, details),

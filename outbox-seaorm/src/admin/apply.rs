@@ -134,6 +134,12 @@ impl Admin {
                     return Ok(format!("{subject} is removed; {discarded}"));
                 }
             }
+            Action::Reset(reset) => {
+                self.reset(reset).await?;
+                return Ok(format!(
+                    "{subject} is reset, and stays paused until you resume it"
+                ));
+            }
             Action::AcknowledgeLoss(name) => self.acknowledge_loss(name, &plan.loss).await?,
             Action::AcceptUnread(filter) => self.accept_unread(filter).await?,
             Action::ForgetService => self.forget_service().await?,
@@ -145,7 +151,11 @@ impl Admin {
             }
             Action::TakeOver => {
                 let taken = match self.direct().await? {
-                    Some(direct) => direct.take_over().await?,
+                    Some(direct) => {
+                        let taken = direct.take_over().await?;
+                        self.adopt_positions(&*direct).await?;
+                        taken
+                    }
                     None => Vec::new(),
                 };
                 let names = taken.join(", ");
@@ -305,6 +315,12 @@ impl Admin {
         let change_held = |id, change| sql::changes::change(store, id, change, entry);
         Ok(match (action, &stored) {
             (Action::Edit(_, payload), _) => self.edit(message, &stored, payload, entry).await?,
+            (Action::Discard(_), Letter(number, letter))
+                if crate::moves::letters::is_spare(store, *number, letter).await? =>
+            {
+                resolve::delete_twin(store, &letter.consumer, *number).await?;
+                true
+            }
             (Action::Discard(_), Letter(number, letter)) => {
                 let failure = self.failure_of_letter(letter).await?;
                 resolve::discard(store, *number, letter, entry, failure).await?

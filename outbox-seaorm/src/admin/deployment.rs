@@ -8,7 +8,11 @@ use outbox_core::{
 
 use super::{error::AdminError, handle::Admin, plan::Plan};
 use crate::{
-    dead_letter::replay::schedule, inbox::prune, ingest::source, process::registry,
+    dead_letter::replay::schedule,
+    inbox::{prune, subscriptions},
+    ingest::source,
+    moves,
+    process::registry,
     queue::consumers,
 };
 
@@ -26,11 +30,25 @@ impl Admin {
             .filter(|progress| progress.name == name)
             .map(|progress| progress.pending + progress.ack_pending)
             .sum();
-        plan.warnings.push(format!(
-            "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay. The asker of a \
-             request that no other consumer answers gets the failure `cancelled`.",
-            counted(count, "message")
-        ));
+        let recorded = subscriptions::read(self.store()).await?;
+        let (moved, own): (Vec<_>, Vec<_>) = recorded
+            .current()
+            .filter(|entry| entry.consumer == name)
+            .partition(|entry| recorded.partners(name, &entry.subject).next().is_some());
+        plan.warnings.extend(moved.iter().flat_map(|entry| recorded.partners(name, &entry.subject)).map(|partner| {
+            format!(
+                "This finishes the move of `{}`: consumer `{}` keeps the inbox, and has its own copy of each waiting message \
+                 and dead letter. A build that gives the subject to `{name}` then needs `moved_from`.",
+                partner.subject, partner.consumer
+            )
+        }));
+        if moved.is_empty() || !own.is_empty() {
+            plan.warnings.push(format!(
+                "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay. The asker of a \
+                 request that no other consumer answers gets the failure `cancelled`.",
+                counted(count, "message")
+            ));
+        }
         plan.warnings
             .extend(self.unseen_broker(&processes).map(|broker| {
             format!(
@@ -57,7 +75,18 @@ impl Admin {
         }
         consumers::remove(store, name).await?;
         schedule::withdraw_all(store, name).await?;
-        prune::forget(store, name).await?;
+        moves::letters::delete_shared(store, name, |_| true).await?;
+        prune::forget_consumer(store, name).await?;
+        let recorded = subscriptions::read(store).await?;
+        for inbox in recorded.inboxes(name) {
+            if recorded
+                .0
+                .iter()
+                .all(|entry| entry.consumer == name || entry.inbox != inbox)
+            {
+                prune::forget_inbox(store, inbox).await?;
+            }
+        }
         store.resume(&Component::Consumer(name.to_owned())).await?;
         // The row of each ended process still names the consumer. The name is removed there too, because the command
         // and the dashboard would otherwise keep listing the consumer.
@@ -71,6 +100,10 @@ impl Admin {
                 .retain(|consumer| consumer.name != name);
             registry::set_description(store, process.id, &description).await?;
         }
+        moves::change(store, |recorded| {
+            recorded.0.retain(|entry| entry.consumer != name)
+        })
+        .await?;
         Ok(())
     }
 

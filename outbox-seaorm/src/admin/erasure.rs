@@ -66,6 +66,7 @@ impl Admin {
             consumer: remains.consumer,
             event_type: None,
             key: None,
+            subject: None,
             attempt_id: None,
             location: MessageLocation::Remains,
             saga: None,

@@ -36,7 +36,6 @@ impl Admin {
             return Ok(None);
         };
         let name = &stored.consumer;
-        let checkpoint = Some(&*stored.checkpoint);
         let is_read = processes
             .iter()
             .any(|process| process.is_live() && process.consumer(name).is_some());
@@ -45,13 +44,19 @@ impl Admin {
         } else {
             loss::ReadActivity::Unread
         };
-        let new = loss::observe(&*broker, name, checkpoint, progress, activity).await?;
+        let new = loss::observe(&*broker, name, Some(stored), progress, activity).await?;
         if let Some(new) = &new
             && new.reason.is_some()
         {
             stored.count += new.count;
             stored.reason = new.reason.clone();
             stored.at = None;
+        }
+        if new
+            .as_ref()
+            .is_some_and(|new| new.repaired.is_some() && new.reason.is_none())
+        {
+            stored.reason = None;
         }
         Ok(new)
     }

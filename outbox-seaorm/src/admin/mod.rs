@@ -36,6 +36,7 @@ mod problems;
 mod replay_selection;
 mod replays;
 mod requests;
+mod reset;
 #[cfg(feature = "sagas")]
 mod saga_ref;
 #[cfg(feature = "sagas")]
@@ -53,7 +54,7 @@ mod unread;
 mod waiting;
 
 pub use self::{
-    action::{Action, ReplayOptions, SubjectRemoval},
+    action::{Action, ConsumerReset, ReplayOptions, SubjectRemoval},
     activity::Activity,
     advice::{Advice, Step, View},
     causes::DeadLetterCause,

@@ -43,6 +43,10 @@ impl Admin {
             .await
             .unwrap_or_default();
         known.extend(consumers.into_iter().map(|consumer| consumer.name));
+        let recorded = crate::inbox::subscriptions::read(self.store())
+            .await
+            .unwrap_or_default();
+        known.extend(recorded.0.into_iter().map(|entry| entry.consumer));
         if outbox_core::internal::check_name(name).is_ok() {
             let letters = read::list(self.store(), Some(name), 0, 1)
                 .await

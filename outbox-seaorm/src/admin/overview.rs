@@ -329,7 +329,16 @@ impl Admin {
         losses: &mut [Loss],
     ) -> Result<(), AdminError> {
         self.compare_broker(&overview.processes)?;
-        let progress = self.store().consumers(&self.broker).await?;
+        let mut progress = self.store().consumers(&self.broker).await?;
+        let recorded = crate::inbox::subscriptions::read(self.store()).await?;
+        for consumer in &mut progress {
+            for subject in &consumer.subjects {
+                let partners = recorded.partners(&consumer.name, subject);
+                consumer
+                    .shared
+                    .extend(partners.map(|partner| (subject.clone(), partner.consumer.clone())));
+            }
+        }
         for stored in losses {
             self.update_loss(stored, &progress, &overview.processes)
                 .await?;

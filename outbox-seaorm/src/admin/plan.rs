@@ -164,6 +164,8 @@ pub struct PlannedMessage {
     /// The ordering key.
     pub key: Option<String>,
     #[serde(skip)]
+    pub(super) subject: Option<String>,
+    #[serde(skip)]
     pub(super) attempt_id: Option<Uuid>,
     #[serde(skip)]
     pub(super) location: MessageLocation,
@@ -208,6 +210,7 @@ impl PlannedMessage {
             consumer: letter.consumer,
             event_type: letter.event_type,
             key: letter.key,
+            subject: Some(letter.subject),
             attempt_id: letter.attempt_id,
             location,
             saga: concerned_saga(letter.head.as_deref()),
@@ -222,6 +225,7 @@ impl PlannedMessage {
             consumer: message.consumer,
             event_type: Some(message.event_type),
             key: message.key,
+            subject: message.subject,
             attempt_id: message.attempt_id,
             location: MessageLocation::Pending(message.target),
             saga: concerned_saga(message.head.as_deref()),

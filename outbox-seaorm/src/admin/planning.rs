@@ -119,6 +119,7 @@ impl Admin {
             }
             Action::RemoveConsumer(name) => self.plan_removal(name, &mut plan).await?,
             Action::RemoveSubject(removal) => self.plan_subject_removal(removal, &mut plan).await?,
+            Action::Reset(reset) => self.plan_reset(reset, &mut plan).await?,
             Action::AcknowledgeLoss(name) => self.plan_acknowledgement(name, &mut plan).await?,
             Action::AcceptUnread(filter) => self.plan_acceptance(filter, &mut plan).await?,
             Action::TakeOver | Action::ForgetService => {

@@ -5,7 +5,7 @@ use outbox_core::{
     broker::{Broker, ConsumerSpec, DeadReason, History, StartAt},
     foreign::KeyFunctions,
     internal::counted,
-    store::QueueStore,
+    store::{QueueStore, SubjectRecord, Subscribed},
     subject::{covers, matches, union},
 };
 
@@ -20,7 +20,7 @@ use super::{
     sql::{self, queued::QueuedMessage, settled::Settlements},
     waiting::BacklogPlace,
 };
-use crate::{ingest::source, queue::consumers};
+use crate::{inbox::subscriptions, ingest::source, moves, queue::consumers};
 
 /// The most messages that a plan reads from the consumer's queue.
 const MAX_QUEUED: usize = 1_000_000;
@@ -37,6 +37,20 @@ impl Admin {
         } = removal;
         let kept = self.without_subject(removal).await?;
         plan.subject = format!("subject {subject} of consumer {consumer}");
+        let recorded = subscriptions::read(self.store()).await?;
+        plan.warnings.extend(recorded.partners(consumer, subject).map(|partner| {
+            format!(
+                "This finishes the move of `{}`: consumer `{}` keeps the inbox, and has its own copy of each waiting message \
+                 and dead letter. A build that gives the subject to `{consumer}` then needs `moved_from`.",
+                partner.subject, partner.consumer
+            )
+        }));
+        if recorded
+            .partners(consumer, subject)
+            .any(|partner| covers(&partner.subject, subject))
+        {
+            return Ok(());
+        }
         plan.warnings.push(format!(
             "The consumer keeps `{}`. A handler that returns later is a new one. It misses the messages that wait in the \
              broker now, and those that are published until its deploy. Only a backfill from the stream of the database or of \
@@ -60,6 +74,13 @@ impl Admin {
                 ));
             }
             plan.messages.extend(letters);
+            // A discard would also stop the copy that the handler gets in its new consumer.
+            plan.messages.retain(|message| {
+                message
+                    .subject
+                    .as_ref()
+                    .is_none_or(|subject| !recorded.is_shared(consumer, subject))
+            });
         } else if !letters.is_empty() {
             plan.warnings.push(format!("The subject has {count}, which can block keys. They stay, unless you add `--discard`."));
         }
@@ -83,13 +104,18 @@ impl Admin {
             && !direct.unsubscribe(&kept, &removal.subject).await?
         {
             return Err(AdminError::Refused(format!(
-                "the broker keeps `{}`: a handler needs it after a subject transform, or `Topology::Verify` forbids the change",
+                "the broker keeps `{}`: a handler needs it after a subject transform",
                 removal.subject
             )));
         }
         if let Broker::Source(broker) = &self.broker {
             source::unbind(store, broker, &kept.name, &removal.subject).await?;
         }
+        moves::letters::delete_shared(store, &kept.name, |subject| {
+            is_removed(removal, &kept, subject)
+        })
+        .await?;
+        moves::change(store, |recorded| record_removal(recorded, removal, &kept)).await?;
         Ok(consumers::keep_subjects(store, &kept.name, &kept.subjects).await?)
     }
 
@@ -150,6 +176,7 @@ impl Admin {
             start: StartAt::Now,
             order: None,
             history: History::Unknown,
+            recorded: Default::default(),
             limits: Default::default(),
             keys: KeyFunctions::default(),
             sagas: Default::default(),
@@ -208,9 +235,35 @@ impl Admin {
         let settlements = Settlements::read(self.store(), ids).await?;
         messages.retain(|message| {
             let id = message.message_id;
-            id.is_some_and(|id| settlements.state(id, consumer).is_none())
+            id.is_some_and(|id| {
+                settlements
+                    .state(id, consumer, message.subject.as_deref())
+                    .is_none()
+            })
         });
         Ok(messages)
+    }
+}
+
+/// Marks the consumer's entries within the removed subject, except those that it keeps.
+fn record_removal(recorded: &mut SubjectRecord, removal: &SubjectRemoval, kept: &ConsumerSpec) {
+    let name = &removal.consumer;
+    for subject in kept.subjects.iter().chain([&removal.subject]) {
+        if recorded.of(name).all(|entry| entry.subject != *subject) {
+            let entry = Subscribed::new(name, subject, recorded.inbox(name, subject));
+            recorded.0.push(entry);
+        }
+    }
+    for entry in recorded
+        .0
+        .iter_mut()
+        .filter(|entry| entry.consumer == *name)
+    {
+        let is_kept = kept
+            .subjects
+            .iter()
+            .any(|filter| covers(filter, &entry.subject));
+        entry.is_removed |= covers(&removal.subject, &entry.subject) && !is_kept;
     }
 }
 

@@ -83,7 +83,9 @@ impl Admin {
         let settlements = Settlements::read(self.store(), ids).await?;
         messages.retain(|message| {
             let consumer = message.consumer.as_deref().unwrap_or_default();
-            settlements.state(message.message_id, consumer).is_none()
+            settlements
+                .state(message.message_id, consumer, message.subject.as_deref())
+                .is_none()
         });
         Ok((messages, gaps))
     }

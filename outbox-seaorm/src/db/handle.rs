@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicI64},
     time::{Duration, SystemTime},
 };
 
@@ -40,6 +40,8 @@ pub struct Db {
     pub(crate) single_flight: Arc<SingleFlight>,
     /// The result of the [probe](Self::check_libraries), once one has ended.
     pub(crate) assumptions: Arc<OnceLock<Assumptions>>,
+    /// The [server](super::failover) that this process has last seen, or 0.
+    pub(crate) server_mark: Arc<AtomicI64>,
     /// The reason why the user's connection cannot be used, if there is one.
     pub(crate) problem: Option<&'static str>,
 }

@@ -12,6 +12,7 @@ pub(crate) mod dialect;
 pub(crate) mod driver;
 pub(crate) mod echo;
 pub(crate) mod error;
+pub(crate) mod failover;
 pub(crate) mod guard;
 mod handle;
 pub(crate) mod handler_transaction;

@@ -22,6 +22,7 @@
 
 mod announce;
 pub(crate) mod copies;
+pub(crate) mod earlier;
 pub(crate) mod read;
 pub(crate) mod replay;
 pub(crate) mod resolve;

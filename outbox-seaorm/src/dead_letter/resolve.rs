@@ -18,7 +18,7 @@ use crate::{
         dialect::{Fragment, sql},
         system_transaction::SystemTransaction,
     },
-    inbox::discard,
+    inbox::{discard, subscriptions},
     outbox::{cancellation, request_failure::CancelledRequest},
     queue::{
         claims,
@@ -29,6 +29,8 @@ use crate::{
 };
 
 const CHANGE: &str = "change a dead letter";
+/// The `blocking_seq` of a letter that has come with a moved handler, until its message reaches the front of its key.
+pub(crate) const WILL_BLOCK: i64 = -1;
 
 /// A transaction that has locked a letter and the queue of its consumer.
 struct LockedLetter<'a> {
@@ -95,7 +97,9 @@ impl<'a> LockedLetter<'a> {
     async fn commit(self, change: Fragment) -> Result<bool, StoreError> {
         let Self { tx, queue, .. } = self;
         if let Some(BlockingMessage { seq, chain }) = self.blocker {
-            let next = queue.delete_and_find_next(&tx, &[seq], vec![chain]).await?;
+            let next = queue
+                .delete_and_find_next(&tx, &[seq], None, vec![chain])
+                .await?;
             if !next.is_empty() {
                 tx.execute(claims::release(&queue, &next)).await?;
             }
@@ -140,14 +144,36 @@ fn key(letter: &DeadLetter) -> Option<MessageKey> {
 }
 
 /// Returns the statements that record the message in the inbox as discarded, so that a later copy has no effect.
-fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Vec<Statement> {
+async fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Result<Vec<Statement>, StoreError> {
     // A reused id belongs to another message, which can still need the inbox row.
     let Some(key) = key(letter).filter(|_| letter.reason != DeadReason::ReusedId) else {
-        return Vec::new();
+        return Ok(Vec::new());
     };
-    let mut statements = Vec::from(discard::statements(store, &letter.consumer, key));
-    statements.extend(cancellation::mark_exactly(store, &letter.consumer, key));
-    statements
+    let recorded = subscriptions::read(store).await?;
+    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
+    let mut statements = Vec::from(discard::statements(store, inbox, key));
+    statements.extend(cancellation::mark_exactly(store, inbox, key));
+    Ok(statements)
+}
+
+/// Deletes a letter whose message is the concern of another consumer with the same inbox, and unblocks its key.
+pub(crate) async fn delete_twin(
+    store: &SeaOrm,
+    consumer: &str,
+    number: u64,
+) -> Result<(), StoreError> {
+    if let Some(locked) = LockedLetter::begin(
+        store,
+        consumer,
+        number,
+        "state IN ('dead', 'replaying')",
+        vec![],
+    )
+    .await?
+    {
+        locked.delete().await?;
+    }
+    Ok(())
 }
 
 /// Discards a dead letter. `entry` is the id of the operator's action in the audit log. Returns `false` if the letter
@@ -160,7 +186,7 @@ pub(crate) async fn discard(
     failure: Option<CancelledRequest>,
 ) -> Result<bool, StoreError> {
     let mut changes = sql!("state = 'discarded', entry = ${entry}, discarded_at = {store.now()}");
-    let inbox = suppress(store, letter);
+    let inbox = suppress(store, letter).await?;
     let Some(locked) =
         LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await?
     else {
@@ -181,9 +207,11 @@ pub(crate) async fn restore(
     number: u64,
     letter: &DeadLetter,
 ) -> Result<bool, StoreError> {
+    let recorded = subscriptions::read(store).await?;
+    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
     let undo = key(letter)
         .into_iter()
-        .flat_map(|key| discard::undo(store, &letter.consumer, key))
+        .flat_map(|key| discard::undo(store, inbox, key))
         .collect();
     match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
         Some(locked) => locked.set(sql!("state = 'dead'")).await,
@@ -200,7 +228,7 @@ pub(crate) async fn erase(
     failure: Option<CancelledRequest>,
 ) -> Result<bool, StoreError> {
     let condition = "state IN ('dead', 'discarded')";
-    let inbox = suppress(store, letter);
+    let inbox = suppress(store, letter).await?;
     let Some(locked) =
         LockedLetter::begin(store, &letter.consumer, number, condition, inbox).await?
     else {

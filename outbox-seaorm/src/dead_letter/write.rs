@@ -21,6 +21,7 @@ use crate::{
         packet::{self, PacketLimit},
         system_transaction::SystemTransaction,
     },
+    inbox::subscriptions,
     queue::{delivery::chain, message::lines},
 };
 
@@ -51,10 +52,15 @@ pub(crate) async fn store(
     let is_first_outcome = announcement.is_some_and(|announcement| announcement.is_outcome)
         && replayed.is_none()
         && letter.reason != DeadReason::TransactionEnded;
+    let recorded = if is_first_outcome {
+        subscriptions::read(store).await?
+    } else {
+        Default::default()
+    };
     let request = key
         .filter(|_| is_first_outcome)
         .map(|message| FailedRequest {
-            consumer: &letter.consumer,
+            consumer: recorded.inbox(&letter.consumer, &letter.message.subject),
             message,
         });
     let mut row = LetterRow {

@@ -142,11 +142,12 @@ fn aside(message: MessageKey, copy_id: Uuid) -> Uuid {
 
 async fn read(store: &SeaOrm, claim: &CheckpointClaim) -> Result<SavedCheckpoint, StoreError> {
     let select = sql!(
-        "SELECT progress, progress_number FROM {store.tables().job} WHERE {is_row_of(store, &claim.consumer, claim.message)}"
+        "SELECT progress, progress_number, saves FROM {store.tables().job} WHERE {is_row_of(store, &claim.consumer, claim.message)}"
     );
     let checkpoint = store.fetch_one(READ, store.statement(select), |row| {
         Ok(SavedCheckpoint {
             value: row.get("progress")?,
+            saves: row.get("saves")?,
             number: row.get("progress_number")?,
         })
     });

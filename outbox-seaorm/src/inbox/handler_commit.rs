@@ -25,8 +25,8 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
     store.dialect().commit_blocker().is_some()
 }
 
-/// Returns the first statements of an inbox transaction. They limit how long the transaction may be idle, make a
-/// handler's own COMMIT fail where that is possible, and set the [guard savepoint](crate::db::guard).
+/// Returns the first statements of an inbox transaction. They check the [server](crate::db::failover), limit how long the
+/// transaction may be idle, make a handler's own COMMIT fail where that is possible, and set the [guard savepoint](crate::db::guard).
 pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     // If the writer's previous transaction has failed, the writer still lists that transaction's unfinished rows. This
     // call empties the list.
@@ -36,7 +36,14 @@ pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     let limit_idle = writer
         .idle_limit()
         .and_then(|idle| dialect.limit_idle(idle, session_limit));
+    let check_server = writer.server().map(|server| {
+        format!(
+            "SELECT 1 FROM (SELECT 1) AS one WHERE NOT ({})",
+            store.is_on_server(Some(server))
+        )
+    });
     let mut statements = Vec::new();
+    statements.extend(check_server.as_deref());
     statements.extend(limit_idle.as_deref());
     statements.extend(dialect.commit_blocker().map(|blocker| blocker.block));
     statements.push(store.handling_guard());

@@ -1,12 +1,14 @@
 //! Looks for the dead letter of a message, before a copy of that message reaches a handler.
 
-use outbox_core::{error::StoreError, wire::ANNOUNCEMENT};
-use uuid::Uuid;
+use outbox_core::{error::StoreError, internal::ANSWERS, store::MessageKey, wire::ANNOUNCEMENT};
 
 use super::read_beside::read_beside;
 use crate::{
     SeaOrm,
-    db::dialect::{Query, sql},
+    db::{
+        dialect::{Query, sql},
+        index_scan::unindexed,
+    },
 };
 
 const LOOK_UP: &str = "look for the dead letter of a message";
@@ -17,13 +19,19 @@ pub(super) async fn is_announced(
     store: &SeaOrm,
     tx: Option<&dyn Query>,
     consumer: &str,
-    fingerprint: Uuid,
+    message: MessageKey,
 ) -> Result<bool, StoreError> {
-    let consumer = store.service.qualify(consumer);
-    // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the consumer.
+    // Only one handler of a service answers a request, so a letter in another consumer is from before a move.
+    let of_service = store.service.owns("service");
+    let answers = format!("%{ANSWERS}: true%");
+    let is_own = unindexed(&sql!(
+        "{of_service} AND fingerprint = ${message.fingerprint()}"
+    ));
+    // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters.
+    let id = message.published_id();
     let select = sql!(
-        "SELECT headers FROM {store.tables().dead_letter} \
-         WHERE consumer = ${consumer} AND fingerprint BETWEEN ${fingerprint} AND ${fingerprint} ORDER BY fingerprint"
+        "SELECT headers FROM {store.tables().dead_letter} WHERE message_id BETWEEN ${id} AND ${id} AND {is_own} \
+         AND (consumer = ${store.service.qualify(consumer)} OR headers LIKE ${answers}) ORDER BY message_id"
     );
     let headers = read_beside(store, tx, LOOK_UP, select, |row| {
         row.get::<String>("headers")

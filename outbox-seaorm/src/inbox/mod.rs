@@ -18,4 +18,5 @@ mod shared_transaction;
 pub(crate) mod sqlx_argument;
 mod statement;
 mod store;
+pub(crate) mod subscriptions;
 mod versions;

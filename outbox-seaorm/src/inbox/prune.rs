@@ -8,10 +8,12 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
+use super::checkpoint::CHECKPOINT;
 use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, InboxKey, padded, sql},
+        index_scan::unindexed,
         tables::{Table, Tables},
     },
 };
@@ -112,42 +114,97 @@ async fn old_rows(
     page.await
 }
 
-/// Deletes all rows of a consumer, a page at a time. Returns whether the consumer had any rows.
-pub(crate) async fn forget(store: &SeaOrm, consumer: &str) -> Result<bool, StoreError> {
-    let tables = store.tables();
-    let consumer = store.service.qualify(consumer);
-    let mut deleted = 0;
-    for table in [&tables.inbox, &tables.attempt, &tables.job] {
-        deleted += delete_in_pages(store, table, &consumer).await?;
-    }
-    for table in [&tables.version, &tables.loss] {
-        let delete = sql!("DELETE FROM {table} WHERE consumer = ${consumer}");
-        let done = store.execute(FORGET, store.statement(delete));
-        deleted += done.await?.rows_affected();
-    }
-    Ok(deleted > 0)
+/// Deletes the attempts and the position of a removed consumer.
+pub(crate) async fn forget_consumer(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
+    forget_attempts(store, consumer).await?;
+    let delete = sql!(
+        "DELETE FROM {store.tables().loss} WHERE consumer = ${store.service.qualify(consumer)}"
+    );
+    store
+        .execute(FORGET, store.statement(delete))
+        .await
+        .map(drop)
 }
 
-/// Deletes the rows of `consumer` from a table with the column `message_id`, and returns their number.
-async fn delete_in_pages(store: &SeaOrm, table: &Table, consumer: &str) -> Result<u64, StoreError> {
-    let mut deleted = 0;
+pub(crate) async fn forget_attempts(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
+    delete_in_pages(
+        store,
+        &store.tables().attempt,
+        &store.service.qualify(consumer),
+        &sql!("1 = 1"),
+    )
+    .await
+}
+
+/// Deletes the rows, the checkpoints, the cancellations and the versions of an inbox that no consumer has any more.
+pub(crate) async fn forget_inbox(store: &SeaOrm, inbox: &str) -> Result<(), StoreError> {
+    let tables = store.tables();
+    let inbox = store.service.qualify(inbox);
+    for table in [&tables.inbox, &tables.job] {
+        delete_in_pages(store, table, &inbox, &sql!("1 = 1")).await?;
+    }
+    forget_versions(store, &inbox).await
+}
+
+/// Makes an inbox forget the messages that were handled since a time, or all of them with their versions. Messages that
+/// were discarded, cancelled or replaced stay without an effect.
+pub(crate) async fn forget_handled(
+    store: &SeaOrm,
+    inbox: &str,
+    since: Option<SystemTime>,
+) -> Result<(), StoreError> {
+    let inbox = store.service.qualify(inbox);
+    let is_handled = sql!(
+        "discarded = 0 AND processed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
+    );
+    delete_in_pages(
+        store,
+        &store.tables().inbox,
+        &inbox,
+        &unindexed(&is_handled),
+    )
+    .await?;
+    // An unfinished job would skip the chunks whose results the operator removes.
+    let delete = sql!(
+        "DELETE FROM {store.tables().job} WHERE service = ${store.service.name().unwrap_or_default()} AND kind = '{CHECKPOINT}' \
+         AND consumer = ${inbox} AND changed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
+    );
+    store.execute(FORGET, store.statement(delete)).await?;
+    match since {
+        Some(_) => Ok(()),
+        None => forget_versions(store, &inbox).await,
+    }
+}
+
+async fn forget_versions(store: &SeaOrm, inbox: &str) -> Result<(), StoreError> {
+    let delete = sql!("DELETE FROM {store.tables().version} WHERE consumer = ${inbox}");
+    store
+        .execute(FORGET, store.statement(delete))
+        .await
+        .map(drop)
+}
+
+/// Deletes the rows of `consumer` that meet `condition` from a table with the column `message_id`.
+async fn delete_in_pages(
+    store: &SeaOrm,
+    table: &Table,
+    consumer: &str,
+    condition: &Fragment,
+) -> Result<(), StoreError> {
     let mut from = Uuid::nil();
     loop {
         let page = store.statement(sql!(
-            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${from} \
+            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${from} AND {condition} \
              ORDER BY message_id LIMIT {PAGE}"
         ));
         let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
         let Some(last) = ids.last() else {
-            return Ok(deleted);
+            return Ok(());
         };
         from = *last;
         let delete = sql!(
             "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND consumer = ${consumer}"
         );
-        deleted += store
-            .execute(FORGET, store.statement(delete))
-            .await?
-            .rows_affected();
+        store.execute(FORGET, store.statement(delete)).await?;
     }
 }

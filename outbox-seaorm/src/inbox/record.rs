@@ -30,6 +30,7 @@ use crate::{
         dialect::{Column, Fragment, Items, literal, sql},
         driver::SqlLibrary,
         error::{DatabaseError, failed, is_duplicate},
+        failover::server_changed,
         guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
         pools::SessionFilter,
@@ -157,6 +158,21 @@ async fn with_row_wait_limit<T>(
 /// `whole_call` has `messages`, and those that the transaction records later. If one of them has a cancellation, each new
 /// message is [`Recorded::Cancelled`].
 pub(crate) async fn begin(
+    store: &SeaOrm,
+    isolation: Option<IsolationLevel>,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+    whole_call: &[MessageKey],
+) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
+    match begin_and_record(store, isolation, writer, messages, whole_call).await {
+        Err(error) if Box::pin(store.has_left_server(writer.server(), &error)).await => {
+            Err(server_changed(RECORD))
+        }
+        begun => begun,
+    }
+}
+
+async fn begin_and_record(
     store: &SeaOrm,
     isolation: Option<IsolationLevel>,
     writer: &InboxWriter,

@@ -211,7 +211,7 @@ impl InboxStore for SeaOrm {
         message: MessageKey,
     ) -> Result<bool, StoreError> {
         let tx = tx.map(|tx| tx as &dyn Query);
-        letter::is_announced(self, tx, consumer, message.fingerprint()).await
+        letter::is_announced(self, tx, consumer, message).await
     }
 
     async fn look_up(

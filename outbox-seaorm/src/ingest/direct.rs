@@ -7,6 +7,7 @@ use outbox_core::broker::{
 use super::{
     in_order::InOrder,
     input::BackfillInput,
+    lost_commits::Recovery::BySubscription,
     merged::Merged,
     problems::IngestProblems,
     queueless::QueuelessSubscription,
@@ -38,12 +39,26 @@ pub(super) async fn subscribe(
         // The streams are not merged by time, so that one stream that does not answer holds up no other.
         DeliveryMode::GlobalLimit | DeliveryMode::KeyLimit => {
             let input = InOrder::new(broker.subscribe(spec).await?, spec, problems.clone());
-            Some(Transfer::new(store, spec, &info, &problems, input))
+            Some(Transfer::new(
+                store,
+                spec,
+                &info,
+                &problems,
+                input,
+                BySubscription,
+            ))
         }
         // A subject was added to the consumer. The stream's older messages of that subject go through the queue.
         DeliveryMode::Plain if direct.pending().await?.needs_backfill => {
             let input = BackfillInput(broker.subscribe(spec).await?);
-            Some(Transfer::new(store, spec, &info, &problems, input))
+            Some(Transfer::new(
+                store,
+                spec,
+                &info,
+                &problems,
+                input,
+                BySubscription,
+            ))
         }
         // The consumer has needed a queue before. It keeps reading that queue, because other processes can still fill it.
         DeliveryMode::Plain if queue::exists(store, &spec.name).await? => None,
@@ -79,7 +94,14 @@ fn ordered_transfer(
         .map(|stream| InOrder::new(stream, spec, problems.clone()))
         .collect();
     match <[_; 1]>::try_from(inputs) {
-        Ok([input]) => Transfer::new(store, spec, broker, problems, input),
-        Err(inputs) => Transfer::new(store, spec, broker, problems, Merged::new(inputs)),
+        Ok([input]) => Transfer::new(store, spec, broker, problems, input, BySubscription),
+        Err(inputs) => Transfer::new(
+            store,
+            spec,
+            broker,
+            problems,
+            Merged::new(inputs),
+            BySubscription,
+        ),
     }
 }

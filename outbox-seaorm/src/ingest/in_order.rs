@@ -300,6 +300,12 @@ impl Input for InOrder {
         }
     }
 
+    fn reads_again(&self) -> bool {
+        self.buffer
+            .iter()
+            .any(|buffered| buffered.handle.is_read_again())
+    }
+
     async fn ack(&mut self) {
         let returned = std::mem::take(&mut self.returned);
         let stored: Vec<_> = self.buffer.drain(..returned).collect();

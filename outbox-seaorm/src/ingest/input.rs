@@ -15,6 +15,16 @@ pub(super) trait Input: Send + 'static {
     /// Returns up to `max` messages in the order of their stream. Returns within some seconds if there are none.
     async fn receive(&mut self, max: usize) -> Result<Received, BrokerError>;
 
+    /// Returns whether the last `receive` has returned messages that the consumer can have got before its last rewind.
+    fn reads_again(&self) -> bool {
+        false
+    }
+
+    /// Returns the position after the last `receive`, if the database has to commit it with the messages.
+    fn position(&self) -> Option<String> {
+        None
+    }
+
     /// Acknowledges the messages of the last `receive`. If the acknowledgement is lost, the broker redelivers them.
     async fn ack(&mut self);
 
@@ -27,6 +37,8 @@ pub(super) enum Received {
     Page(ReceivedPage),
     /// This process cannot reach the broker. Another process may be able to continue.
     Stalled,
+    /// The queue has lost this number of messages that this process had committed.
+    LostCommits(u64),
     /// No further message will come.
     Ended,
 }

@@ -43,7 +43,7 @@ impl MergedStream {
                 StreamStatus::HasPage
             }
             Received::Stalled => StreamStatus::Stalled,
-            Received::Page(_) | Received::Ended => StreamStatus::Waiting,
+            Received::Page(_) | Received::LostCommits(_) | Received::Ended => StreamStatus::Waiting,
         }
     }
 
@@ -148,6 +148,10 @@ impl Input for Merged {
             },
             caught_up: statuses.iter().all(|status| *status == StreamStatus::Empty),
         }))
+    }
+
+    fn reads_again(&self) -> bool {
+        self.streams.iter().any(|stream| stream.input.reads_again())
     }
 
     /// Acknowledges only the pages that are merged completely, because an input acknowledges its page as a whole.

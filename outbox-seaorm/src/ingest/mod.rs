@@ -13,6 +13,7 @@
 mod direct;
 mod in_order;
 mod input;
+mod lost_commits;
 mod merged;
 mod problems;
 mod queueless;
@@ -30,22 +31,27 @@ use futures_util::future::try_join_all;
 use outbox_core::{
     broker::{
         Broker, BrokerError, BrokerErrorKind, ConsumerProgress, ConsumerSpec, DeadLetter, Instance,
-        SubscribingBroker, Subscription,
+        StreamPosition, SubscribingBroker, Subscription,
     },
     error::StoreError,
     internal::Chain,
-    store::{Announcement, ConsumerDescription, MessageKey, QueueStore},
+    store::{
+        Announcement, ConsumerDescription, EarlierOutcome, MessageKey, Move, QueueStore,
+        SubjectRecord,
+    },
 };
 use tokio::time::Instant;
 
 use crate::{
     SeaOrm,
     dead_letter::{
-        copies,
+        copies, earlier,
         replay::{schedule, subscription::ReplaySubscription, unhandled},
         resolve,
         write::{self, DlqCopy},
     },
+    inbox::subscriptions,
+    moves,
     queue::{
         self, broadcast::BroadcastSubscription, broker_error, consumer_queue::Queue, progress,
     },
@@ -99,6 +105,52 @@ impl QueueStore for SeaOrm {
                 Ok(Box::new(broadcast.map_err(broker_error)?))
             }
         }
+    }
+
+    async fn subscriptions(&self) -> Result<SubjectRecord, StoreError> {
+        subscriptions::read(self).await
+    }
+
+    async fn prepare_move(
+        &self,
+        broker: &Broker,
+        spec: &ConsumerSpec,
+        planned: &Move,
+    ) -> Result<(), BrokerError> {
+        match broker {
+            Broker::Source(source) => source::prepare_move(self, source, spec, planned).await,
+            Broker::Direct(_) | Broker::Database(_) => Ok(()),
+        }
+    }
+
+    async fn record_subscriptions(
+        &self,
+        old: &SubjectRecord,
+        new: &SubjectRecord,
+        planned: &[Move],
+    ) -> Result<bool, StoreError> {
+        moves::record(self, old, new, planned).await
+    }
+
+    async fn settle_moved_letters(&self) -> Result<(), StoreError> {
+        moves::maintain(self).await
+    }
+
+    async fn earlier_outcome(
+        &self,
+        consumer: &str,
+        key: MessageKey,
+        origin: &StreamPosition,
+    ) -> Result<Option<EarlierOutcome>, StoreError> {
+        earlier::outcome(self, consumer, key, origin).await
+    }
+
+    async fn retry_delay(
+        &self,
+        consumer: &str,
+        id: uuid::Uuid,
+    ) -> Result<Option<Duration>, StoreError> {
+        earlier::retry_delay(self, consumer, id).await
     }
 
     fn subscribe_replays(&self, spec: &ConsumerSpec) -> Box<dyn Subscription> {

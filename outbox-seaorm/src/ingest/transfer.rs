@@ -26,13 +26,14 @@ use uuid::Uuid;
 
 use super::{
     input::{Input, Received, ReceivedPage},
+    lost_commits::{KnownOrigins, Recovery},
     problems::IngestProblems,
 };
 use crate::{
     SeaOrm,
     db::{error::is_untranslatable, text::ascii},
     outbox::lease,
-    queue,
+    queue::{self, TransferredPage},
     store::Renewal,
 };
 
@@ -72,6 +73,7 @@ impl Transfer {
         broker: &BrokerInfo,
         problems: &IngestProblems,
         input: impl Input,
+        recovery: Recovery,
     ) -> Self {
         let queue = store.service.qualify(&spec.name);
         let worker = TransferWorker {
@@ -82,6 +84,7 @@ impl Transfer {
             queue,
             problems: problems.clone(),
             input: Box::new(input),
+            recovery,
         };
         Self {
             store: store.clone(),
@@ -164,6 +167,7 @@ struct TransferWorker {
     lease_name: String,
     problems: IngestProblems,
     input: Box<dyn Input>,
+    recovery: Recovery,
 }
 
 impl TransferWorker {
@@ -210,7 +214,10 @@ impl TransferWorker {
         lease: &Lease,
         stop: &CancellationToken,
     ) -> Result<TransferEnd, BrokerError> {
+        self.recovery.check(&self.store, &self.consumer).await?;
         let max = self.input.page_size();
+        let mut known = None;
+        let mut stored_position = None;
         let error = loop {
             let received = tokio::select! {
                 biased;
@@ -222,19 +229,49 @@ impl TransferWorker {
                 Received::Page(page) => page,
                 Received::Stalled => return Ok(TransferEnd::Stalled),
                 Received::Ended => return Ok(TransferEnd::Finished),
+                Received::LostCommits(count) => {
+                    return Err(self
+                        .recovery
+                        .begin(&self.store, &self.consumer, count)
+                        .await);
+                }
             };
+            known = match (self.input.reads_again(), known) {
+                (false, _) => None,
+                (true, Some(known)) => Some(known),
+                (true, None) => match KnownOrigins::read(&self.store, &self.queue).await {
+                    Ok(known) => Some(known),
+                    Err(error) => break error,
+                },
+            };
+            if let Some(known) = &known {
+                page.messages.retain(|(_, origin)| !known.contains(origin));
+            }
             // A message of another system gets its id and its ordering key here, because the queue needs both.
             for (message, origin) in &mut page.messages {
                 foreign::normalize(message, origin);
                 self.keys.apply(message, origin);
             }
-            let stored = match page.messages.as_slice() {
-                [] if page.caught_up => lease::renew_caught_up(&self.store, lease).await,
-                [] => self.store.renew(lease).await,
-                _ => self.store_page(&mut page, lease, stop).await,
+            let position = self
+                .input
+                .position()
+                .filter(|position| stored_position.as_ref() != Some(position));
+            let stored = match (page.messages.as_slice(), &position) {
+                ([], None) if page.caught_up => lease::renew_caught_up(&self.store, lease)
+                    .await
+                    .map(|()| None),
+                ([], None) => self.store.renew(lease).await.map(|()| None),
+                _ => {
+                    self.store_page(&mut page, position.as_deref(), lease, stop)
+                        .await
+                }
             };
-            if let Err(error) = stored {
-                break error;
+            match stored {
+                Ok(None) => stored_position = position.or(stored_position),
+                Ok(Some(lost)) => {
+                    return Err(self.recovery.begin(&self.store, &self.consumer, lost).await);
+                }
+                Err(error) => break error,
             }
             self.input.ack().await;
         };
@@ -244,7 +281,8 @@ impl TransferWorker {
         }
     }
 
-    /// Commits a page to the queue, and retries after an error for as long as this process holds the lease.
+    /// Commits a page to the queue, and retries after an error for as long as this process holds the lease. Returns the
+    /// number of lost messages instead, if the queue lacks earlier pages.
     ///
     /// The page is not returned to the broker after an error. Each return would count as a delivery, and a broker can
     /// limit the deliveries of a message.
@@ -252,9 +290,10 @@ impl TransferWorker {
     async fn store_page(
         &mut self,
         page: &mut ReceivedPage,
+        position: Option<&str>,
         lease: &Lease,
         stop: &CancellationToken,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<u64>, StoreError> {
         let renewal = if page.caught_up {
             Renewal::CaughtUp
         } else {
@@ -262,8 +301,14 @@ impl TransferWorker {
         };
         let mut failures = 0;
         let result = loop {
-            let appended =
-                queue::append_transferred(&self.store, &self.queue, &page.messages, lease, renewal);
+            let messages = &page.messages;
+            let appended = queue::append_transferred(
+                &self.store,
+                &self.queue,
+                TransferredPage { messages, position },
+                lease,
+                renewal,
+            );
             let error = match appended.await {
                 Err(error) if error.kind() != StoreErrorKind::Fenced => error,
                 result => break result,

@@ -40,6 +40,8 @@ const ROUNDS: usize = 4;
 pub(crate) struct OperatorCancellation<'a> {
     pub(crate) store: &'a SeaOrm,
     pub(crate) consumer: &'a str,
+    /// The inbox of the messages, which also has their marks.
+    pub(crate) inbox: &'a str,
     /// The id of the action in the audit log.
     pub(crate) entry: i64,
 }
@@ -85,10 +87,10 @@ impl OperatorCancellation<'_> {
         let store = self.store;
         let is_own = unindexed(&sql!("state = 'discarded' AND entry = ${self.entry}"));
         let letters = sql!(
-            "DELETE FROM {store.tables().dead_letter} WHERE {self.is_among(ids)} AND {is_own}"
+            "DELETE FROM {store.tables().dead_letter} WHERE {self.is_among(self.consumer, ids)} AND {is_own}"
         );
         self.commit(vec![
-            cancellation::unmark(store, self.consumer, ids),
+            cancellation::unmark(store, self.inbox, ids),
             store.statement(letters),
         ])
         .await
@@ -108,7 +110,7 @@ impl OperatorCancellation<'_> {
         let mut rest = ids.as_slice();
         while !rest.is_empty() {
             let (chunk, later) = rest.split_at(store.dialect().insert_chunk_size(rest.len()));
-            statements.push(cancellation::insert_all(store, self.consumer, chunk, MARK));
+            statements.push(cancellation::insert_all(store, self.inbox, chunk, MARK));
             rest = later;
         }
         for table in [&store.tables().inbox, &store.tables().dead_letter] {
@@ -135,7 +137,7 @@ impl OperatorCancellation<'_> {
         messages.retain(|key| !has_started(&open_attempts, key) && !ended.contains(&key.id()));
         // The rows go in ascending order, as those of handlers do. That prevents deadlocks.
         messages.sort_by_key(MessageKey::id);
-        let statements = discard::insert_all(store, self.consumer, &messages, discard::CANCELLED);
+        let statements = discard::insert_all(store, self.inbox, &messages, discard::CANCELLED);
         self.commit(statements).await
     }
 
@@ -161,7 +163,7 @@ impl OperatorCancellation<'_> {
         let store = self.store;
         let ids = Vec::from_iter(messages.iter().map(MessageKey::id_in_source));
         let select = sql!(
-            "SELECT message_id, open_starts FROM {store.tables().attempt} WHERE {self.is_among(&ids)}"
+            "SELECT message_id, open_starts FROM {store.tables().attempt} WHERE {self.is_among(self.consumer, &ids)}"
         );
         let rows = store.fetch(CANCEL, store.statement(select), |row| {
             Ok((row.get("message_id")?, row.get("open_starts")?))
@@ -174,8 +176,13 @@ impl OperatorCancellation<'_> {
         if ids.is_empty() {
             return Ok(HashSet::new());
         }
+        let name = if *table == self.store.tables().inbox {
+            self.inbox
+        } else {
+            self.consumer
+        };
         let select = self.store.statement(sql!(
-            "SELECT message_id FROM {table} WHERE {self.is_among(&ids)}"
+            "SELECT message_id FROM {table} WHERE {self.is_among(name, &ids)}"
         ));
         let found = self
             .store
@@ -183,10 +190,8 @@ impl OperatorCancellation<'_> {
         Ok(found.await?.into_iter().collect())
     }
 
-    fn is_among(&self, ids: &[Uuid]) -> Fragment {
-        let is_own = unindexed(&sql!(
-            "consumer = ${self.store.service.qualify(self.consumer)}"
-        ));
+    fn is_among(&self, name: &str, ids: &[Uuid]) -> Fragment {
+        let is_own = unindexed(&sql!("consumer = ${self.store.service.qualify(name)}"));
         sql!("message_id IN ({Fragment::list(padded(ids))}) AND {is_own}")
     }
 }

@@ -21,6 +21,7 @@ use crate::{
         index_scan::unindexed,
     },
     dead_letter::replay::delivery,
+    inbox::subscriptions,
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
     queue::delivery::settle,
 };
@@ -123,12 +124,21 @@ async fn delayed_retries(
     let mut retries = retries.await?;
     let followed = followed_cancellations(store, &retries).await?;
     let all_consumers = store.service.qualify(ALL_CONSUMERS);
+    let recorded = subscriptions::read(store).await?;
     retries.retain(|retry| {
+        let inboxes =
+            recorded.inboxes(store.service.unqualify(&retry.consumer).unwrap_or_default());
+        let is_own = |mark: &RecentMark| {
+            store
+                .service
+                .unqualify(&mark.consumer)
+                .is_some_and(|inbox| inboxes.contains(&inbox))
+        };
         let applies = |mark: &RecentMark| {
             let seen = followed.get(&retry.attempt_id);
             mark.message_id == retry.message_id
                 && seen.is_none_or(|seen| mark.cancellation > *seen)
-                && [&retry.consumer, &all_consumers].contains(&&mark.consumer)
+                && (mark.consumer == all_consumers || is_own(mark))
         };
         marks.iter().any(applies)
     });

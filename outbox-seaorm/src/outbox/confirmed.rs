@@ -14,8 +14,7 @@ use super::reinsert::{Origin, ReturningRow, reinsert};
 use crate::{
     SeaOrm,
     db::{
-        clock::duration_micros,
-        dialect::{Fragment, Items, MESSAGE, OutboxKey, binds, padded},
+        dialect::{Fragment, Items, MESSAGE, OutboxKey, sql},
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -112,30 +111,28 @@ pub(super) async fn prune(
     limit: u32,
 ) -> Result<u64, StoreError> {
     let confirmed = &store.tables().confirmed;
-    let mut deleted = 0;
-    let sql = format!(
-        "SELECT id FROM (SELECT id, confirmed_at FROM {confirmed} WHERE target = ? AND stream = ? \
-             ORDER BY stream_seq LIMIT ?) AS oldest WHERE confirmed_at < {}",
-        store.later()
+    let of_stream = sql!("target = ${target} AND stream = ${stream}");
+    let is_old = sql!("confirmed_at < {store.ago(age)}");
+    let select = sql!(
+        "SELECT MIN(stream_seq) AS first_seq, MAX(stream_seq) AS last_seq FROM (\
+           SELECT stream_seq, confirmed_at FROM {confirmed} WHERE {of_stream} ORDER BY stream_seq LIMIT ${limit}\
+         ) AS oldest WHERE {is_old}"
     );
-    let values = vec![
-        target.into(),
-        stream.into(),
-        i64::from(limit).into(),
-        (-duration_micros(age)).into(),
-    ];
-    let ids = store
-        .fetch(PRUNE, store.sql(&sql, values), |row| {
-            row.get::<i64>("id").map(Value::from)
-        })
-        .await?;
-    for chunk in ids.chunks(512) {
-        let list = binds(padded(chunk).count());
-        let sql = format!("DELETE FROM {confirmed} WHERE id IN ({list})");
-        let statement = store.sql(&sql, padded(chunk).cloned().collect());
-        deleted += store.execute(PRUNE, statement).await?.rows_affected();
-    }
-    Ok(deleted)
+    let range = store.fetch_one(PRUNE, store.statement(select), |row| {
+        Ok(row
+            .get::<Option<i64>>("first_seq")?
+            .zip(row.get::<Option<i64>>("last_seq")?))
+    });
+    let Some((first, last)) = range.await?.flatten() else {
+        return Ok(0);
+    };
+    let delete = sql!(
+        "DELETE FROM {confirmed} WHERE {of_stream} AND stream_seq BETWEEN ${first} AND ${last} AND {is_old}"
+    );
+    Ok(store
+        .execute(PRUNE, store.statement(delete))
+        .await?
+        .rows_affected())
 }
 
 /// Returns the broker's streams that have events in `outbox_confirmed`. One index lookup per stream is cheaper than
@@ -181,17 +178,17 @@ pub(super) async fn last(
 }
 
 /// Moves up to `limit` events from `outbox_confirmed` back to the outbox, beginning at the position `from` in the
-/// broker's `stream`. Returns how many were moved.
+/// broker's `stream`. Returns the id and that position of each moved event.
 pub(super) async fn return_to_outbox(
     store: &SeaOrm,
     lease: &Lease,
     stream: &str,
     from: u64,
     limit: u32,
-) -> Result<u64, StoreError> {
+) -> Result<Vec<(Uuid, u64)>, StoreError> {
     let confirmed = &store.tables().confirmed;
     let sql = format!(
-        "SELECT id, seq FROM {confirmed} WHERE target = ? AND stream = ? AND stream_seq >= ? ORDER BY stream_seq LIMIT ?"
+        "SELECT id, seq, message_id, stream_seq FROM {confirmed} WHERE target = ? AND stream = ? AND stream_seq >= ? ORDER BY stream_seq LIMIT ?"
     );
     let values = vec![
         lease.target.as_str().into(),
@@ -201,12 +198,20 @@ pub(super) async fn return_to_outbox(
     ];
     let rows = store
         .fetch(RETURN, store.sql(&sql, values), |row| {
-            Ok(ReturningRow {
+            let returning = ReturningRow {
                 id: row.get("id")?,
                 old_seq: row.get("seq")?,
-            })
+            };
+            Ok((
+                returning,
+                (
+                    row.get::<Uuid>("message_id")?,
+                    row.get::<u64>("stream_seq")?,
+                ),
+            ))
         })
         .await?;
+    let (rows, events): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
     let columns = format!("{MESSAGE}, occurred_at, service");
     let origin = Origin {
         table: confirmed,
@@ -216,5 +221,5 @@ pub(super) async fn return_to_outbox(
         scheduled: Vec::new(),
     };
     reinsert(store, RETURN, lease, &origin, &rows).await?;
-    Ok(rows.len() as u64)
+    Ok(events)
 }

@@ -221,13 +221,17 @@ impl RelayStore for SeaOrm {
         confirmed::last(self, target, stream, up_to).await
     }
 
+    fn add_notice(&self, notice: outbox_core::Problem) {
+        self.note(notice);
+    }
+
     async fn return_kept(
         &self,
         lease: &Lease,
         stream: &str,
         from: u64,
         limit: u32,
-    ) -> Result<u64, StoreError> {
+    ) -> Result<Vec<(Uuid, u64)>, StoreError> {
         confirmed::return_to_outbox(self, lease, stream, from, limit).await
     }
 }

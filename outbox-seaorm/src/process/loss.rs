@@ -2,21 +2,27 @@
 
 use std::time::Duration;
 
-use outbox_core::{error::StoreError, store::Loss};
+use outbox_core::{
+    Problem,
+    error::StoreError,
+    store::{DatabaseServer, Loss},
+};
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, rows::signed},
+    db::{clock::duration_micros, dialect::literal, rows::signed},
+    inbox::subscriptions,
 };
 
 const READ: &str = "read the records of lost messages";
 const WRITE: &str = "record lost messages";
 
 /// Returns the rows of `outbox_loss` that belong to this service's consumers.
-pub(super) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
+pub(crate) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
     let sql = format!(
-        "SELECT consumer, checkpoint, reason, lost, {} AS lost_micros FROM {}",
+        "SELECT consumer, checkpoint, reason, lost, {} AS lost_micros, server_identity, server_started, rewind_id, \
+         COALESCE(rewind_paused, 0) AS was_paused FROM {}",
         store.micros("lost_at"),
         store.tables().loss
     );
@@ -31,6 +37,13 @@ pub(super) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
             reason: row.get("reason")?,
             count: row.get("lost")?,
             at: row.get("lost_micros")?,
+            repaired: None,
+            server: row
+                .get::<Option<String>>("server_identity")?
+                .zip(row.get("server_started")?)
+                .map(|(identity, started)| DatabaseServer { identity, started }),
+            rewind: row.get("rewind_id")?,
+            was_paused: row.get("was_paused")?,
         }))
     });
     Ok(all.await?.into_iter().flatten().collect())
@@ -45,12 +58,17 @@ pub(super) async fn broker_retries(
     min_age: Duration,
 ) -> Result<Vec<Uuid>, StoreError> {
     let tables = store.tables();
+    let recorded = subscriptions::read(store).await?;
+    let inboxes = recorded.inboxes(consumer).into_iter();
+    let inboxes = inboxes
+        .map(|inbox| literal::text(store.dialect().backend(), &store.service.qualify(inbox)));
+    let inboxes = Vec::from_iter(inboxes).join(", ");
     // `receipt` identifies the delivery that has failed. If it begins with `queue` or `replay`, the database redelivers
     // the message, and not the broker. Without the `CASE`, the planner could read all letters of the consumer.
     let sql = format!(
         "SELECT message_id FROM {} AS a WHERE consumer = ? AND next_attempt_at IS NOT NULL AND changed_at < {} \
          AND receipt NOT LIKE 'queue %' AND receipt NOT LIKE 'replay %' \
-         AND NOT EXISTS (SELECT 1 FROM {} AS i WHERE i.consumer = a.consumer AND i.message_id IN (a.event_id, a.message_id)) \
+         AND NOT EXISTS (SELECT 1 FROM {} AS i WHERE i.consumer IN ({inboxes}) AND i.message_id IN (a.event_id, a.message_id)) \
          AND NOT EXISTS (SELECT 1 FROM {} AS d WHERE d.message_id = a.event_id \
          AND CASE WHEN d.consumer = a.consumer THEN 1 ELSE 0 END = 1) LIMIT 1000",
         tables.attempt,
@@ -75,7 +93,7 @@ pub(super) async fn broker_retries(
 ///
 /// Returns `false`, and saves nothing, if the stored checkpoint is no longer `old`. Another process has then saved its
 /// observation first, and the same loss must not be counted twice.
-pub(super) async fn save_checkpoint(
+pub(crate) async fn save_checkpoint(
     store: &SeaOrm,
     old: Option<&str>,
     new: &Loss,
@@ -94,8 +112,13 @@ pub(super) async fn save_checkpoint(
         } else {
             "lost_at"
         };
+        let reason = if new.repaired.is_some() {
+            "?"
+        } else {
+            "COALESCE(?, reason)"
+        };
         let sql = format!(
-            "UPDATE {table} SET checkpoint = ?, reason = COALESCE(?, reason), lost = lost + ?, lost_at = {at} \
+            "UPDATE {table} SET checkpoint = ?, reason = {reason}, lost = lost + ?, lost_at = {at} \
              WHERE consumer = ? AND checkpoint = ?"
         );
         values.push(old.into());
@@ -111,6 +134,19 @@ pub(super) async fn save_checkpoint(
     };
     if is_saved && let Some(problem) = outbox_core::internal::loss::problem(new) {
         tracing::error!(consumer = new.consumer, "{problem}");
+    }
+    if is_saved && let Some(loss) = &new.repaired {
+        let name = &new.consumer;
+        let summary = format!(
+            "relays have published the messages again that a stream of consumer `{name}` had lost"
+        );
+        tracing::info!(consumer = name, loss, "{summary}");
+        store.note(
+            Problem::history(summary)
+                .of_consumer(name)
+                .about("repaired")
+                .with_error(loss.as_str()),
+        );
     }
     Ok(is_saved)
 }

@@ -1,6 +1,7 @@
 //! Implements [`RuntimeStore`]: a runtime's registration, its schedules, its records of losses, and its periodic clean-up.
 
 pub(crate) mod loss;
+pub(crate) mod position;
 pub(crate) mod registry;
 
 use std::time::{Duration, SystemTime};
@@ -13,8 +14,8 @@ use outbox_core::{
     error::StoreError,
     store::OperatorState,
     store::{
-        Backlog, Loss, OpenSagas, OutboxRecord, Process, ProcessDescription, ProcessStatus,
-        RuntimeStore, SagaRows, StoredSchedule,
+        Backlog, DatabaseServer, Loss, OpenSagas, OutboxRecord, Process, ProcessDescription,
+        ProcessStatus, RuntimeStore, SagaRows, StoredSchedule,
     },
 };
 use uuid::Uuid;
@@ -92,6 +93,28 @@ impl RuntimeStore for SeaOrm {
 
     async fn finish_background(&self) {
         self.inner.background.finish().await;
+    }
+
+    async fn database_server(&self) -> Result<DatabaseServer, StoreError> {
+        position::server(self).await
+    }
+
+    async fn save_position(&self, old: Option<&Loss>, new: &Loss) -> Result<bool, StoreError> {
+        position::save(self, old, new).await
+    }
+
+    async fn request_rewind(&self, consumer: &str, old: Option<&Loss>) -> Result<(), StoreError> {
+        position::request_rewind(self, consumer, old)
+            .await
+            .map(drop)
+    }
+
+    async fn confirm_rewind(&self, consumer: &str) -> Result<bool, StoreError> {
+        position::confirm_rewind(self, consumer).await
+    }
+
+    fn notices(&self) -> Vec<outbox_core::Problem> {
+        self.inner.notices.of(self.service.name())
     }
 
     async fn broker_retries(

@@ -61,7 +61,7 @@ pub(crate) async fn remove(
     };
     let seqs = Vec::from_iter(stored.into_iter().filter(is_removable).map(|(seq, _)| seq));
     if !seqs.is_empty() {
-        queue.delete(&tx, &seqs).await?;
+        queue.delete(&tx, &seqs, None).await?;
     }
     tx.commit().await
 }

@@ -28,7 +28,8 @@ impl ChainWatermarks {
     pub(super) fn new(claims: &[SeenClaim], delivered_seq: i64) -> Self {
         let mut first_seqs = HashMap::new();
         for claim in claims {
-            if let Some(chain) = claim.chain {
+            // A claim can return from the side chain of its key, whose id is the complement.
+            for chain in claim.chain.into_iter().flat_map(|chain| [chain, !chain]) {
                 let first = first_seqs.entry(chain).or_insert(claim.seq);
                 *first = claim.seq.min(*first);
             }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{ConsumerLimits, DeliveryMode, Replayed, SagaRouting},
+    broker::{ConsumerLimits, DeliveryMode, Replayed, SagaRouting, ServerMark},
     error::StoreError,
     foreign::KeyFunctions,
 };
@@ -95,21 +95,22 @@ impl Queue {
         self.store.notify_queues(&[&self.name]);
     }
 
-    /// Deletes messages, and their claims.
+    /// Deletes messages, and their claims. Fails if `server` is set, and another one has the database.
     pub(crate) async fn delete(
         &self,
         tx: &SystemTransaction<'_>,
         seqs: &[i64],
+        server: Option<ServerMark>,
     ) -> Result<(), StoreError> {
         let tables = self.store.tables();
         let has_seq = self.has_seq(seqs);
-        let delete = |table| {
-            self.store
-                .statement(sql!("DELETE FROM {table} WHERE {has_seq}"))
-        };
+        let is_on_server = self.store.is_on_server(server);
         tx.execute_all(vec![
-            delete(&tables.queue_message),
-            delete(&tables.queue_claim),
+            self.store.statement(sql!(
+                "DELETE FROM {tables.queue_message} WHERE {has_seq} AND {is_on_server}"
+            )),
+            self.store
+                .statement(sql!("DELETE FROM {tables.queue_claim} WHERE {has_seq}")),
         ])
         .await
     }

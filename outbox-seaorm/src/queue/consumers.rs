@@ -1,15 +1,18 @@
 //! Creates and removes the queues of consumers, and changes their subjects.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::SystemTime};
 
 use outbox_core::{
+    DeadKeyPolicy,
     broker::{ConsumerSpec, StartAt},
     error::StoreError,
+    internal::notices,
     store::InboxStore,
     subject,
 };
 
 use super::{
+    message::STREAM,
     queue_row::{self, QueueRow, QueueState},
     stream::counter::{self, LockedStream, StreamCounter},
 };
@@ -23,6 +26,7 @@ use crate::{
 const REGISTER: &str = "register a consumer";
 const UNSUBSCRIBE: &str = "remove a subject from a consumer";
 const REMOVE: &str = "remove a consumer";
+const RESET: &str = "reset a consumer";
 const PAGE: u32 = 1000;
 
 /// Creates the queue of a consumer, or adds subjects to it. Other subjects stay, since another deployed version of the
@@ -42,20 +46,44 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
         _ => Some(0),
     };
     let LockedStream { tx, counter } = counter::lock(store, REGISTER).await?;
-    let mut queue = match queue_row::lock(&tx, &name).await? {
-        Some(queue) => queue,
-        None => create(&tx, counter, &spec.name, &name).await?,
-    };
+    let mut queue = lock_or_create(&tx, counter, &spec.name, &name).await?;
     let start_seq = start_after.unwrap_or(counter.last_seq);
-    add_subjects(&mut queue, spec, counter, start_seq);
+    add_subjects(&mut queue, &spec.subjects, spec.order, counter, start_seq);
     tx.execute(queue.update(store)).await?;
-    tx.commit().await
+    tx.commit().await?;
+    if existing.is_none() && spec.start == StartAt::Beginning && counter.pruned_seq > 0 {
+        store.note(notices::late_start(
+            &spec.name,
+            STREAM,
+            counter.pruned_seq.cast_unsigned(),
+        ));
+    }
+    Ok(())
 }
 
-/// Adds the missing subjects of `spec` to a queue's row. They get the stream's messages after `start_seq`, so a
+/// Locks the row of the queue `name`, and creates a missing one without subjects.
+pub(crate) async fn lock_or_create(
+    tx: &SystemTransaction<'_>,
+    counter: StreamCounter,
+    consumer: &str,
+    name: &str,
+) -> Result<QueueRow, StoreError> {
+    match queue_row::lock(tx, name).await? {
+        Some(queue) => Ok(queue),
+        None => create(tx, counter, consumer, name).await,
+    }
+}
+
+/// Adds the missing `subjects` to a queue's row. They get the stream's messages after `start_seq`, so a
 /// backfill begins if the stream has such messages.
-fn add_subjects(queue: &mut QueueRow, spec: &ConsumerSpec, counter: StreamCounter, start_seq: i64) {
-    let mut added = spec.subjects.clone();
+pub(crate) fn add_subjects(
+    queue: &mut QueueRow,
+    subjects: &[String],
+    order: Option<DeadKeyPolicy>,
+    counter: StreamCounter,
+    start_seq: i64,
+) {
+    let mut added = subjects.to_vec();
     added.retain(|subject| !queue.subjects.contains(subject));
     // An added subject can be covered by an existing one, as `a.b` is by `a.*`. The added subject then starts at the
     // stream's number that the existing subject has reached, because the queue already got the earlier messages.
@@ -83,7 +111,7 @@ fn add_subjects(queue: &mut QueueRow, spec: &ConsumerSpec, counter: StreamCounte
         }
         queue.copied_seqs.extend(positions);
         // An ordered consumer must get the older messages of the added subjects before its unread messages.
-        let must_rewind = spec.order.is_some() && queue.unread() > 0;
+        let must_rewind = order.is_some() && queue.unread() > 0;
         queue.state = if must_rewind || queue.state == QueueState::Rewinding {
             QueueState::Rewinding
         } else {
@@ -189,6 +217,50 @@ pub(crate) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, Store
         changed += delete_in_pages(store, table, &name).await?;
     }
     Ok(changed > 0)
+}
+
+/// Empties the queue of a paused consumer. With `since`, the queue then copies the messages of the database's stream
+/// from that time on.
+pub(crate) async fn reset(
+    store: &SeaOrm,
+    consumer: &str,
+    since: Option<SystemTime>,
+) -> Result<(), StoreError> {
+    let tables = store.tables();
+    let name = store.service.qualify(consumer);
+    let LockedStream { tx, counter } = counter::lock(store, RESET).await?;
+    let Some(mut queue) = queue_row::lock(&tx, &name).await? else {
+        return tx.commit().await;
+    };
+    if let Some(since) = since {
+        let select = sql!(
+            "SELECT MIN(seq) - 1 AS seq FROM {tables.stream_message} WHERE stored_at >= {store.timestamp(since)}"
+        );
+        let before: Option<i64> = tx
+            .fetch(store.statement(select), |row| row.get("seq"))
+            .await?
+            .pop()
+            .flatten();
+        let start = |subject: &String| (subject.clone(), before.unwrap_or(counter.last_seq));
+        queue.copied_seqs = queue.subjects.iter().map(start).collect();
+        queue.state = QueueState::Backfilling;
+    }
+    queue.delivered_seq = queue.last_seq;
+    let changes = [
+        sql!(
+            "UPDATE {tables.dead_letter} SET blocking_seq = NULL WHERE consumer = ${name} AND blocking_seq IS NOT NULL"
+        ),
+        sql!(
+            "UPDATE {tables.dead_letter} SET state = 'dead', paced_by = NULL WHERE consumer = ${name} AND state = 'replaying'"
+        ),
+        sql!("DELETE FROM {tables.queue_message} WHERE queue = ${name}"),
+        sql!("DELETE FROM {tables.queue_claim} WHERE queue = ${name}"),
+    ];
+    for change in changes {
+        tx.execute(store.statement(change)).await?;
+    }
+    tx.execute(queue.update(store)).await?;
+    tx.commit().await
 }
 
 /// Deletes the rows of `queue` from `table`, and returns their number. Pages keep each statement short.

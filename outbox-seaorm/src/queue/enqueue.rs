@@ -102,6 +102,7 @@ pub(super) fn claimed_message(
             replay: None,
         },
         in_flight: store.inner.in_flight.clone(),
+        server: store.known_server(),
         replaced_series: None,
     }
 }
@@ -290,22 +291,37 @@ impl<'a> Routing<'a> {
     }
 }
 
+/// The messages of another broker that one transaction appends to a queue.
+pub(crate) struct TransferredPage<'a> {
+    pub(crate) messages: &'a [(WireMessage, StreamPosition)],
+    /// The broker's position after these messages, if the broker can return to it.
+    pub(crate) position: Option<&'a str>,
+}
+
 /// Appends the messages of another broker to the queue of one consumer, in the given order.
 ///
-/// The transaction renews the transfer's lease, and fails if another process has taken the lease.
+/// The transaction renews the transfer's lease, and fails if another process has taken the lease. If the queue has lost
+/// messages that this process had appended, the function appends nothing, and returns their number.
 pub(crate) async fn append_transferred(
     store: &SeaOrm,
     queue: &str,
-    messages: &[(WireMessage, StreamPosition)],
+    TransferredPage {
+        messages,
+        position: in_broker,
+    }: TransferredPage<'_>,
     lease: &Lease,
     renewal: Renewal,
-) -> Result<(), StoreError> {
+) -> Result<Option<u64>, StoreError> {
     let tx = SystemTransaction::fenced_with(store, ENQUEUE, lease, renewal).await?;
     let Some(locked) = queue_row::lock(&tx, queue).await? else {
         tx.rollback().await;
         let message = format!("the queue `{queue}` was deleted, and is created again");
         return Err(refused(StoreErrorKind::Other, ENQUEUE, message));
     };
+    if let Some(lost) = store.inner.appended.lost(queue, locked.last_seq) {
+        tx.rollback().await;
+        return Ok(Some(lost));
+    }
     let rows: Vec<_> = (locked.last_seq + 1..)
         .zip(messages)
         .map(|(seq, (message, origin))| NewMessageRow {
@@ -317,15 +333,18 @@ pub(crate) async fn append_transferred(
             message,
         })
         .collect();
-    let position = QueuePosition {
-        name: queue,
-        last_seq: rows.last().map_or(locked.last_seq, |row| row.seq),
-        delivered_seq: locked.delivered_seq,
-    };
+    let last_seq = rows.last().map_or(locked.last_seq, |row| row.seq);
+    let in_broker = in_broker.map(|position| sql!(", source_position = ${position}"));
+    let update = sql!(
+        "UPDATE {store.tables().queue} SET last_seq = ${last_seq}{in_broker.unwrap_or_default()} WHERE name = ${queue}"
+    );
     let mut statements = insert_rows(&tx, &rows).await?;
-    statements.push(queue_row::set_positions(store, &[position]));
+    statements.push(store.statement(update));
     tx.execute_all(statements).await?;
     tx.commit().await?;
-    store.notify_queues(&[queue]);
-    Ok(())
+    store.inner.appended.record(queue, last_seq);
+    if !messages.is_empty() {
+        store.notify_queues(&[queue]);
+    }
+    Ok(None)
 }

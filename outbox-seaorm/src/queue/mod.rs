@@ -57,7 +57,7 @@ use crate::SeaOrm;
 pub(crate) use self::stream::search::all;
 
 pub(crate) use self::{
-    enqueue::append_transferred,
+    enqueue::{TransferredPage, append_transferred},
     error::broker_error,
     insert::check_insert,
     level::{Level, level},
@@ -96,6 +96,7 @@ pub(crate) async fn subscribe(
     consumers::register(store, spec)
         .await
         .map_err(broker_error)?;
+    store.note_server().await.map_err(broker_error)?;
     #[cfg(feature = "testing")]
     let spec = &ConsumerSpec {
         order: spec

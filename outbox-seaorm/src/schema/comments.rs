@@ -43,6 +43,9 @@ pub(super) fn of(table: &Table) -> String {
         "outbox_audit_log" => "the actions of operators",
         "outbox_audit_message" => "the messages of each action",
         "outbox_pause" => "paused consumers and relays",
+        "outbox_consumer" => {
+            "the subjects of each consumer, and the inboxes of moved handlers. Deleting a row can repeat effects"
+        }
         "outbox_loss" => "messages that the broker has deleted before a consumer handled them",
         "outbox_saga" => {
             "the states of sagas, and the replies to requests. Deleting a row loses its saga"

@@ -126,7 +126,7 @@ pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definiti
         queues(dialect, tables),
         vec![dead_letters(types, tables)],
         administration(types, tables),
-        vec![jobs(types, tables)],
+        vec![jobs(types, tables), consumers(types, tables)],
         Vec::from_iter(tables.has_sagas.then(|| sagas(types, tables))),
     ];
     groups.into_iter().flatten().collect()
@@ -416,6 +416,17 @@ fn jobs<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
     progress {bytes}"))
     .constraint("PRIMARY KEY (message_id, consumer, kind, attempt_id)")
     .index("kind", "service, kind, is_delivered, changed_at")
+}
+
+/// Defines the table of the consumers' subjects and inboxes, which the scripts of version 3 add. `subjects` is JSON.
+#[rustfmt::skip]
+fn consumers<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
+    let Types { name, headers, .. } = types;
+    Definition::new(&tables.consumer, types.table, format!(
+   "service {name} NOT NULL,
+    name {name} NOT NULL,
+    subjects {headers} NOT NULL"))
+    .constraint("PRIMARY KEY (service, name)")
 }
 
 /// Defines the table that only the feature `sagas` has. `saga/row.rs` describes its rows.

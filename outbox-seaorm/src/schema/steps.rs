@@ -157,6 +157,7 @@ mod tests {
             ("outbox_saga", 1) => "sagas".to_owned(),
             ("outbox_saga", version) => format!("v{version}/sagas"),
             ("outbox_job", 1) => "v2".to_owned(),
+            ("outbox_consumer", 1) => "v3".to_owned(),
             (_, version) => format!("v{version}"),
         }
     }

@@ -26,6 +26,8 @@ pub(crate) const UPGRADES: &[Upgrade] = &[
     ENTITY_KINDS,
     UNREAD_EVENTS,
     EXEMPT_SUBJECTS,
+    REWINDS,
+    SOURCE_POSITIONS,
 ];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
@@ -204,6 +206,51 @@ const EXEMPT_SUBJECTS: Upgrade = Upgrade {
             sqlite: "TEXT",
         },
     ],
+};
+
+/// The server on which a consumer's position was recorded, and a due return to that position. `position` in the core describes
+/// their use.
+const REWINDS: Upgrade = Upgrade {
+    table: "outbox_loss",
+    version: 3,
+    changes: &[
+        Change::AddColumn {
+            name: "server_identity",
+            postgres: "TEXT",
+            mysql: "TEXT",
+            sqlite: "TEXT",
+        },
+        Change::AddColumn {
+            name: "server_started",
+            postgres: "TEXT",
+            mysql: "TEXT",
+            sqlite: "TEXT",
+        },
+        Change::AddColumn {
+            name: "rewind_id",
+            postgres: "UUID",
+            mysql: "BINARY(16)",
+            sqlite: "BLOB",
+        },
+        Change::AddColumn {
+            name: "rewind_paused",
+            postgres: "INTEGER",
+            mysql: "INT",
+            sqlite: "INTEGER",
+        },
+    ],
+};
+
+/// The offsets in Kafka after the queue's last message.
+const SOURCE_POSITIONS: Upgrade = Upgrade {
+    table: "outbox_queue",
+    version: 3,
+    changes: &[Change::AddColumn {
+        name: "source_position",
+        postgres: "TEXT",
+        mysql: "MEDIUMTEXT",
+        sqlite: "TEXT",
+    }],
 };
 
 /// The changes that bring one table to one version.

@@ -1,6 +1,6 @@
 //! The forms that a message has after it was read from the database.
 
-use outbox_core::broker::{Replayed, StreamPosition, WireMessage};
+use outbox_core::broker::{Replayed, ServerMark, StreamPosition, WireMessage};
 
 use super::in_flight::InFlightToken;
 
@@ -23,6 +23,8 @@ pub(crate) struct ClaimedMessage {
     pub(crate) deliveries: u64,
     pub(crate) stored: StoredMessage,
     pub(crate) in_flight: InFlightToken,
+    /// The server of the database that has the claim.
+    pub(crate) server: Option<ServerMark>,
     /// With `latest_per_key`, the `job_hash` of the older messages that this message can replace, if the queue has any.
     pub(crate) replaced_series: Option<i64>,
 }

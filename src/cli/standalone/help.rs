@@ -39,6 +39,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
         &[
             "pause",
             "resume",
+            "reset",
             "acknowledge-loss",
             "accept-unread",
             "remove-subject",

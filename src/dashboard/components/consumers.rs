@@ -61,6 +61,9 @@ pub(in crate::dashboard) fn state(overview: &Overview, consumer: &ConsumerOvervi
             ProblemKind::MessagesExpiring => "will lose messages",
             ProblemKind::OperationFailing => "has an error",
             ProblemKind::HandlersFailing => "has failing handlers",
+            ProblemKind::NoProcess if problem.circumstance() == Some(Circumstance::Moved) => {
+                "has moved handlers"
+            }
             ProblemKind::NoProcess if problem.subject().is_some() => "lacks a handler",
             ProblemKind::NoProcess => absence(overview, consumer),
             ProblemKind::Stalled if problem.circumstance() == Some(Circumstance::Loop) => {

@@ -132,6 +132,7 @@ fn effect(action: &Action) -> String {
         Action::Erase(_)
         | Action::RemoveConsumer(_)
         | Action::RemoveSubject(_)
+        | Action::Reset(_)
         | Action::AcceptUnread(_) => "This cannot be undone.",
         #[cfg(feature = "sagas")]
         Action::EraseSaga(_) => "The state is deleted. This cannot be undone.",

@@ -10,8 +10,7 @@ use crate::{
     bus::{Bus, SagaEvents},
     consumer::{
         settings::{
-            ConsumerError, ConsumerSettings, ExplicitOptions, Grouping, HandlerSettings,
-            saga_routing,
+            ConsumerError, ConsumerSettings, Declarations, Grouping, HandlerSettings, saga_routing,
         },
         subjects::subscribed,
     },
@@ -66,6 +65,7 @@ impl Consumer {
         }
         let handlers = Vec::from_iter(self.handlers());
         let subjects = subscribed(&handlers, self.filters.as_deref()).map_err(refuse)?;
+        self.check_moves().map_err(refuse)?;
         self.check_limits().map_err(refuse)?;
         self.check_inheritance().map_err(refuse)?;
         self.check_order().map_err(refuse)?;
@@ -84,6 +84,34 @@ impl Consumer {
             state: state.clone(),
             connections: self.mode.has_inbox().then(|| bus.budget().join()),
         })
+    }
+
+    fn declarations(&self) -> Declarations {
+        let of_handlers = self
+            .handlers()
+            .filter_map(|handler| Some((handler.subject, handler.moved_from?)));
+        let of_consumer = self.moved_from.iter().map(|old| (">", old.as_str()));
+        let moves = of_handlers
+            .chain(of_consumer)
+            .map(|(filter, old)| (filter.to_owned(), old.to_owned()));
+        Declarations {
+            moves: moves.collect(),
+            has_start: self.start_at.is_some(),
+            is_built_in: self.handlers().all(|handler| handler.stores_replies()),
+        }
+    }
+
+    fn check_moves(&self) -> Result<(), String> {
+        for (_, old) in self.declarations().moves {
+            name::check(&old).map_err(|why| format!("in its `moved_from`, the {why}"))?;
+            if old == self.name() || !self.mode.is_durable() {
+                return Err(format!(
+                    "`moved_from` names `{old}`, but a handler moves between two different consumers, and neither runs on \
+                     every instance: correct or remove it"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Composes the service that the outer layers wrap: the inbox, the inner layers and the router.
@@ -163,10 +191,9 @@ impl Consumer {
             handlers: handlers.collect(),
             concurrency: concurrency.max(1),
             call_interval: self.call_intervals.iter().copied().max(),
-            explicit: ExplicitOptions {
-                name: self.name.is_some(),
-                start_at: self.start_at.is_some(),
-            },
+            declared: self.declarations(),
+            inboxes: Vec::new(),
+            has_unfinished_move: false,
             ack_wait: self.ack_wait,
             unsupported_retry_delay: self
                 .unsupported_retry_delay

@@ -83,6 +83,7 @@ pub struct Consumer {
     unsupported_retry_delay: Option<Duration>,
     inheriting_kinds: Vec<&'static str>,
     start_at: Option<StartAt>,
+    moved_from: Vec<String>,
     mode: ConsumerMode,
     ordered: bool,
     on_dead_event: Option<DeadKeyPolicy>,
@@ -119,6 +120,7 @@ impl Consumer {
             unsupported_retry_delay: None,
             inheriting_kinds: Vec::new(),
             start_at: None,
+            moved_from: Vec::new(),
             mode: ConsumerMode::WithInbox,
             ordered: false,
             on_dead_event: None,
@@ -173,11 +175,24 @@ impl Consumer {
     /// Each name is a separate consumer that gets every message. The runtime refuses a name that does not consist of 1
     /// to 64 ASCII letters, digits, `-` and `_`.
     ///
-    /// A new name has an empty inbox. So if another build has these handlers under another name, and both builds have a
-    /// further consumer in common, the runtime refuses the new name without [`start_at`](Self::start_at). Without a
-    /// common consumer, the runtime cannot tell a rename from a second deployment, and only logs a warning.
+    /// If another program of the service has the same subjects under another name, the new name needs
+    /// [`moved_from`](Self::moved_from) for a rename, or [`start_at`](Self::start_at) for a second deployment.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Declares that the consumer `old` has had these handlers before. For a single handler, write
+    /// `#[handler(consumer = "new", moved_from = "old")]`. Call this method once per consumer that you merge.
+    ///
+    /// The handlers keep their inbox and their idempotency keys, and first get the messages that `old` has not handled. So
+    /// no effect repeats, also while both builds run, and after a rollback. The database records the move, so you can delete
+    /// the declaration after its deploy. `outbox remove-subject` or `outbox remove-consumer` finishes the move.
+    ///
+    /// The runtime refuses a move if this build also gives one of the moved subjects to `old`. With RabbitMQ and Kafka, it
+    /// refuses the move until `old` has stopped and has no backlog in the broker.
+    pub fn moved_from(mut self, old: impl Into<String>) -> Self {
+        self.moved_from.push(old.into());
         self
     }
 
@@ -390,9 +405,9 @@ impl Consumer {
     /// Where in the stream a new consumer starts. This also applies to a handler that is added to the consumer later.
     /// Default: the oldest message that the stream still has.
     ///
-    /// The runtime refuses a renamed consumer or a moved handler without this option, because it would handle old messages
-    /// again. With the option, the runtime refuses it only while a process runs the handler in its old consumer. The
-    /// exception is a second name from [`named`](Self::named): both consumers then run, and each gets every message.
+    /// The option also declares that the consumer is independent of the consumers that other programs of the service have
+    /// for the same subjects. Without it, the runtime refuses such a consumer, because it could be a
+    /// [moved](Self::moved_from) one. You can remove the option after the consumer's first start.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = Some(start);
         self
@@ -414,8 +429,8 @@ impl Consumer {
     /// The policy for later events of an ordering key, after one of its events became a dead letter. This option needs an
     /// [`ordered`](Self::ordered) consumer.
     ///
-    /// By default, the later events wait, unless the dead letter is a request whose asker has got the failure, or its
-    /// handler has moved to another consumer. With an explicit [`DeadKeyPolicy::Block`], they wait for these, too.
+    /// By default, the later events wait, unless the dead letter is a request whose asker has got the failure. With an
+    /// explicit [`DeadKeyPolicy::Block`], they wait for that letter, too.
     pub const fn on_dead_event(mut self, policy: DeadKeyPolicy) -> Self {
         self.on_dead_event = Some(policy);
         self

@@ -95,14 +95,15 @@ impl RunningCalls {
         Some(RunningCall { all: self, number })
     }
 
-    /// Returns the keys of all messages of the running calls.
-    pub(crate) fn keys(&self) -> Vec<MessageKey> {
-        self.0
-            .lock()
-            .calls
-            .values()
-            .flat_map(ListedCall::keys)
-            .collect()
+    /// Returns the keys of all messages of the running calls, by the names of their inboxes.
+    pub(crate) fn keys(&self) -> std::collections::BTreeMap<Arc<str>, Vec<MessageKey>> {
+        let mut all = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for call in self.0.lock().calls.values() {
+            all.entry(Arc::clone(&call.message.inbox))
+                .or_default()
+                .extend(call.keys());
+        }
+        all
     }
 
     /// Interrupts each call that has one of the messages `cancelled`.

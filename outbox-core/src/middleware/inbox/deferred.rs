@@ -68,7 +68,7 @@ pub(super) async fn handle<S: InboxStore>(
 /// Lets the handler claim the checkpoint of its message. A handler that does not ask for it pays no statement.
 fn offer_checkpoint<S: InboxStore>(session: &InboxSession<S>, delivery: &Delivery) {
     let store = session.store().clone();
-    let consumer = Arc::clone(&delivery.consumer);
+    let consumer = Arc::clone(delivery.inbox());
     let message = delivery.first().key;
     session.call_state.job.offer_checkpoint(Box::new(move || {
         let store = store.clone();
@@ -92,7 +92,7 @@ async fn call_with_own_transaction<S: InboxStore>(
 ) -> Result<(), BoxError> {
     let store = session.store();
     let keys = delivery.keys();
-    let statement = store.record_statement(&delivery.consumer, &keys).await;
+    let statement = store.record_statement(delivery.inbox(), &keys).await;
     let row = OfferedRow::new(statement.map_err(DeliveryError::from)?);
     let cell = TransactionCell::offering(&row);
     let result = session.call(inner, delivery.clone(), cell).await.map(drop);
@@ -104,7 +104,7 @@ async fn call_with_own_transaction<S: InboxStore>(
         return Ok(());
     }
     session.notify_relay();
-    let recorded = until_done(session, || store.look_up(&delivery.consumer, &keys)).await;
+    let recorded = until_done(session, || store.look_up(delivery.inbox(), &keys)).await;
     if recorded
         .iter()
         .any(|recorded| *recorded != Recorded::Duplicate)
@@ -128,7 +128,7 @@ async fn look_up<S: InboxStore>(
     delivery: &Delivery,
 ) -> Result<Vec<Recorded>, DeliveryError> {
     let keys = delivery.keys();
-    Ok(session.store().look_up(&delivery.consumer, &keys).await?)
+    Ok(session.store().look_up(delivery.inbox(), &keys).await?)
 }
 
 /// Fails if another transaction has inserted the inbox row of a message, and does not end. Such a transaction can
@@ -194,7 +194,7 @@ async fn record<S: InboxStore>(
     delivery: &Delivery,
 ) -> Result<(), StoreError> {
     let keys = delivery.keys();
-    if session.store().try_record(&delivery.consumer, &keys).await {
+    if session.store().try_record(delivery.inbox(), &keys).await {
         return Ok(());
     }
     let tx = begin(session, delivery).await?.tx;

@@ -50,7 +50,12 @@ impl<S: InboxStore> InboxSession<S> {
             .job
             .begin_rule
             .note_caller(Caller::Handler);
-        let writer = InboxWriter::new(Arc::clone(&delivery.consumer));
+        // The first message was fetched first.
+        let server = delivery
+            .messages
+            .iter()
+            .find_map(|message| message.ordered_on);
+        let writer = InboxWriter::new(Arc::clone(delivery.inbox())).only_on(server);
         if let TransactionOwner::Inbox { borrowed } = delivery.owner {
             writer.set_borrowed(borrowed);
         }
@@ -78,6 +83,7 @@ impl<S: InboxStore> InboxSession<S> {
     ) -> Result<InboxTransaction<S>, StoreError> {
         let permit = self.call_state.connection().await;
         let (tx, recorded) = begin.await?;
+        self.call_state.job.begin_rule.note_inbox_transaction();
         Ok(InboxTransaction {
             tx: TxGuard::of(self.store(), tx, permit),
             recorded,

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The most rows of one stream that one statement deletes from `outbox_confirmed`, the table of `keep_confirmed`.
-pub(super) const PRUNE_ROWS: u32 = 1000;
+pub(super) const PRUNE_ROWS: u32 = 10_000;
 
 /// The broker's answer for rows in flight.
 pub(super) enum BrokerAnswer {

@@ -16,6 +16,7 @@ use crate::{
         waiting::BacklogPlace,
     },
     db::page::{self, PAGE_BYTES},
+    inbox::subscriptions,
     job::{JobState, discard::OperatorCancellation},
     outbox::cancellation::ALL_CONSUMERS,
     queue::{self, consumer_queue::Queue},
@@ -34,17 +35,29 @@ impl Admin {
         entry: i64,
     ) -> Result<Vec<ChangeResult>, AdminError> {
         let store = self.store();
-        let in_consumer = |consumer| OperatorCancellation {
+        let recorded = subscriptions::read(store).await?;
+        let in_consumer = |consumer, inbox| OperatorCancellation {
             store,
             consumer,
+            inbox,
             entry,
         };
         let mut by_consumer: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for message in messages {
             let consumer = message.consumer.as_deref().unwrap_or(ALL_CONSUMERS);
-            by_consumer.entry(consumer).or_default().push(message);
+            // A running or retrying message has no known subject. A mark in a further inbox of its consumer has no effect.
+            let inboxes = match &message.subject {
+                Some(subject) => vec![recorded.inbox(consumer, subject)],
+                None => recorded.inboxes_in_use(consumer),
+            };
+            for inbox in inboxes {
+                by_consumer
+                    .entry((consumer, inbox))
+                    .or_default()
+                    .push(message);
+            }
         }
-        for (consumer, own) in &by_consumer {
+        for ((consumer, inbox), own) in &by_consumer {
             for chunk in own.chunks(LOADED) {
                 let seqs = Vec::from_iter(chunk.iter().copied().filter_map(queue_seq));
                 let sizes = queued::sizes(store, consumer, &seqs).await?;
@@ -59,7 +72,7 @@ impl Admin {
                     let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
                     let mut letters = self.letters_of_waiting(consumer, page).await?;
                     self.fail_waiting_requests(&mut letters).await?;
-                    in_consumer(consumer).cancel(&ids, &letters).await?;
+                    in_consumer(consumer, inbox).cancel(&ids, &letters).await?;
                 }
             }
         }
@@ -68,7 +81,9 @@ impl Admin {
         let settlements = Settlements::read(store, ids).await?;
         let result = |message: &PlannedMessage| {
             let own = message.message_id.zip(message.consumer.as_deref());
-            match own.and_then(|(id, consumer)| settlements.state(id, consumer)) {
+            match own.and_then(|(id, consumer)| {
+                settlements.state(id, consumer, message.subject.as_deref())
+            }) {
                 None => ChangeResult::Requested,
                 // The row can be that of the earlier message, while this one still runs.
                 Some(JobState::Cancelled)
@@ -81,12 +96,12 @@ impl Admin {
             }
         };
         // The mark of a message that has died meanwhile would cancel its replay.
-        for (consumer, own) in by_consumer {
+        for ((consumer, inbox), own) in by_consumer {
             let skipped = own
                 .iter()
                 .filter(|message| result(message) == ChangeResult::Skipped);
             let ids = Vec::from_iter(skipped.filter_map(|message| message.message_id));
-            in_consumer(consumer).withdraw(&ids).await?;
+            in_consumer(consumer, inbox).withdraw(&ids).await?;
 
             let cancelled = own
                 .into_iter()

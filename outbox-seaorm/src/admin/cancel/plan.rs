@@ -183,6 +183,7 @@ impl CancelSearch {
         };
         let known_copy = self.consumers.keys().find_map(|name| copy_in(name));
         let event_type = known_copy.and_then(|dated| dated.message.event_type.as_deref());
+        let subject = known_copy.and_then(|dated| dated.message.subject.as_deref());
         let may_take = |handler: &HandlerDescription| {
             event_type
                 .zip(handler.event_type.as_deref())
@@ -192,7 +193,7 @@ impl CancelSearch {
             only.is_none_or(|only| only == name)
                 && handlers.iter().any(may_take)
                 && copy_in(name).is_none()
-                && settlements.state(id, name).is_none()
+                && settlements.state(id, name, subject).is_none()
         };
         let consumers = self.consumers.values().filter(lacks_copy);
         let event_type = event_type.unwrap_or("unknown");
@@ -464,7 +465,11 @@ impl Admin {
         let settlements = Settlements::read(self.store(), ids).await?;
         found.retain(|DatedMessage { message, .. }| {
             let own = message.message_id.zip(message.consumer.as_deref());
-            own.is_none_or(|(id, consumer)| settlements.state(id, consumer).is_none())
+            own.is_none_or(|(id, consumer)| {
+                settlements
+                    .state(id, consumer, message.subject.as_deref())
+                    .is_none()
+            })
         });
         // An earlier message has the inbox row and the discarded letter.
         for DatedMessage { message, .. } in &mut found {

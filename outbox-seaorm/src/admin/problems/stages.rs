@@ -14,6 +14,7 @@ use outbox_core::{
     },
     periods::Periods,
     store::{Backlog, Component, ConsumerDescription, Process, RunningMessage, Sample},
+    subject::overlaps,
 };
 
 use super::processes::sends_heartbeats;
@@ -99,6 +100,10 @@ pub(super) fn of_consumer(
         problems.push(paused(component, pause, count).with_error(error));
         return problems;
     }
+    if let Some(to) = successor(&progress, processes) {
+        problems.push(subjects::replaced(&progress, to));
+        return problems;
+    }
     let scope = shared_key(retrying.clone());
     let retried = retrying.map(|message| Retried {
         failures: message.attempts,
@@ -143,6 +148,31 @@ pub(super) fn of_consumer(
     problems
 }
 
+/// Returns a running partner of a consumer without a process, if each of the consumer's subjects has one.
+fn successor<'a>(progress: &'a ConsumerProgress, processes: &[Process]) -> Option<&'a str> {
+    let taken = |name: &str| {
+        let running = processes.iter().filter(|process| sends_heartbeats(process));
+        Vec::from_iter(
+            running
+                .filter_map(|process| process.consumer(name))
+                .flat_map(|described| described.subjects.clone()),
+        )
+    };
+    let partner = |subject: &String| {
+        let mut partners = progress
+            .shared
+            .iter()
+            .filter(|(shared, _)| shared == subject)
+            .map(|(_, partner)| partner);
+        partners.find(|partner| taken(partner).iter().any(|own| overlaps(own, subject)))
+    };
+    let partners: Option<Vec<_>> = progress.subjects.iter().map(partner).collect();
+    partners?
+        .first()
+        .map(|partner| partner.as_str())
+        .filter(|_| taken(&progress.name).is_empty())
+}
+
 fn refuses_shared_transactions(consumer: &ConsumerDescription) -> bool {
     consumer.without_inbox
         || consumer.global_concurrency.is_some()
@@ -184,7 +214,12 @@ fn unhandled_subjects(
     }
     let unhandled = subjects::unhandled(progress, &handled).into_iter();
     unhandled
-        .map(|subject| subjects::problem(name, subject).notice_if(!is_ordered(consumer)))
+        .map(
+            |subject| match progress.shared.iter().find(|(shared, _)| shared == subject) {
+                Some((_, partner)) => subjects::moved(name, subject, partner),
+                None => subjects::problem(name, subject).notice_if(!is_ordered(consumer)),
+            },
+        )
         .collect()
 }
 
@@ -244,7 +279,9 @@ fn paused(component: Component, pause: &AuditEntry, waiting: u64) -> Problem {
     Problem::paused(component, &pause.operator_and_reason())
         .began(pause.at)
         .with_count(waiting)
-        .notice_if(is_recent || waiting == 0)
+        .notice_if(
+            pause.operator != crate::process::position::OWN_PAUSE && (is_recent || waiting == 0),
+        )
 }
 
 /// Checks whether none of `processes` sends heartbeats, and then returns [`Flow::Unattended`] with the age of the

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use outbox_core::{broker::FoundMessage, error::StoreError};
+use outbox_core::{broker::FoundMessage, error::StoreError, store::SubjectRecord};
 use uuid::Uuid;
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
         index_scan::unindexed,
     },
     dead_letter::read::is_own_unindexed,
-    inbox::{discard::can_yield, replaced::REPLACED},
+    inbox::{discard::can_yield, replaced::REPLACED, subscriptions},
     job::JobState,
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
 };
@@ -30,6 +30,7 @@ pub(crate) struct Settlements {
     by_id: HashMap<Uuid, Vec<SettledMessage>>,
     /// The ids that were published again after a consumer had cancelled them.
     republished: HashSet<Uuid>,
+    subscriptions: SubjectRecord,
 }
 
 #[derive(Debug)]
@@ -73,6 +74,9 @@ impl Settlements {
                 }
             }
         }
+        if !settlements.by_id.is_empty() {
+            settlements.subscriptions = subscriptions::read(store).await?;
+        }
         Ok(settlements)
     }
 
@@ -88,10 +92,20 @@ impl Settlements {
     }
 
     /// Returns how the message `id` has ended in `consumer`, or `None` if it has not.
-    pub(crate) fn state(&self, id: Uuid, consumer: &str) -> Option<JobState> {
-        let own = self
-            .of(id)
-            .find(|settlement| settlement.consumer == consumer);
+    pub(crate) fn state(
+        &self,
+        id: Uuid,
+        consumer: &str,
+        subject: Option<&str>,
+    ) -> Option<JobState> {
+        let inboxes = match subject {
+            Some(subject) => vec![self.subscriptions.inbox(consumer, subject)],
+            None => self.subscriptions.inboxes_in_use(consumer),
+        };
+        let own = self.of(id).find(|settlement| match settlement.state {
+            JobState::Dead => settlement.consumer == consumer,
+            _ => inboxes.contains(&&*settlement.consumer),
+        });
         own.map(|settlement| settlement.state)
     }
 
@@ -107,8 +121,18 @@ pub(crate) async fn check_waits(
 ) -> Result<Settlements, StoreError> {
     let ids = Vec::from_iter(messages.iter().map(|message| message.id));
     let settlements = Settlements::read(store, ids).await?;
-    for FoundMessage { id, waits_for, .. } in messages {
-        waits_for.retain(|consumer| settlements.state(*id, consumer).is_none());
+    for FoundMessage {
+        id,
+        head,
+        waits_for,
+        ..
+    } in messages
+    {
+        waits_for.retain(|consumer| {
+            settlements
+                .state(*id, consumer, Some(&head.subject))
+                .is_none()
+        });
     }
     Ok(settlements)
 }

@@ -14,6 +14,16 @@ pub(crate) trait DiagnosticSql {
     /// Returns the query for the server's product and version, as the column `value`.
     fn version_query(&self) -> &'static str;
 
+    /// Returns a query for the texts `identity` and `started` of a `DatabaseServer`. A database without a server has none.
+    fn server_query(&self, _tables: &Tables) -> Option<Statement> {
+        None
+    }
+
+    /// Returns a cheap SQL expression for a 64-bit number that is not 0, and that a failover changes.
+    fn server_mark(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Returns the checks for settings with which a crash of the server loses commits.
     fn durability_checks(&self) -> &'static [SettingCheck];
 

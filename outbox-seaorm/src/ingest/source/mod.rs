@@ -14,6 +14,7 @@ mod arrivals;
 mod bound;
 mod checks;
 mod reader;
+mod rewind;
 mod watchdog;
 
 use std::{sync::Arc, time::Duration};
@@ -23,12 +24,13 @@ use outbox_core::{
         Broker, BrokerError, BrokerInfo, ConsumerSpec, PublishingBroker, SourceBacklog,
         SourceBroker, SourceSpec, StartAt,
     },
-    store::{InboxStore, Process},
+    store::{InboxStore, Move, Process},
     subject::covers,
 };
 
 use self::{bound::Bound, checks::Declared, reader::SourceReader};
 use super::{
+    lost_commits::Recovery,
     problems::IngestProblems,
     subscription::{QueuedSubscription, Upstream},
     time_limit::with_time_limit,
@@ -93,9 +95,16 @@ pub(super) async fn subscribe(
         spec.limits.key_limit.is_none().then(Bound::default),
         problems.clone(),
     );
+    let recovery = if broker.can_rewind() {
+        Recovery::BySource
+    } else {
+        Recovery::Impossible
+    };
     Ok(QueuedSubscription {
         queue: queue::subscribe(store, spec, resolve::handled).await?,
-        transfer: Some(Transfer::new(store, spec, &info, &problems, reader)),
+        transfer: Some(Transfer::new(
+            store, spec, &info, &problems, reader, recovery,
+        )),
         upstream: Upstream::Source(Arc::clone(broker), source),
         problems,
     })
@@ -148,6 +157,69 @@ async fn idle_for(
     Ok(handled
         .map(|ages| ages.latest)
         .filter(|_| has_known_subject))
+}
+
+/// Declares the new consumer of a move in the broker. Fails unless the old consumer has all earlier messages in the
+/// database, because only those can be copied.
+pub(super) async fn prepare_move(
+    store: &SeaOrm,
+    broker: &Arc<dyn SourceBroker>,
+    spec: &ConsumerSpec,
+    Move { from, to, subjects }: &Move,
+) -> Result<(), BrokerError> {
+    let kind = broker.describe().kind;
+    let exists = queue::exists(store, to).await?;
+    if broker.can_rewind()
+        && (exists || spec.subjects.len() > subjects.len() && spec.start != StartAt::Now)
+    {
+        return Err(BrokerError::configuration(format!(
+            "consumer `{to}` cannot take over handlers of `{from}`, because {kind} has one position for all subjects of a \
+             consumer. Move the handlers to a new consumer that has no other handlers, and add those in a later deploy"
+        )));
+    }
+    let refuse = |why: String| {
+        Err(BrokerError::configuration(format!(
+            "consumer `{to}` cannot take over handlers of `{from}` yet, because {why}, and {kind} cannot give its messages \
+             to another consumer. Pause the publishers with `outbox pause --relay`, let the old build empty the backlog of \
+             `{from}`, and stop it. Then start this build, and resume the relays"
+        )))
+    };
+    let processes = registry::list(store, Statuses::Omitted)
+        .await
+        .map_err(broker_error)?;
+    let mut own = processes
+        .iter()
+        .filter(|process| store.service.name() == Some(&process.service));
+    let has_handler = |process: &Process| {
+        let mut taken = process
+            .consumer(from)
+            .into_iter()
+            .flat_map(|old| &old.subjects);
+        taken.any(|taken| {
+            subjects
+                .iter()
+                .any(|moved| outbox_core::subject::overlaps(taken, moved))
+        })
+    };
+    if own.any(|process| process.is_live() && has_handler(process)) {
+        return refuse(format!("a process still runs them in `{from}`"));
+    }
+    let mut new = source_spec(store, to, spec.subjects.clone());
+    new.start_of_added = StartAt::Now;
+    new.start = if exists {
+        StartAt::Beginning
+    } else {
+        StartAt::Now
+    };
+    checks::prepare(store, broker, &mut new, Declared::Never).await?;
+    // The backlog is counted afterwards, so that each message reaches the new consumer, or is counted.
+    match backlog(store, broker, from, subjects).await?.pending {
+        0 => Ok(()),
+        count => refuse(format!(
+            "`{from}` has a backlog of {} there",
+            outbox_core::internal::counted(count, "message")
+        )),
+    }
 }
 
 /// Makes the broker stop collecting the messages of `subject` for a consumer.

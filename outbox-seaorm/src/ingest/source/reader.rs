@@ -21,6 +21,7 @@ use super::{
     arrivals::Arrivals,
     bound::Bound,
     checks::{self, Declared},
+    rewind,
     watchdog::SourceWatchdog,
 };
 use crate::{
@@ -197,6 +198,7 @@ impl SourceReader {
                 }
                 checks::prepare(&self.store, &self.broker, &mut self.spec, Declared::Before)
                     .await?;
+                rewind::to_stored_position(&self.store, &self.broker, &mut self.spec).await?;
                 empty.insert(with_time_limit(&self.broker, self.broker.open(&self.spec)).await?)
             }
         };
@@ -245,6 +247,14 @@ impl Input for SourceReader {
                 caught_up: false,
             }));
         };
+        if let Some(lost) = self
+            .store
+            .inner
+            .appended
+            .lost(&self.spec.name, level.last_seq.cast_signed())
+        {
+            return Ok(Received::LostCommits(lost));
+        }
         let began = Instant::now();
         let messages = self.next_messages(max).await?;
         // Each message needs a position, by which a dead letter can be identified. These brokers have no position that
@@ -267,6 +277,10 @@ impl Input for SourceReader {
             caught_up: caught_up && messages.is_empty(),
             messages: messages.into_iter().map(with_position).collect(),
         }))
+    }
+
+    fn position(&self) -> Option<String> {
+        self.source.as_ref()?.position()
     }
 
     async fn ack(&mut self) {

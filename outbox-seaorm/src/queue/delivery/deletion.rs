@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use outbox_core::{broker::DeliveryMode, error::StoreError};
+use outbox_core::{
+    broker::{DeliveryMode, ServerMark},
+    error::StoreError,
+};
 use tokio::time::Instant;
 
 use super::{key_limit, ordering, path, read::read_claimed, saga_start};
@@ -50,6 +53,8 @@ pub(super) struct QueueEntry {
     pub(super) chain: Option<i64>,
     /// The message can start a saga, so an earlier message of its chain may wait for it.
     pub(super) can_start: bool,
+    /// The server of the database on which `seq` is the number of this message.
+    pub(super) server: Option<ServerMark>,
 }
 
 /// The task that deletes the settled messages of one queue. It answers `false` if a deletion has failed.
@@ -78,7 +83,7 @@ impl Queue {
             let queue = queue.clone();
             let chains_continued = Arc::clone(&chains_continued);
             async move {
-                let deleted = queue.delete_settled(&settled, &chains_continued).await;
+                let deleted = queue.delete_or_redeliver(&settled, &chains_continued).await;
                 if let Err(error) = &deleted {
                     tracing::debug!(queue = %queue.name, %error, "settled messages could not be deleted");
                 }
@@ -97,11 +102,40 @@ impl Queue {
         }
     }
 
+    /// Deletes the messages that were claimed on the present server. Redelivers the others, because a
+    /// [failover](crate::db::failover) can have lost their effects.
+    async fn delete_or_redeliver(
+        &self,
+        settled: &[QueueEntry],
+        chains_continued: &AtomicBool,
+    ) -> Result<(), StoreError> {
+        let server = self.store.known_server();
+        let (current, mut outdated): (Vec<QueueEntry>, Vec<_>) =
+            settled.iter().partition(|entry| entry.server == server);
+        if !current.is_empty() {
+            match self
+                .delete_settled(&current, server, chains_continued)
+                .await
+            {
+                Err(error) if self.store.has_left_server(server, &error).await => {
+                    outdated.extend(current)
+                }
+                deleted => deleted?,
+            }
+        }
+        if outdated.is_empty() {
+            return Ok(());
+        }
+        let seqs = Vec::from_iter(outdated.iter().map(|entry| entry.seq));
+        self.redeliver_after(&seqs, Duration::ZERO).await
+    }
+
     /// Deletes one batch of messages. The messages that this unblocks go to a pull that waits in this process, or
     /// become due for all processes.
     async fn delete_settled(
         &self,
         settled: &[QueueEntry],
+        server: Option<ServerMark>,
         chains_continued: &AtomicBool,
     ) -> Result<(), StoreError> {
         let seqs: Vec<_> = settled.iter().map(|entry| entry.seq).collect();
@@ -113,12 +147,12 @@ impl Queue {
         }
         let _in_flight = self.store.inner.in_flight.clone();
         let successors = if chains.is_empty() {
-            path::settle(self, &seqs).await?;
+            path::settle(self, &seqs, server).await?;
             Successors::None
         } else {
             let starts = settled.iter().filter(|entry| entry.can_start);
             let started = Vec::from_iter(starts.filter_map(|entry| entry.chain));
-            self.delete_from_chains(&seqs, &chains, &started, chains_continued)
+            self.delete_from_chains(&seqs, server, &chains, &started, chains_continued)
                 .await?
         };
         match successors {
@@ -153,6 +187,7 @@ impl Queue {
     async fn delete_from_chains(
         &self,
         seqs: &[i64],
+        server: Option<ServerMark>,
         chains: &[i64],
         started: &[i64],
         chains_continued: &AtomicBool,
@@ -166,7 +201,7 @@ impl Queue {
                 queue_row::lock(&tx, &self.name).await?;
             }
             let releasable = self
-                .delete_and_find_next(&tx, seqs, chains.to_vec())
+                .delete_and_find_next(&tx, seqs, server, chains.to_vec())
                 .await?;
             let successors = self.choose_successors(releasable);
             let unblocked = match &successors {
@@ -218,9 +253,10 @@ impl Queue {
         &self,
         tx: &SystemTransaction<'_>,
         seqs: &[i64],
+        server: Option<ServerMark>,
         chains: Vec<i64>,
     ) -> Result<Vec<i64>, StoreError> {
-        self.delete(tx, seqs).await?;
+        self.delete(tx, seqs, server).await?;
         match self.mode {
             DeliveryMode::KeyLimit => key_limit::next_blocked(self, tx, chains).await,
             _ => ordering::releasable(self, tx, chains).await,

@@ -14,6 +14,7 @@
 //! On PostgreSQL, `short_path` has a single statement for each frequent step. `path` chooses between that statement
 //! and the transaction.
 
+pub(crate) mod aside;
 pub(crate) mod chain;
 mod deletion;
 mod fetch;

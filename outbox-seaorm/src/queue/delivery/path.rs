@@ -6,6 +6,7 @@
 //! nothing and returns `None`. The step then takes the general path, which is a transaction and works everywhere.
 
 use outbox_core::{
+    broker::ServerMark,
     error::StoreError,
     store::{EncodedRow, WriteOutcome},
 };
@@ -54,11 +55,15 @@ pub(super) async fn fetch(
 ///
 /// The commit need not be durable. If a crash of the database loses it, the messages are redelivered, and the inbox
 /// drops the copies.
-pub(super) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
-    if short_path::settle(queue, seqs).await?.is_some() {
+pub(super) async fn settle(
+    queue: &Queue,
+    seqs: &[i64],
+    server: Option<ServerMark>,
+) -> Result<(), StoreError> {
+    if short_path::settle(queue, seqs, server).await?.is_some() {
         return Ok(());
     }
     let tx = SystemTransaction::begin_volatile(&queue.store, SETTLE).await?;
-    queue.delete(&tx, seqs).await?;
+    queue.delete(&tx, seqs, server).await?;
     tx.commit().await
 }

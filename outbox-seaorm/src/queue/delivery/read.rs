@@ -97,6 +97,7 @@ async fn select(
             deliveries: deliveries.try_into().unwrap_or(1),
             stored: queue.with_key(message::read(row)?),
             in_flight: store.inner.in_flight.clone(),
+            server: store.known_server(),
             replaced_series: None,
         })
     });

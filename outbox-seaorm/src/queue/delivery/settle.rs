@@ -5,6 +5,7 @@
 //! | `ack` | deletes the message, and releases the next message of its key |
 //! | `nak` | makes the claim due after a delay. Under a key limit, the next message of the key runs meanwhile |
 //! | `wait_for_start` | works like `nak`, and lets a later message of the key start the saga |
+//! | `wait_aside`, `restore_order` | take the copy of a moved message out of its chain, and put such copies back |
 //! | `next_older` | reads the messages that this one replaces |
 //! | `in_progress` | extends the claim by the ack wait |
 //! | `terminate` | keeps the dead message so that it blocks its key, or deletes the message as `ack` does |
@@ -18,13 +19,15 @@ use async_trait::async_trait;
 use outbox_core::{
     DeadKeyPolicy,
     broker::{
-        BrokerError, BrokerErrorKind, DeadReason, Delivered, DeliveryHandle, DeliveryMode, Replayed,
+        BrokerError, BrokerErrorKind, DeadReason, Delivered, DeliveryHandle, DeliveryMode,
+        Replayed, ServerMark,
     },
     error::StoreError,
 };
 use parking_lot::Mutex;
 
 use super::{
+    aside,
     deletion::{Deletions, QueueEntry},
     key_limit::{self, OlderCursor},
     lease::ClaimLease,
@@ -77,6 +80,7 @@ pub(super) fn delivery(
                 seq: claimed.seq,
                 chain,
                 can_start: saga.is_some_and(|handler| handler.can_start),
+                server: claimed.server,
             },
             lease: ClaimLease::new(claimed.seq, claimed.deliveries),
             saga: saga.map(|handler| handler.saga),
@@ -101,6 +105,12 @@ impl DeliveryHandle for QueueDelivery {
             "{RECEIPT_PREFIX}{} {}",
             self.queue.name, self.entry.seq
         ))
+    }
+
+    fn ordered_on(&self) -> Option<ServerMark> {
+        self.entry
+            .server
+            .filter(|_| self.queue.order.is_some() && self.entry.chain.is_some())
     }
 
     async fn next_older(&self) -> Result<Vec<Delivered>, BrokerError> {
@@ -156,6 +166,27 @@ impl DeliveryHandle for QueueDelivery {
         }
         let waiting = saga_start::wait(&self.queue, self.entry.seq, chain, saga, delay);
         waiting.await.map_err(broker_error)
+    }
+
+    async fn wait_aside(&self, delay: Duration) -> Result<(), BrokerError> {
+        let Some(chain) = self.entry.chain.filter(|_| self.queue.order.is_some()) else {
+            return self.nak(delay).await;
+        };
+        if self.is_stale().await? {
+            return Ok(());
+        }
+        aside::leave_chain(&self.queue, self.entry.seq, chain, Some(delay))
+            .await
+            .map_err(broker_error)
+    }
+
+    async fn restore_order(&self) -> Result<bool, BrokerError> {
+        match self.entry.chain.filter(|_| self.queue.order.is_some()) {
+            Some(chain) => aside::restore_chain(&self.queue, self.entry.seq, chain)
+                .await
+                .map_err(broker_error),
+            None => Ok(true),
+        }
     }
 
     async fn in_progress(&self) -> Result<(), BrokerError> {

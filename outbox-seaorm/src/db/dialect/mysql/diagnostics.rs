@@ -10,6 +10,27 @@ use crate::db::{
 };
 
 impl DiagnosticSql for MySql {
+    /// A replica has another `server_id`, and the restore of a dump creates the tables again. The upper bits of
+    /// `UUID_SHORT` are the server's start, which no other function returns without a privilege or a rounding error.
+    fn server_query(&self, tables: &Tables) -> Option<sea_orm::Statement> {
+        let sql = "SELECT CAST(CONCAT_WS(' ', @@server_id, (SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables \
+                   WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? LIMIT 1)) AS CHAR) AS identity, \
+                   CAST(UUID_SHORT() >> 24 AS CHAR) AS started";
+        let values = [
+            tables.schema.clone().into(),
+            tables.installation.name.clone().into(),
+        ];
+        Some(sea_orm::Statement::from_sql_and_values(
+            sea_orm::DbBackend::MySql,
+            sql,
+            values,
+        ))
+    }
+
+    fn server_mark(&self) -> Option<&'static str> {
+        Some("CAST(@@server_id + 1 AS SIGNED)")
+    }
+
     fn version_query(&self) -> &'static str {
         "SELECT CAST(CASE WHEN VERSION() LIKE '%Maria%' THEN VERSION() ELSE CONCAT('MySQL ', VERSION()) END AS CHAR) AS value"
     }

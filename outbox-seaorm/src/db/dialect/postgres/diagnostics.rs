@@ -19,6 +19,22 @@ use crate::db::{
 const OWN: &str = "outbox (handlers|system|monitor)";
 
 impl DiagnosticSql for Postgres {
+    /// A promotion changes the timeline, and a restore of a dump or a template changes an object id. Until the first
+    /// checkpoint after a promotion, only the record of the recovery has the new timeline.
+    fn server_query(&self, tables: &Tables) -> Option<Statement> {
+        let sql = format!(
+            "SELECT CONCAT(GREATEST((pg_control_checkpoint()).timeline_id, (pg_control_recovery()).min_recovery_end_timeline), ' ', \
+             (SELECT oid FROM pg_database WHERE datname = current_database()), ' ', \
+             (SELECT tableoid FROM {} LIMIT 1)) AS identity, EXTRACT(EPOCH FROM pg_postmaster_start_time())::text AS started",
+            tables.installation
+        );
+        Some(Statement::from_string(sea_orm::DbBackend::Postgres, sql))
+    }
+
+    fn server_mark(&self) -> Option<&'static str> {
+        Some("CAST(date_part('epoch', pg_postmaster_start_time()) * 1000 AS bigint)")
+    }
+
     fn version_query(&self) -> &'static str {
         "SELECT 'PostgreSQL ' || current_setting('server_version') AS value"
     }

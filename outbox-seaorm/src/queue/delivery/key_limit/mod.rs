@@ -30,5 +30,5 @@ mod release;
 pub(super) use self::{
     fetch::fetch,
     latest::{OlderCursor, older_than},
-    release::{first_blocked, next_blocked, step_aside},
+    release::{first_blocked, next_blocked, side_chain, step_aside},
 };

@@ -16,7 +16,7 @@ const STEP_ASIDE: &str = "let a message wait for its retry";
 
 /// Returns the id of the chain that has the messages of `chain` that wait for a retry. The id of a chain is
 /// a hash, so its bitwise complement is as unlikely to be taken as any other hash.
-pub(super) const fn side_chain(chain: i64) -> i64 {
+pub(crate) const fn side_chain(chain: i64) -> i64 {
     !chain
 }
 

@@ -84,6 +84,7 @@ pub(crate) async fn fetch(
                 deliveries: 1,
                 stored: message::read(row)?,
                 in_flight: in_flight.clone(),
+                server: queue.store.known_server(),
                 replaced_series: None,
             });
         }

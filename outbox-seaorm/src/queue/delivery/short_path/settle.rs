@@ -1,6 +1,6 @@
 //! Deletes settled messages and their claims with one statement.
 
-use outbox_core::error::StoreError;
+use outbox_core::{broker::ServerMark, error::StoreError};
 
 use super::session::{NO_FLUSH, is_available, statement};
 use crate::{
@@ -20,7 +20,11 @@ use crate::{
 /// | `settled` | collects `seqs` and their range. It has no row if [`SESSION_FITS`] fails, so nothing is deleted |
 /// | `messages` | deletes the messages |
 /// | `claims` | deletes the claims |
-pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, StoreError> {
+pub(crate) async fn settle(
+    queue: &Queue,
+    seqs: &[i64],
+    server: Option<ServerMark>,
+) -> Result<Option<()>, StoreError> {
     let store = &queue.store;
     if !is_available(store) {
         return Ok(None);
@@ -37,7 +41,7 @@ pub(crate) async fn settle(queue: &Queue, seqs: &[i64]) -> Result<Option<()>, St
     let sql = sql!(
         "WITH settled AS MATERIALIZED (
             SELECT ${queue.name} AS queue, array_agg(seq) AS seqs, min(seq) AS first_seq, max(seq) AS last_seq \
-                FROM {numbers} HAVING {SESSION_FITS}
+                FROM {numbers} HAVING {SESSION_FITS} AND {store.is_on_server(server)}
         ), messages AS (
             DELETE FROM {messages} WHERE {is_settled} RETURNING seq
         ), claims AS (

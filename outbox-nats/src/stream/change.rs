@@ -1,15 +1,12 @@
 //! Finds out whether a stream has lost messages since an earlier observation, because it was deleted, was created
 //! again, or has lost its last messages.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use outbox_core::broker::{BrokerError, StreamChange, StreamWindow};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use crate::{
-    api::{Api, ApiError, StreamInfo},
-    durable::position::DurablePositions,
-};
+use crate::api::{Api, ApiError, Part, StreamInfo};
 
 /// The amount by which a restart of the server can move a stream's time of creation.
 const MAX_DRIFT_MICROS: i64 = 100_000;
@@ -18,11 +15,11 @@ const MAX_DRIFT_MICROS: i64 = 100_000;
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// Converts a time of the server to microseconds since 1970. Returns 0 if the time is missing.
-pub(super) fn micros(text: &str) -> i64 {
+pub(crate) fn micros(text: &str) -> i64 {
     OffsetDateTime::parse(text, &Rfc3339).map_or(0, unix_micros)
 }
 
-fn unix_micros(time: OffsetDateTime) -> i64 {
+pub(crate) fn unix_micros(time: OffsetDateTime) -> i64 {
     i64::try_from(time.unix_timestamp_nanos() / 1000)
         .unwrap_or_default()
         .max(0)
@@ -30,7 +27,7 @@ fn unix_micros(time: OffsetDateTime) -> i64 {
 
 /// Returns the time of a stream's creation, or of its first message if that is earlier. A stream that was restored from
 /// a backup has a new time of creation, and must not count as a new stream.
-pub(super) fn created(stream: &StreamInfo) -> i64 {
+pub(crate) fn created(stream: &StreamInfo) -> i64 {
     let first = Some(micros(&stream.state.first_ts))
         .filter(|first| stream.state.messages > 0 && *first > 0);
     micros(&stream.created).min(first.unwrap_or(i64::MAX))
@@ -46,7 +43,6 @@ fn lacks_leader(stream: &StreamInfo) -> bool {
 /// Compares a stream with the earlier observation `earlier`, to find out whether it was created again or truncated.
 pub(crate) async fn stream_change(
     api: &Api,
-    positions: &DurablePositions,
     earlier: &StreamWindow,
 ) -> Result<StreamChange, BrokerError> {
     let name = &earlier.stream;
@@ -79,24 +75,20 @@ pub(crate) async fn stream_change(
         ))),
         Ok(info) if is_recreated(&info) => Ok(StreamChange::Recreated),
         Ok(info) if info.state.last_seq < earlier.last_sequence => Ok(StreamChange::Truncated),
-        Ok(_)
-            if earlier.last_sequence == 0
-                || earlier.last_stored == 0
-                || positions.denied.load(Ordering::Relaxed) =>
-        {
+        Ok(_) if earlier.last_sequence == 0 || earlier.last_stored == 0 => {
             Ok(StreamChange::Continued)
         }
         // The stream's last sequence is not lower than before. But new messages can have taken the sequences of lost
         // ones, so the time of the earlier last message is compared too.
-        Ok(_) => match api.message_at(name, earlier.last_sequence).await {
+        Ok(_) => match api
+            .message_at(name, earlier.last_sequence, Part::Head)
+            .await
+        {
             Ok(Some(message)) if unix_micros(message.stored_at) > earlier.last_stored => {
                 Ok(StreamChange::Truncated)
             }
             Err(error) if !error.is_denied() => Err(failed(error)),
-            found => {
-                positions.denied.fetch_or(found.is_err(), Ordering::Relaxed);
-                Ok(StreamChange::Continued)
-            }
+            _ => Ok(StreamChange::Continued),
         },
     }
 }
