@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_tests::{
     Database,
-    history::{Fault, Restart, Settings, Storm, Transport, World},
+    history::{Chain, Fault, Restart, Settings, Storm, Transport, World},
     rotation, test_on,
 };
 
@@ -29,13 +29,16 @@ const ALWAYS: [Fault; 13] = [
     Fault::TurnReadOnly,
 ];
 
-fn settings(transport: Transport) -> Settings {
+fn seed() -> u64 {
     let seed = std::env::var("HISTORY_SEED").ok();
+    seed.and_then(|seed| seed.parse().ok())
+        .unwrap_or_else(|| rotation() as u64)
+}
+
+fn settings(transport: Transport) -> Settings {
     Settings {
         program: PROGRAM.into(),
-        seed: seed
-            .and_then(|seed| seed.parse().ok())
-            .unwrap_or_else(|| rotation() as u64),
+        seed: seed(),
         slots: 2,
         orders: None,
         pace: 600,
@@ -100,4 +103,19 @@ mod random_faults {
     }
 
     test_on!(database: mariadb, sqlite);
+}
+
+/// NATS loses writes, a database fails over, a durable is deleted, a handler moves and returns, and a process is killed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_of_services_has_one_effect_per_order() {
+    let seed = seed();
+    let mut chain = Box::pin(Chain::open(PROGRAM.into(), seed)).await;
+    Box::pin(chain.rage(Duration::ZERO)).await;
+    let findings = Box::pin(chain.check()).await;
+    println!("HISTORY_SEED={seed}: {findings}");
+    assert!(
+        findings.violations.is_empty(),
+        "HISTORY_SEED={seed}: {findings}\n{}",
+        chain.log()
+    );
 }

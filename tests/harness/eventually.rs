@@ -59,6 +59,11 @@ fn longest() -> Option<Duration> {
     Some(Duration::from_secs(seconds))
 }
 
+/// Returns `patience`, or the limit of this run if that is shorter.
+pub(crate) fn limited(patience: Duration) -> Duration {
+    longest().map_or(patience, |longest| patience.min(longest))
+}
+
 /// Looks at a condition until it holds, for as long as the probe reports new states.
 ///
 /// `patience` is the longest time without a new state. So a slow machine gets more time. A probe that returns `bool` or
@@ -128,7 +133,7 @@ struct Wait {
 impl Wait {
     fn begin(patience: Duration) -> Self {
         let now = Instant::now();
-        let patience = longest().map_or(patience, |longest| patience.min(longest));
+        let patience = limited(patience);
         Self {
             patience,
             limit: patience * MOST_PATIENCES,

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a database for one test | [`Database::fresh`], or [`on_every_database!`] for all kinds, or [`on_databases!`] and [`test_on!`] for some |
 //! | a database server to break | [`Postgres::start`], [`MySql::start`] |
+//! | a failover that loses the last commits | [`ReplicatedPostgres::start`] |
 //! | a pooler in front of one | [`PgBouncer::start`] |
 //! | a NATS server with JetStream | [`shared_nats`], or [`NatsServer::start`] to break it |
 //! | a cluster of them | [`nats_cluster`] |
@@ -89,6 +90,7 @@ pub use self::{
         pgbouncer::PgBouncer,
         postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres},
         rabbitmq::{RABBITMQ_URL, RabbitMqServer, SharedRabbitMq, shared_rabbitmq},
+        replicated::ReplicatedPostgres,
         sqlite::SqliteFile,
     },
     stream::{StoredMessage, count_messages, create_stream, read_stream},

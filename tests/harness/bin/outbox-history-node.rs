@@ -1,4 +1,6 @@
 //! A process of the shop of histories: `outbox-history-node SLOT ROLES`, see [`outbox_tests::history`].
+//!
+//! `outbox-history-node chain BUILD` is a process of the chain of services.
 
 use std::error::Error;
 
@@ -10,7 +12,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .with_ansi(false)
         .init();
     let mut args = std::env::args().skip(1);
-    let slot = args.next().ok_or("say which slot")?.parse()?;
+    let slot = args.next().ok_or("say which slot")?;
+    if slot == "chain" {
+        let build = args.next().ok_or("say which build")?;
+        return Box::pin(outbox_tests::history::run_chain_node(&build)).await;
+    }
+    let slot = slot.parse()?;
     let roles = args
         .next()
         .ok_or("say what to do: orders,relay,consumer,extras,operator")?;

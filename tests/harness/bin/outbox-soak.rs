@@ -7,16 +7,20 @@
 //! In rounds of two minutes: processes place orders, relay and ship while things break, then nothing
 //! breaks until all is quiet, and every promise is checked. Ends with an error at the first round
 //! that broke one; the seed that it prints reproduces plan and faults.
+//!
+//! `outbox-soak chain nats MINUTES [SEED]` runs the chain of services instead. Its servers return to earlier states, and
+//! its handlers move.
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     process::ExitCode,
     time::{Duration, Instant},
 };
 
 use outbox_tests::{
     Database, MySql, Postgres, TestDatabase,
-    history::{Fault, Findings, Restart, Settings, Storm, Transport, World},
+    history::{Chain, Fault, Findings, Restart, Settings, Storm, Transport, World},
 };
 
 const ROUND: Duration = Duration::from_secs(120);
@@ -48,10 +52,20 @@ async fn main() -> ExitCode {
     let minutes = args.get(2).and_then(|minutes| minutes.parse::<f64>().ok());
     let (Some(kind), Some(minutes)) = (args.first(), minutes) else {
         eprintln!(
-            "usage: outbox-soak postgres|mariadb|mysql|sqlite nats|rabbitmq|database MINUTES [SEED]"
+            "usage: outbox-soak postgres|mariadb|mysql|sqlite nats|rabbitmq|database MINUTES [SEED]\n       outbox-soak chain nats MINUTES [SEED]"
         );
         return ExitCode::from(2);
     };
+    let seed = args.get(3).and_then(|seed| seed.parse().ok());
+    let program = std::env::current_exe()
+        .expect("this program has a path")
+        .with_file_name("outbox-history-node");
+    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
+    let time = Duration::from_secs_f64(minutes * 60.0);
+    println!("{kind}, {minutes} minutes, seed {seed}");
+    if kind == "chain" {
+        return Box::pin(soak_chain(program, seed, time)).await;
+    }
     let (server, db) = match kind.as_str() {
         "postgres" => {
             let server = Postgres::start().await;
@@ -72,22 +86,34 @@ async fn main() -> ExitCode {
         }
         _ => (Server::File, Database::Sqlite.fresh().await),
     };
-    let seed = args.get(3).and_then(|seed| seed.parse().ok());
-    let program = std::env::current_exe()
-        .expect("this program has a path")
-        .with_file_name("outbox-history-node");
     let settings = Settings {
         program,
-        seed: seed.unwrap_or_else(|| fastrand::u64(..)),
+        seed,
         slots: 2,
         orders: None,
         pace: 1000,
         transport,
         three_services: true,
     };
-    println!("{kind}, {minutes} minutes, seed {}", settings.seed);
     let world = World::open(settings, db).await;
-    soak(&world, &server, Duration::from_secs_f64(minutes * 60.0)).await
+    soak(&world, &server, time).await
+}
+
+async fn soak_chain(program: PathBuf, seed: u64, time: Duration) -> ExitCode {
+    let mut chain = Chain::open(program, seed).await;
+    let began = Instant::now();
+    while began.elapsed() < time {
+        chain
+            .rage(ROUND.min(time.saturating_sub(began.elapsed())))
+            .await;
+        let findings = chain.check().await;
+        println!("after {:?}: {findings}", began.elapsed());
+        if !findings.violations.is_empty() {
+            eprintln!("{}", chain.log());
+            return ExitCode::FAILURE;
+        }
+    }
+    ExitCode::SUCCESS
 }
 
 async fn soak(world: &World, server: &Server, time: Duration) -> ExitCode {

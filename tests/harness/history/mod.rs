@@ -21,8 +21,10 @@
 //! | `faults` | breaking them at random |
 //! | `failover` | connections that turn read-only |
 //! | `recovery` | whether work moves again after a fault |
+//! | `chain` | separate histories, in which servers return to an earlier state and handlers move |
 
 mod build;
+mod chain;
 mod check;
 mod connections;
 mod failover;
@@ -41,10 +43,11 @@ mod sqlx_shop;
 mod world;
 
 pub use self::{
+    chain::{Chain, ChainFault, ChainFindings, run_chain_node},
     check::Findings,
     faults::{Fault, Restart, Storm},
     jobs::JobFindings,
-    node::{KEEP, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, SQLX, STOP_AT, run_node},
+    node::{KEEP_NONE, KILL_AT, LISTING, ORDERS, PACE, PLACED, SEED, SQLX, STOP_AT, run_node},
     plan::{Handling, Plan, Planned, Publishing, SLOT},
     sagas::SagaFindings,
     world::{Settings, Transport, World},

@@ -45,8 +45,8 @@ pub const STOP_AT: &str = "HISTORY_STOP_AT";
 /// The environment variable that makes the node print `point: ..` for each crash point that it passes.
 pub const LISTING: &str = "HISTORY_LISTING";
 
-/// The environment variable that makes the relay keep what it has published.
-pub const KEEP: &str = "HISTORY_KEEP";
+/// The environment variable that makes the relay delete what it has published at once.
+pub const KEEP_NONE: &str = "HISTORY_KEEP_NONE";
 
 /// The environment variable that gives the consumers `shipping` and `following` sqlx's transaction.
 pub const SQLX: &str = "HISTORY_SQLX";
@@ -103,6 +103,7 @@ pub async fn run_node(slot: i64, roles: &str) -> Result<(), Box<dyn Error>> {
         Ok(nats) => {
             let broker = connected(async || {
                 let mut broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
+                broker = broker.stream(super::notes::spec());
                 if !has_defaults() {
                     broker = broker.request_timeout(Duration::from_secs(1));
                 }
@@ -231,7 +232,7 @@ async fn run(
     Ok(())
 }
 
-fn cancelled_by_sigterm() -> std::io::Result<CancellationToken> {
+pub(super) fn cancelled_by_sigterm() -> std::io::Result<CancellationToken> {
     let stop = CancellationToken::new();
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     tokio::spawn({
@@ -329,8 +330,8 @@ fn relay() -> RelayOptions {
     if has_defaults() {
         return RelayOptions::default();
     }
-    let options = match std::env::var_os(KEEP) {
-        Some(_) => RelayOptions::default().keep_confirmed(Duration::from_secs(3600)),
+    let options = match std::env::var_os(KEEP_NONE) {
+        Some(_) => RelayOptions::default().keep_confirmed(Duration::ZERO),
         None => RelayOptions::default(),
     };
     options

@@ -46,6 +46,12 @@ pub(super) fn stream() -> Config {
     }
 }
 
+/// Accepts that the stream deletes unread messages.
+pub(super) fn spec() -> outbox::StreamSpec {
+    let spec = outbox::StreamSpec::new(STREAM, ["notes.>"]).setting("max_msgs", LIMIT.into());
+    spec.setting("discard", "old".into())
+}
+
 /// Fills the stream, and then publishes slowly beyond its limit. So the backlog of the `paused` service never shrinks.
 pub(super) async fn overflow(world: &World, paused: Service) {
     let observation = Periods::current().consumer_watch;

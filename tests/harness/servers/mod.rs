@@ -11,4 +11,5 @@ pub(crate) mod nginx;
 pub(crate) mod pgbouncer;
 pub(crate) mod postgres;
 pub(crate) mod rabbitmq;
+pub(crate) mod replicated;
 pub(crate) mod sqlite;

@@ -194,6 +194,9 @@ impl NatsServer {
     /// When the store cannot be copied.
     pub fn save(&self) {
         let (store, saved) = (self.dir.path().join("store"), self.dir.path().join("saved"));
+        if saved.exists() {
+            std::fs::remove_dir_all(&saved).expect("remove the earlier copy");
+        }
         copy_directory(&store, &saved).expect("copy the JetStream store");
     }
 

@@ -1,0 +1,218 @@
+//! The faults of the chain, and their random order.
+
+use std::time::Duration;
+
+use sea_orm::ConnectionTrait;
+use time::OffsetDateTime;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    services::{Build, STREAM, Service},
+    world::{Chain, End, ORDERS_SLOT, STEP},
+};
+use crate::{Periods, eventually};
+
+/// The variable that restricts the faults, such as `FailOver,Kill`.
+const ONLY: &str = "CHAIN_FAULTS";
+
+/// A fault of the chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChainFault {
+    /// The files of NATS return to an earlier state.
+    LoseWrites,
+    /// The warehouse's database fails over to a standby that lacks the last commits.
+    FailOver,
+    /// An inbox forgets its old rows, and the consumer's durable is deleted.
+    DeleteDurable,
+    /// A handler of the warehouse moves in a rolling deploy, or that deploy is rolled back.
+    Move,
+    /// A process is killed, and starts again.
+    Kill,
+}
+
+impl ChainFault {
+    /// The faults that `CHAIN_FAULTS` names, or else all.
+    fn allowed() -> Vec<Self> {
+        let mut all = vec![
+            Self::LoseWrites,
+            Self::FailOver,
+            Self::DeleteDurable,
+            Self::Move,
+            Self::Kill,
+        ];
+        if let Ok(only) = std::env::var(ONLY) {
+            all.retain(|fault| only.split(',').any(|name| name == format!("{fault:?}")));
+            assert!(!all.is_empty(), "{ONLY}={only} names no fault");
+        }
+        all
+    }
+}
+
+impl Chain {
+    /// Places orders, and causes each fault once in a random order. Repeats that until `time` has passed.
+    pub async fn rage(&mut self, time: Duration) {
+        let began = Instant::now();
+        self.deploy(ORDERS_SLOT, Build::Placing).await;
+        loop {
+            let mut faults = ChainFault::allowed();
+            // A round has a move and its rollback.
+            if faults.contains(&ChainFault::Move) {
+                faults.push(ChainFault::Move);
+            }
+            self.random.shuffle(&mut faults);
+            for fault in faults {
+                self.await_orders().await;
+                Box::pin(self.strike(fault)).await;
+                self.start_missing().await;
+            }
+            if began.elapsed() >= time || !self.violations.is_empty() {
+                break;
+            }
+        }
+        self.await_orders().await;
+        self.deploy(ORDERS_SLOT, Build::Relaying).await;
+    }
+
+    async fn strike(&mut self, fault: ChainFault) {
+        let earlier = self.count(fault);
+        match fault {
+            ChainFault::LoseWrites => self.lose_writes(earlier).await,
+            ChainFault::FailOver => {
+                self.warehouse_server.stop_replication().await;
+                self.await_orders().await;
+                self.fail_over().await;
+            }
+            ChainFault::DeleteDurable => self.delete_durable(earlier).await,
+            ChainFault::Move => self.move_or_roll_back().await,
+            ChainFault::Kill => {
+                let slot = self.random.usize(..self.slots.len());
+                self.end(slot, End::Kill).await;
+            }
+        }
+    }
+
+    /// Counts and logs a fault. Returns how often it has happened before.
+    fn count(&mut self, fault: ChainFault) -> u32 {
+        let now = OffsetDateTime::now_utc().time();
+        self.log.push(format!("{now}: {fault:?}"));
+        let count = self.faults.entry(fault).or_default();
+        *count += 1;
+        *count - 1
+    }
+
+    /// Waits for some further orders.
+    async fn await_orders(&mut self) {
+        let enough = self.last_order().await + self.random.i64(8..20);
+        Box::pin(eventually("further orders", STEP, async || {
+            match self.last_order().await {
+                last if last >= enough => Ok(()),
+                last => Err(format!("{last} of {enough}")),
+            }
+        }))
+        .await;
+    }
+
+    async fn end_service(&mut self, service: Service) {
+        let may_kill = ChainFault::allowed().contains(&ChainFault::Kill);
+        for slot in self.slots_of(service) {
+            let is_killed = self.random.u8(..3) == 0 && may_kill;
+            let end = if is_killed { End::Kill } else { End::Stop };
+            self.end(slot, end).await;
+        }
+    }
+
+    async fn lose_writes(&mut self, earlier: u32) {
+        let may_fail_over = ChainFault::allowed().contains(&ChainFault::FailOver);
+        let fails_over = self.random.u8(..3) == 0 && may_fail_over;
+        if fails_over {
+            self.count(ChainFault::FailOver);
+            self.warehouse_server.stop_replication().await;
+        }
+        // The copy has the files of one moment, as a disk has after a power failure.
+        self.nats.freeze();
+        self.nats.save();
+        self.nats.thaw();
+        self.await_orders().await;
+        // While a service is down, the lost writes include messages that it has not handled.
+        let down = [Some(Service::Warehouse), Some(Service::Delivery), None];
+        if let Some(service) = down[earlier as usize % down.len()] {
+            self.end_service(service).await;
+            self.await_orders().await;
+        }
+        self.nats.lose_since_saved().await;
+        if fails_over {
+            self.fail_over().await;
+        }
+    }
+
+    async fn fail_over(&mut self) {
+        self.warehouse_server.fail_over().await;
+        self.warehouse_server.add_standby().await;
+    }
+
+    /// The build in which a handler has moved. The seed chooses the handler.
+    const fn moved_build(&self) -> Build {
+        match self.seed % 3 {
+            0 => Build::BillMoved,
+            _ => Build::PackMoved,
+        }
+    }
+
+    async fn move_or_roll_back(&mut self) {
+        let slots = self.slots_of(Service::Warehouse);
+        let build = match self.slots[slots[0]].build {
+            Build::Warehouse => self.moved_build(),
+            _ => Build::Warehouse,
+        };
+        for slot in slots {
+            if self.deploy(slot, build).await {
+                self.await_orders().await;
+            }
+        }
+    }
+
+    async fn delete_durable(&mut self, earlier: u32) {
+        let service = [Service::Warehouse, Service::Delivery][self.random.usize(..2)];
+        let build = self.slots[self.slots_of(service)[0]].build;
+        let consumers = build.working_consumers();
+        let consumer = consumers[self.random.usize(..consumers.len())];
+        // A shared inbox keeps its rows for the consumer that does not run.
+        let is_shared = self.faults.contains_key(&ChainFault::Move)
+            && self.moved_build().sharing_consumers().contains(&consumer);
+        if !is_shared {
+            self.forget_old_rows(service, consumer).await;
+        }
+        // A process that runs has the position in its memory, so the first deletion finds none running.
+        if earlier.is_multiple_of(2) {
+            self.end_service(service).await;
+        }
+        let jetstream = self.nats.nats().jetstream().await;
+        let durable = format!("{}_{consumer}", service.name());
+        let deleted = jetstream
+            .delete_consumer_from_stream(&durable, STREAM)
+            .await;
+        // After a loss, the durable can be missing already.
+        let deleted = deleted.map(drop);
+        self.log.push(format!("delete {durable}: {deleted:?}"));
+    }
+
+    /// Deletes inbox rows, as the retention does. Their messages lie clearly before the recorded position.
+    async fn forget_old_rows(&mut self, service: Service, consumer: &str) {
+        let now = "SELECT (extract(epoch FROM now()) * 1000)::bigint AS number";
+        let now = self.numbers(service, now).await[0];
+        // The relays publish lost events again before they publish these orders.
+        self.await_orders().await;
+        if let Err(state) = self.catch_up().await {
+            self.violations.push(format!("the chain stalls: {state}"));
+            return;
+        }
+        sleep(Periods::current().consumer_watch * 5 / 2).await;
+        let forget = format!(
+            "DELETE FROM outbox_inbox WHERE consumer = '{}.{consumer}' AND processed_at < to_timestamp({now} / 1000.0)",
+            service.name()
+        );
+        let forgotten = self.connection(service).execute_unprepared(&forget).await;
+        let rows = forgotten.expect("delete inbox rows").rows_affected();
+        self.log.push(format!("{consumer} forgets {rows} messages"));
+    }
+}
