@@ -27,7 +27,7 @@ async fn loss(shop: &Shop) -> Option<String> {
 }
 
 async fn await_checkpoint(shop: &Shop, field: &str, value: i64) {
-    let row = format!(r#"outbox_loss WHERE checkpoint LIKE '%"{field}":{value},%'"#);
+    let row = format!(r#"outbox_loss WHERE checkpoint LIKE '%"{field}":{value},%"position"%'"#);
     eventually("a checkpoint", DEADLINE, async || {
         shop.count(&row).await == 1
     })
@@ -49,7 +49,8 @@ async fn a_stream_that_comes_back_empty_is_a_loss(kind: Database) {
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     await_checkpoint(&shop, "last_sequence", 0).await;
     consumer.stop().await;
-    let relay = shop.relay();
+    let relay =
+        shop.relay_with(outbox::RelayOptions::default().keep_confirmed(std::time::Duration::ZERO));
     shop.order(1).await;
     shop.await_empty("outbox_event").await;
     shop.nats.wipe().await;

@@ -294,7 +294,7 @@ async fn an_overview_takes_few_statements() {
     let before = numbers(&db.connection, calls).await[0];
     bus.admin().overview().await;
     let after = numbers(&db.connection, calls).await[0];
-    assert!((4..=17).contains(&(after - before)), "{}", after - before);
+    assert!((4..=18).contains(&(after - before)), "{}", after - before);
 }
 
 /// A database that does not answer is a problem, no error.

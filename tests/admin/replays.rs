@@ -380,6 +380,15 @@ async fn dangerous_settings_are_named() {
         "{warnings:?}"
     );
 
+    let mut config = jetstream
+        .get_stream("SHOP")
+        .await
+        .unwrap()
+        .cached_info()
+        .config
+        .clone();
+    config.discard = async_nats::jetstream::stream::DiscardPolicy::New;
+    jetstream.update_stream(config).await.unwrap();
     let consumer = shop.consumer(&Script::always_ship(), shipping());
     eventually("a warning of the retention", DEADLINE, async || {
         let problems = sentences(&consumer.health.report());

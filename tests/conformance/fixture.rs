@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use outbox::{Broker, Bus, Headers};
 use outbox_core::{
     broker::{
-        BrokerError, ConsumerSpec, Delivered, History, PublishAck, PublishingBroker, StartAt,
-        Subscription, WireMessage,
+        BrokerError, ConsumerSpec, Delivered, History, PublishAck, PublishingBroker, RecordedStart,
+        StartAt, Subscription, WireMessage,
     },
     store::QueueStore,
 };
@@ -77,6 +77,7 @@ impl Fixture {
             start: StartAt::Beginning,
             order: None,
             history: History::Unknown,
+            recorded: RecordedStart::default(),
             keys: Default::default(),
             sagas: Default::default(),
             limits: Default::default(),

@@ -76,7 +76,13 @@ async fn a_copy_that_is_published_again_is_whole_and_keeps_its_id() {
     let start = async |name, rejects: bool| {
         let runtime = world.bus.runtime().state(rejects);
         world
-            .start_runtime(runtime.consumer(outbox::handlers![measure].named(name)))
+            .start_runtime(
+                runtime.consumer(
+                    outbox::handlers![measure]
+                        .named(name)
+                        .start_at(outbox::StartAt::Beginning),
+                ),
+            )
             .await
     };
     let other = start("other", false).await;

@@ -133,6 +133,8 @@ on_databases! {
         consumer.stop().await;
         let stream = jetstream.get_stream("SHOP").await.unwrap();
         stream.delete_consumer("shop_shipping").await.unwrap();
+        // Only the inbox shows that the consumer has run.
+        shop.db.connection.execute_unprepared("DELETE FROM outbox_loss").await.unwrap();
         publish(&shop, "shop", Uuid::now_v7(), 2).await;
 
         // The broker comes back while a migration of the application holds the inbox.
@@ -151,7 +153,7 @@ on_databases! {
         let lock = shop.db.connection.begin().await.unwrap();
         lock.execute_unprepared("LOCK TABLE outbox_inbox IN ACCESS EXCLUSIVE MODE").await.unwrap();
         proxy.restore().await;
-        eventually("the consumer waits for the inbox", DEADLINE, async || fails_with("the inbox does not answer")).await;
+        eventually("the consumer waits for the inbox", DEADLINE, async || fails_with("is not known")).await;
         lock.rollback().await.unwrap();
         eventually("a durable", DEADLINE, async || stream.consumer_info("shop_shipping").await).await;
         publish(&shop, "shop", Uuid::now_v7(), 3).await;

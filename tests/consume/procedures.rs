@@ -133,7 +133,8 @@ async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(databas
             .await
             .unwrap();
         stream.delete_consumer("shop_worker").await.unwrap();
-        // A new client, as after a restart. The old one can remember the position, and would read nothing again.
+        // Without a recorded or remembered position, the consumer reads the whole stream.
+        world.run("DELETE FROM outbox_loss").await;
         let nats = world.nats.as_mut().unwrap();
         nats.broker = crate::support::shop::connect(&nats.server).await;
         let running = world.start_consumer(consumer()).await;
@@ -173,7 +174,10 @@ async fn until_problem(running: &Running, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_process_of_a_consumer_reports_a_lost_broker() {
     let world = on_nats(Database::Postgres).await;
-    let plain = Mode::Plain.consumer().named("plain");
+    let plain = Mode::Plain
+        .consumer()
+        .named("plain")
+        .start_at(outbox::StartAt::Beginning);
     let processes = [
         world.start().await,
         world.start().await,

@@ -22,7 +22,7 @@ const LIMITS: [fn(&mut Config); 4] = [
 
 /// A world whose consumer has run once, and whose stream has a limit.
 async fn open(limit: fn(&mut Config)) -> World {
-    let world = World::open(Cell {
+    let mut world = World::open(Cell {
         library: Library::SeaOrm,
         broker: Broker::JetStream,
         mode: Mode::Plain,
@@ -46,10 +46,18 @@ async fn open(limit: fn(&mut Config)) -> World {
     config.duplicate_window = Duration::from_secs(1);
     config.discard = async_nats::jetstream::stream::DiscardPolicy::Old;
     limit(&mut config);
+    let asked = outbox::StreamSpec::new("SHOP", ["shop.>"]).setting("discard", "old".into());
+    let asked = asked.setting(
+        "max_msgs_per_subject",
+        config.max_messages_per_subject.into(),
+    );
     jetstream.update_stream(config).await.unwrap();
     // A limit per subject keeps this message, so the stream's first sequence does not move.
     let rare = jetstream.publish("shop.jobs.rare", "{}".into()).await;
     rare.unwrap().await.unwrap();
+    let nats = world.nats.as_mut().unwrap();
+    let broker = outbox::JetStream::builder().stream(asked);
+    nats.broker = broker.connect(nats.server.nats().url()).await.unwrap();
     world
 }
 

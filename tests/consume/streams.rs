@@ -252,7 +252,10 @@ async fn a_stream_without_its_server_delays_only_ordered_consumers() {
     servers[2].kill();
     world.publish(&of_one_key([2])).await;
     world.until_effects(3).await;
-    let late = Mode::Ordered.larger_consumer().named("late");
+    let late = Mode::Ordered
+        .larger_consumer()
+        .named("late")
+        .start_at(outbox::StartAt::Beginning);
     let late = world.start_consumer(late).await;
     for (running, name) in [
         (&running, "`worker`"),

@@ -125,11 +125,12 @@ on_every_database! {
         shop.await_published([1, 2]).await;
         let waiting = "(SELECT subject FROM outbox_event WHERE subject = 'news.written' UNION ALL \
                        SELECT subject FROM outbox_held WHERE subject = 'news.written') AS waiting";
-        assert_eq!(shop.count(waiting).await, 4);
+        assert!((4..=5).contains(&shop.count(waiting).await), "the relay can already have taken the first event back");
         create_stream(&jetstream, "NEWS", &["news.>"]).await;
         shop.await_empty("outbox_event").await;
         shop.await_empty("outbox_held").await;
-        assert_eq!(count_messages(&jetstream, "NEWS").await, 4);
+        // The first event was deleted with the stream, and is published again.
+        assert_eq!(count_messages(&jetstream, "NEWS").await, 5);
         relay.stop().await;
     }
 

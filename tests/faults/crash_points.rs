@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use outbox_tests::{
     Child, Database, PgBouncer, eventually,
     history::{
-        Handling, KEEP, KILL_AT, LISTING, PLACED, Plan, Publishing, SQLX, STOP_AT, Settings,
+        Handling, KEEP_NONE, KILL_AT, LISTING, PLACED, Plan, Publishing, SQLX, STOP_AT, Settings,
         Transport, World,
     },
     rotation, test_on,
@@ -39,7 +39,7 @@ const LANDMARKS: [&str; 24] = [
     "roll a transaction back: ROLLBACK",
     "the order's own commit",
     "read the outbox: ",
-    "delete published rows: ",
+    "keep confirmed events: ",
     "move rows to the held table: DELETE",
     "move rows to the held table: COMMIT",
     "return held rows to the outbox: INSERT",
@@ -164,9 +164,9 @@ fn node(world: &World, library: Library, more: Option<(&str, &str)>) -> Child {
     if library != Library::SeaOrm {
         envs.push((SQLX, "1"));
     }
-    // One of the relays keeps what is confirmed.
+    // One of the relays deletes what is confirmed at once.
     if world.db.kind == Database::Sqlite {
-        envs.push((KEEP, "1"));
+        envs.push((KEEP_NONE, "1"));
     }
     envs.extend(more);
     world.node(0, EVERYTHING, &envs)
@@ -296,7 +296,7 @@ async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
     };
     for &landmark in landmarks {
         let landmark = match (landmark, kind) {
-            ("delete published rows: ", Database::Sqlite) => "keep confirmed events: COMMIT",
+            ("keep confirmed events: ", Database::Sqlite) => "delete published rows: ",
             (landmark, _) => landmark,
         };
         assert!(

@@ -24,6 +24,8 @@ mod pooler;
 #[cfg(feature = "all")]
 mod pooler_sessions;
 #[cfg(feature = "all")]
+mod restores;
+#[cfg(feature = "all")]
 mod rolling_deploy;
 #[cfg(feature = "all")]
 mod several_databases;

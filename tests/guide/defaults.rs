@@ -62,7 +62,12 @@ async fn the_documented_defaults_are_those_of_the_code() {
                 "max_buffered_bytes" => "buffered_bytes",
                 option => option,
             };
-            let value = as_debug(cells[2]);
+            // The relay chooses this default when it knows its broker.
+            let value = as_debug(if field == "keep_confirmed" {
+                "None"
+            } else {
+                cells[2]
+            });
             assert!(
                 [',', ' ']
                     .iter()

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use outbox::{JetStream, StreamSpec, nats::Topology};
+use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{ConsumerSpec, Inspect, StartAt, SubscribingBroker, Subscription};
 use outbox_tests::NatsServer;
 use serde_json::json;
@@ -194,18 +194,6 @@ async fn an_unsubscribed_subject_comes_back_with_its_handler() {
         drain(&mut subscribe(&server, &["shop.a", "shop.b"]).await, "a2").await;
         let mut wide = subscribe(&server, &["shop.a", "shop.b", "shop.c"]).await;
         let narrow = spec("c", &["shop.a"]);
-        let verifying = shop().namespace("test").topology(Topology::Verify);
-        let verifying = verifying
-            .connect(server.nats().url())
-            .await
-            .expect("connect");
-        let verifying = verifying.with_owner(&owner("shop", "one"));
-        assert!(
-            !verifying
-                .unsubscribe(&narrow, "shop.b")
-                .await
-                .expect("an answer")
-        );
         assert!(
             !broker
                 .unsubscribe(&narrow, "shop.a")

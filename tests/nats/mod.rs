@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 use outbox::{JetStream, StreamSpec, nats::JetStreamBuilder};
 use outbox_core::broker::{
     BrokerError, BrokerErrorKind, ConsumerSpec, DeadLetter, DeadReason, Delivered, History, Owner,
-    Publisher, PublishingBroker, StartAt, Subscription, WireMessage,
+    Publisher, PublishingBroker, RecordedStart, StartAt, Subscription, WireMessage,
 };
 use outbox_tests::{NatsConfig, NatsServer};
 use uuid::Uuid;
@@ -52,6 +52,7 @@ pub(crate) fn spec(name: &str, subjects: &[&str]) -> ConsumerSpec {
         start: StartAt::Beginning,
         order: None,
         history: History::Unknown,
+        recorded: RecordedStart::default(),
         keys: Default::default(),
         sagas: Default::default(),
         limits: Default::default(),

@@ -125,11 +125,12 @@ fn documented(rows: &[&str]) -> String {
     format!(r#"{{ publish: {subjects:?}, subscribe: ["_INBOX_app.>"] }}"#)
 }
 
-const CONSUMING: [&str; 5] = [
+const CONSUMING: [&str; 6] = [
     "everyone",
     "every runtime",
     "consumer",
-    "consumer, to look into its stream",
+    "relay and consumer, to look into the stream",
+    "consumer, to return to its position",
     "consumer, for its dead letters",
 ];
 
@@ -140,7 +141,12 @@ async fn server_with_roles(owner: &Owner) -> NatsServer {
         .user_with_permissions(
             "relay",
             "relay",
-            &documented(&["everyone", "every runtime", "relay"]),
+            &documented(&[
+                "everyone",
+                "every runtime",
+                "relay",
+                "relay and consumer, to look into the stream",
+            ]),
         )
         .user_with_permissions("consumer", "consumer", &documented(&CONSUMING))
         .user_with_permissions(
@@ -261,6 +267,8 @@ async fn missing_permissions_are_found_without_any_effect() {
     let of_the_relay = missing("relay", &publishes, &reads).await;
     let wanted = [
         "$JS.ACK.SHOP.shop_shipping.outbox-check",
+        "$JS.API.CONSUMER.CREATE.SHOP.shop_shipping",
+        "$JS.API.CONSUMER.DELETE.SHOP.shop_shipping",
         "$JS.API.CONSUMER.INFO.SHOP.shop_shipping",
         "$JS.API.CONSUMER.MSG.NEXT.SHOP.shop_shipping",
         "$JS.API.STREAM.MSG.DELETE.OUTBOX_DLQ_shop",
@@ -401,6 +409,35 @@ async fn the_documented_permissions_cause_no_violation() {
         .filter(|line| line.contains("Violation"))
         .collect();
     assert!(refused.is_empty(), "{refused:#?}");
+}
+
+#[tokio::test]
+async fn the_start_names_the_permissions_that_positions_need() {
+    let rows = [
+        "everyone",
+        "every runtime",
+        "relay",
+        "consumer",
+        "consumer, for its dead letters",
+    ];
+    let server = server(&documented(&rows)).await;
+    let owner = owner("shop", "production");
+    let setup = shop()
+        .connect(url(&server, "admin"))
+        .await
+        .expect("connect")
+        .with_owner(&owner);
+    let spec = spec("shipping", &["shop.a"]);
+    drop(setup.subscribe(&spec).await.expect("subscribe"));
+    let refused = bound(&server, "app", &owner).await.subscribe(&spec).await;
+    let error = chain(&refused.map(drop).expect_err("refused"));
+    for missing in [
+        "STREAM.MSG.GET.SHOP`",
+        "CONSUMER.CREATE.SHOP`",
+        "CONSUMER.DELETE.SHOP.shop_shipping`",
+    ] {
+        assert!(error.contains(missing), "{error}");
+    }
 }
 
 /// A request that is due every few seconds is refused once a minute.

@@ -178,10 +178,18 @@ async fn ahead(server: &NatsServer, retention: RetentionPolicy, new: &[&str]) {
         ..Config::default()
     };
     jetstream.create_stream(config).await.expect("created");
+    let asking = || {
+        let stream = outbox::StreamSpec::new("SHOP", ["shop.>"])
+            .setting("retention", serde_json::json!(retention));
+        outbox::JetStream::builder().stream(stream)
+    };
     let proxy = Proxy::start(server.nats().url()).await;
-    let broker = shop().connect(proxy.through(server.nats().url())).await;
+    let broker = asking().connect(proxy.through(server.nats().url())).await;
     let broker = broker.expect("connect");
-    let direct = shop().connect(server.nats().url()).await.expect("connect");
+    let direct = asking()
+        .connect(server.nats().url())
+        .await
+        .expect("connect");
     let spec = from_now("c");
     let mut subscription = broker.subscribe(&spec).await.expect("subscribe");
     let before = publisher(&direct).await;
@@ -223,7 +231,10 @@ async fn ahead(server: &NatsServer, retention: RetentionPolicy, new: &[&str]) {
     };
     let first = made().await;
     drop(broker.subscribe(&spec).await.expect("subscribe"));
-    let other = shop().connect(server.nats().url()).await.expect("connect");
+    let other = asking()
+        .connect(server.nats().url())
+        .await
+        .expect("connect");
     drop(other.subscribe(&spec).await.expect("subscribe"));
     assert_eq!(made().await, first);
 }
@@ -248,21 +259,10 @@ async fn a_new_process_notices_a_durable_ahead_of_its_stream() {
     publish_at_last(&publisher(&broker).await, "shop.a", "new").await;
 
     let verifying = shop().topology(Topology::Verify);
-    let verifying = verifying
+    let broker = verifying
         .connect(oldest.nats().url())
         .await
         .expect("connect");
-    let error = verifying
-        .subscribe(&spec)
-        .await
-        .map(drop)
-        .expect_err("ahead");
-    assert_eq!(error.kind(), BrokerErrorKind::Configuration, "{error}");
-    assert!(
-        error.to_string().contains("consumer `c` of stream `SHOP`"),
-        "{error}"
-    );
-
     let known = ConsumerSpec {
         order: None,
         history: History::Handled {

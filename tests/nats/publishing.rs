@@ -474,6 +474,7 @@ async fn a_lost_message_is_told_from_one_that_was_removed() {
                 id,
                 stream: receipt.stream.to_string(),
                 sequence: receipt.sequence,
+                size: None,
             });
         }
         let stream = server.nats().jetstream().await.get_stream("SHOP").await;

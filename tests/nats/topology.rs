@@ -408,16 +408,8 @@ async fn what_cannot_be_changed_is_said() {
         start: StartAt::Now,
         ..spec("c", &["shop.a"])
     };
-    let error = subscribe_error(&broker, &now).await;
-    configuration(
-        &error,
-        &[
-            "consumer `c`",
-            "start at the beginning",
-            "`StartAt::Now`",
-            "cannot be changed",
-        ],
-    );
+    // The start applies only to a new durable.
+    drop(broker.subscribe(&now).await.expect("subscribe"));
 
     let jetstream = server.nats().jetstream().await;
     let stream = jetstream.get_stream("SHOP").await.expect("the stream");
@@ -449,9 +441,8 @@ async fn a_stream_that_never_confirms_is_refused() {
     configuration(&error, &["stream `SHOP`", "`no_ack`"]);
 }
 
-/// Once each, when a consumer takes it.
 #[tokio::test]
-async fn what_a_stream_can_lose_is_warned_of() {
+async fn a_stream_that_can_lose_unread_messages_is_refused() {
     let server = NatsServer::start().await;
     let jetstream = server.nats().jetstream().await;
     let config = |name: &str| Config {
@@ -539,36 +530,19 @@ async fn what_a_stream_can_lose_is_warned_of() {
             vec![],
         ),
     ];
-    let (log, _guard) = Log::of_this_thread(LevelFilter::INFO);
-    let warnings = || {
-        let mut lines = log.lines();
-        lines.retain(|line| line.contains(" WARN ") || line.contains(" ERROR "));
-        lines
-    };
     let broker = shop().connect(server.nats().url()).await.expect("connect");
-    drop(
-        broker
-            .subscribe(&spec("c", &["shop.a"]))
-            .await
-            .expect("subscribe"),
-    );
-    assert_eq!(warnings(), [""; 0], "of what the framework made");
     for (config, expected) in streams {
-        let (name, before) = (config.name.clone(), warnings().len());
+        let name = config.name.clone();
         jetstream.create_stream(config).await.expect("created");
-        for _ in 0..2 {
-            let subject = format!("{name}.a");
-            drop(
-                broker
-                    .subscribe(&spec("c", &[&subject]))
-                    .await
-                    .expect("subscribe"),
+        let subscribed = broker
+            .subscribe(&spec(&name, &[&format!("{name}.a")]))
+            .await;
+        assert_eq!(subscribed.is_ok(), expected.is_empty(), "{name}");
+        if let Err(error) = subscribed {
+            configuration(
+                &error,
+                &[&[format!("`{name}`").as_str()], &expected[..]].concat(),
             );
-        }
-        let found = &warnings()[before..];
-        assert_eq!(found.len(), usize::from(!expected.is_empty()), "{found:?}");
-        for part in [&[format!("`{name}`").as_str()], &expected[..]].concat() {
-            assert!(found.iter().all(|line| line.contains(part)), "{found:?}");
         }
     }
 }

@@ -64,7 +64,11 @@ fn each_kind_of_problem_has_an_alert() {
         .lines()
         .map(str::trim)
         .filter(|line| !line.starts_with(['/', '#']));
-    for kind in variants.filter_map(|line| line.strip_suffix(',')) {
+    // A kind that is always a notice needs no alert.
+    for kind in variants
+        .filter_map(|line| line.strip_suffix(','))
+        .filter(|kind| *kind != "StreamHistory")
+    {
         let is_its_code = |code: &&str| code.replace('-', "").eq_ignore_ascii_case(kind);
         assert!(alerted.iter().any(is_its_code), "{kind}");
     }

@@ -152,10 +152,10 @@ async fn a_copy_with_the_same_name_is_refused_while_the_original_runs() {
     shop.await_mails(0..10).await;
     stop([running]).await;
 
-    // As after a failover, or a move to another server.
+    // As after a failover. The copy lacks the first ten effects, and gets them again.
     let running = staging.start(handlers![confirm]).await;
     staging.place(10..20).await;
-    staging.await_mails(10..20).await;
+    staging.await_mails(0..20).await;
     stop([running]).await;
 }
 

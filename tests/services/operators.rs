@@ -154,7 +154,10 @@ async fn pauses_are_separate(kind: Database) {
     let pair = Pair::new(kind, Sharing::Database).await;
     let (shop, depot) = (&pair.shop, &pair.depot);
     for service in [shop, depot] {
-        stop([service.start(handlers![confirm]).await]).await;
+        stop([service
+            .start(handlers![confirm].start_at(outbox::StartAt::Beginning))
+            .await])
+        .await;
     }
     let is_paused = async |service: &Service| {
         service.bus.admin().overview().await.consumers[0]

@@ -44,7 +44,11 @@ pub(super) async fn remind(
 }
 
 /// Rejects the message while the table `closed` has a row.
-async fn mail(number: i64, tx: &DatabaseTransaction, cx: &Context) -> Result<(), HandlerError> {
+pub(super) async fn mail(
+    number: i64,
+    tx: &DatabaseTransaction,
+    cx: &Context,
+) -> Result<(), HandlerError> {
     if count(tx, "closed").await > 0 {
         return Err(HandlerError::reject("the post office is closed"));
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, StartAt, admin::DeadLetterId, relay::Relay};
 use outbox_core::{
-    broker::{ConsumerSpec, DeadLetter, DeadReason, DeliveryHandle, History},
+    broker::{ConsumerSpec, DeadLetter, DeadReason, DeliveryHandle, History, RecordedStart},
     store::QueueStore,
 };
 use outbox_tests::{Operate, TestDatabase, on_every_database};
@@ -26,6 +26,7 @@ fn spec() -> ConsumerSpec {
         start: StartAt::Beginning,
         order: Some(DeadKeyPolicy::Block),
         history: History::Unknown,
+        recorded: RecordedStart::default(),
         keys: Default::default(),
         sagas: Default::default(),
         limits: Default::default(),

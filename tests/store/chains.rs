@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{Bus, DeadKeyPolicy, IntegrationEvent, StartAt, relay::Relay};
 use outbox_core::{
-    broker::{ConsumerSpec, History, KeyLimit},
+    broker::{ConsumerSpec, History, KeyLimit, RecordedStart},
     store::QueueStore,
 };
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
@@ -32,6 +32,7 @@ async fn only_the_last_message_of_a_key_waits_for_the_lock() {
         start: StartAt::Beginning,
         order: Some(DeadKeyPolicy::default()),
         history: History::Empty,
+        recorded: RecordedStart::default(),
         keys: Default::default(),
         sagas: Default::default(),
         limits: Default::default(),

@@ -48,7 +48,7 @@ on_every_database! {
         assert_eq!(store.kept_streams(TARGET).await.expect("streams"), [stream]);
         assert_eq!(store.last_kept(TARGET, stream, 1000).await.expect("last"), Some((41, rows[0].id)));
         assert_eq!(store.last_kept(TARGET, stream, 40).await.expect("last"), None);
-        assert_eq!(store.return_kept(&lease, stream, 0, 10).await.expect("return"), 2);
+        assert_eq!(store.return_kept(&lease, stream, 0, 10).await.expect("return").len(), 2);
         assert_eq!(read(&store, everything()).await, rows, "under their old numbers");
         assert_eq!(count(&db).await, 0);
     }
@@ -77,10 +77,10 @@ on_every_database! {
         let others: Vec<_> = rows[50..].iter().zip(1..).map(|(row, sequence)| confirmed(row, "T", sequence)).collect();
         store.keep(TARGET, &others).await.expect("keep");
         assert_eq!(store.kept_streams(TARGET).await.expect("streams"), ["S", "T"]);
-        assert_eq!(store.return_kept(&lease, "S", 31, 15).await.expect("return"), 15);
+        assert_eq!(store.return_kept(&lease, "S", 31, 15).await.expect("return").len(), 15);
         assert_eq!(read(&store, everything()).await, rows[30..45]);
-        assert_eq!(store.return_kept(&lease, "S", 31, 15).await.expect("return"), 5);
-        assert_eq!(store.return_kept(&lease, "S", 31, 15).await.expect("return"), 0);
+        assert_eq!(store.return_kept(&lease, "S", 31, 15).await.expect("return").len(), 5);
+        assert_eq!(store.return_kept(&lease, "S", 31, 15).await.expect("return").len(), 0);
         assert_eq!(read(&store, everything()).await, rows[30..50]);
         assert_eq!(store.last_kept(TARGET, "S", u64::MAX).await.expect("last"), Some((30, rows[29].id)));
         store.release(&lease).await.expect("release");

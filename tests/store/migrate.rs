@@ -158,7 +158,7 @@ on_every_database! {
         store(&alone).await;
         assert_eq!(together, schema(&alone).await);
         let migrations = number(&db.connection, "SELECT COUNT(*) FROM outbox_migration WHERE version = 1").await;
-        assert_eq!(migrations, 24, "one first version of each table");
+        assert_eq!(migrations, 25, "one first version of each table");
         assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_installation").await, 1);
         use_all(&store(&db).await).await;
     }

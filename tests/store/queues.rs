@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use outbox::{Bus, SeaOrm};
 use outbox_core::{
-    broker::{ConsumerSpec, History, PublishingBroker, StartAt, WireMessage},
+    broker::{ConsumerSpec, History, PublishingBroker, RecordedStart, StartAt, WireMessage},
     store::{QueueStore, RuntimeStore},
 };
 use outbox_tests::{
@@ -24,6 +24,7 @@ pub(crate) fn spec(name: String) -> ConsumerSpec {
         start: StartAt::Beginning,
         order: None,
         history: History::Empty,
+        recorded: RecordedStart::default(),
         keys: Default::default(),
         sagas: Default::default(),
         limits: Default::default(),

@@ -24,7 +24,14 @@ fn tracking(name: &str, regions: &[&str]) -> Consumer {
     let subjects = regions
         .iter()
         .map(|region| format!("shop.parcels.{region}"));
-    handlers![track].named(name).subjects(subjects)
+    handlers![track]
+        .named(name)
+        .subjects(subjects)
+        .start_at(StartAt::Beginning)
+}
+
+fn late_mails() -> Consumer {
+    mails().named("late").start_at(StartAt::Beginning)
 }
 
 /// Returns a service that has published a parcel of the region `eu`, and the runtime with its consumer of all regions.
@@ -71,7 +78,7 @@ async fn a_handler_that_comes_after_its_events_is_told_so() {
     await_heartbeat(&shop, PLACED).await;
 
     let from_now = mails().named("new").start_at(StartAt::Now);
-    for consumer in [mails(), from_now, mails().named("late")] {
+    for consumer in [mails(), from_now, late_mails()] {
         running.push(shop.start(consumer).await);
     }
     let loss = only_loss(&shop, running).await;
@@ -122,7 +129,7 @@ async fn a_late_handler_with_an_existing_queue_is_told_so() {
         .queue("shop.late", format!("{exchange}.operators.mails"));
     let existing = existing.connect(shared_rabbitmq().await.url()).await;
     shop.broker = existing.unwrap();
-    let late = shop.start(mails().named("late")).await;
+    let late = shop.start(late_mails()).await;
     let loss = only_loss(&shop, [first, late]).await;
     assert!(loss.contains("`late`") && loss.contains(PLACED), "{loss}");
 }

@@ -79,7 +79,12 @@ async fn a_long_job_alone_is_no_backlog(database: Database) {
     let mut workers = open(database).await;
     workers.start(1, worker).await;
     workers
-        .start(1, || worker().named("narrow").concurrency(1))
+        .start(1, || {
+            worker()
+                .named("narrow")
+                .start_at(outbox::StartAt::Beginning)
+                .concurrency(1)
+        })
         .await;
     let jobs = [job(1, "a", &[Step::Hang]), job(2, "b", &[Step::Hang])];
     workers.world.publish(&jobs).await;
@@ -156,7 +161,9 @@ async fn tolerated_failures_are_notices_until_nearly_nothing_succeeds(database: 
     workers
         .start(1, || handlers![deliver].tolerate_failures())
         .await;
-    workers.start(1, || handlers![audit]).await;
+    workers
+        .start(1, || handlers![audit].start_at(outbox::StartAt::Beginning))
+        .await;
     let world = &workers.world;
     let admin = world.real_clock_bus().admin();
     let errors = async || {

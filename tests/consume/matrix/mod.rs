@@ -11,9 +11,15 @@ mod effects;
 mod failures;
 mod foreign;
 mod headers;
+#[cfg(feature = "all")]
+mod moves;
 mod operators;
 mod options;
 mod republishing;
+#[cfg(feature = "all")]
+mod resets;
+#[cfg(feature = "all")]
+mod restores;
 #[cfg(feature = "all")]
 mod rollbacks;
 mod streams;

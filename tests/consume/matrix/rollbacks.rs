@@ -243,48 +243,6 @@ async fn the_start_and_check_name_the_command_that_removes_a_subject() {
 }
 
 #[tokio::test]
-async fn the_rollback_of_a_moved_handler_repeats_nothing() {
-    let world = World::open(Cell::of(Mode::Plain, Database::Sqlite)).await;
-    deploy_larger_build(&world, from_now).await;
-    let runtime = world
-        .bus
-        .runtime()
-        .consumer(from_now(Mode::Plain.consumer()))
-        .consumer(from_now(outbox::handlers![moved::redo]));
-    let moved = world.start_runtime(runtime).await;
-    world.publish(&redos([1, 2])).await;
-    until_letters(&world, 2).await;
-    world.until_effects(2).await;
-    moved.stop().await.unwrap();
-    world.remove_consumer("second").await.unwrap();
-
-    let old = world
-        .start_consumer(from_now(Mode::Plain.larger_consumer()))
-        .await;
-    world.publish(&redos([3])).await;
-    world.finish(old, 1..=3, &["handler-moved"; 2]).await;
-}
-
-mod moved {
-    use std::sync::Arc;
-
-    use outbox::{Context, HandlerError, State, handler};
-    use sea_orm::DatabaseTransaction;
-
-    use crate::consume::service::{self, Probe, Redo};
-
-    #[handler(consumer = "second")]
-    pub(super) async fn redo(
-        event: Redo,
-        tx: &DatabaseTransaction,
-        probe: State<Arc<Probe>>,
-        cx: Context,
-    ) -> Result<(), HandlerError> {
-        service::redo(event, tx, probe, cx).await
-    }
-}
-
-#[tokio::test]
 async fn the_letters_of_a_missing_handler_are_logged_once_and_old_ones_need_an_operator() {
     let world = World::open(Cell::of(Mode::Plain, Database::Sqlite)).await;
     deploy_larger_build(&world, from_now).await;

@@ -163,8 +163,13 @@ on_every_database! {
 
     async fn events_of_a_key_in_jetstream_have_their_effects_in_order(db: TestDatabase) {
         let shop = open(db).await;
-        keep_the_order(&shop, Broker::new(shop.broker.clone())).await;
+        let broker = Broker::new(shop.broker.clone());
+        keep_the_order(&shop, broker.clone()).await;
+        // After the kill, a process can have returned the consumer to its position.
+        let last = process(&shop.bus, broker, &Script::always_ship(), following());
         shop.await_settled("following").await;
+        last.stop().await;
+        assert_eq!(shop.count("steps").await, 120);
     }
 
     /// Another process has received the first message and not acknowledged it, so it comes after the others.

@@ -1,7 +1,7 @@
 //! No start is dropped silently, two tenants share no saga by accident, and a key can start again.
 
 use outbox::{
-    HandlerError, IntegrationEvent,
+    HandlerError, IntegrationEvent, StartAt,
     admin::MessageFilter,
     handler, handlers,
     saga::{NewSaga, Saga, SagaEntry, SagaState},
@@ -239,7 +239,10 @@ async fn a_moved_handler_runs_no_discarded_reply(cell: Cell) {
     let newer = stage
         .start(
             "shop",
-            [handlers![fork, give_up], handlers![join].named("moved")],
+            [
+                handlers![fork, give_up],
+                handlers![join].named("moved").start_at(StartAt::Beginning),
+            ],
         )
         .await;
     until_dead(&stage, "discarded in another consumer").await;
@@ -269,7 +272,9 @@ async fn a_moved_handler_runs_no_dead_message_of_a_consumer_that_the_saga_does_n
     assert!(admin.discard(MessageFilter::default()).await.unwrap());
     older.stop().await.unwrap();
 
-    let newer = stage.start("shop", [batches()]).await;
+    let newer = stage
+        .start("shop", [batches().start_at(StartAt::Beginning)])
+        .await;
     until_dead(&stage, "discarded in another consumer").await;
     assert_eq!(stage.saga("7").await, (Batch::default(), false));
     stage.close([newer]).await;

@@ -93,9 +93,11 @@ async fn a_caller_gets_the_first_outcome_from_another_service(cell: Cell) {
     };
     // The answering consumer subscribes and stops, so that the observer fails before the first reply.
     answering().await.stop().await.unwrap();
-    let observing = credit
-        .runtime()
-        .consumer(handlers![audit].announce_dead_letters());
+    let observing = credit.runtime().consumer(
+        handlers![audit]
+            .start_at(outbox::StartAt::Beginning)
+            .announce_dead_letters(),
+    );
     let mut runtimes = vec![world.start_as_it_is(observing).await];
     for name in ["shop", "depot"] {
         runtimes.push(

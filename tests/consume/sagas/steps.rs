@@ -28,9 +28,8 @@ on_direct_brokers!(
     an_outcome_reaches_only_its_asker,
     a_step_has_one_outcome_and_a_later_reply_is_late,
     a_late_reply_is_a_dead_letter_if_its_handler_takes_only_an_open_saga,
-    a_saga_sees_each_message_once_when_its_handlers_move,
-    a_handler_of_a_saga_moves_back_beside_the_newer_build,
-    a_handler_of_a_saga_moves_into_its_other_consumer,
+    a_saga_sees_each_message_once_in_two_consumers,
+    a_handler_of_a_saga_moves_and_moves_back,
     a_reply_that_is_only_published_is_a_dead_letter_that_names_the_fix,
     a_build_with_the_reply_handler_counts_the_steps_of_a_build_without_it,
     a_reply_for_another_asker_can_start_a_saga_again,
@@ -214,7 +213,7 @@ async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
 }
 
 /// A new consumer reads the stream from its beginning.
-async fn a_saga_sees_each_message_once_when_its_handlers_move(cell: Cell) {
+async fn a_saga_sees_each_message_once_in_two_consumers(cell: Cell) {
     let stage = Stage::open(cell).await;
     let factory = stage.start("factory", [workshop()]).await;
     let first = stage.start("shop", [batches()]).await;
@@ -246,35 +245,39 @@ async fn a_saga_sees_each_message_once_when_its_handlers_move(cell: Cell) {
     stage.close([factory, second]).await;
 }
 
-async fn a_handler_of_a_saga_moves_back_beside_the_newer_build(cell: Cell) {
+/// The entries of the old build's processes are pruned during the move.
+async fn a_handler_of_a_saga_moves_and_moves_back(cell: Cell) {
     let stage = Stage::open(cell).await;
-    let first = stage.start("shop", [batches()]).await;
-    first.stop().await.unwrap();
-    merge_the_consumers(stage).await;
-}
-
-/// No process remembers that `batches` has had the handler, as in a rollback after some hours.
-async fn a_handler_of_a_saga_moves_into_its_other_consumer(cell: Cell) {
-    merge_the_consumers(Stage::open(cell).await).await;
-}
-
-/// Starts a build with one consumer beside a build that has `join` in a second consumer. Each part counts once.
-async fn merge_the_consumers(stage: Stage) {
+    let divided = || {
+        let only_join = handlers![join].named("moved").moved_from("batches");
+        [handlers![fork, count_failure, give_up, cancel], only_join]
+    };
+    let until_joined = async |key: &str| {
+        stage.publish(&ordered(key, &[2, 4])).await;
+        eventually("the saga's end", DEADLINE, async || {
+            let saga = stage.bus("shop").saga::<Batch>(key).await.unwrap();
+            saga.is_some_and(|saga| saga.is_ended)
+        })
+        .await;
+        assert_eq!(stage.saga(key).await, (Batch::with(&[2, 4]), true));
+    };
     let factory = stage.start("factory", [workshop()]).await;
-    let without_join = handlers![fork, count_failure, give_up, cancel];
-    let only_join = handlers![join].named("moved");
-    let divided = stage.start("shop", [without_join, only_join]).await;
-    let merged = stage.start("shop", [batches()]).await;
-    divided.stop().await.unwrap();
-
-    // The second consumer runs on, so that both consumers get each reply.
-    let both = [batches(), handlers![join].named("moved")];
-    let both = stage.start("shop", both).await;
-    stage.send(&ordered("7", &[2, 4])).await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[2, 4]), true));
+    let old = stage.start("shop", [batches()]).await;
+    until_joined("before").await;
+    let new = stage.start("shop", divided()).await;
+    until_joined("beside").await;
+    old.stop().await.unwrap();
+    stage.world.run("DELETE FROM outbox_process").await;
+    until_joined("after").await;
+    new.stop().await.unwrap();
+    let old = stage.start("shop", [batches()]).await;
+    until_joined("rolled back").await;
+    let new = stage.start("shop", divided()).await;
+    old.stop().await.unwrap();
+    until_joined("again").await;
     assert!(stage.world.effects().await.is_empty());
     stage.assert_dead(&[]).await;
-    stage.close([factory, merged, both]).await;
+    stage.close([factory, new]).await;
 }
 
 #[handler(consumer = "workshop")]
