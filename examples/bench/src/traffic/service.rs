@@ -2,7 +2,9 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use outbox::{Bus, HandlerError, JetStream, Running, SeaOrm, State, handler, handlers};
+use outbox::{
+    Bus, HandlerError, JetStream, RelayOptions, Running, SeaOrm, State, handler, handlers,
+};
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, sqlx};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +32,7 @@ pub(crate) struct Service {
     pub(crate) large_pool: bool,
     /// Of the inbox, and of the broker in the database.
     pub(crate) retention: Option<Duration>,
+    pub(crate) keep_confirmed: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -144,6 +147,9 @@ impl Library for Outbox {
         }
         if let Some(retention) = self.service.retention {
             runtime = runtime.inbox_retention(retention);
+        }
+        if let Some(time) = self.service.keep_confirmed {
+            runtime = runtime.relay(RelayOptions::default().keep_confirmed(time));
         }
         runtime = match &self.service.broker {
             #[cfg(feature = "rabbitmq")]
