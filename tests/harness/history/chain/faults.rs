@@ -60,6 +60,14 @@ impl Chain {
                 faults.push(ChainFault::Move);
             }
             self.random.shuffle(&mut faults);
+            // A loss would have to wait for the inbox, as `lose_writes` explains.
+            let place = |wanted| faults.iter().position(|fault| *fault == wanted);
+            if let Some((deletion, loss)) =
+                place(ChainFault::DeleteDurable).zip(place(ChainFault::LoseWrites))
+                && deletion < loss
+            {
+                faults.swap(deletion, loss);
+            }
             for fault in faults {
                 self.await_orders().await;
                 Box::pin(self.strike(fault)).await;
@@ -122,6 +130,15 @@ impl Chain {
     }
 
     async fn lose_writes(&mut self, earlier: u32) {
+        // After a loss, a consumer starts a margin before its position. The retention keeps these rows, and the checker does not.
+        if let Some(forgot_at) = self.forgot_at {
+            sleep(
+                Periods::current()
+                    .start_margin
+                    .saturating_sub(forgot_at.elapsed()),
+            )
+            .await;
+        }
         let may_fail_over = ChainFault::allowed().contains(&ChainFault::FailOver);
         let fails_over = self.random.u8(..3) == 0 && may_fail_over;
         if fails_over {
@@ -213,6 +230,7 @@ impl Chain {
         );
         let forgotten = self.connection(service).execute_unprepared(&forget).await;
         let rows = forgotten.expect("delete inbox rows").rows_affected();
+        self.forgot_at = Some(Instant::now());
         self.log.push(format!("{consumer} forgets {rows} messages"));
     }
 }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use outbox::Bus;
 use sea_orm::{ConnectionTrait, DatabaseConnection};
+use tokio::time::Instant;
 
 use super::{
     faults::ChainFault,
@@ -56,6 +57,8 @@ pub struct Chain {
     pub(super) faults: BTreeMap<ChainFault, u32>,
     /// The broken promises that were seen before the final check.
     pub(super) violations: Vec<String>,
+    /// The last time at which an inbox has forgotten messages.
+    pub(super) forgot_at: Option<Instant>,
     /// The faults, and the warnings of the processes that have ended.
     pub(super) log: Vec<String>,
 }
@@ -85,6 +88,7 @@ impl Chain {
             random: fastrand::Rng::with_seed(seed),
             faults: BTreeMap::new(),
             violations: Vec::new(),
+            forgot_at: None,
             log: Vec::new(),
         };
         for service in Service::ALL {
