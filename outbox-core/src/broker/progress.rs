@@ -42,6 +42,7 @@ pub struct ConsumerProgress {
     #[serde(skip)]
     pub windows: Vec<StreamWindow>,
     /// The consumer's position in each of these streams.
+    #[doc(hidden)]
     #[serde(skip)]
     pub positions: Vec<ReadPosition>,
 }
