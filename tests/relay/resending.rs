@@ -280,7 +280,12 @@ async fn a_stream_that_boots_late_gets_its_lost_events_first() {
     servers[1].lose_since_saved().await;
     shop.await_empty("outbox_event").await;
     assert_eq!(shop.published().await, (1..=35).collect::<Vec<_>>());
-    eventually("no problem", DEADLINE, async || problems().is_empty()).await;
+    eventually("only the notice of the loss", DEADLINE, async || {
+        let report = relay.health.report();
+        matches!(&report.problems[..], [only] if only.is_notice())
+    })
+    .await;
+    assert!(problems().contains("had lost 10 events"), "{}", problems());
     relay.stop().await;
 }
 

@@ -159,7 +159,10 @@ on_every_database! {
         .await;
         consumer.stop().await;
         relay.stop().await;
-        assert_eq!(recorder.batches()[before..].concat(), (31..=45).collect::<Vec<_>>());
+        // Events without a key have no order.
+        let mut handled = recorder.batches()[before..].concat();
+        handled.sort_unstable();
+        assert_eq!(handled, (31..=45).collect::<Vec<_>>());
         assert_eq!(shop.count("outbox_inbox").await, 45);
     }
 

@@ -152,7 +152,11 @@ async fn run(
         if has_defaults() && nats.is_some() {
             consumers.push(handlers![note]);
         }
-        for consumer in consumers {
+        for mut consumer in consumers {
+            // The services have consumers of the same names, and one can be stopped when another one first starts.
+            if has_defaults() && consumer.name() != "billing" {
+                consumer = consumer.start_at(StartAt::Beginning);
+            }
             runtime = runtime.consumer(if has_defaults() {
                 consumer
             } else {
