@@ -38,8 +38,13 @@ pub(super) async fn keep(
     rows.dedup_by_key(|row| row.seq);
     let mut moved = 0;
     for chunk in rows.chunks(store.dialect().max_rows_per_move()) {
+        let copy = copy(store, table, target, chunk);
+        if store.dialect().inserts_deleted_rows() {
+            moved += store.execute(KEEP, copy).await?.rows_affected();
+            continue;
+        }
         let tx = SystemTransaction::begin(store, KEEP).await?;
-        let copied = tx.execute(copy(store, table, target, chunk)).await?;
+        let copied = tx.execute(copy).await?;
         let keys: Vec<_> = chunk
             .iter()
             .map(|row| OutboxKey {
@@ -62,9 +67,14 @@ pub(super) async fn keep(
 }
 
 /// Returns the statement that copies `rows` from the outbox `table`, with their positions in the broker's stream.
+/// If the database can, the statement also deletes them from the outbox.
 fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&ConfirmedRow]) -> Statement {
     let dialect = store.dialect();
-    let Fragment { sql: rows, values } = dialect.parameter_rows(
+    let range = [rows.first(), rows.last()];
+    let Fragment {
+        sql: rows,
+        mut values,
+    } = dialect.parameter_rows(
         "sent",
         &[
             (
@@ -82,17 +92,31 @@ fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&ConfirmedRow]) -> 
             ),
         ],
     );
-    let sql = format!(
-        "INSERT INTO {confirmed} (target, stream, stream_seq, confirmed_at, seq, {MESSAGE}, occurred_at, service) \
-         SELECT ?, sent.stream, sent.stream_seq, {now}, t.seq, t.{message}, t.occurred_at, t.service \
-         FROM {rows} {join} {table} AS t ON t.seq = sent.seq AND t.message_id = sent.id",
-        confirmed = store.tables().confirmed,
-        now = store.now(),
-        message = MESSAGE.replace(", ", ", t."),
-        join = dialect.rows_first_join(),
+    let insert = format!(
+        "INSERT INTO {} (stream, stream_seq, seq, {MESSAGE}, occurred_at, service, confirmed_at, target)",
+        store.tables().confirmed
     );
-    let target = std::iter::once(Value::from(target));
-    store.sql(&sql, target.chain(values).collect())
+    let message = MESSAGE.replace(", ", ", t.");
+    let columns =
+        format!("sent.stream, sent.stream_seq, t.seq, t.{message}, t.occurred_at, t.service");
+    let same = "t.seq = sent.seq AND t.message_id = sent.id";
+    let now = store.now();
+    if dialect.inserts_deleted_rows() {
+        // As in `delete_outbox_rows`, the range makes the database use the index.
+        values.extend(range.map(|row| Value::from(row.map(|row| row.seq))));
+        values.push(target.into());
+        let sql = format!(
+            "WITH moved AS (\
+               DELETE FROM {table} AS t USING {rows} WHERE {same} AND t.seq BETWEEN ? AND ? RETURNING {columns}\
+             ) {insert} SELECT moved.*, {now}, ? FROM moved"
+        );
+        return store.sql(&sql, values);
+    }
+    values.insert(0, target.into());
+    let join = dialect.rows_first_join();
+    let sql =
+        format!("{insert} SELECT {columns}, {now}, ? FROM {rows} {join} {table} AS t ON {same}");
+    store.sql(&sql, values)
 }
 
 fn number(sequence: u64) -> i64 {

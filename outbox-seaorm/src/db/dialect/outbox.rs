@@ -18,6 +18,11 @@ pub(crate) trait OutboxSql {
     /// Returns the statement that deletes `rows` from the outbox `table`. A row must match in `seq` and in `message_id`.
     fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement;
 
+    /// Returns whether a statement can insert the rows that it deletes, with `WITH .. (DELETE .. RETURNING ..) INSERT`.
+    fn inserts_deleted_rows(&self) -> bool {
+        false
+    }
+
     /// Returns the expression after `RETURNING` for the `seq` of a single inserted row.
     ///
     /// The expression is NULL if the role may not read the sequence.

@@ -75,6 +75,10 @@ impl OutboxSql for Postgres {
         portable(DbBackend::Postgres, &sql, values)
     }
 
+    fn inserts_deleted_rows(&self) -> bool {
+        true
+    }
+
     fn reports_inserted_id(&self) -> bool {
         false
     }
