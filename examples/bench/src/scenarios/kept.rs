@@ -28,15 +28,17 @@ const CASES: [(&str, Option<Duration>); 3] = [
 
 pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
     let mut rates = CASES.map(|_| Vec::new());
-    for _ in 0..plan.close_rounds {
-        for ((_, keep_confirmed), rates) in CASES.into_iter().zip(&mut rates) {
+    // A machine's speed drifts by more than the cases differ. So the rounds are many and short, and their order turns.
+    for round in 0..3 * plan.close_rounds {
+        for case in (round..round + CASES.len()).map(|turn| turn % CASES.len()) {
+            let ((_, keep_confirmed), rates) = (CASES[case], &mut rates[case]);
             let world = World::start(Database::Postgres).await?;
             let service = Service {
                 broker: Broker::JetStream.start(&world).await?,
                 keep_confirmed,
                 ..Service::default()
             };
-            let run = world.run(Load::Highest, plan.length / 5);
+            let run = world.run(Load::Highest, plan.length / 10);
             let mut process = Process::of_outbox(&service, &run).await?;
             rates.push(process.sample().await?.rate);
             report.servers.extend(world.versions().await?);
