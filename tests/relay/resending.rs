@@ -283,9 +283,10 @@ async fn a_stream_that_boots_late_gets_its_lost_events_first() {
     eventually("only the notice of the loss", DEADLINE, async || {
         let report = relay.health.report();
         matches!(&report.problems[..], [only] if only.is_notice())
+            && problems().contains("had lost 10 events")
     })
     .await;
-    assert!(problems().contains("had lost 10 events"), "{}", problems());
+
     relay.stop().await;
 }
 
