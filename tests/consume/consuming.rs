@@ -256,6 +256,8 @@ on_every_database! {
         let stop = CancellationToken::new();
         // A relay that loses its lease on a busy machine could not connect again meanwhile.
         let relay = crate::support::shop::relay().lease_duration(Duration::from_secs(10));
+        // A relay that keeps events would first check the stream, get no answer, and send nothing.
+        let relay = relay.keep_confirmed(Duration::ZERO);
         let relaying = tokio::spawn(run_until(shop.bus.runtime().broker(broker).relay(relay), stop.clone()));
         shop.order(1).await;
         shop.await_empty("outbox_event").await;
