@@ -31,6 +31,8 @@ pub(super) struct World {
     pub(super) source: Option<Source>,
     /// The test creates a stream again, so health can say that a consumer may have lost messages.
     pub(super) recreates_stream: bool,
+    /// A stop can end before it has recorded the position, so health can say that a consumer reads messages again.
+    pub(super) cuts_stop_short: bool,
 }
 
 pub(super) struct Nats {
@@ -70,6 +72,7 @@ impl World {
             nats,
             source: Box::pin(Source::start(cell.broker)).await,
             recreates_stream: false,
+            cuts_stop_short: false,
         };
         world.declare("worker", Job::SUBJECT).await;
         let id = match cell.database {
@@ -290,6 +293,7 @@ impl World {
                 .retain(|it| !(it.is_notice() && it.code() == "handlers-failing"));
             let mut problems = own_problems(&report);
             problems.retain(|it| !(self.recreates_stream && it.contains("was created again")));
+            problems.retain(|it| !(self.cuts_stop_short && it.contains("reads up to")));
             problems.is_empty().then_some(()).ok_or(problems.join("; "))
         })
         .await;
