@@ -15,8 +15,8 @@ use std::{
 };
 
 use outbox::{
-    BoxError, Bus, Context, HandlerError, IntegrationEvent, Replace, Runtime, State, Tenant,
-    handler, handlers, job::JobState,
+    BoxError, Bus, Context, HandlerError, IntegrationEvent, Replace, Runtime, State, handler,
+    handlers, job::JobState,
 };
 use sea_orm::{Database, prelude::Uuid};
 use serde::{Deserialize, Serialize};
@@ -123,7 +123,7 @@ async fn main() -> Result<(), BoxError> {
         .state(Arc::clone(&shop))
         .consumer(handlers![index_product].latest_per_key(Replace::EqualPayload))
         .consumer(handlers![convert_video].global_concurrency(1))
-        .consumer(handlers![export].concurrency_per_tenant(2, Tenant::subject_field("tenant")))
+        .consumer(handlers![export].concurrency_per_tenant(2))
         .start()
         .await?;
 

@@ -34,11 +34,12 @@ pub use outbox_core::{
 pub use outbox_seaorm::admin::{
     Action, Activity, Admin, AdminError, Advice, AuditEntry, AuditState, Blocker, ConsumerOverview,
     ConsumerReset, DeadLetterCause, DeadLetterSummary, DiscardedMessage, Effect, EntryKind,
-    HandlerStatistics, HistoryEntry, InvalidMessageRef, JobProgress, LastHandled, LastMessage,
-    Lineage, LocatedMessage, LocatedState, MessageContent, MessageFilter, MessageHistory,
-    MessageRef, MessageState, Outcome, Overview, PendingMessage, Plan, PlannedMessage,
-    RESTORABLE_FOR, Replay, ReplayOptions, ReplayOutcome, ReplayState, ReplayedMessage,
-    ScheduleSummary, Selection, Step, SubjectCount, SubjectRemoval, TargetOverview, View,
+    HandlerStatistics, HeaderEdit, HistoryEntry, InvalidMessageRef, JobProgress, LastHandled,
+    LastMessage, Lineage, LocatedMessage, LocatedState, MessageContent, MessageFilter,
+    MessageHistory, MessageRef, MessageState, Outcome, Overview, PendingMessage, Plan,
+    PlannedMessage, RESTORABLE_FOR, Replay, ReplayOptions, ReplayOutcome, ReplayState,
+    ReplayedMessage, ScheduleSummary, Selection, Step, SubjectCount, SubjectRemoval,
+    TargetOverview, View,
 };
 #[cfg(feature = "sagas")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]

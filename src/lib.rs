@@ -21,8 +21,8 @@ pub use outbox_seaorm::{Bus, BusBuilder, Runtime};
 
 // Publishing.
 pub use outbox_core::{
-    __private::IntegrationEvent, Cancellation, OpenTx, OrderingKey, PublishOptions, PublishTx,
-    Publishing, SqlStatement, SqlValue, TimerRef, TraceContext,
+    __private::IntegrationEvent, Cancellation, Isolation, OpenTx, OrderingKey, OutgoingEvent,
+    PublishOptions, PublishTx, Publishing, SqlStatement, SqlValue, TimerRef, TraceContext,
 };
 pub use outbox_macros::IntegrationEvent;
 pub use outbox_seaorm::{
@@ -37,13 +37,16 @@ pub use outbox_core::Schedule;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use outbox_core::{
-    Backoff, BoxError, Consumer, Context, Entity, Envelope, HandlerError, HandlerOptions, Headers,
-    InboxLayer, InboxRow, Json, MayRepeat, SqlxGuard, State, Tenant,
+    Backoff, BoxError, Consumer, Context, Entity, Envelope, Extension, HandlerError,
+    HandlerOptions, Headers, InboxLayer, InboxRow, Json, MayRepeat, SqlxGuard, State,
     broker::{Replace, StartAt},
     handlers, middleware,
 };
 pub use outbox_macros::handler;
 pub use outbox_seaorm::AnyTransaction;
+
+// Tenants.
+pub use outbox_core::{current_tenant, with_tenant, without_tenant};
 
 // Replies, and the announcements of dead letters.
 pub use outbox_core::{Dead, DeadDetails, DeadMessage, ReplyTo, Request};
@@ -250,6 +253,7 @@ pub mod __private {
 #[doc = include_str!("../docs/guide/retries.md")]
 #[doc = include_str!("../docs/guide/sagas.md")]
 #[doc = include_str!("../docs/guide/services.md")]
+#[doc = include_str!("../docs/guide/tenants.md")]
 #[doc = include_str!("../docs/guide/test.md")]
 #[doc = include_str!("../docs/guide/timers.md")]
 #[doc = include_str!("../docs/production/dashboard.md")]

@@ -319,6 +319,8 @@ pub struct PublishError {
     kind: PublishErrorKind,
     message: String,
     pub(crate) source: Option<StoreError>,
+    /// The error of the function from `BusBuilder::before_publish`.
+    refusal: Option<BoxError>,
 }
 
 /// Why an event could not be published.
@@ -339,6 +341,8 @@ pub enum PublishErrorKind {
     Options,
     /// Another request of the service has the request's id.
     ReusedId,
+    /// The function from [`BusBuilder::before_publish`](../struct.BusBuilder.html#method.before_publish) has refused the event.
+    Refused,
     /// The message is larger than the configured limit.
     TooLarge,
     /// The INSERT failed.
@@ -351,6 +355,16 @@ impl PublishError {
             kind,
             message: message.into(),
             source: None,
+            refusal: None,
+        }
+    }
+
+    pub(crate) fn refused(event_type: &str, refusal: BoxError) -> Self {
+        let message =
+            format!("the bus's `before_publish` has refused event `{event_type}`: {refusal}");
+        Self {
+            refusal: Some(refusal),
+            ..Self::new(PublishErrorKind::Refused, message)
         }
     }
 
@@ -362,6 +376,7 @@ impl PublishError {
             kind: PublishErrorKind::Store,
             message: format!("could not write event `{event_type}` to the outbox"),
             source: Some(source),
+            refusal: None,
         }
     }
 
@@ -380,7 +395,10 @@ impl fmt::Display for PublishError {
 
 impl Error for PublishError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.source.as_ref().map(|source| source as _)
+        match &self.refusal {
+            Some(refusal) => Some(refusal.as_ref()),
+            None => self.source.as_ref().map(|source| source as _),
+        }
     }
 }
 

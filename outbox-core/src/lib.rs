@@ -44,21 +44,23 @@ mod relay;
 mod runtime;
 mod schedule;
 mod telemetry;
+#[doc(hidden)]
+pub mod tenant;
 mod text;
 mod wake;
 
 pub use broker::Broker;
-pub use bus::{AsBus, Bus, BusBuilder, PublishOptions, Publishing};
+pub use bus::{AsBus, Bus, BusBuilder, OutgoingEvent, PublishOptions, Publishing};
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus, DeadDetails, Tenant};
+pub use consumer::{Consumer, ConsumerError, ConsumerState, ConsumerStatus, DeadDetails};
 pub use error::BoxError;
 #[cfg(feature = "sea-orm")]
 pub use handler::SqlxGuard;
 pub use handler::{
-    Context, Entity, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind, HandlerOptions,
-    InboxRow, Json, MayRepeat, MissingVersions, Payload, Rejection, ReplyTo, Requirements, State,
-    Unavailable, VersionError, VersionWithoutKind,
+    Context, Entity, Extension, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind,
+    HandlerOptions, InboxRow, Json, MayRepeat, MissingVersions, Payload, Rejection, ReplyTo,
+    Requirements, State, Unavailable, VersionError, VersionWithoutKind,
 };
 pub use health::{Health, HealthReport};
 pub use message::{
@@ -87,7 +89,10 @@ pub use runtime::{
 #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
 pub use schedule::Schedule;
 pub use schedule::ScheduleError;
-pub use store::{Cancellation, OpenTx, PublishTx, SqlStatement, SqlValue, Store, TimerRef};
+pub use store::{
+    Cancellation, Isolation, OpenTx, PublishTx, SqlStatement, SqlValue, Store, TimerRef,
+};
+pub use tenant::{current_tenant, with_tenant, without_tenant};
 
 /// Items for the other crates of outbox. No part of the public interface.
 #[doc(hidden)]

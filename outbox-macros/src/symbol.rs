@@ -24,6 +24,7 @@ pub(crate) const EVENT: &str = "event";
 pub(crate) const SUBJECT: &str = "subject";
 pub(crate) const TYPE: &str = "type";
 pub(crate) const VERSION: &str = "version";
+pub(crate) const ISOLATION: &str = "isolation";
 pub(crate) const KEY: &str = "key";
 pub(crate) const CODEC: &str = "codec";
 pub(crate) const UPCAST_FROM: &str = "upcast_from";
@@ -85,6 +86,7 @@ pub(crate) const HANDLER_OPTIONS: &[&str] = &[
     MAX_WAIT,
     BACKOFF,
     TIMEOUT,
+    ISOLATION,
     CRATE,
 ];
 

@@ -83,6 +83,8 @@ pub(crate) struct CoalescedRow {
     pub(crate) token: Uuid,
     /// The `OpenAttempt::copy_id` of an attempt that opens.
     pub(crate) copy_id: Option<Uuid>,
+    /// The tenant of an inbox row.
+    pub(crate) tenant: Option<Uuid>,
 }
 
 /// The kind of a lease's renewal.

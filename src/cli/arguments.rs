@@ -200,13 +200,10 @@ pub(crate) enum DeadCommand {
         #[command(flatten)]
         pace: Pace,
     },
-    /// Replace the payload of a dead letter, and replay it
+    /// Replace the payload or the headers of a dead letter, and replay it
     Edit {
-        /// Any id of the dead letter
-        id: MessageRef,
-        /// The file with the new payload. By default the standard input
-        #[arg(long)]
-        file: Option<PathBuf>,
+        #[command(flatten)]
+        edit: EditFlags,
         #[command(flatten)]
         options: ChangeFlags,
     },
@@ -448,4 +445,26 @@ impl From<StateArgument> for MessageState {
             StateArgument::Scheduled => Self::Scheduled,
         }
     }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct EditFlags {
+    /// Any id of the dead letter
+    pub(crate) id: MessageRef,
+    /// The file with the new payload. By default the standard input, unless headers are changed
+    #[arg(long)]
+    pub(crate) file: Option<PathBuf>,
+    /// Add or replace a header, such as tenant=acme
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
+    pub(crate) headers: Vec<(String, String)>,
+    /// Remove a header
+    #[arg(long = "remove-header", value_name = "NAME")]
+    pub(crate) removed_headers: Vec<String>,
+}
+
+fn parse_header(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("write NAME=VALUE, such as tenant=acme")?;
+    Ok((name.to_owned(), value.to_owned()))
 }

@@ -11,7 +11,9 @@ use outbox_seaorm::admin::{Action, Selection};
 #[cfg(feature = "sagas")]
 use super::{arguments::Sagas, sagas};
 use super::{
-    arguments::{Command, DeadCommand, Listing, MessageChange, Replays, Schedules, StateArgument},
+    arguments::{
+        Command, DeadCommand, EditFlags, Listing, MessageChange, Replays, Schedules, StateArgument,
+    },
     audit,
     change::{self, ChangeFlags},
     check, consumers, dead,
@@ -22,7 +24,7 @@ use super::{
     show::{self, Detail},
     status, trace,
 };
-use crate::admin::{ConsumerReset, SubjectRemoval};
+use crate::admin::{ConsumerReset, HeaderEdit, SubjectRemoval};
 
 pub(crate) async fn dispatch(
     mut session: CommandSession<'_>,
@@ -166,10 +168,7 @@ async fn requested_change<'a>(
                 _ => Action::StartReplay(selection, pace.options()),
             })
         }
-        Command::Dead(DeadCommand::Edit { id, file, options }) => R::new(
-            Action::Edit(id.clone(), read_payload(file.as_deref())?),
-            options,
-        ),
+        Command::Dead(DeadCommand::Edit { edit, options }) => R::new(edit_action(edit)?, options),
         Command::Dead(DeadCommand::Release(change)) => R::of_messages(change, Action::ReleaseKey),
         Command::Dead(DeadCommand::Discard(change)) => R::of_messages(change, Action::Discard),
         Command::Dead(DeadCommand::Restore(change)) => R::of_messages(change, Action::Restore),
@@ -219,6 +218,27 @@ fn cancellation(mut selection: Selection, state: Option<StateArgument>) -> Actio
         filter.state = state.map(Into::into);
     }
     Action::Cancel(selection)
+}
+
+fn edit_action(flags: &EditFlags) -> Result<Action, CommandError> {
+    let id = flags.id.clone();
+    let file = flags.file.as_deref();
+    let removed = flags
+        .removed_headers
+        .iter()
+        .map(|name| (name.clone(), None));
+    let set = flags
+        .headers
+        .iter()
+        .cloned()
+        .map(|(name, value)| (name, Some(value)));
+    let mut edit = HeaderEdit::default();
+    edit.headers.extend(removed.chain(set));
+    if edit.headers.is_empty() {
+        return Ok(Action::Edit(id, read_payload(file)?));
+    }
+    edit.payload = file.map(|file| read_payload(Some(file))).transpose()?;
+    Ok(Action::EditHeaders(id, edit))
 }
 
 /// Reads the new payload of an edit from `file`, or from the standard input.

@@ -41,7 +41,7 @@ pub(crate) struct FilterFlags {
     /// Only messages on this subject, which can have the wildcards * and >
     #[arg(long)]
     subject: Option<String>,
-    /// Only messages of this tenant: that of `concurrency_per_tenant`, or else the subject's field or the header `tenant`
+    /// Only messages of this tenant, which is in their subject or in a header
     #[arg(long)]
     tenant: Option<String>,
     /// Only messages whose error, ordering key or timer name contains this text
@@ -87,12 +87,17 @@ pub(crate) struct Messages {
     /// All messages to which the command applies
     #[arg(long, conflicts_with_all = CONDITIONS.into_iter().chain(["ids"]))]
     all: bool,
+    /// With `--key`: the messages of this key in all tenants
+    #[arg(long, requires = "key", conflicts_with = "tenant")]
+    all_tenants: bool,
 }
 
 impl Messages {
     pub(crate) fn selection(&self) -> Selection {
         if self.ids.is_empty() {
-            Selection::Matching(self.filter.all())
+            let mut filter = self.filter.all();
+            filter.all_tenants = self.all_tenants;
+            Selection::Matching(filter)
         } else {
             Selection::Ids(self.ids.clone())
         }

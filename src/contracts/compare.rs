@@ -78,7 +78,7 @@ fn check_handler(
     if sent.is_empty() {
         return vec![cannot_tell(format!(
             "none of the services publishes `{name}`. Add the document of its publisher, or check whether the \
-             event was renamed"
+             event was renamed. If only this service uses the event, name it with `Contract::private`"
         ))];
     }
     let mut found = Vec::new();

@@ -140,6 +140,14 @@ impl Contract {
         self.sends::<E>(schema::<E>(SchemaSettings::draft07().for_serialize()))
     }
 
+    /// Leaves out the handlers of an event that only this service publishes and handles, such as a deadline, the event of a
+    /// schedule, or a job. The event needs no `JsonSchema`.
+    pub fn private<E: IntegrationEvent>(mut self) -> Self {
+        self.operations
+            .retain(|_, operation| operation.event_type != Some(E::TYPE));
+        self
+    }
+
     /// Declares that `consumer` handles the event `E`. Prefer [`of`](Self::of), which takes all handlers from a
     /// runtime, so that none is forgotten.
     pub fn handles<E: IntegrationEvent + JsonSchema>(self, consumer: &str) -> Self {

@@ -11,6 +11,9 @@ use crate::admin::{MessageFilter, Overview};
 /// The number of rows on one page of a listing.
 pub(super) const PAGE_SIZE: u32 = 100;
 
+/// The value of the field "Tenant" that lets an action select a key in all tenants.
+const ALL_TENANTS: &str = "*";
+
 /// The options of the form's "When" field: a number of minutes, and its label.
 const PERIODS: [(&str, &str); 3] = [
     ("10", "in the last 10 minutes"),
@@ -49,7 +52,8 @@ impl Filter {
         filter.text = given(self.text.trim());
         filter.key = given(&self.key);
         filter.subject = given(self.subject.trim());
-        filter.tenant = given(self.tenant.trim());
+        filter.all_tenants = self.tenant.trim() == ALL_TENANTS;
+        filter.tenant = given(self.tenant.trim()).filter(|_| !filter.all_tenants);
         filter.consumer = given(&self.consumer);
         filter.event_type = given(&self.event);
         filter.cause = given(&self.cause);
@@ -108,7 +112,7 @@ impl Filter {
                 @if let Some(field) = hidden { input type="hidden" name=(field.name) value=(field.value); }
                 label.long { "Part of the error or key" input name="text" type="search" value=(self.text); }
                 label { "Exact key" input name="key" type="search" value=(self.key); }
-                label { "Tenant" input name="tenant" type="search" value=(self.tenant); }
+                label { "Tenant" input name="tenant" type="search" placeholder={ (ALL_TENANTS) " for all" } value=(self.tenant); }
                 label { "Subject" input name="subject" type="search" value=(self.subject); }
                 label { "Consumer" (select("consumer", &self.consumer, consumers.collect())) }
                 label { "Event" (select("event", &self.event, handled.chain(events).collect())) }

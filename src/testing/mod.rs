@@ -124,7 +124,7 @@ impl Test {
     }
 
     /// Creates outbox's tables as [`new`](Self::new) does, with the settings of your service's bus: `Test::with_bus(db,
-    /// |bus| bus.forward_header("tenant"))`.
+    /// |bus| bus.forward_header("user"))`.
     ///
     /// # Errors
     ///

@@ -19,7 +19,7 @@ pub trait Scenario {
     /// from `db.get_postgres_connection_pool()`, or from the method for your database.
     fn prepare(&self, db: &DatabaseConnection) -> impl Future<Output = Result<(), BoxError>>;
 
-    /// Adds the settings of the service's bus, such as `bus.forward_header("tenant")`. The default adds none.
+    /// Adds the settings of the service's bus, such as `bus.forward_header("user")`. The default adds none.
     fn configure(&self, bus: BusBuilder) -> BusBuilder {
         bus
     }

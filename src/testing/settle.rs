@@ -210,6 +210,9 @@ impl Test {
                 "; if a timer's handler always sets the next timer, call `settle_within`",
             );
         }
+        if left.messages > 0 {
+            text.push_str("; if a handler keeps failing or waiting, `settle` plays all its retries: call `settle_within`");
+        }
         let overview = self.bus.admin().overview().await;
         for problem in overview.problems {
             text.push_str(&format!("; {problem}"));

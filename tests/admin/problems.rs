@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, HandlerError, PublishOptions, SeaOrm, State, Tenant,
+    Bus, HandlerError, PublishOptions, SeaOrm, State,
     admin::{Action, Advice, Component, Overview, Step, View},
     broker::IntoBroker,
     handler, handlers,
@@ -322,7 +322,7 @@ async fn a_pause_is_advised_only_if_the_failures_share_nothing() {
     let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     let start = || {
-        let consumer = shipping().concurrency_per_tenant(1, Tenant::header("tenant"));
+        let consumer = shipping().concurrency_per_tenant(1);
         let rejects = Script::new(|_, _| Act::Reject);
         Running::start(bus.runtime().state(rejects).consumer(consumer))
     };

@@ -115,6 +115,16 @@ fn a_contract_has_the_fields_of_a_subject_and_the_content_type() {
     );
 }
 
+#[test]
+fn a_private_event_needs_no_publisher() {
+    let mails = || Contract::new("mails", "1.0.0").handles::<OrderPlaced>("mails");
+    assert_ne!(mails().document()["operations"], json!({}));
+    assert_eq!(
+        mails().private::<OrderPlaced>().document()["operations"],
+        json!({})
+    );
+}
+
 /// Checks JSON documents with Python's `jsonschema`.
 async fn validate(cases: &Value) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

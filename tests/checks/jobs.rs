@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use outbox::{
-    Consumer, HandlerError, IntegrationEvent, Replace, State, Tenant, handler, handlers,
-    testing::Test,
+    Consumer, HandlerError, IntegrationEvent, Replace, State, handler, handlers, testing::Test,
 };
 use outbox_tests::eventually;
 use parking_lot::Mutex;
@@ -103,7 +102,7 @@ async fn a_long_backlog_of_one_key_causes_one_run() {
 #[tokio::test]
 async fn the_tenants_of_a_subject_field_take_turns() {
     let jobs = [("a", 1), ("a", 2), ("a", 3), ("a", 4), ("a", 5), ("b", 6)];
-    let fair = handlers![rebuild].concurrency_per_tenant(1, Tenant::subject_field("tenant"));
+    let fair = handlers![rebuild].concurrency_per_tenant(1);
     let calls = calls(fair.concurrency(1), &jobs, |_| ()).await;
     assert_eq!(calls, [0, 5, 1, 2, 3, 4]);
 }

@@ -150,6 +150,46 @@ async fn health_names_a_connection_limit_that_is_too_low(database: Database) {
 
 test_on!(health_names_a_connection_limit_that_is_too_low: postgres, mariadb, mysql);
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_needs_no_right_to_delete_from_the_audit_log() {
+    use outbox_core::store::RuntimeStore;
+
+    let db = Database::Postgres.fresh().await;
+    Bus::new("shop", db.connection.clone())
+        .migrate()
+        .await
+        .unwrap();
+    let role = outbox_tests::unique("shop");
+    let sql = format!(
+        "CREATE ROLE {role} LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO {role};
+         REVOKE DELETE ON outbox_audit_log, outbox_audit_message FROM {role}"
+    );
+    db.connection.execute_unprepared(&sql).await.unwrap();
+    let url = db.url.replace("postgres@", &format!("{role}@"));
+    let bus = Bus::new("shop", connect(&url, 2).await.unwrap());
+    let running = bus.runtime().start().await.unwrap();
+    bus.admin()
+        .run(
+            outbox::admin::Action::Pause(outbox::admin::Component::Relay("default".to_owned())),
+            "ann",
+            "",
+        )
+        .await
+        .unwrap();
+    let age = "UPDATE outbox_audit_log SET at = '2001-01-01'";
+    db.connection.execute_unprepared(age).await.unwrap();
+    bus.store().prune_history().await.unwrap();
+    assert_eq!(
+        crate::support::shop::numbers(
+            &db.connection,
+            "SELECT COUNT(*) AS number FROM outbox_audit_log"
+        )
+        .await,
+        [1]
+    );
+    running.stop().await.unwrap();
+}
+
 /// The owner of a table passes its policies, unless they are forced.
 #[tokio::test(flavor = "multi_thread")]
 async fn row_level_security_is_refused_at_the_start() {

@@ -77,12 +77,12 @@ async fn the_first_version_of_an_entity_replaces_no_newer_one() {
         .await;
     assert_eq!(found.unwrap(), []);
     store
-        .set_version((&newer).into(), "worker", &target, &product(2))
+        .set_version((&newer).into(), "worker", &target, &product(2), None)
         .await
         .unwrap();
     newer.commit().await.unwrap();
     let refused = store
-        .set_version((&older).into(), "worker", &target, &product(1))
+        .set_version((&older).into(), "worker", &target, &product(1), None)
         .await;
     assert_eq!(
         refused.unwrap_err().kind(),

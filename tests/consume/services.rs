@@ -243,7 +243,7 @@ async fn a_constraint_that_rolls_back_fails_one_message_of_a_batch() {
 async fn a_handled_message_does_not_become_a_dead_letter() {
     let reject_afterwards = from_fn(async |delivery: Delivery, next: Next| {
         next.run(delivery).await?;
-        Err(Rejection::new("too late").into())
+        Err::<_, outbox::BoxError>(Rejection::new("too late").into())
     });
     let world = open().await;
     world.publish(&jobs(1, |_| vec![])).await;

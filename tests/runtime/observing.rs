@@ -182,7 +182,7 @@ on_every_database! {
             let keys: Vec<_> = (0..1500).map(key).collect();
             store.record(&tx, &outbox_core::store::InboxWriter::new("shipping"), &keys).await.unwrap();
             store.commit(tx).await.unwrap();
-            let start = OpenAttempt { attempt_id: uuid::Uuid::now_v7(), first: false, isolated: false, copy_id: None, exclusive_for: Duration::ZERO };
+            let start = OpenAttempt { attempt_id: uuid::Uuid::now_v7(), first: false, isolated: false, copy_id: None, tenant: None, exclusive_for: Duration::ZERO };
             store.open_attempt("shipping", keys[0].id_in_source(), &start).await.unwrap();
             clock.advance(Duration::from_secs(86_400) * days);
         }

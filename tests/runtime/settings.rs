@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, HandlerError, RelayOptions, Replace, Schedule, SeaOrm, Tenant, handler, handlers,
-    relay::Relay,
+    Bus, HandlerError, RelayOptions, Replace, Schedule, SeaOrm, handler, handlers, relay::Relay,
 };
 use outbox_tests::{Database, Log, chain};
 use tracing::level_filters::LevelFilter;
@@ -52,9 +51,8 @@ async fn a_setting_that_cannot_apply_is_refused() {
         ("global_concurrency", with(local().global_concurrency(1))),
         ("concurrency_per_key", with(handlers![mail].concurrency_per_key(2).ordered())),
         ("concurrency_per_key", with(handlers![ship].concurrency_per_key(2).messages_per_transaction(2))),
-        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2, Tenant::subject_field("tenant")))),
-        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2, Tenant::header("a")).latest_per_key(Replace::AnyPayload))),
-        ("Tenant::header", with(handlers![mail].concurrency_per_tenant(2, Tenant::header("a b")))),
+        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2))),
+        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2).latest_per_key(Replace::AnyPayload))),
         ("latest_per_key", with(handlers![mail].latest_per_key(Replace::AnyPayload).without_inbox())),
         ("latest_per_key", with(local().latest_per_key(Replace::AnyPayload))),
         ("unsupported_retry_delay", with(local().unsupported_retry_delay(DAY))),

@@ -245,7 +245,7 @@ on_every_database! {
         for opened in [false, true] {
             let id = Uuid::now_v7();
             for attempt in 1..=3 {
-                let start = OpenAttempt { attempt_id: Uuid::now_v7(), first: false, isolated: true, copy_id: None, exclusive_for: Duration::ZERO };
+                let start = OpenAttempt { attempt_id: Uuid::now_v7(), first: false, isolated: true, copy_id: None, tenant: None, exclusive_for: Duration::ZERO };
                 let end = AttemptEnd { attempt_id: start.attempt_id, ..end(opened, opened, true, Some("failed")) };
                 for _ in 0..3 {
                     if opened {
@@ -266,7 +266,7 @@ on_every_database! {
     async fn an_exclusive_attempt_keeps_others_out(db: TestDatabase) {
         let (store, clock) = store_with_clock(&db).await;
         let id = Uuid::now_v7();
-        let exclusive = || OpenAttempt { attempt_id: Uuid::now_v7(), first: false, isolated: false, copy_id: None, exclusive_for: MINUTE };
+        let exclusive = || OpenAttempt { attempt_id: Uuid::now_v7(), first: false, isolated: false, copy_id: None, tenant: None, exclusive_for: MINUTE };
         let (first, second, third) = (exclusive(), exclusive(), exclusive());
         assert!(store.open_attempt("a", id, &first).await.expect("open"));
         assert!(!store.open_attempt("a", id, &second).await.expect("open"));

@@ -241,8 +241,8 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
             (timer.delay, timer.name) = (Some(delay), Some("grace".to_owned()));
             store.set_timer((&tx).into(), &[TARGET], &timer).await?;
             store.set_timer((&tx).into(), &[TARGET], &timer).await?;
-            assert!(store.cancel_timer((&tx).into(), &timer.id.into()).await?.is_cancelled());
-            let result = store.cancel_timer((&tx).into(), &"grace".into()).await;
+            assert!(store.cancel_timer((&tx).into(), &timer.id.into(), None).await?.is_cancelled());
+            let result = store.cancel_timer((&tx).into(), &"grace".into(), None).await;
             tx.commit().await.expect("commit");
             result
         },

@@ -119,6 +119,7 @@ impl ById for SeaOrm {
             isolated,
             exclusive_for: Duration::ZERO,
             copy_id: None,
+            tenant: None,
         };
         assert!(self.open_attempt(consumer, id, &start).await?);
         Ok(())

@@ -1,5 +1,7 @@
 //! This module describes the limits that a consumer's queue in the database enforces across processes.
 
+use std::sync::Arc;
+
 use crate::message::{route::Routes, wire, wire_message::WireMessage};
 
 /// The limits of a consumer that hold for all its processes together. The default value has no limits.
@@ -68,25 +70,25 @@ impl KeyLimit {
 
 /// Finds the tenant in the messages of one consumer.
 #[derive(Debug, Clone)]
-pub struct TenantReader(pub(crate) TenantLocation);
-
-#[derive(Debug, Clone)]
-pub(crate) enum TenantLocation {
-    Header(String),
+pub struct TenantReader {
+    pub(crate) name: Arc<str>,
     /// For each handler, the index of the subject's token that has the tenant.
-    SubjectToken(Routes<usize>),
+    pub(crate) tokens: Routes<Option<usize>>,
 }
 
 impl TenantReader {
     /// Returns the tenant of a message. The result is empty if the message names no tenant.
     #[must_use]
     pub fn read<'a>(&self, message: &'a WireMessage) -> &'a str {
-        let tenant = match &self.0 {
-            TenantLocation::Header(name) => wire::header(message, name),
-            TenantLocation::SubjectToken(indexes) => indexes
-                .find(&wire::event_type(message), &message.subject)
-                .and_then(|index| message.subject.split('.').nth(*index)),
-        };
-        tenant.unwrap_or_default()
+        let token = self
+            .tokens
+            .find(&wire::event_type(message), &message.subject);
+        wire::tenant(
+            &message.subject,
+            token.copied().flatten(),
+            &message.headers,
+            &self.name,
+        )
+        .unwrap_or_default()
     }
 }

@@ -19,7 +19,6 @@ mod window;
 #[doc(no_inline)]
 pub use async_trait::async_trait;
 
-pub(crate) use self::limits::TenantLocation;
 pub use self::{
     choice::{Broker, IntoBroker},
     dead_letter_id::{DeadLetterId, InvalidDeadLetterId},

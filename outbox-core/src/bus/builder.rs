@@ -6,13 +6,15 @@ use super::{
     Bus, Inner,
     encoder::{EncoderSettings, EventEncoder},
     hooks::TestHooks,
+    outgoing::OutgoingEvent,
     routes::{RouteSpec, TargetRoutes},
 };
 use crate::{
     calls::BusCalls,
+    error::BoxError,
     message::{envelope::TraceContext, headers},
     name,
-    store::{DEFAULT_TARGET, Store},
+    store::{DEFAULT_TARGET, Preparation, Store},
     telemetry::{Metrics, describe_metrics},
     wake::signal::WakeSignals,
 };
@@ -28,6 +30,7 @@ pub struct BusBuilder<S: Store> {
     routes: Vec<RouteSpec>,
     encoder: EncoderSettings,
     hooks: TestHooks,
+    preparations: Vec<Preparation>,
 }
 
 impl<S: Store> BusBuilder<S> {
@@ -38,6 +41,7 @@ impl<S: Store> BusBuilder<S> {
             store,
             target: Arc::from(DEFAULT_TARGET),
             routes: Vec::new(),
+            preparations: Vec::new(),
             encoder: EncoderSettings {
                 test_clock: hooks.clock.clone(),
                 ..EncoderSettings::new(service.clone())
@@ -122,6 +126,27 @@ impl<S: Store> BusBuilder<S> {
         self
     }
 
+    /// The name of the subject's field and of the header that have the tenant.
+    pub fn tenant_name(mut self, name: impl Into<String>) -> Self {
+        self.encoder.tenant_name = name.into().into();
+        self
+    }
+
+    /// Adds a function that sees each event before it is written.
+    pub fn before_publish(
+        mut self,
+        hook: impl Fn(&mut OutgoingEvent<'_>) -> Result<(), BoxError> + Send + Sync + 'static,
+    ) -> Self {
+        self.encoder.hooks.push(Box::new(hook));
+        self
+    }
+
+    /// Adds a function that runs first in each transaction of the application and of its handlers.
+    pub fn prepare_transactions(mut self, preparation: Preparation) -> Self {
+        self.preparations.push(preparation);
+        self
+    }
+
     /// Builds the bus.
     pub fn build(self) -> Bus<S> {
         let name_error = self.check_names().err();
@@ -133,6 +158,7 @@ impl<S: Store> BusBuilder<S> {
         describe_metrics();
         Bus {
             may_repeat: false,
+            isolation: None,
             own: signals.outbox(self.target),
             routes: Arc::new(TargetRoutes::new(
                 self.routes,
@@ -146,6 +172,7 @@ impl<S: Store> BusBuilder<S> {
                 environment: self.environment,
                 store: self.store,
                 hooks: self.hooks,
+                preparations: self.preparations,
                 encoder: Arc::new(encoder),
                 signals,
                 calls: Arc::new(BusCalls::new(&metrics)),
@@ -158,18 +185,19 @@ impl<S: Store> BusBuilder<S> {
 
     fn check_names(&self) -> Result<(), String> {
         name::check(&self.service).map_err(|why| format!("the service {why}"))?;
+        check_forwarded("tenant_name", &self.encoder.tenant_name)?;
         let mut forwarded = self.encoder.forwarded_headers.iter();
-        forwarded.try_for_each(|name| check_forwarded(name))
+        forwarded.try_for_each(|name| check_forwarded("forward_header", name))
     }
 }
 
-fn check_forwarded(name: &str) -> Result<(), String> {
+fn check_forwarded(option: &str, name: &str) -> Result<(), String> {
     if name.eq_ignore_ascii_case("content-type") {
         return Err(format!(
-            "`forward_header`: header name `{name}` is reserved: it describes the payload of one message"
+            "`{option}`:  header name `{name}` is reserved: it describes the payload of one message"
         ));
     }
-    headers::check(name, "").map_err(|error| format!("`forward_header`: {error}"))
+    headers::check(name, "").map_err(|error| format!("`{option}`:  {error}"))
 }
 
 impl<S: Store> fmt::Debug for BusBuilder<S> {

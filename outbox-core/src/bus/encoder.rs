@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::{
     hooks::TestClock,
     options::{Due, PublishOptions},
+    outgoing::{OutgoingEvent, PublishHook},
     provenance::Provenance,
     timer_name,
 };
@@ -21,17 +22,21 @@ use crate::{
         dead::{AnnouncementNames, DeadMessage},
         envelope::TraceContext,
         event::IntegrationEvent,
-        headers, media_type, percent,
+        headers::{self, Headers},
+        media_type, percent,
         request::{DEAD_SUBJECT, REPLY_TO},
         round_trip::{LOSS_ADVICE, keeps_values},
-        row::{MAX_KEY, MAX_TYPE, RequestTracking, SUBJECT_FILTER, is_valid_key},
+        row::{
+            GIVEN_ID, MAX_KEY, MAX_TYPE, RequestTracking, STATED_TENANT, SUBJECT_FILTER,
+            is_valid_key,
+        },
         subject,
         taken_request::{RequestFailure, TakenRequest},
         unread::MAY_GO_UNREAD,
         wire,
     },
     store::OutboxRecord,
-    telemetry,
+    telemetry, tenant,
 };
 
 /// The bytes that the size check reserves for the headers that the relay adds later: the `ce-` headers and
@@ -56,17 +61,21 @@ pub(super) struct EncoderSettings {
     pub(super) trace_source: Option<TraceSource>,
     /// The names of the headers that are copied from the handled message.
     pub(super) forwarded_headers: Vec<String>,
+    pub(super) tenant_name: Arc<str>,
+    pub(super) hooks: Vec<PublishHook>,
     pub(super) test_clock: Option<TestClock>,
 }
 
 impl EncoderSettings {
-    pub(super) const fn new(source: String) -> Self {
+    pub(super) fn new(source: String) -> Self {
         Self {
             source,
             max_message_bytes: DEFAULT_MAX_MESSAGE_BYTES,
             verify_payloads: true,
             trace_source: None,
             forwarded_headers: Vec::new(),
+            tenant_name: tenant::DEFAULT_NAME.into(),
+            hooks: Vec::new(),
             test_clock: None,
         }
     }
@@ -79,12 +88,16 @@ struct EncodedEvent<'a> {
     subject: String,
     /// The subject with `*` for the values of the event's fields.
     subject_filter: &'a str,
+    /// The index of the subject's token that has the tenant.
+    tenant_token: Option<usize>,
     key: Option<String>,
     content_type: &'a str,
     payload: Bytes,
     /// The type of the reply, if the event is a request.
     reply_type: Option<&'static str>,
     may_go_unread: bool,
+    /// The event tells of a failure, which its asker must learn.
+    is_announcement: bool,
 }
 
 /// The encoder that turns the events of one bus into records.
@@ -119,6 +132,10 @@ impl EventEncoder {
 
     pub(crate) fn source(&self) -> &str {
         &self.settings.source
+    }
+
+    pub(crate) const fn tenant_name(&self) -> &Arc<str> {
+        &self.settings.tenant_name
     }
 
     /// Returns the system's time, or the time of a test's clock.
@@ -173,11 +190,13 @@ impl EventEncoder {
             version: E::VERSION,
             subject,
             subject_filter: E::SUBJECT,
+            tenant_token: tenant::token_index(E::SUBJECT_TEMPLATE, self.tenant_name()),
             key: event.key().map(|key| key.into_owned()),
             content_type: <E::Codec as Codec<E>>::CONTENT_TYPE,
             payload,
             reply_type: E::REPLY_TYPE,
             may_go_unread: E::MAY_GO_UNREAD,
+            is_announcement: false,
         };
         self.record_encoded(encoded, options, provenance)
     }
@@ -197,11 +216,13 @@ impl EventEncoder {
             version: 1,
             subject: names.subject.clone(),
             subject_filter: &names.filter,
+            tenant_token: None,
             key: message.key.clone(),
             content_type: media_type::JSON,
             payload: payload.into(),
             reply_type: None,
             may_go_unread: true,
+            is_announcement: true,
         };
         let record = self.record_encoded(event, options, provenance)?;
         Ok(record.without_blocking_its_key())
@@ -234,6 +255,7 @@ impl EventEncoder {
         if let Some(name) = &options.name {
             timer_name::check(event.event_type, name)?;
         }
+        let outgoing = self.outgoing(&event, &mut options, provenance)?;
         let tracking = track_request(&event, &mut options, provenance)?;
         let id = options
             .id
@@ -242,8 +264,11 @@ impl EventEncoder {
             .trace
             .unwrap_or_else(|| self.current_trace(id, &event, provenance));
         let correlation_id = options.correlation_id.as_deref();
-        let mut headers = self.header_lines(options.headers, correlation_id, &trace, provenance)?;
+        let mut headers = self.header_lines(&outgoing, correlation_id, &trace, provenance)?;
         push_event_headers(&mut headers, &event);
+        if options.id.is_some() && outgoing.tenant().is_some() {
+            options.attributes.push((GIVEN_ID, "true".to_owned()));
+        }
         if event.may_go_unread {
             options.attributes.push((MAY_GO_UNREAD, "true".to_owned()));
         }
@@ -299,15 +324,70 @@ impl EventEncoder {
             .unwrap_or_default()
     }
 
-    /// Builds the column `headers`: the CloudEvents attributes, the forwarded headers, and the publisher's `own` headers.
+    /// Collects the event's headers, and lets the hooks see the event.
+    fn outgoing<'a>(
+        &'a self,
+        event: &'a EncodedEvent<'_>,
+        options: &mut PublishOptions,
+        provenance: &Provenance,
+    ) -> Result<OutgoingEvent<'a>, PublishError> {
+        let tenant_name = self.tenant_name();
+        let mut own = Headers::from_iter(std::mem::take(&mut options.headers));
+        if event.tenant_token.is_none()
+            && own.find(tenant_name).is_none_or(str::is_empty)
+            && let Some(tenant) = options
+                .tenant
+                .take()
+                .or_else(|| provenance.tenant().as_deref().map(str::to_owned))
+        {
+            if tenant.is_empty() {
+                let message = format!(
+                    "event `{}` has an empty tenant: check the value for `with_tenant`",
+                    event.event_type
+                );
+                return Err(PublishError::new(PublishErrorKind::Header, message));
+            }
+            own.remove(tenant_name);
+            own.append(tenant_name.to_string(), tenant);
+        }
+        let mut headers = Headers::new();
+        // The publisher's own header replaces a forwarded header of the same name.
+        let forwarded = self.settings.forwarded_headers.iter();
+        for name in forwarded.filter(|name| own.find(name).is_none()) {
+            for value in provenance.header(name)? {
+                headers.append(name.clone(), value.to_owned());
+            }
+        }
+        for (name, value) in own {
+            headers.append(name, value);
+        }
+        let mut outgoing = OutgoingEvent {
+            event_type: event.event_type,
+            subject: &event.subject,
+            key: event.key.as_deref(),
+            headers,
+            tenant_name,
+            tenant_token: event.tenant_token,
+        };
+        for hook in &self.settings.hooks {
+            if event.is_announcement {
+                outgoing.pass_without_veto(hook);
+            } else {
+                outgoing.pass(hook)?;
+            }
+        }
+        Ok(outgoing)
+    }
+
+    /// Builds the column `headers`: the CloudEvents attributes, and the headers of `event`.
     fn header_lines(
         &self,
-        own: Vec<(String, String)>,
+        event: &OutgoingEvent<'_>,
         correlation_id: Option<&str>,
         trace: &TraceContext,
         provenance: &Provenance,
     ) -> Result<String, PublishError> {
-        let mut lines = String::with_capacity(self.source_line.len() + 32 * own.len());
+        let mut lines = String::with_capacity(self.source_line.len() + event.headers.size());
         lines.push_str(&self.source_line);
         let cause = provenance.cause();
         if let Some(correlation) =
@@ -328,22 +408,12 @@ impl EventEncoder {
         if let Some(state) = &trace.tracestate {
             headers::push_line(&mut lines, wire::TRACESTATE, &percent::encode(state));
         }
-        for name in &self.settings.forwarded_headers {
-            // The publisher's own header replaces a forwarded header of the same name.
-            if own
-                .iter()
-                .any(|(own_name, _)| own_name.eq_ignore_ascii_case(name))
-            {
-                continue;
-            }
-            for value in provenance.header(name)? {
-                headers::check(name, value)?;
-                headers::push_line(&mut lines, name, value);
-            }
+        if let Some(tenant) = event.tenant() {
+            headers::push_line(&mut lines, STATED_TENANT, &percent::encode(tenant));
         }
-        for (name, value) in own {
-            headers::check(&name, &value)?;
-            headers::push_line(&mut lines, &name, &value);
+        for (name, value) in event.headers.iter() {
+            headers::check(name, value)?;
+            headers::push_line(&mut lines, name, value);
         }
         Ok(lines)
     }

@@ -1,12 +1,14 @@
 //! Publishes events. The bus encodes an event, and inserts its row in the caller's own transaction.
 
 mod as_bus;
+mod begin;
 mod builder;
 mod encoder;
 mod event_id;
 mod future;
 mod hooks;
 mod options;
+mod outgoing;
 mod provenance;
 mod routes;
 mod saga_scope;
@@ -32,14 +34,12 @@ use crate::{
         wire::AFTER_CANCELLATION,
     },
     store::{
-        BeginRule, BusTx, Cancellation, ConnectionBudget, InboxStore, MessageKey, OutboxRecord,
-        PublishTx, Store, TimerRef, Tracked, UnitOfWork,
+        BusTx, Cancellation, ConnectionBudget, InboxStore, Isolation, MessageKey, OutboxRecord,
+        Preparation, PublishTx, Store, TimerRef, Tracked,
     },
     telemetry::Metrics,
     wake::{
-        signal::{
-            LeaderLocation, TargetOutbox, WakeSignal, WakeSignals, WriteSnapshot, wake_after_commit,
-        },
+        signal::{LeaderLocation, TargetOutbox, WakeSignal, WakeSignals, wake_after_commit},
         unread::CommitKind,
     },
 };
@@ -55,6 +55,7 @@ pub use builder::BusBuilder;
 pub use future::Publishing;
 pub use hooks::TestHooks;
 pub use options::{Due, PublishOptions};
+pub use outgoing::OutgoingEvent;
 pub use saga_scope::{SagaScope, SentEvents, SentSteps};
 
 /// The bus, generic over the database layer `S`. Users see its wrapper `outbox::Bus`, which has the full documentation
@@ -64,8 +65,9 @@ pub struct Bus<S: Store> {
     /// The outbox for the events that no route matches.
     own: TargetOutbox,
     routes: Arc<TargetRoutes>,
-    /// Whether a handler may begin transactions on this bus without the [`BeginRule`].
+    /// Whether a handler may begin transactions on this bus without the `BeginRule`.
     may_repeat: bool,
+    isolation: Option<Isolation>,
 }
 
 struct Inner<S> {
@@ -82,6 +84,7 @@ struct Inner<S> {
     metrics: Metrics,
     id: BusId,
     hooks: TestHooks,
+    preparations: Vec<Preparation>,
     budget: OnceLock<ConnectionBudget>,
 }
 
@@ -97,6 +100,7 @@ impl<S: Store> Bus<S> {
             own: self.inner.signals.outbox(name.into()),
             routes: Arc::default(),
             may_repeat: self.may_repeat,
+            isolation: self.isolation,
         }
     }
 
@@ -113,6 +117,12 @@ impl<S: Store> Bus<S> {
     #[must_use]
     pub fn target(&self) -> &str {
         &self.own.target
+    }
+
+    /// The name of the subject's field and of the header that have the tenant.
+    #[must_use]
+    pub fn tenant_name(&self) -> &Arc<str> {
+        self.encoder().tenant_name()
     }
 
     /// The name of the service.
@@ -309,8 +319,17 @@ impl<S: Store> Bus<S> {
         tx: impl PublishTx<'a, S>,
         timer: impl Into<TimerRef>,
     ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
+        self.cancel_for(tx, timer.into(), Provenance::current().tenant())
+    }
+
+    /// Works like [`cancel`](Self::cancel), and leaves the messages of other tenants as they are.
+    pub(crate) fn cancel_for<'a>(
+        &'a self,
+        tx: impl PublishTx<'a, S>,
+        timer: TimerRef,
+        tenant: Option<Arc<str>>,
+    ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
         let bus_tx = tx.into_bus_tx();
-        let timer = timer.into();
         async move {
             self.check_service()?;
             // `publish` refuses an invalid name, so no event of the caller can have it, and there is nothing to cancel.
@@ -321,7 +340,10 @@ impl<S: Store> Bus<S> {
                 return Ok(Cancellation::TooLate);
             }
             let call = self.calls().cancel.start();
-            call.end(self.cancel_or_request(&bus_tx?, &timer).await)
+            call.end(
+                self.cancel_or_request(&bus_tx?, &timer, tenant.as_deref())
+                    .await,
+            )
         }
         .boxed()
     }
@@ -383,7 +405,7 @@ impl<S: Store> Bus<S> {
                 PublishErrorKind::ReusedId,
                 format!(
                     "request `{}` has the id {}, which another request of this service has: give each request a new id. \
-                     Only a caller can repeat a request, with the same subject and payload, and not after its cancellation. \
+                     Only a caller can repeat a request, with the same tenant, subject and payload, and not after its cancellation. \
                      A `HashSet` changes its order, and with it the payload: use `BTreeSet`",
                     first.event_type, first.id
                 ),
@@ -404,7 +426,9 @@ impl<S: Store> Bus<S> {
         }
         // A named event without a delay replaces the delayed event of that name.
         if let (Some(name), Ok(bus_tx)) = (&record.name, &bus_tx) {
-            let cancelled = self.cancel_timer(bus_tx, &name.into()).await;
+            let cancelled = self
+                .cancel_timer(bus_tx, &name.into(), record.tenant().as_deref())
+                .await;
             cancelled.map_err(failed)?;
         }
         self.insert(bus_tx, std::slice::from_ref(record)).await
@@ -415,8 +439,9 @@ impl<S: Store> Bus<S> {
         &self,
         bus_tx: &BusTx<'_, S>,
         timer: &TimerRef,
+        tenant: Option<&str>,
     ) -> Result<Cancellation, StoreError> {
-        let result = self.cancel_timer(bus_tx, timer).await?;
+        let result = self.cancel_timer(bus_tx, timer, tenant).await?;
         let TimerRef::Id(id) = *timer else {
             return Ok(result);
         };
@@ -427,7 +452,7 @@ impl<S: Store> Bus<S> {
         };
         let record = self
             .store()
-            .record_cancellation(bus_tx.writer.clone(), id, result);
+            .record_cancellation(bus_tx.writer.clone(), id, result, tenant);
         bus_tx.watch(record).await.map(|()| result)
     }
 
@@ -435,9 +460,13 @@ impl<S: Store> Bus<S> {
         &self,
         bus_tx: &BusTx<'_, S>,
         timer: &TimerRef,
+        tenant: Option<&str>,
     ) -> Result<Cancellation, StoreError> {
         bus_tx
-            .watch(self.store().cancel_timer(bus_tx.writer.clone(), timer))
+            .watch(
+                self.store()
+                    .cancel_timer(bus_tx.writer.clone(), timer, tenant),
+            )
             .await
     }
 
@@ -529,25 +558,6 @@ impl<S: Store> Bus<S> {
         Ok(())
     }
 
-    /// Awaits `begin`, which opens a transaction for the application. Returns the transaction with a `UnitOfWork`,
-    /// which tracks the transaction's events and wakes the relay after the commit.
-    pub async fn begin<T>(
-        &self,
-        begin: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<(T, UnitOfWork), StoreError> {
-        let chunk = if self.may_repeat {
-            None
-        } else {
-            BeginRule::check_begin()?
-        };
-        let writes_at_begin = WriteSnapshot::take(self.outboxes().map(|outbox| &outbox.signal));
-        let tx = self.calls().begin.start().end(begin.await)?;
-        Ok((
-            tx,
-            UnitOfWork::new(writes_at_begin, Arc::clone(self.calls()), chunk),
-        ))
-    }
-
     /// Notifies the relays that events were committed.
     pub fn notify_relay(&self) {
         let signals = self.outboxes().map(|outbox| &*outbox.signal);
@@ -564,6 +574,7 @@ impl<S: Store> Clone for Bus<S> {
             own: self.own.clone(),
             routes: Arc::clone(&self.routes),
             may_repeat: self.may_repeat,
+            isolation: self.isolation,
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::message::{
 /// use outbox::PublishOptions;
 ///
 /// let options = PublishOptions::new()
-///     .header("tenant", "acme")
+///     .header("user", "ann")
 ///     .delay(Duration::from_secs(60));
 /// # let _ = options;
 /// ```
@@ -40,6 +40,8 @@ pub struct PublishOptions {
     pub(crate) caller: Option<String>,
     /// The row of the request that the event answers, if a saga has recorded the request.
     pub(crate) closes: Option<Uuid>,
+    /// The tenant of the request that the event answers.
+    pub(crate) tenant: Option<String>,
 }
 
 /// When a delayed event is published.
@@ -75,6 +77,7 @@ impl PublishOptions {
             trace: None,
             caller: None,
             closes: None,
+            tenant: None,
         }
     }
 
@@ -110,7 +113,8 @@ impl PublishOptions {
     /// event and is published at once.
     ///
     /// All types of events in a service share one set of names. A name has 1 to 255 bytes without control characters,
-    /// and does not begin with `schedule:`. Operators see the name, but consumers do not.
+    /// and does not begin with `schedule:`. Operators see the name, but consumers do not. All tenants share the names, so
+    /// `publish` fails if another tenant's event has the name.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -158,6 +162,7 @@ impl PublishOptions {
     /// Marks the event as the outcome of a request that an earlier call of a handler can have taken.
     pub(crate) fn answering(mut self, request: &TakenRequest) -> Self {
         self.closes = request.row;
+        self.tenant.clone_from(&request.tenant);
         self.in_reply_to(&request.address)
             .correlation_id(&request.correlation_id)
     }

@@ -18,6 +18,7 @@ use crate::{
     error::{PublishError, PublishErrorKind, StoreError},
     message::envelope::Envelope,
     store::{BusTx, Store},
+    tenant,
 };
 
 tokio::task_local! {
@@ -95,6 +96,11 @@ impl Provenance {
     /// context. In a batch, that is the first message.
     pub(super) fn cause(&self) -> Option<&Envelope<Bytes>> {
         self.messages.first().map(Arc::as_ref)
+    }
+
+    /// Returns the caller's tenant. The messages of a batch have one tenant.
+    pub(crate) fn tenant(&self) -> Option<Arc<str>> {
+        tenant::current_or(self.cause().and_then(|cause| cause.tenant.as_ref()))
     }
 
     /// Returns the [hop count](Envelope::hop_count) of a published event without a delay, if the event needs the attribute.

@@ -27,6 +27,7 @@ use super::{
 use crate::{
     broker::DeadReason,
     error::StoreErrorKind,
+    message::row::GIVEN_ID,
     store::{AttemptEnd, AttemptLog, Charge, MessageKey, OpenAttempt, Recorded, RuntimeStore},
     telemetry::Chain,
 };
@@ -37,8 +38,8 @@ const LOOK_UP_PAGE: usize = 128;
 /// The text that the attempt log gets if the database refuses the text of an error.
 const REFUSED_TEXT: &str = "the database has refused the text of this error; see the log";
 
-const SHARED_ID: &str = "a different event with the same source and id is still being retried; the publisher must give each \
-    event a new id. To handle this event too, replay it when the other one has ended";
+const SHARED_ID: &str = "a different event, or that of another tenant, has the same source and id, and is still being retried; the \
+    publisher must give each event a new id. To handle this event too, replay it when the other one has ended";
 
 /// The time from the beginning of a stop until the attempts that still run are excused. Most handlers end earlier, and
 /// need no such statement.
@@ -65,14 +66,17 @@ enum OpenOutcome {
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Returns the message's attempt log, or `None` if the runtime stops first.
     ///
-    /// At a first delivery, the log is taken to be empty, and is not read from the database.
+    /// At a first delivery, the log is taken to be empty, and is usually not read from the database.
     pub(super) async fn read_log(&self, attempt: &Attempt<'_>) -> Option<AttemptLog> {
         let consumer = &self.settings.name;
         let id = attempt.log_id();
         if attempt.rejoins_batch {
             return Some(attempt.log.clone());
         }
-        if attempt.may_have_log() || attempt.message.may_reuse_id() {
+        // Otherwise the first attempt would have the idempotency key of another tenant's message that is being retried.
+        let may_share_id =
+            attempt.message.envelope.attribute(GIVEN_ID).is_some() && self.settings.has_inbox();
+        if attempt.may_have_log() || attempt.message.may_reuse_id() || may_share_id {
             let read = || self.store.attempt_log(consumer, id);
             let log = self.until_database_works(read).await?;
             if attempt.may_have_log() || self.refusal_of_shared_id(attempt, &log).is_some() {
@@ -153,6 +157,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             isolated: is_isolated(&attempt.log),
             exclusive_for,
             copy_id: self.copy_id(&attempt.message.key),
+            tenant: attempt.message.key.tenant(),
         };
         let Some(local) = OwnAttempt::new(id, open, &self.exclusive_attempts) else {
             return self.copy_is_running(attempt);

@@ -23,7 +23,7 @@ use crate::{
         InboxMode, MessageOutcome, NotReady, Phase,
     },
     store::RuntimeStore,
-    telemetry,
+    telemetry, tenant,
 };
 
 /// After a handler's time-out, the layers have this time to process its error. Then the layers are cancelled, too.
@@ -55,28 +55,20 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let first = &group.first().ok_or(AttemptFailure::STOPPED)?.message;
         let consumer = &self.settings.name;
         let event_type = handler.info.route.label();
-        let delivery = Delivery {
-            messages: group
-                .iter()
-                .map(|attempt| attempt.message.clone())
-                .collect(),
-            consumer: Arc::clone(consumer),
-            mode: handler.inbox_mode,
-            owner: handler.owner,
-            state: self.state.clone(),
-            saga_events: Arc::clone(&self.settings.saga_events),
-            is_answered: handler.info.replies(),
-            takes_groups: handler.takes_groups,
-            versions: self.settings.versions,
-            call_state: Arc::clone(call_state),
-        };
+        let delivery = self.delivery(group, handler, call_state);
         let span = match group.len() {
             1 => telemetry::handling(consumer, &first.envelope, first.attempt, first.deliveries),
-            _ => telemetry::handling_together(consumer, event_type, delivery.envelopes()),
+            _ => telemetry::handling_together(
+                consumer,
+                event_type,
+                delivery.tenant(),
+                delivery.envelopes(),
+            ),
         };
         let began = Instant::now();
         let epoch = self.store.epoch();
         let calling = self.within_timeout(call_state, async move { service.call(delivery).await });
+        let calling = tenant::handling(first.envelope.tenant.clone(), calling);
         let calling = telemetry::in_span(calling, span.clone(), &first.envelope.trace);
         let finished = self.abandon.run_until_cancelled(calling).await;
         if !call_state.threads.is_empty() {
@@ -98,6 +90,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             Err(error) => {
                 let failure = self.classify_call(call_state, epoch, &error).await;
                 telemetry::failed(&span, metric_result(failure.class), error.as_ref());
+                if let [only] = group.as_mut_slice() {
+                    only.failed_in = span;
+                }
                 Err(failure)
             }
         };
@@ -106,6 +101,32 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             self.status.samples().record(handler.info.name, calls);
         }
         result
+    }
+
+    fn delivery(
+        &self,
+        group: &AttemptGroup<'_>,
+        handler: &HandlerSettings,
+        call_state: &Arc<CallState>,
+    ) -> Delivery {
+        Delivery {
+            messages: group
+                .iter()
+                .map(|attempt| attempt.message.clone())
+                .collect(),
+            consumer: Arc::clone(&self.settings.name),
+            mode: handler.inbox_mode,
+            owner: handler.owner,
+            state: self.state.clone(),
+            saga_events: Arc::clone(&self.settings.saga_events),
+            is_answered: handler.info.replies(),
+            takes_groups: handler.takes_groups,
+            versions: self.settings.versions,
+            isolation: handler.options.isolation,
+            tenant_name: Arc::clone(&self.settings.tenant_name),
+            extensions: http::Extensions::new(),
+            call_state: Arc::clone(call_state),
+        }
     }
 
     /// Waits until the layers are ready, and reserves a connection for a handler that takes a transaction.

@@ -36,7 +36,7 @@ use crate::{
     policy::Backoff,
     problem::FailedMessage,
     store::{Announcement, MessageKey, OutboxRecord, Recorded, RuntimeStore},
-    telemetry::Chain,
+    telemetry::{Chain, short},
 };
 
 /// The delay of a message whose dead letter could not be stored.
@@ -71,6 +71,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                     let log_owner = cause.log_owner;
                     let mut letter =
                         new_letter(&self.settings.name, &in_flight.delivered, key, cause);
+                    if let Some(attempt) = attempt {
+                        wire::state_tenant(
+                            &mut letter.message.headers,
+                            attempt.message.envelope.tenant(),
+                        );
+                    }
                     if let Some(saga) = attempt.and_then(|attempt| self.saga_of(attempt)) {
                         let address = percent::encode(&saga.to_string()).into_owned();
                         letter.message.headers.replace(wire::SAGA, address);
@@ -269,7 +275,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         } = letter;
         self.bus.metrics().dead_lettered(consumer, reason.as_str());
         if !reason.is_missing_handler() {
+            let envelope = wire::incoming(&letter.message, origin.stored_at).ok();
+            let envelope = envelope.as_ref();
             tracing::error!(
+                tenant = envelope.and_then(|envelope| envelope.tenant()).map(short),
+                key = envelope.and_then(|envelope| envelope.key.as_deref()).map(short),
+                correlation_id = envelope.map(|envelope| short(&envelope.correlation_id)),
                 %consumer, stream = %origin.stream, sequence = origin.sequence,
                 message_id = key.map(|key| tracing::field::display(key.id())), letter = %number, %reason,
                 attempts = letter.attempts, error = letter.error, "dead-lettered"

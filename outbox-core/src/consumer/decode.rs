@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tracing::Span;
 
 use super::{
     decide::Progress,
@@ -12,7 +13,7 @@ use super::{
 use crate::{
     error::DecodeError,
     handler::ReceivedMessage,
-    message::{envelope::Envelope, foreign, wire},
+    message::{envelope::Envelope, foreign, subject, wire},
     store::AttemptLog,
 };
 
@@ -24,7 +25,25 @@ pub(super) fn decode<'a>(
     let delivered = &in_flight.delivered;
     let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
     let mut has_own_id = false;
-    if let Some(handler) = settings.handler(&envelope) {
+    let handler = settings.handler(&envelope);
+    // A broker can store the message under another subject, in which the positions mean something else.
+    let token = handler.and_then(|handler| {
+        let has_own_subject = |_: &usize| subject::matches(handler.info.subject, &envelope.subject);
+        handler.tenant_token.filter(has_own_subject)
+    });
+    let tenant = wire::tenant(
+        &envelope.subject,
+        token,
+        &envelope.headers,
+        &settings.tenant_name,
+    );
+    let tenant = tenant.map(Arc::from);
+    // Without the event's type, or under another subject, only the publisher knows the subject's fields.
+    let knows_fields = handler.is_some_and(|handler| {
+        handler.info.subject_template.is_some() && handler.tenant_token == token
+    });
+    envelope.tenant = tenant.or(envelope.tenant.take().filter(|_| !knows_fields));
+    if let Some(handler) = handler {
         if envelope.event_type.is_empty()
             && handler.info.id.is_none()
             && wire::header(&delivered.message, wire::NO_ID).is_some()
@@ -56,6 +75,7 @@ pub(super) fn decode<'a>(
         has_inherited_log: false,
         is_read_again: delivered.handle.is_read_again(),
         progress: Progress::Unchanged,
+        failed_in: Span::none(),
     })
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
+use tracing::Instrument;
 
 use super::{
     classify::AttemptFailure,
@@ -48,7 +49,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         failure: &'a AttemptFailure,
         cost: Duration,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
+        let failing = async move {
             match failure.class {
                 FailureClass::Cancelled if self.try_cancel(attempt).await => return,
                 FailureClass::Stopped | FailureClass::Cancelled | FailureClass::Outage => {}
@@ -65,25 +66,24 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 }
             }
             self.settle_failure(attempt, failure, cost).await;
-        })
+        };
+        Box::pin(failing.instrument(attempt.failed_in.clone()))
     }
 
     /// Returns the key and the tenant of a message, so that the health report can say what the failures share.
     fn failed_message<'a>(&self, attempt: &'a Attempt<'_>) -> FailedMessage<'a> {
         let envelope = &attempt.message.envelope;
-        let tenant = match &self.settings.consumer_limits.key_limit {
-            Some(KeyLimit::PerTenant(_, reader)) => {
-                Some(reader.read(&attempt.in_flight.delivered.message))
-            }
-            _ => None,
-        };
+        let is_limited = matches!(
+            self.settings.consumer_limits.key_limit,
+            Some(KeyLimit::PerTenant(..))
+        );
         FailedMessage {
             // Another program's message without a key has its subject as the key, and so has each other message.
             key: envelope
                 .key
                 .as_deref()
                 .filter(|key| *key != envelope.subject),
-            tenant: tenant.filter(|tenant| !tenant.is_empty()),
+            tenant: envelope.tenant().filter(|_| is_limited),
         }
     }
 
@@ -170,8 +170,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     fn party_of(&self, attempt: &Attempt<'_>) -> Party {
         let key = attempt.message.envelope.key.as_deref();
         match &self.settings.consumer_limits.key_limit {
-            Some(KeyLimit::PerTenant(_, reader)) => {
-                Party::named(reader.read(&attempt.in_flight.delivered.message))
+            Some(KeyLimit::PerTenant(..)) => {
+                Party::named(attempt.message.envelope.tenant().unwrap_or_default())
             }
             Some(KeyLimit::PerKey(_)) => Party::named(key.unwrap_or_default()),
             _ => Party::default(),

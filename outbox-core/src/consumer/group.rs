@@ -17,7 +17,7 @@ use crate::{
 /// delay each batch that it was in.
 const MOST_GROUPED_DELIVERIES: u64 = 5;
 
-/// Messages that run in one call of the stack. They have the same handler and the same inbox.
+/// Messages that run in one call of the stack. They have the same handler, the same inbox and the same tenant.
 pub(super) type AttemptGroup<'a> = Vec<Attempt<'a>>;
 
 /// Adds a message to the group that it can run with, or to a new group.
@@ -28,7 +28,9 @@ pub(super) fn join_group<'a>(
 ) {
     let route = group_route(settings, &attempt);
     let has_route = |other: &Attempt<'_>| {
-        group_route(settings, other) == route && other.message.inbox == attempt.message.inbox
+        other.message.envelope.tenant == attempt.message.envelope.tenant
+            && other.message.inbox == attempt.message.inbox
+            && group_route(settings, other) == route
     };
     match groups
         .iter_mut()

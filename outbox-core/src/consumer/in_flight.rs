@@ -3,6 +3,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use tokio::sync::Mutex;
+use tracing::Span;
 use uuid::Uuid;
 
 use super::{decide::Progress, rate_limit::Reservation};
@@ -59,6 +60,8 @@ pub(super) struct Attempt<'a> {
     pub(super) is_read_again: bool,
     /// Whether the last call has committed a checkpoint with a higher number.
     pub(super) progress: Progress,
+    /// The span of the last call, if the message has failed alone in it.
+    pub(super) failed_in: Span,
 }
 
 impl Attempt<'_> {

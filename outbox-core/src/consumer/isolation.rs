@@ -23,14 +23,14 @@ const LONG: Duration = Duration::from_secs(2);
 pub(super) struct IsolationLock {
     lock: Arc<RwLock<()>>,
     /// The value is `None` while no isolated message has the lock or waits for it.
-    isolation: watch::Sender<Option<Isolation>>,
+    isolation: watch::Sender<Option<IsolationPeriod>>,
     /// The time after which each call should have ended. It exceeds the time-out of each handler.
     longest_call: Duration,
 }
 
 /// A time during which at least one isolated message has the lock or waits for it.
 #[derive(Debug, Clone, Copy)]
-struct Isolation {
+struct IsolationPeriod {
     messages: usize,
     /// The time from which the isolation is long.
     long_from: Instant,
@@ -38,7 +38,7 @@ struct Isolation {
     overdue_from: Instant,
 }
 
-/// Counts one message in the current [`Isolation`] until it is dropped.
+/// Counts one message in the current [`IsolationPeriod`] until it is dropped.
 struct IsolatedMessage<'a>(&'a IsolationLock);
 
 impl Drop for IsolatedMessage<'_> {
@@ -97,7 +97,7 @@ impl IsolationLock {
     fn count_isolated(&self) -> IsolatedMessage<'_> {
         let now = Instant::now();
         self.isolation.send_modify(|current| {
-            *current = Some(Isolation {
+            *current = Some(IsolationPeriod {
                 messages: current.map_or(0, |isolation| isolation.messages) + 1,
                 long_from: current.map_or(now + LONG, |isolation| isolation.long_from),
                 overdue_from: now + self.longest_isolation(),

@@ -1,8 +1,9 @@
 //! This module checks the options that limit a consumer across its processes.
 
-use super::tenant::Tenant;
+use std::sync::Arc;
+
 use crate::{
-    broker::{ConsumerLimits, KeyLimit, Replace},
+    broker::{ConsumerLimits, KeyLimit, Replace, TenantReader},
     handler::HandlerInfo,
 };
 
@@ -11,17 +12,16 @@ use crate::{
 pub(super) struct LimitOptions {
     pub(super) latest_per_key: Option<Replace>,
     pub(super) per_key: Option<u32>,
-    pub(super) per_tenant: Option<(u32, Tenant)>,
+    pub(super) per_tenant: Option<u32>,
     pub(super) global: Option<u32>,
 }
 
 impl LimitOptions {
     /// Returns the name and the value of each option that is set to a number of messages.
     fn numbers(&self) -> impl Iterator<Item = (&'static str, u32)> {
-        let per_tenant = self.per_tenant.as_ref().map(|(slots, _)| *slots);
         [
             ("concurrency_per_key", self.per_key),
-            ("concurrency_per_tenant", per_tenant),
+            ("concurrency_per_tenant", self.per_tenant),
             ("global_concurrency", self.global),
         ]
         .into_iter()
@@ -45,13 +45,23 @@ impl LimitOptions {
     }
 
     /// Checks the values, and returns the limits of a consumer with these handlers. An error says what to change.
-    pub(super) fn build(&self, handlers: &[&HandlerInfo]) -> Result<ConsumerLimits, String> {
+    pub(super) fn build(
+        &self,
+        handlers: &[&HandlerInfo],
+        tenant_name: &Arc<str>,
+    ) -> Result<ConsumerLimits, String> {
         if let Some((name, _)) = self.numbers().find(|(_, value)| *value == 0) {
             return Err(format!("`{name}` must be at least 1"));
         }
-        let key_limit = match (&self.per_tenant, self.per_key) {
-            (Some((slots, tenant)), _) => {
-                Some(KeyLimit::PerTenant(*slots, tenant.reader(handlers)?))
+        let key_limit = match (self.per_tenant, self.per_key) {
+            (Some(slots), _) => {
+                let token =
+                    |handler: &&HandlerInfo| (handler.route, handler.tenant_token(tenant_name));
+                let reader = TenantReader {
+                    name: Arc::clone(tenant_name),
+                    tokens: handlers.iter().map(token).collect(),
+                };
+                Some(KeyLimit::PerTenant(slots, reader))
             }
             (None, Some(slots)) => Some(KeyLimit::PerKey(slots)),
             (None, None) => self.latest_per_key.map(KeyLimit::Latest),

@@ -44,12 +44,12 @@ mod settlement;
 mod status;
 mod subjects;
 mod subscription_cache;
-mod tenant;
+
 mod unhandled;
 mod unhandled_state;
 
-pub(crate) use builder::BuiltConsumer;
 pub use builder::Consumer;
+pub(crate) use builder::{BuiltConsumer, RuntimeLayers};
 pub(crate) use database_watch::DatabaseWatch;
 pub(crate) use lifecycle::ConsumerSet;
 pub use settings::{ConsumerError, DeadDetails};
@@ -57,4 +57,3 @@ pub(crate) use settings::{ConsumerSettings, Declarations};
 pub(crate) use status::SharedConsumerStatus;
 pub(crate) use status::retries::Totals;
 pub use status::{ConsumerState, ConsumerStatus};
-pub use tenant::Tenant;

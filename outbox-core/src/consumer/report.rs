@@ -106,8 +106,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let consumer = &self.settings.name;
         let message = &attempt.message;
         let envelope = &message.envelope;
+        // The span has some of these fields too, but the filter `warn` disables it.
         tracing::warn!(
             %consumer, message_id = %envelope.id, event_type = one_line(&envelope.event_type, 200),
+            tenant = envelope.tenant().map(short), key = envelope.key.as_deref().map(short),
+            correlation_id = short(&envelope.correlation_id),
             subject = short(&envelope.subject), attempt = message.attempt,
             max_attempts = self.settings.limits(envelope).options.max_attempts, deliveries = message.deliveries,
             error = failure.text, "{}; {next}", description(failure.class)
@@ -119,11 +122,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if failure.class == FailureClass::Cancelled {
             return;
         }
-        let event_type = group
-            .first()
-            .map(|first| &first.message.envelope.event_type);
+        let first = group.first().map(|first| &first.message.envelope);
+        let event_type = first.map(|first| &first.event_type);
+        let tenant = first.and_then(|first| first.tenant()).map(short);
         tracing::warn!(
-            consumer = %self.settings.name, event_type, messages = group.len(), error = failure.text,
+            consumer = %self.settings.name, event_type, tenant, messages = group.len(), error = failure.text,
             "messages failed together; they run again in smaller groups"
         );
     }

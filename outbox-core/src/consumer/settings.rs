@@ -2,7 +2,7 @@
 
 use std::{any::TypeId, sync::Arc, time::Duration};
 
-use super::{decide::RetryLimits, tenant};
+use super::decide::RetryLimits;
 use crate::{
     broker::{ConsumerLimits, ConsumerSpec, History, KeyLimit, StartAt},
     bus::SagaEvents,
@@ -18,6 +18,7 @@ use crate::{
     middleware::{InboxMode, TransactionOwner},
     policy::DeadKeyPolicy,
     store::{ConsumerDescription, HandlerDescription, SubjectRecord},
+    tenant,
 };
 
 /// A consumer is not valid. The text says why, and what to change.
@@ -140,6 +141,8 @@ pub(crate) struct ConsumerSettings {
     pub(crate) has_explicit_block: bool,
     pub(crate) consumer_limits: ConsumerLimits,
     pub(crate) sagas: SagaRouting,
+    /// The name of the subject's field and of the header that have the tenant.
+    pub(super) tenant_name: Arc<str>,
     /// The events that all consumers of the runtime handle for sagas.
     pub(crate) saga_events: Arc<SagaEvents>,
 }
@@ -155,6 +158,8 @@ pub(crate) struct HandlerSettings {
     pub(crate) takes_groups: bool,
     /// This is `None` if the handler's dead letters are not announced.
     pub(crate) announcement: Option<AnnouncementSettings>,
+    /// The index of the subject's token that has the tenant.
+    pub(super) tenant_token: Option<usize>,
 }
 
 impl HandlerSettings {
@@ -165,6 +170,7 @@ impl HandlerSettings {
         borrowed: Option<TypeId>,
         messages_per_transaction: u32,
         announcements: AnnouncementOptions,
+        tenant_token: Option<usize>,
     ) -> Self {
         let announced = info
             .announced_event
@@ -178,6 +184,7 @@ impl HandlerSettings {
         };
         Self {
             info: *info,
+            tenant_token,
             options,
             inbox_mode,
             owner: if info.has_own_transaction() {
@@ -320,7 +327,7 @@ impl ConsumerSettings {
             only_observes: handler.info.only_observes(),
             replies: handler.info.replies(),
             computes_ids: handler.info.id.is_some(),
-            tenant_token: tenant::described_token(key_limit, &handler.info),
+            tenant_token: handler.tenant_token,
         };
         ConsumerDescription {
             name: self.name.to_string(),
@@ -339,7 +346,8 @@ impl ConsumerSettings {
                 Some(KeyLimit::PerTenant(slots, _)) => Some(*slots),
                 _ => None,
             },
-            tenant_header: tenant::described_header(key_limit),
+            tenant_header: Some(self.tenant_name.to_string())
+                .filter(|name| name != tenant::DEFAULT_NAME),
             global_concurrency: self.consumer_limits.global_concurrency,
             call_interval: self.call_interval,
             ack_wait: self.ack_wait,

@@ -116,6 +116,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let envelope = &attempt.message.envelope;
         let note = RetryNote {
             message_id: envelope.id,
+            tenant: attempt.message.key.tenant(),
             event_type: one_line(&envelope.event_type, 200),
             key: envelope.key.as_deref().map(|key| one_line(key, 200)),
             delay,

@@ -18,6 +18,7 @@ use super::{
     message = "a handler cannot take a `{Self}`",
     label = "expected a transaction such as `&DatabaseTransaction`, `Context`, or `State<T>`",
     note = "to take a `T` that was given to `Runtime::state`, write `outbox::State<T>`; axum's `State` does not work here",
+    note = "to take a `T` that a layer has added, write `outbox::Extension<T>`",
     note = "to take the state of a saga, derive `SagaState` for it, and write `Saga<T>`, or `NewSaga<T>` to start the saga",
     note = "to take something else from the message, implement `FromDelivery` for your own type"
 )]

@@ -3,6 +3,7 @@
 use std::{fmt, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
+use http::Extensions;
 
 use super::{
     Context, HandlerError, Payload, ReceivedMessage, StateMap, TransactionCell, info::HandlerInfo,
@@ -20,6 +21,7 @@ pub struct HandlerCall<'a> {
     pub(crate) context: &'a Context,
     pub(crate) transaction: &'a TransactionCell,
     pub(crate) state: &'a StateMap,
+    pub(crate) extensions: &'a Extensions,
     pub(crate) handler: &'a HandlerInfo,
     pub(crate) saga_events: &'a Arc<SagaEvents>,
 }
@@ -58,6 +60,12 @@ impl<'a> HandlerCall<'a> {
     /// [`FromDelivery::requirements`](crate::FromDelivery::requirements).
     pub fn state<T: 'static>(&self) -> Result<&'a T, HandlerError> {
         self.state.get().ok_or_else(HandlerError::no_state::<T>)
+    }
+
+    /// The values that layers have added to the delivery.
+    #[must_use]
+    pub const fn extensions(&self) -> &'a Extensions {
+        self.extensions
     }
 
     /// Decodes the payload as `E`.

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
     message::round_trip::{LOSS_ADVICE, keeps_values},
-    store::{Caller, CheckpointCounts, InboxStore, Interruption, PublishTx},
+    store::{CallerKind, CheckpointCounts, InboxStore, Interruption, PublishTx},
 };
 
 const READ: &str = "read the job's checkpoint";
@@ -64,7 +64,7 @@ impl Context {
                 read.is_ok_and(|read| keeps_values(json, &read))
             });
         }
-        job.begin_rule.note_caller(Caller::LongJob);
+        job.begin_rule.note_caller(CallerKind::LongJob);
         job.begin_rule.note_checkpoint(CheckpointCounts {
             saves: found.saves,
             number: found.number,

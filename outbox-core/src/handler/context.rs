@@ -338,6 +338,12 @@ impl Context {
         self.inner.message.key.as_deref()
     }
 
+    /// The message's [tenant](Envelope::tenant). All messages of a batch have the same one.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.inner.message.tenant()
+    }
+
     /// The id that connects a chain of messages. An event that a handler publishes gets the correlation id of the
     /// handled message.
     #[must_use]

@@ -166,6 +166,18 @@ impl HandlerError {
         self.source.as_ref()
     }
 
+    /// Converts the error of a layer. The result has the same consequence for the message.
+    pub(crate) fn into_boxed(self) -> BoxError {
+        let marked = marked_kind(self.source.as_ref());
+        match self.kind {
+            kind if kind == marked.unwrap_or(HandlerErrorKind::Retry) => self.source,
+            HandlerErrorKind::Reject | HandlerErrorKind::Undecodable => {
+                Rejection(Marker(self)).into()
+            }
+            _ => Unavailable(Marker(self)).into(),
+        }
+    }
+
     pub(crate) fn into_source(self) -> BoxError {
         self.source
     }

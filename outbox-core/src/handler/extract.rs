@@ -1,6 +1,6 @@
 //! This module defines how the arguments of a handler are created from the delivery.
 
-use std::ops::Deref;
+use std::{any::type_name, ops::Deref};
 
 use super::{Context, HandlerCall, HandlerError, Payload, Requirements};
 use crate::message::envelope::Envelope;
@@ -13,14 +13,14 @@ use crate::message::envelope::Envelope;
 /// # mod outbox { pub use outbox_core::{self as extract, HandlerError}; }
 /// use outbox::{HandlerError, extract::{FromDelivery, HandlerCall}};
 ///
-/// /// The tenant that a message belongs to.
-/// struct Tenant(String);
+/// /// The user on whose behalf a message was published.
+/// struct User(String);
 ///
-/// impl FromDelivery<'_> for Tenant {
+/// impl FromDelivery<'_> for User {
 ///     fn from_delivery(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
-///         match call.envelope().headers.get("tenant") {
-///             Some(tenant) => Ok(Self(tenant.to_owned())),
-///             None => Err(HandlerError::reject("the message has no `tenant` header")),
+///         match call.envelope().headers.get("user") {
+///             Some(user) => Ok(Self(user.to_owned())),
+///             None => Err(HandlerError::reject("the message has no `user` header")),
 ///         }
 ///     }
 /// }
@@ -29,6 +29,7 @@ use crate::message::envelope::Envelope;
     message = "a handler cannot take a `{Self}`",
     label = "expected a transaction such as `&DatabaseTransaction`, `Context`, or `State<T>`",
     note = "to take a `T` that was given to `Runtime::state`, write `outbox::State<T>`; axum's `State` does not work here",
+    note = "to take a `T` that a layer has added, write `outbox::Extension<T>`",
     note = "to take the state of a saga, derive `SagaState` for it, and write `Saga<T>`, or `NewSaga<T>` to start the saga",
     note = "to take something else from the message, implement `FromDelivery` for your own type"
 )]
@@ -165,5 +166,38 @@ impl<T: Clone + 'static> FromDelivery<'_> for State<T> {
 
     fn requirements(required: &mut Requirements) {
         required.state_argument::<T>();
+    }
+}
+
+/// A handler argument: the value of type `T` that a layer has put into the [extensions](crate::Delivery::extensions_mut) of the
+/// delivery.
+///
+/// The attempt fails if no layer has added a `T`. Take `Option<Extension<T>>` if the value can be missing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Extension<T>(pub T);
+
+impl<T> Deref for Extension<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> FromDelivery<'_> for Option<Extension<T>> {
+    fn from_delivery(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
+        Ok(call.extensions().get().cloned().map(Extension))
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> FromDelivery<'_> for Extension<T> {
+    fn from_delivery(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
+        Option::from_delivery(call)?.ok_or_else(|| {
+            HandlerError::retry(format!(
+                "the handler takes `Extension<{}>`, and no layer has added that type: add a layer that calls \
+                 `delivery.extensions_mut().insert(..)`",
+                type_name::<T>()
+            ))
+        })
     }
 }

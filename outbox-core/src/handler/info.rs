@@ -3,6 +3,7 @@
 use crate::{
     message::{dead::AnnouncedEvent, foreign::UserFunction, route::Route},
     store::CanReadState,
+    tenant,
 };
 
 /// The description of a handler. See the constants of `Handler`.
@@ -114,6 +115,11 @@ impl HandlerInfo {
             arguments = others;
         }
         false
+    }
+
+    /// Returns the index of the token that has the field `name` in the subject of the handler's event.
+    pub(crate) fn tenant_token(&self, name: &str) -> Option<usize> {
+        tenant::token_index(self.subject_template?, name)
     }
 
     /// Returns the argument that locks a saga, if the handler has one.

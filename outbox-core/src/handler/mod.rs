@@ -35,7 +35,7 @@ pub use entity::Entity;
 pub use error::{
     HandlerError, HandlerErrorKind, MissingVersions, Rejection, Unavailable, VersionWithoutKind,
 };
-pub use extract::{BorrowedTransaction, EventArgument, FromDelivery, MayRepeat, State};
+pub use extract::{BorrowedTransaction, EventArgument, Extension, FromDelivery, MayRepeat, State};
 pub use function::{Handler, check};
 pub use inbox_row::InboxRow;
 pub use info::{ArgumentRole, EventRole, HandlerInfo, ObservedReplies, SagaArgument, StartsSaga};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::policy::Backoff;
+use crate::{policy::Backoff, store::Isolation};
 
 /// Options of one handler: attempts, backoff and time-out.
 ///
@@ -21,6 +21,8 @@ pub struct HandlerOptions {
     pub backoff: Backoff,
     /// See [`timeout`](Self::timeout).
     pub timeout: Duration,
+    /// See [`isolation`](Self::isolation).
+    pub isolation: Option<Isolation>,
 }
 
 impl HandlerOptions {
@@ -33,6 +35,7 @@ impl HandlerOptions {
             max_crashes: 3,
             backoff: Backoff::exponential(Duration::from_secs(1), Duration::from_secs(300)),
             timeout: Duration::from_secs(60),
+            isolation: None,
         }
     }
 
@@ -80,6 +83,16 @@ impl HandlerOptions {
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// The isolation level of the handler's transactions: `tx`, `cx.begin()`, and the chunks of a long job. Default: that of
+    /// the database.
+    ///
+    /// After a serialization failure, the message is retried without using an attempt.
+    #[must_use]
+    pub const fn isolation(mut self, level: Isolation) -> Self {
+        self.isolation = Some(level);
         self
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 impl Context {
     /// Publishes an event in the handler's transaction `tx`: one INSERT, which commits with the handler's effect.
     ///
-    /// The event gets the correlation id, the trace context and the [forwarded
+    /// The event gets the tenant, the correlation id, the trace context and the [forwarded
     /// headers](struct.BusBuilder.html#method.forward_header) of the handled message. This also works in a task that
     /// the handler has spawned, where [`Bus::publish`](struct.Bus.html#method.publish) does not know the handled
     /// message.
@@ -203,7 +203,7 @@ impl Context {
     ) -> BoxFuture<'a, Result<Cancellation, StoreError>> {
         let timer = timer.into();
         match self.sink().bus::<S>() {
-            Ok(Some(bus)) => bus.cancel(tx, timer),
+            Ok(Some(bus)) => bus.cancel_for(tx, timer, self.provenance().tenant()),
             Ok(None) => async move {
                 self.sink().forget(&timer);
                 Ok(Cancellation::Cancelled)

@@ -61,9 +61,22 @@ impl SagaCall<'_> {
         self.0.handler.event_role
     }
 
-    /// Returns the fields of the event that are in the message's subject, such as `tenant`, with their values.
+    /// Returns the message's tenant, and the fields of the event that are in its subject, each by its name.
     #[must_use]
-    pub fn subject_fields(self) -> BTreeMap<String, String> {
+    pub fn fields(self) -> BTreeMap<String, String> {
+        let mut fields = self.subject_fields();
+        fields.extend(self.tenant_field());
+        fields
+    }
+
+    /// Returns the bus's name for the tenant, and the message's tenant.
+    #[must_use]
+    pub fn tenant_field(self) -> Option<(String, String)> {
+        let name = self.0.context.sink().encoder().tenant_name();
+        Some((name.to_string(), self.0.envelope().tenant()?.to_owned()))
+    }
+
+    fn subject_fields(self) -> BTreeMap<String, String> {
         let template = self.0.handler.subject_template.unwrap_or_default();
         let subject = &self.0.envelope().subject;
         let field_name = |token: &'static str| token.strip_prefix('{')?.strip_suffix('}');
@@ -106,6 +119,7 @@ impl SagaCall<'_> {
         Some(TakenRequest {
             address,
             correlation_id: request.correlation_id.clone(),
+            tenant: request.tenant().map(str::to_owned),
             failure: DeadMessage::of(request, service, call.context.consumer()),
             announcement: event.names(&request.subject),
             row: needs_row.then(|| Uuid::new_v5(&self.fingerprint(), service.as_bytes())),

@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 use super::{HandlerError, OfferedRow};
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
-    store::{AnyTxGuard, Store, TxGuard},
+    store::{AnyTxGuard, Lender, Store, TxGuard},
 };
 
 /// Begins a transaction that can be borrowed as the given type.
@@ -74,6 +74,11 @@ impl TransactionCell {
         self.open.get()?.lend(TypeId::of::<T>())?.downcast_ref()
     }
 
+    /// Returns the transaction, if it is open.
+    pub(crate) fn lender(&self) -> Option<&dyn Lender> {
+        Some(self.open.get()?.as_ref())
+    }
+
     /// Works like [`get`](Self::get), and notes if the open transaction is of another library.
     pub(crate) fn get_for_layer<T: 'static>(&self) -> Option<&T> {
         let tx = self.get();
@@ -132,7 +137,7 @@ pub(crate) fn cannot_begin(reason: impl Into<BoxError>) -> StoreError {
 /// A transaction that a unit test owns. It is neither committed nor rolled back.
 struct TestTransaction<T>(Arc<T>);
 
-impl<T: Send + Sync + 'static> AnyTxGuard for TestTransaction<T> {
+impl<T: Send + Sync + 'static> Lender for TestTransaction<T> {
     fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
         (wanted == TypeId::of::<T>()).then_some(&*self.0)
     }

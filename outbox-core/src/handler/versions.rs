@@ -3,11 +3,12 @@
 use super::{
     Context,
     entity::{Applied, Entity, EntityRows, VersionScope},
-    error::{MissingVersions, VersionWithoutKind},
+    error::{MissingVersions, Rejection, VersionWithoutKind},
 };
 use crate::{
     error::StoreError,
-    store::{InboxStore, KindVersion, PublishTx},
+    store::{InboxStore, KindVersion, PublishTx, VersionRow, VersionTarget},
+    tenant,
 };
 
 /// The highest version that the databases can store.
@@ -23,6 +24,9 @@ pub enum VersionError {
     /// The entity's id has a stored version without a kind. See [`Consumer::inherit_versions`](crate::Consumer::inherit_versions).
     #[error("the entity's last version is not known")]
     WithoutKind(#[source] VersionWithoutKind),
+    /// Another tenant has an entity with this kind and id. The error rejects the message.
+    #[error("the entity belongs to another tenant")]
+    OtherTenant(#[source] Rejection),
     /// The kind or the id of the [`Entity`] is not valid.
     #[error("the entity is not valid: {why}")]
     Entity {
@@ -132,11 +136,22 @@ impl Context {
             let stored = store
                 .versions(writer.clone(), consumer, entity.names())
                 .await?;
+            let tenant = self.provenance().tenant().as_deref().map(tenant::id);
             let found = entity.applied(&stored, heir);
             let Applied {
                 version: applied,
                 target,
             } = found.map_err(VersionError::WithoutKind)?;
+            let is_own_row = |row: &&VersionRow| matches!(&target, VersionTarget::Existing(name) if *name == row.name);
+            if tenant::differ(
+                stored.iter().find(is_own_row).and_then(|row| row.tenant),
+                tenant,
+            ) {
+                return Err(VersionError::OtherTenant(Rejection::new(format!(
+                    "two tenants use one id for the kind `{kind}`: put the tenant into the id, and replay the message. If all \
+                     tenants share the entity, call this method in `without_tenant`"
+                ))));
+            }
             if version <= applied {
                 return Ok(false);
             }
@@ -144,7 +159,13 @@ impl Context {
                 return Err(VersionError::Missing(MissingVersions { version, applied }));
             }
             store
-                .set_version(writer, consumer, &target, &KindVersion { kind, version })
+                .set_version(
+                    writer,
+                    consumer,
+                    &target,
+                    &KindVersion { kind, version },
+                    tenant,
+                )
                 .await?;
             Ok(true)
         }

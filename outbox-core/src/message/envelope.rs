@@ -42,6 +42,7 @@ pub struct Envelope<T> {
     /// The headers that the publisher added.
     pub headers: Headers,
     pub(crate) attributes: Arc<Headers>,
+    pub(crate) tenant: Option<Arc<str>>,
     /// The event.
     pub payload: T,
 }
@@ -64,6 +65,7 @@ impl<T> Envelope<T> {
             content_type: "application/json".to_owned(),
             headers: Headers::new(),
             attributes: Arc::default(),
+            tenant: None,
             payload,
         }
     }
@@ -84,8 +86,15 @@ impl<T> Envelope<T> {
             content_type: self.content_type.clone(),
             headers: self.headers.clone(),
             attributes: Arc::clone(&self.attributes),
+            tenant: self.tenant.clone(),
             payload,
         }
+    }
+
+    /// The message's tenant: the field `tenant` of its subject, or else its header `tenant`.
+    /// [`BusBuilder::tenant_name`](struct.BusBuilder.html#method.tenant_name) chooses another name.
+    pub fn tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
     }
 
     /// An [attribute](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/spec.md#context-attributes) of the
@@ -126,6 +135,7 @@ impl<T> Envelope<T> {
             content_type,
             headers,
             attributes,
+            tenant,
             payload,
         } = self;
         Envelope {
@@ -142,6 +152,7 @@ impl<T> Envelope<T> {
             content_type,
             headers,
             attributes,
+            tenant,
             payload: f(payload),
         }
     }

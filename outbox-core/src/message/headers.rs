@@ -39,6 +39,30 @@ impl Headers {
             .map(|(_, value)| value)
     }
 
+    /// Returns the first value of `name`, which is compared without case.
+    pub(crate) fn find(&self, name: &str) -> Option<&str> {
+        let found = self
+            .iter()
+            .find(|(other, _)| other.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| value)
+    }
+
+    /// Removes all values of `name`, which is compared without case.
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0
+            .retain(|(other, _)| !other.eq_ignore_ascii_case(name));
+    }
+
+    /// Checks a user's header, and replaces all values of its name. `None` only removes them.
+    #[doc(hidden)]
+    pub fn set_checked(&mut self, name: &str, value: Option<&str>) -> Result<(), PublishError> {
+        check(name, value.unwrap_or_default())?;
+        self.remove(name);
+        self.0
+            .extend(value.map(|value| (name.to_owned().into(), value.to_owned().into())));
+        Ok(())
+    }
+
     /// Adds a header without checking it. Use this method for the headers of received messages.
     pub fn append(
         &mut self,

@@ -59,11 +59,6 @@ impl<T> Routes<T> {
         found.map(|(_, value)| value)
     }
 
-    pub(crate) fn of_route(&self, wanted: Route<'_>) -> Option<&T> {
-        let found = self.0.iter().find(|(route, _)| *route == wanted);
-        found.map(|(_, value)| value)
-    }
-
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|(_, value)| value)
     }

@@ -20,6 +20,11 @@ pub(crate) const MAX_TYPE: usize = 255;
 /// subject with values of the event's fields has this header. The relay reads the header, and does not send it.
 pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
 
+/// The header in which the publisher of an event, and the consumer of a dead letter, state the tenant.
+pub(crate) const STATED_TENANT: &str = "ce-outboxtenant";
+/// The attribute of an event that has a tenant, and an id that another tenant can have chosen, too.
+pub(crate) const GIVEN_ID: &str = "givenid";
+
 /// The start of the column `headers` of an announcement that has an ordering key. An announcement that has to wait loses
 /// the key in its column `ordering_key`, so that it blocks no other event. Its message gets the key from this header.
 pub const OWN_KEY_LINE: &str = "ce-partitionkey: ";
@@ -95,6 +100,13 @@ impl OutboxRecord {
             tracking: None,
             has_given_id: false,
         }
+    }
+
+    /// Returns the event's tenant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tenant(&self) -> Option<String> {
+        headers::find_line(&self.headers, STATED_TENANT).map(percent::decode_or_keep)
     }
 
     /// Lets the later events of the record's key continue while the relay cannot publish the record.

@@ -13,6 +13,8 @@ use super::{
 pub struct TakenRequest {
     pub(crate) address: ReturnAddress,
     pub(crate) correlation_id: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tenant: Option<String>,
     /// The payload of the announcement if the request fails, still without a reason.
     pub(crate) failure: DeadMessage,
     pub(crate) announcement: AnnouncementNames,

@@ -10,7 +10,7 @@ use super::{
     dead::{DeadMessage, announcement_type},
     headers, percent,
     request::{ANSWERS, DEAD_SUBJECT, IN_REPLY_TO, REPLY_TO, ReturnAddress},
-    row::OutboxRecord,
+    row::{OutboxRecord, STATED_TENANT},
     taken_request::RequestFailure,
     wire,
     wire_message::WireMessage,
@@ -73,6 +73,9 @@ impl WireMessage {
             (&format!("ce-{IN_REPLY_TO}"), &address),
         ] {
             headers::push_line(&mut record.headers, name, &percent::encode(value));
+        }
+        if let Some(tenant) = request.tenant() {
+            headers::push_line(&mut record.headers, STATED_TENANT, &percent::encode(tenant));
         }
         // The asker's layers can need a header such as the tenant, and an operator's tool does not know which ones.
         for (name, value) in request.headers.iter() {

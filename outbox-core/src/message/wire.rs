@@ -20,7 +20,8 @@
 //! | `ce-inreplyto` | the asker, a slash, and the request's id | on the reply or the failure of a request |
 //! | `ce-sagadeadline` | the address of a saga: its service, name and key, joined by blanks | on a deadline |
 //! | `ce-aftercancellation` | the id of the latest cancellation of `ce-id`, which does not apply to this message | if that id was cancelled before |
-//! | `Nats-Msg-Id` | `ce-source`, `ce-type`, a hash of the payload and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
+//! | `ce-outboxtenant` | the event's tenant, for code that knows neither the event's type nor the bus's settings | if it has one |
+//! | `Nats-Msg-Id` | `ce-source`, `ce-type`, a hash of tenant and payload, and `ce-id`, joined by `/`, for the duplicate window | on JetStream |
 //! | any other | the publisher's own headers, untouched | if added |
 //!
 //! The values of `ce-` headers are percent-encoded. Their names are written in lower case and read in any case.
@@ -39,7 +40,7 @@ use super::{
     headers::{self, Headers},
     media_type::{self, JSON, essence},
     percent,
-    row::{MAX_KEY, MAX_TYPE, OutboxRow, SUBJECT_FILTER, is_valid_key},
+    row::{MAX_KEY, MAX_TYPE, OutboxRow, STATED_TENANT, SUBJECT_FILTER, is_valid_key},
     wire_message::{ORDERING_KEY, SPEC_VERSION, WireMessage},
 };
 use crate::error::DecodeError;
@@ -302,6 +303,7 @@ pub fn incoming(
         subject: message.subject.clone(),
         key: ordering_key(message)?,
         attributes: Arc::new(attributes(message)),
+        tenant: stated_tenant(&message.headers).map(Arc::from),
         occurred_at,
         correlation_id: attribute(message, CORRELATION_ID)?.unwrap_or_else(|| id.to_string()),
         causation_id: attribute(message, CAUSATION_ID)?,
@@ -312,6 +314,42 @@ pub fn incoming(
         source,
         payload: message.payload.clone(),
     })
+}
+
+/// Returns the tenant that a message's publisher, or the consumer of a dead letter, has stated.
+#[doc(hidden)]
+#[must_use]
+pub fn stated_tenant(headers: &Headers) -> Option<String> {
+    headers.get(STATED_TENANT).map(percent::decode_or_keep)
+}
+
+/// Works like [`stated_tenant`] for the column `headers` of a row.
+#[doc(hidden)]
+#[must_use]
+pub fn stated_tenant_of_row(lines: &str) -> Option<String> {
+    headers::find_line(lines, STATED_TENANT).map(percent::decode_or_keep)
+}
+
+/// Replaces the [stated tenant](stated_tenant).
+#[doc(hidden)]
+pub fn state_tenant(headers: &mut Headers, tenant: Option<&str>) {
+    match tenant {
+        Some(tenant) => headers.replace(STATED_TENANT, percent::encode(tenant).into_owned()),
+        None => headers.remove(STATED_TENANT),
+    }
+}
+
+/// Returns the tenant of a message: the token of `subject` at the index `token`, or else the header `name`.
+pub(crate) fn tenant<'a>(
+    subject: &'a str,
+    token: Option<usize>,
+    headers: &'a Headers,
+    name: &str,
+) -> Option<&'a str> {
+    let in_subject = token.and_then(|index| subject.split('.').nth(index));
+    in_subject
+        .or_else(|| headers.find(name))
+        .filter(|tenant| !tenant.is_empty())
 }
 
 /// Returns the type of a message. The result is empty if the message is no CloudEvent, or its type cannot be read.
@@ -379,6 +417,7 @@ fn plain_envelope(
         source: message.subject.clone(),
         key: ordering_key(message)?,
         attributes: Arc::default(),
+        tenant: stated_tenant(&message.headers).map(Arc::from),
         occurred_at: stored_at,
         correlation_id: id.to_string(),
         causation_id: None,
@@ -472,9 +511,7 @@ pub fn own_headers(message: &WireMessage) -> Headers {
 
 /// Returns the first value of a header. The name is compared without case.
 pub(crate) fn header<'a>(message: &'a WireMessage, name: &str) -> Option<&'a str> {
-    let mut headers = message.headers.iter();
-    let found = headers.find(|(other, _)| other.eq_ignore_ascii_case(name));
-    found.map(|(_, value)| value)
+    message.headers.find(name)
 }
 
 /// Returns the message id of a CloudEvent. An `id` that is a UUID is used unchanged. Any other `id` is unique only within its

@@ -76,8 +76,9 @@ impl<Request, Response> fmt::Debug for BoxedService<Request, Response> {
 /// A layer around the inbox. Every [`tower::Layer`] implements it if its service takes a [`Delivery`], returns a
 /// [`DeliveryOutcome`], and is `Clone + Send`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be a layer of a consumer",
-    label = "expected a `tower::Layer`",
+    message = "this is no layer for `.layer(..)`, which wraps the inbox",
+    label = "expected a `tower::Layer` whose service takes a `Delivery`",
+    note = "for `prepare(..)`, and for a layer that takes a `TransactionalDelivery`, use `.layer_in_transaction(..)`",
     note = "its service must be a `Service<Delivery, Response = DeliveryOutcome> + Clone + Send + 'static`",
     note = "the service's error must convert into `BoxError`, and its future must be `Send + 'static`",
     note = "tower's `RateLimitLayer` does not fit: use `.rate_limit(calls, period)` on the consumer"
@@ -104,8 +105,9 @@ where
 /// A layer inside the transaction. Every [`tower::Layer`] implements it if its service takes a
 /// [`TransactionalDelivery`], returns a [`HandledDelivery`], and is `Clone + Send`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be a layer in a consumer's transaction",
-    label = "expected a `tower::Layer`",
+    message = "this is no layer for the inside of the inbox",
+    label = "expected a `tower::Layer` whose service takes a `TransactionalDelivery`",
+    note = "for a layer that takes a `Delivery`, or that retries, use `.layer(..)` on the consumer or on the runtime",
     note = "its service must be a `Service<TransactionalDelivery, Response = HandledDelivery> + Clone + Send + 'static`",
     note = "the service's error must convert into `BoxError`, and its future must be `Send + 'static`",
     note = "tower's `RateLimitLayer` does not fit: use `.rate_limit(calls, period)` on the consumer"

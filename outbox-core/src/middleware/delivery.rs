@@ -3,6 +3,7 @@
 use std::{any::TypeId, sync::Arc};
 
 use bytes::Bytes;
+use http::Extensions;
 
 use super::DeliveryError;
 use super::{TransactionEnded, call_state::CallState};
@@ -15,13 +16,14 @@ use crate::{
     handler::{HandlerOptions, ReceivedMessage, StateMap, VersionScope},
     message::{envelope::Envelope, event::IntegrationEvent},
     store::Interruption,
-    store::{MessageKey, Recorded},
+    store::{Isolation, MessageKey, Recorded},
+    tenant,
 };
 
 /// One or more messages for one consumer. This is the request of layers around the inbox.
 ///
 /// A delivery has several messages only for a handler that takes a `Vec`, and with
-/// [`messages_per_transaction`](crate::Consumer::messages_per_transaction). They have the same event type.
+/// [`messages_per_transaction`](crate::Consumer::messages_per_transaction). They have the same event type, and the same tenant.
 ///
 /// A retry layer can clone a delivery and handle it again. Each call runs in a new transaction.
 #[derive(Debug, Clone)]
@@ -38,6 +40,9 @@ pub struct Delivery {
     /// The handler takes batches or shares transactions, also if this delivery has one message.
     pub(crate) takes_groups: bool,
     pub(crate) versions: VersionScope,
+    pub(crate) isolation: Option<Isolation>,
+    pub(crate) tenant_name: Arc<str>,
+    pub(crate) extensions: Extensions,
     pub(crate) call_state: Arc<CallState>,
 }
 
@@ -80,6 +85,9 @@ impl Delivery {
             is_answered: false,
             takes_groups: false,
             versions: VersionScope::TEST,
+            isolation: None,
+            tenant_name: tenant::DEFAULT_NAME.into(),
+            extensions: Extensions::new(),
             call_state: CallState::new(
                 HandlerOptions::new().timeout,
                 None,
@@ -113,12 +121,15 @@ impl Delivery {
         self
     }
 
-    /// Adds a header to each message. The broker's copy does not change.
+    /// Adds a header to each message. The broker's copy does not change. The header `tenant` gives a tenant to messages without one.
     #[must_use]
     pub fn with_header(mut self, name: &str, value: &str) -> Self {
         for message in Arc::make_mut(&mut self.messages) {
-            let headers = &mut Arc::make_mut(&mut message.envelope).headers;
-            headers.append(name.to_owned(), value.to_owned());
+            let envelope = Arc::make_mut(&mut message.envelope);
+            envelope.headers.append(name.to_owned(), value.to_owned());
+            if name.eq_ignore_ascii_case(&self.tenant_name) && !value.is_empty() {
+                envelope.tenant.get_or_insert_with(|| value.into());
+            }
         }
         self
     }
@@ -133,6 +144,23 @@ impl Delivery {
     #[must_use]
     pub fn envelopes(&self) -> impl ExactSizeIterator<Item = &Envelope<Bytes>> {
         self.messages.iter().map(|message| &*message.envelope)
+    }
+
+    /// The [tenant](Envelope::tenant) of all messages.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.envelope().tenant()
+    }
+
+    /// The values that layers have added to the delivery.
+    #[must_use]
+    pub const fn extensions(&self) -> &Extensions {
+        &self.extensions
+    }
+
+    /// The extensions, to add a value for later layers and for the handler's [`Extension`](crate::Extension).
+    pub const fn extensions_mut(&mut self) -> &mut Extensions {
+        &mut self.extensions
     }
 
     /// The name of the consumer.
@@ -203,6 +231,9 @@ impl Delivery {
             return Err(TransactionEnded.into());
         }
         self.check_not_cancelled(recorded)?;
+        if recorded.iter().any(|recorded| recorded.is_taken()) {
+            return Err(DeliveryError::reused_id(self.envelope()).into());
+        }
         let new: Arc<[_]> = self
             .messages
             .iter()
@@ -221,6 +252,7 @@ fn test_message<E: IntegrationEvent>(
     let record =
         EventEncoder::for_tests().record(event, PublishOptions::new(), &Provenance::none())?;
     let envelope = Envelope {
+        tenant: record.tenant().map(Arc::from),
         event_type: record.event_type,
         version: record.version,
         subject: record.subject,

@@ -61,6 +61,12 @@ impl DeliveryError {
         Self::new(DeliveryErrorKind::ReusedId, text)
     }
 
+    pub(crate) fn id_of_other_tenant() -> Self {
+        let text = "this consumer has already handled a message of another tenant with the same id; derive each given id \
+                    from its tenant, too. To handle this message, replay it";
+        Self::new(DeliveryErrorKind::ReusedId, text)
+    }
+
     pub(crate) fn timed_out(timeout: Duration) -> Self {
         let text = "it was cancelled and its transaction rolled back; if it needs more time, raise `timeout` in its \
                     `#[handler]`";

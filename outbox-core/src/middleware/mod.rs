@@ -16,11 +16,13 @@ mod delivery;
 mod error;
 mod from_fn;
 mod inbox;
+mod prepare;
 mod router;
 mod transactional;
 
-#[doc(hidden)]
-pub use self::router::{ServiceFuture, call_handler};
+#[doc(no_inline)]
+pub use http::Extensions;
+
 pub use self::{
     boxed::{
         BoxedService, DeliveryLayer, DeliveryService, Stack, TransactionLayer, TransactionService,
@@ -29,6 +31,7 @@ pub use self::{
     error::{DeliveryError, DeliveryErrorKind},
     from_fn::{FromFn, FromFnLayer, LayerRequest, Next, from_fn},
     inbox::{Inbox, InboxLayer},
+    prepare::{PrepareFn, PrepareLayer, PrepareService, prepare},
     router::Router,
     transactional::{HandledDelivery, TransactionalDelivery},
 };
@@ -38,3 +41,9 @@ pub(crate) use self::{
     error::{Contended, NotReady, PanicText, TransactionEnded},
     inbox::{BuiltStack, build_stack, without_inbox},
 };
+#[doc(hidden)]
+pub use self::{
+    prepare::preparation,
+    router::{ServiceFuture, call_handler},
+};
+pub use crate::store::Caller;

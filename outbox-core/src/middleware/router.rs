@@ -2,7 +2,7 @@
 
 use std::{
     panic::AssertUnwindSafe,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Duration,
 };
@@ -37,6 +37,7 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
             context: &request.context,
             transaction: &request.transaction,
             state: &request.delivery.state,
+            extensions: &request.delivery.extensions,
             handler: const { &H::INFO },
             saga_events: &request.delivery.saga_events,
         };
@@ -88,13 +89,21 @@ pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture
 pub struct Router {
     /// The mutex makes the router `Sync`, which the layers of a handler need not be.
     handlers: Arc<Mutex<Routes<TransactionService>>>,
+    /// The service that gets each delivery in place of the handlers.
+    replacement: Arc<OnceLock<Mutex<TransactionService>>>,
 }
 
 impl Router {
     pub(crate) fn new(handlers: Routes<TransactionService>) -> Self {
         Self {
             handlers: Arc::new(Mutex::new(handlers)),
+            replacement: Arc::default(),
         }
+    }
+
+    /// Makes all clones call `service`. A runtime adds its layers in this way to a stack that the user has already built.
+    pub(crate) fn replace(&self, service: TransactionService) {
+        self.replacement.get_or_init(|| Mutex::new(service));
     }
 }
 
@@ -110,11 +119,14 @@ impl Service<TransactionalDelivery> for Router {
 
     fn call(&mut self, request: TransactionalDelivery) -> Self::Future {
         let message = request.delivery.envelope();
-        let handler = self
-            .handlers
-            .lock()
-            .find(&message.event_type, &message.subject)
-            .cloned();
+        let handler = match self.replacement.get() {
+            Some(service) => Some(service.lock().clone()),
+            None => self
+                .handlers
+                .lock()
+                .find(&message.event_type, &message.subject)
+                .cloned(),
+        };
         Box::pin(async move {
             let handler = handler.ok_or("no handler of this consumer takes this message")?;
             let mut ready = handler.ready_oneshot().await.map_err(NotReady)?;

@@ -2,8 +2,14 @@
 
 use std::{fmt, sync::Arc};
 
+use http::Extensions;
+
 use super::delivery::Delivery;
-use crate::handler::{CallOptions, Context, EventSink, TransactionCell};
+use crate::{
+    error::BoxError,
+    handler::{CallOptions, Context, EventSink, TransactionCell},
+    store::Preparation,
+};
 
 /// New messages with their transaction. This is the request of a handler, and of layers inside the inbox.
 ///
@@ -30,6 +36,11 @@ impl TransactionalDelivery {
         sink: EventSink,
         transaction: Arc<TransactionCell>,
     ) -> Self {
+        delivery
+            .call_state
+            .job
+            .begin_rule
+            .begin_call(delivery.isolation);
         let context = Context::new(
             delivery.first(),
             &delivery.messages[1..],
@@ -91,6 +102,36 @@ impl TransactionalDelivery {
         &self.delivery
     }
 
+    /// The values that layers have added to the delivery.
+    #[must_use]
+    pub const fn extensions(&self) -> &Extensions {
+        self.delivery.extensions()
+    }
+
+    /// The extensions, to add a value for later layers and for the handler's [`Extension`](crate::Extension).
+    pub const fn extensions_mut(&mut self) -> &mut Extensions {
+        self.delivery.extensions_mut()
+    }
+
+    /// Runs `preparations` in the open transaction, and in each transaction that the message begins later.
+    pub(super) async fn prepare_with(&self, preparations: &[Preparation]) -> Result<(), BoxError> {
+        let delivery = &self.delivery;
+        for preparation in preparations {
+            let preparation =
+                preparation.for_message(&delivery.first().envelope, &delivery.extensions);
+            if delivery
+                .call_state
+                .job
+                .begin_rule
+                .add_preparation(&preparation)
+                && let Some(tx) = self.transaction.lender()
+            {
+                Box::pin(preparation.run(tx)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// The handler's context.
     #[must_use]
     pub const fn context(&self) -> &Context {
@@ -100,8 +141,9 @@ impl TransactionalDelivery {
     /// The open transaction. `T` is `AnyTransaction`, which works with each handler, or SeaORM's `DatabaseTransaction`.
     /// If a layer asks for a `DatabaseTransaction` and the handler takes sqlx's transaction, the attempt fails.
     ///
-    /// `None` if the handler takes no transaction, because none is begun for a layer alone. A layer that must write for
-    /// such handlers, too, can call `begin` on the [context of the response](HandledDelivery::context).
+    /// `None` if the handler takes no transaction, because none is begun for a layer alone. So use
+    /// [`prepare`](super::prepare) for settings such as the tenant. A layer that must write for such handlers, too, can call
+    /// `begin` on the [context of the response](HandledDelivery::context).
     #[must_use]
     pub fn tx<T: 'static>(&self) -> Option<&T> {
         self.transaction.get_for_layer()

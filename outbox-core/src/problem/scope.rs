@@ -16,7 +16,7 @@ const MIN_FAILURES: u64 = 3;
 pub enum FailureScope {
     /// All failed messages have this ordering key.
     Key(String),
-    /// All failed messages belong to this tenant. Only a consumer with `concurrency_per_tenant` knows its tenants.
+    /// All failed messages belong to this tenant. Only a consumer with `concurrency_per_tenant` reports this.
     Tenant(String),
     /// Of the consumer's processes, only the process with this name reports failures.
     Process(String),

@@ -29,10 +29,10 @@ use crate::{
     Health,
     broker::{Broker, BrokerError, BrokerInfo, IntoBroker, PublishingBroker},
     bus::Bus,
-    consumer::{Consumer, ConsumerError, SharedConsumerStatus},
+    consumer::{Consumer, ConsumerError, RuntimeLayers, SharedConsumerStatus},
     error::StoreError,
     handler::StateMap,
-    middleware::DeliveryLayer,
+    middleware::{DeliveryLayer, TransactionLayer},
     relay::{Relay, RelayOptions},
     schedule::{Recurring, ScheduleError},
     store::RuntimeStore,
@@ -56,7 +56,7 @@ pub struct Runtime<S: RuntimeStore> {
     relay: Option<RelayOptions>,
     targets: Vec<OtherTarget<S>>,
     consumers: Vec<AddedConsumer>,
-    layers: Vec<Box<dyn DeliveryLayer>>,
+    layers: RuntimeLayers,
     schedules: Vec<Result<Recurring, ScheduleError>>,
     stop_timeout: Duration,
     inbox_retention: Duration,
@@ -90,7 +90,7 @@ impl<S: RuntimeStore> Bus<S> {
             relay: Some(RelayOptions::default()),
             targets: Vec::new(),
             consumers: Vec::new(),
-            layers: Vec::new(),
+            layers: RuntimeLayers::default(),
             schedules: Vec::new(),
             stop_timeout: Duration::from_secs(25),
             inbox_retention: Duration::from_secs(7 * 24 * 60 * 60),
@@ -207,7 +207,13 @@ impl<S: RuntimeStore> Runtime<S> {
 
     /// Adds a layer around every consumer of this runtime, including consumers that are added later.
     pub fn layer(mut self, layer: impl DeliveryLayer) -> Self {
-        self.layers.push(Box::new(layer));
+        self.layers.outer.push(Box::new(layer));
+        self
+    }
+
+    /// Adds a layer inside the inbox of every consumer of this runtime.
+    pub fn layer_in_transaction(mut self, layer: impl TransactionLayer) -> Self {
+        self.layers.inner.push(Box::new(layer));
         self
     }
 

@@ -38,6 +38,7 @@ pub struct Schedule {
     name: String,
     expression: String,
     time_zone: String,
+    headers: Vec<(String, String)>,
 }
 
 impl Schedule {
@@ -50,6 +51,7 @@ impl Schedule {
             name: name.into(),
             expression: expression.into(),
             time_zone: "UTC".to_owned(),
+            headers: Vec::new(),
         }
     }
 
@@ -59,6 +61,12 @@ impl Schedule {
     /// program.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = name.into();
+        self
+    }
+
+    /// Adds a header to the event of each period, as [`PublishOptions::header`] does.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.push((name.into(), value.into()));
         self
     }
 
@@ -74,9 +82,10 @@ impl Schedule {
         // The trace context is empty, because the schedule's events do not belong to the trace in which the runtime is
         // built.
         // Each period replaces the id. With an id, all processes write the same bytes, so a repeated period is a copy.
-        let options = PublishOptions::new()
+        let mut options = PublishOptions::new()
             .id(uuid::Uuid::nil())
             .trace(TraceContext::new(None, None));
+        options.headers.clone_from(&self.headers);
         let record = bus
             .encoder()
             .record(event, options, &Provenance::none())

@@ -58,6 +58,8 @@ pub enum OperatorRequest {
 /// Describes a message that waits for a retry, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RetryNote {
+    /// The hash of the message's tenant.
+    pub tenant: Option<Uuid>,
     /// The message's id.
     pub message_id: Uuid,
     /// The event's stable name.
@@ -87,6 +89,8 @@ pub struct OpenAttempt {
     /// The value that tells the message from a different one with its id. A log with another value refuses the attempt.
     /// `None` in a consumer without an inbox, which handles both messages.
     pub copy_id: Option<Uuid>,
+    /// The hash of the message's tenant.
+    pub tenant: Option<Uuid>,
 }
 
 /// The end of an attempt that has not succeeded.

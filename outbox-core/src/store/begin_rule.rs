@@ -12,7 +12,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::jobs::CheckpointCounts;
+use super::{
+    jobs::CheckpointCounts,
+    preparation::{Isolation, Preparation},
+};
 use crate::error::{StoreError, StoreErrorKind};
 
 const IN_HANDLER: &str = "a handler has called `bus.begin()`, `begin_sqlx` or `transaction`, and a retry would repeat the writes \
@@ -33,17 +36,20 @@ pub(crate) struct BeginRule(Mutex<RuleState>);
 
 #[derive(Debug, Default)]
 struct RuleState {
-    caller: Caller,
+    caller: CallerKind,
     /// The saves in the driver's own transactions, which can belong to any transaction of the bus that is open.
     unwatched_saves: u64,
     refusal: Option<&'static str>,
     /// The job's last committed checkpoint.
     checkpoint: CheckpointCounts,
     has_inbox_transaction: bool,
+    /// The isolation level and the preparations of each transaction of the message.
+    isolation: Option<Isolation>,
+    preparations: Vec<Preparation>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Caller {
+pub(crate) enum CallerKind {
     #[default]
     WithoutInbox,
     Handler,
@@ -56,9 +62,34 @@ impl BeginRule {
         CURRENT.scope(self, handler)
     }
 
+    /// Returns the rule of the running handler.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(Arc::clone).ok()
+    }
+
+    /// Forgets the preparations of an earlier call, which a retry layer or a shared transaction has made.
+    pub(crate) fn begin_call(&self, isolation: Option<Isolation>) {
+        let mut state = self.0.lock();
+        state.isolation = isolation;
+        state.preparations.clear();
+    }
+
+    /// Lets `preparation` run in each later transaction. Returns `false` if its function does that already.
+    pub(crate) fn add_preparation(&self, preparation: &Preparation) -> bool {
+        preparation.join(&mut self.0.lock().preparations)
+    }
+
+    pub(crate) fn preparations(&self) -> Vec<Preparation> {
+        self.0.lock().preparations.clone()
+    }
+
+    pub(crate) fn isolation(&self) -> Option<Isolation> {
+        self.0.lock().isolation
+    }
+
     /// Applies the rule of the running handler to a transaction that is about to begin.
     pub(crate) fn check_begin() -> Result<Option<Chunk>, StoreError> {
-        let Ok(rule) = CURRENT.try_with(Arc::clone) else {
+        let Some(rule) = Self::current() else {
             return Ok(None);
         };
         let RuleState {
@@ -68,9 +99,9 @@ impl BeginRule {
             ..
         } = *rule.0.lock();
         match caller {
-            Caller::WithoutInbox => Ok(None),
-            Caller::Handler => Err(rule.refuse("begin a transaction", IN_HANDLER)),
-            Caller::LongJob => Ok(Some(Chunk {
+            CallerKind::WithoutInbox => Ok(None),
+            CallerKind::Handler => Err(rule.refuse("begin a transaction", IN_HANDLER)),
+            CallerKind::LongJob => Ok(Some(Chunk {
                 rule,
                 unwatched_saves,
                 began_at: checkpoint,
@@ -79,7 +110,7 @@ impl BeginRule {
         }
     }
 
-    pub(crate) fn note_caller(&self, caller: Caller) {
+    pub(crate) fn note_caller(&self, caller: CallerKind) {
         let mut state = self.0.lock();
         state.caller = state.caller.max(caller);
     }
@@ -102,7 +133,7 @@ impl BeginRule {
     /// Returns whether a transaction that does not come from `bus.begin()` is expected to have the message's inbox row.
     pub(crate) fn commits_with_inbox_row(&self) -> bool {
         let state = self.0.lock();
-        state.caller == Caller::Handler || state.has_inbox_transaction
+        state.caller == CallerKind::Handler || state.has_inbox_transaction
     }
 
     /// Returns why the handler must fail, even if it has ignored or replaced the error. A retry would be refused again.

@@ -525,5 +525,6 @@ pub trait InboxStore: Store {
         consumer: &str,
         target: &VersionTarget,
         applied: &KindVersion,
+        tenant: Option<Uuid>,
     ) -> Result<(), StoreError>;
 }

@@ -5,6 +5,7 @@ use std::{any::TypeId, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::preparation::Isolation;
 use crate::broker::ServerMark;
 
 /// The state of one inbox transaction: its consumer, and the inbox rows that it has inserted as *unfinished*.
@@ -18,6 +19,7 @@ pub struct InboxWriter {
     session: Mutex<Option<String>>,
     idle_limit: Option<Duration>,
     server: Option<ServerMark>,
+    isolation: Option<Isolation>,
     borrowed: Mutex<Option<TypeId>>,
 }
 
@@ -30,6 +32,7 @@ impl InboxWriter {
             session: Mutex::default(),
             idle_limit: None,
             server: None,
+            isolation: None,
             borrowed: Mutex::default(),
         }
     }
@@ -47,6 +50,18 @@ impl InboxWriter {
     pub const fn only_on(mut self, server: Option<ServerMark>) -> Self {
         self.server = server;
         self
+    }
+
+    /// Lets the transaction begin at this isolation level.
+    #[must_use]
+    pub const fn with_isolation(mut self, level: Option<Isolation>) -> Self {
+        self.isolation = level;
+        self
+    }
+
+    /// The value of [`with_isolation`](Self::with_isolation).
+    pub const fn isolation(&self) -> Option<Isolation> {
+        self.isolation
     }
 
     /// The value of [`only_on`](Self::only_on).

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::message::envelope::Envelope;
+use crate::{message::envelope::Envelope, tenant};
 
 /// Identifies a message.
 ///
@@ -19,6 +19,7 @@ pub struct MessageKey {
     after_cancellation: Option<Uuid>,
     /// The id comes from a handler's `id` function, so the content does not count.
     trusts_id: bool,
+    tenant: Option<Uuid>,
 }
 
 impl MessageKey {
@@ -31,6 +32,10 @@ impl MessageKey {
             &message.event_type,
             &message.payload,
         );
+        let key = Self {
+            tenant: message.tenant().map(tenant::id),
+            ..key
+        };
         match message.attribute("aftercancellation").map(str::parse) {
             Some(Ok(cancellation)) => key.after(cancellation),
             _ => key,
@@ -50,6 +55,7 @@ impl MessageKey {
             after_cancellation: None,
             content: Uuid::new_v5(&event_type, payload),
             trusts_id: false,
+            tenant: None,
         }
     }
 
@@ -74,11 +80,14 @@ impl MessageKey {
     }
 
     /// Returns whether this `cancellation` of the message's id applies to the message. Later cancellations have higher ids.
+    /// `tenant` is that of the cancellation.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_hit_by(&self, cancellation: Uuid) -> bool {
-        self.after_cancellation
-            .is_none_or(|seen| cancellation > seen)
+    pub fn is_hit_by(&self, cancellation: Uuid, tenant: Option<Uuid>) -> bool {
+        !tenant::differ(self.tenant, tenant)
+            && self
+                .after_cancellation
+                .is_none_or(|seen| cancellation > seen)
     }
 
     /// Returns the key of a message that is a copy of each message with its source and id, also with another payload.
@@ -121,10 +130,33 @@ impl MessageKey {
     #[doc(hidden)]
     #[must_use]
     pub fn copy_id(&self) -> Uuid {
-        if self.trusts_id {
+        let copy_id = if self.trusts_id {
             self.in_source
         } else {
             self.fingerprint()
+        };
+        self.tenant
+            .map_or(copy_id, |tenant| Uuid::new_v5(&tenant, copy_id.as_bytes()))
+    }
+
+    /// Returns the hash of the message's tenant, which rows record beside the message's id.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn tenant(&self) -> Option<Uuid> {
+        self.tenant
+    }
+
+    /// Returns a key whose fingerprint differs from that of another tenant's equal message. A second call changes nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_own_tenant(&self) -> Self {
+        let mut content = *self.content.as_bytes();
+        if let Some(tenant) = self.tenant {
+            content[..4].copy_from_slice(&tenant.as_bytes()[..4]);
+        }
+        Self {
+            content: Uuid::from_bytes(content),
+            ..*self
         }
     }
 
@@ -145,7 +177,9 @@ impl MessageKey {
     /// If `fingerprint` belongs to another source or id, the key is returned unchanged.
     #[must_use]
     pub(crate) fn as_original(&self, fingerprint: Uuid) -> Self {
-        if self.compare(fingerprint) == Identity::OtherSource {
+        if self.compare(fingerprint) == Identity::OtherSource
+            || fingerprint == self.of_own_tenant().fingerprint()
+        {
             return *self;
         }
         let mut content = *self.content.as_bytes();
@@ -197,9 +231,19 @@ pub enum Recorded {
     Duplicate,
     /// Another message of the same source was recorded with the same id.
     ReusedId,
+    /// A message of the same source and of another tenant was recorded with the same id.
+    OtherTenant,
     /// The inbox row was saved by a COMMIT that the handler ran itself, before outbox had marked the row as finished. A
     /// part of the handler's work can be missing.
     Unfinished,
     /// The message is not handled, and the cancellation of this message or of another one in its call was requested.
     Cancelled,
+}
+
+impl Recorded {
+    /// Returns whether a different message has the id.
+    #[must_use]
+    pub const fn is_taken(self) -> bool {
+        matches!(self, Self::ReusedId | Self::OtherTenant)
+    }
 }

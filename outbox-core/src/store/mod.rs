@@ -26,6 +26,7 @@ mod jobs;
 mod lease;
 mod loss;
 mod message_key;
+mod preparation;
 mod process_status;
 mod processes;
 mod publishing;
@@ -53,6 +54,7 @@ pub use self::{
     lease::Lease,
     loss::{DatabaseServer, Loss},
     message_key::{Identity, MessageKey, Recorded, in_source},
+    preparation::{BeginOptions, Caller, Isolation, Preparation},
     process_status::{HandlerSample, LastReceived, ProcessStatus, RunningMessage, Sample},
     processes::{
         ConsumerDescription, HandlerDescription, Process, ProcessDescription, TargetDescription,
@@ -72,10 +74,10 @@ pub use self::{
     versions::{KindVersion, VersionRow, VersionTarget},
 };
 pub(crate) use self::{
-    begin_rule::{BeginRule, Caller},
+    begin_rule::{BeginRule, CallerKind},
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
     field_values::FieldValues,
-    processes::DEFAULT_TENANT,
+    preparation::Lender,
     publishing::{AnyTxGuard, TxGuard},
 };
 #[doc(hidden)]

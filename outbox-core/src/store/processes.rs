@@ -11,12 +11,9 @@ use uuid::Uuid;
 use super::process_status::ProcessStatus;
 use crate::{
     broker::BrokerInfo,
-    message::{route::Route, subject, wire, wire_message::WireMessage},
-    serde_time,
+    message::{headers::Headers, route::Route, subject, wire, wire_message::WireMessage},
+    serde_time, tenant,
 };
-
-/// The name of the field or header that has the tenant, for a consumer without a limit per tenant.
-pub(crate) const DEFAULT_TENANT: &str = "tenant";
 
 /// A runtime that runs, or that ran.
 ///
@@ -151,7 +148,7 @@ pub struct ConsumerDescription {
     pub concurrency_per_key: Option<u32>,
     /// How many messages of one tenant all runtimes handle at the same time, if the consumer has such a limit.
     pub concurrency_per_tenant: Option<u32>,
-    /// The header that names a message's tenant, if the limit per tenant reads a header.
+    /// The header that names a message's tenant, if that is not `tenant`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant_header: Option<String>,
     /// How many messages all runtimes handle at the same time, if the consumer has such a limit.
@@ -215,19 +212,39 @@ impl ConsumerDescription {
         handlers.find(|handler| handler.route().takes(event_type, subject))
     }
 
-    /// Returns the tenant of a message, as the consumer's limit per tenant reads it. Without such a limit, the tenant is
-    /// the subject's field `tenant`, or else the header of that name.
+    /// Returns the tenant of a message, as the consumer reads it.
     #[doc(hidden)]
     #[must_use]
     pub fn tenant_of<'a>(&self, message: &'a WireMessage) -> Option<&'a str> {
-        let handler = self.handler(&wire::event_type(message), &message.subject);
-        match handler.and_then(|handler| handler.tenant_token) {
-            Some(index) => message.subject.split('.').nth(index),
-            None => wire::header(
-                message,
-                self.tenant_header.as_deref().unwrap_or(DEFAULT_TENANT),
-            ),
-        }
+        self.tenant_in(
+            &wire::event_type(message),
+            &message.subject,
+            &message.headers,
+        )
+    }
+
+    /// Works like [`tenant_of`](Self::tenant_of), with the parts of a message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tenant_in<'a>(
+        &self,
+        event_type: &str,
+        subject: &'a str,
+        headers: &'a Headers,
+    ) -> Option<&'a str> {
+        let token = self
+            .handler(event_type, subject)
+            .and_then(|handler| handler.tenant_token);
+        wire::tenant(subject, token, headers, self.tenant_name())
+    }
+
+    /// Returns the name of the subject's field and of the header that have the tenant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tenant_name(&self) -> &str {
+        self.tenant_header
+            .as_deref()
+            .unwrap_or(tenant::DEFAULT_NAME)
     }
 }
 

@@ -16,6 +16,7 @@ use super::sagas::Tracked;
 use super::{
     budget::ConnectionPermit,
     message_key::MessageKey,
+    preparation::{Lender, Preparation},
     statement::SqlStatement,
     timers::{Cancellation, TimerRef},
     unit_of_work::UnitOfWork,
@@ -122,7 +123,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     ) -> Result<(), StoreError>;
 
     /// Deletes a delayed event of this service inside `tx`, for all its targets. Deletes nothing if the relay of any
-    /// target has already begun to publish the event.
+    /// target has already begun to publish the event. The name of an event of another tenant than `tenant` is an error.
     ///
     /// # Errors
     ///
@@ -132,6 +133,7 @@ pub trait Store: Clone + Send + Sync + 'static {
         &self,
         tx: Self::Writer<'_>,
         timer: &TimerRef,
+        tenant: Option<&str>,
     ) -> Result<Cancellation, StoreError>;
 
     /// Records in the caller's transaction that the message `id` was [`Cancelled`](Cancellation::Cancelled) as a timer, or
@@ -146,6 +148,7 @@ pub trait Store: Clone + Send + Sync + 'static {
         writer: Self::Writer<'_>,
         id: Uuid,
         result: Cancellation,
+        tenant: Option<&str>,
     ) -> Result<(), StoreError>;
 
     /// Returns the latest cancellation of the id of `message`, and records in the caller's transaction that the message
@@ -385,6 +388,24 @@ impl<S: Store> TxGuard<S> {
         }
     }
 
+    /// Runs `preparations` in the transaction.
+    pub(crate) async fn prepare(&self, preparations: &[Preparation]) -> Result<(), StoreError> {
+        for preparation in preparations {
+            preparation.run(self).await.map_err(|error| {
+                let kind = self
+                    .store
+                    .classify(error.as_ref())
+                    .unwrap_or(StoreErrorKind::Configuration);
+                StoreError::new(kind, "prepare a transaction", error)
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn into_inner(mut self) -> Option<S::Tx> {
+        self.tx.take()
+    }
+
     /// Passes the transaction to `end`, which commits it or rolls it back.
     pub(crate) async fn end<T: Default, F>(mut self, end: impl FnOnce(S::Tx) -> F) -> F::Output
     where
@@ -419,12 +440,11 @@ impl<S: Store> TxGuard<S> {
 }
 
 /// A [`TxGuard`] with its store's type erased, so that the types which carry the guard need no type parameter.
-pub(crate) trait AnyTxGuard: Any + Send + Sync {
-    /// Returns the guarded transaction as the type `wanted`, as [`Store::lend`] does.
-    fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)>;
-}
+pub(crate) trait AnyTxGuard: Lender + Any + Send {}
 
-impl<S: Store> AnyTxGuard for TxGuard<S> {
+impl<T: Lender + Any + Send> AnyTxGuard for T {}
+
+impl<S: Store> Lender for TxGuard<S> {
     fn lend(&self, wanted: TypeId) -> Option<&(dyn Any + Send + Sync)> {
         S::lend(self.get(), wanted)
     }

@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::begin_rule::Chunk;
+use super::{begin_rule::Chunk, preparation::BeginOptions};
 use crate::{
     calls::BusCalls,
     error::StoreError,
@@ -36,6 +36,7 @@ pub struct UnitOfWork {
     open: OnceLock<Arc<()>>,
     /// This is `None` unless a long job has begun the transaction.
     pub(crate) chunk: Option<Chunk>,
+    options: BeginOptions,
 }
 
 /// An INSERT into the outbox of one relay.
@@ -60,6 +61,7 @@ impl UnitOfWork {
         writes_at_begin: WriteSnapshot,
         calls: Arc<BusCalls>,
         chunk: Option<Chunk>,
+        options: BeginOptions,
     ) -> Self {
         Self {
             writes_at_begin,
@@ -68,7 +70,14 @@ impl UnitOfWork {
             inserts: Mutex::default(),
             open: OnceLock::new(),
             chunk,
+            options,
         }
+    }
+
+    /// Returns how the transaction has begun.
+    #[must_use]
+    pub const fn options(&self) -> BeginOptions {
+        self.options
     }
 
     /// Returns a reference that can be upgraded until the transaction has ended.

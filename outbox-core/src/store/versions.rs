@@ -1,5 +1,7 @@
 //! This module defines the rows that hold the versions of entities. `handler/entity.rs` says which row counts.
 
+use uuid::Uuid;
+
 /// A row with the last version of an entity that a consumer has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionRow {
@@ -9,6 +11,8 @@ pub struct VersionRow {
     pub version: u64,
     /// This is `None` if only release 0.1 has written the row.
     pub of_kind: Option<KindVersion>,
+    /// The hash of the tenant that has written the row.
+    pub tenant: Option<Uuid>,
 }
 
 /// The last version that was written with its kind. Release 0.1 knows no kinds, and leaves this value as it is.

@@ -22,6 +22,7 @@ pub(crate) fn handling<T>(
     let span = tracing::info_span!(
         "handle", %consumer, message_id = %envelope.id, event_type = envelope.event_type,
         subject = short(&envelope.subject), attempt, deliveries,
+        tenant = envelope.tenant().map(short), key = envelope.key.as_deref().map(short),
         correlation_id = short(&envelope.correlation_id),
         traceparent = envelope.trace.traceparent.as_deref().map(short),
         otel.kind = CONSUMER
@@ -39,10 +40,11 @@ pub(crate) fn handling<T>(
 pub(crate) fn handling_together<'e, T: 'e>(
     consumer: &str,
     event_type: &str,
+    tenant: Option<&str>,
     envelopes: impl ExactSizeIterator<Item = &'e Envelope<T>>,
 ) -> Span {
     let span = tracing::info_span!(
-        "handle", %consumer, event_type, messages = envelopes.len(), otel.kind = CONSUMER
+        "handle", %consumer, event_type, tenant = tenant.map(short), messages = envelopes.len(), otel.kind = CONSUMER
     );
     #[cfg(feature = "opentelemetry")]
     otel::received_together(&span, consumer, event_type, envelopes);

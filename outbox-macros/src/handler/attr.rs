@@ -14,8 +14,9 @@ use crate::{
     options::{self, Options},
     root::Root,
     symbol::{
-        BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, KEY, MAX_ATTEMPTS,
-        MAX_CRASHES, MAX_WAIT, MOVED_FROM, OBSERVES_REPLIES, SAGA_KEY, SUBJECT, TIMEOUT,
+        BACKOFF, CONSUMER, CONSUMER_OPTIONS, CRATE, HANDLER_OPTIONS, ID, ISOLATION, KEY,
+        MAX_ATTEMPTS, MAX_CRASHES, MAX_WAIT, MOVED_FROM, OBSERVES_REPLIES, SAGA_KEY, SUBJECT,
+        TIMEOUT,
     },
 };
 
@@ -94,6 +95,10 @@ impl HandlerAttr {
             BACKOFF => {
                 let expected = "a `Backoff`, such as `Backoff::fixed(Duration::from_secs(1))`";
                 self.add_value(BACKOFF, no_literal(input, expected)?);
+            }
+            ISOLATION => {
+                let expected = "an `Isolation`, such as `Isolation::Serializable`";
+                self.add_value(ISOLATION, no_literal(input, expected)?);
             }
             MAX_WAIT => {
                 let expected = "a `Duration`, such as `Duration::from_hours(6)`";

@@ -181,7 +181,8 @@ fn prepare(mut message: WireMessage, namespace: &Namespace) -> Result<NatsMessag
 /// The message's id alone is not unique, because an application can choose it. Two services may use the same id, and
 /// one service may give `OrderPlaced` and `OrderPaid` the id of their purchase. So the value also contains the event's
 /// source and type. It also contains a hash of the payload: a second event with a used id must reach the inbox, which reports
-/// it. A message that follows a cancellation gets another hash, because it is no copy of the cancelled message.
+/// it. A message that follows a cancellation gets another hash, because it is no copy of the cancelled message. So does
+/// the equal message of another tenant.
 fn deduplication_id(message: &WireMessage) -> Option<String> {
     let id = message.id?;
     let headers = &message.headers;
@@ -190,6 +191,14 @@ fn deduplication_id(message: &WireMessage) -> Option<String> {
             let cancellation = headers.get(outbox_core::wire::AFTER_CANCELLATION);
             let namespace = cancellation.and_then(|id| id.parse().ok());
             let namespace = namespace.unwrap_or(Uuid::NAMESPACE_OID);
+            // An event that was written with SQL has only the header.
+            let tenant = outbox_core::wire::stated_tenant(headers);
+            let tenant = tenant
+                .as_deref()
+                .or_else(|| headers.get(outbox_core::tenant::DEFAULT_NAME));
+            let namespace = tenant.map_or(namespace, |tenant| {
+                Uuid::new_v5(&namespace, tenant.as_bytes())
+            });
             let (hash, _) = Uuid::new_v5(&namespace, &message.payload).as_u64_pair();
             format!("{source}/{event_type}/{hash:016x}/{id}")
         }

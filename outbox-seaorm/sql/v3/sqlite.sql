@@ -1,3 +1,7 @@
+ALTER TABLE "outbox_inbox" ADD COLUMN inbox_tenant BLOB;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_inbox', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_inbox' AND version = 3);
+
 ALTER TABLE "outbox_attempt" ADD COLUMN forgiven_number INTEGER;
 
 ALTER TABLE "outbox_attempt" ADD COLUMN missing_messages INTEGER;
@@ -6,9 +10,17 @@ ALTER TABLE "outbox_attempt" ADD COLUMN attempt_of BLOB;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 3);
 
+ALTER TABLE "outbox_attempt" ADD COLUMN attempt_tenant BLOB;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 3);
+
 ALTER TABLE "outbox_entity_version" ADD COLUMN entity_kind TEXT;
 
 ALTER TABLE "outbox_entity_version" ADD COLUMN kind_version INTEGER;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 3);
+
+ALTER TABLE "outbox_entity_version" ADD COLUMN entity_tenant BLOB;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 3);
 
@@ -43,6 +55,10 @@ INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_
 ALTER TABLE "outbox_job" ADD COLUMN progress_number INTEGER;
 
 ALTER TABLE "outbox_job" ADD COLUMN checkpoint_of BLOB;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_job', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_job' AND version = 3);
+
+ALTER TABLE "outbox_job" ADD COLUMN job_tenant BLOB;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_job', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_job' AND version = 3);
 

@@ -52,6 +52,8 @@ pub enum Action {
     /// Replaces the payload of one dead letter, and replays it. [`Admin::original`](super::Admin::original) returns the
     /// old payload.
     Edit(MessageRef, Vec<u8>),
+    /// Changes the headers of one dead letter, and replays it.
+    EditHeaders(MessageRef, HeaderEdit),
     /// Releases the ordering keys that these dead letters block, so that later messages with those keys continue. The
     /// dead letters stay.
     ReleaseKey(Selection),
@@ -140,7 +142,9 @@ impl Action {
             Self::EraseSaga(_) => ActionWords::new("erase-saga", "Erase", "erased"),
             #[cfg(feature = "sagas")]
             Self::ForgetRequests(_) => ActionWords::new("forget-requests", "Forget", "forgotten"),
-            Self::Edit(..) => ActionWords::new("edit", "Edit and replay", "edited and replayed"),
+            Self::Edit(..) | Self::EditHeaders(..) => {
+                ActionWords::new("edit", "Edit and replay", "edited and replayed")
+            }
             Self::ReleaseKey(_) => ActionWords::new("release", "Release", "released"),
             Self::RetryNow(_) => ActionWords::new("retry", "Retry", "sent for a retry"),
             Self::DeadLetterNow(_) => {
@@ -197,6 +201,7 @@ impl Action {
             | Self::StartReplay(..)
             | Self::Discard(_)
             | Self::Edit(..)
+            | Self::EditHeaders(..)
             | Self::ReleaseKey(_) => Some("dead letter"),
             Self::Restore(_)
             | Self::Erase(_)
@@ -213,9 +218,26 @@ impl fmt::Debug for Action {
     /// Omits the payload of an edit, because a payload can contain personal data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Edit(id, _) => write!(f, "edit {id}"),
+            Self::Edit(id, _) | Self::EditHeaders(id, _) => write!(f, "edit {id}"),
             other => f.write_str(&serde_json::to_string(other).unwrap_or_default()),
         }
+    }
+}
+
+/// The changes of [`Action::EditHeaders`].
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HeaderEdit {
+    /// The names of the headers to change, each with its new value. `None` removes the header.
+    pub headers: Vec<(String, Option<String>)>,
+    /// A new payload. By default the payload stays.
+    pub payload: Option<Vec<u8>>,
+}
+
+impl fmt::Debug for HeaderEdit {
+    /// Omits the values, which can be secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HeaderEdit").finish_non_exhaustive()
     }
 }
 

@@ -241,7 +241,11 @@ impl Admin {
                 self.schedule_replays(plan, entry, usize::MAX, None, outcome)
                     .await?;
             }
-            Action::Discard(_) | Action::Restore(_) | Action::Erase(_) | Action::Edit(..) => {}
+            Action::Discard(_)
+            | Action::Restore(_)
+            | Action::Erase(_)
+            | Action::Edit(..)
+            | Action::EditHeaders(..) => {}
             // The other actions change nothing that is copied to the DLQ (JetStream's dead-letter stream), so they skip
             // `update_copies`.
             _ => return Ok(summarize(plan, outcome)),
@@ -314,7 +318,20 @@ impl Admin {
         };
         let change_held = |id, change| sql::changes::change(store, id, change, entry);
         Ok(match (action, &stored) {
-            (Action::Edit(_, payload), _) => self.edit(message, &stored, payload, entry).await?,
+            (Action::Edit(_, payload), _) => {
+                self.edit(message, &stored, Some(payload), &[], entry)
+                    .await?
+            }
+            (Action::EditHeaders(_, edit), _) => {
+                self.edit(
+                    message,
+                    &stored,
+                    edit.payload.as_deref(),
+                    &edit.headers,
+                    entry,
+                )
+                .await?
+            }
             (Action::Discard(_), Letter(number, letter))
                 if crate::moves::letters::is_spare(store, *number, letter).await? =>
             {

@@ -1,12 +1,16 @@
-//! Replaces the payload of a dead letter.
+//! Replaces the payload or the headers of a dead letter.
 
-use outbox_core::{error::StoreError, internal::one_line, media_type};
+use outbox_core::{Headers, internal::one_line, media_type, wire};
 use serde_json::Value;
 
-use super::{error::AdminError, handle::Admin, plan::PlannedMessage, sql, summary::LoadedMessage};
+use super::{
+    error::AdminError, handle::Admin, matcher::tenant_of, plan::PlannedMessage, sql,
+    summary::LoadedMessage,
+};
 use crate::{
     db::system_transaction::SystemTransaction,
     dead_letter::{replay::schedule, resolve},
+    queue::message,
 };
 
 impl Admin {
@@ -16,10 +20,13 @@ impl Admin {
         &self,
         message: &PlannedMessage,
         old: &LoadedMessage,
-        payload: &[u8],
+        payload: Option<&[u8]>,
+        changes: &[(String, Option<String>)],
         entry: i64,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<bool, AdminError> {
         let store = self.store();
+        let payload = payload.unwrap_or(old.payload());
+        let headers = self.edited_headers(old, changes).await?;
         let Some(replay) = self.replay_statement(message, entry, None) else {
             return Ok(false);
         };
@@ -29,8 +36,18 @@ impl Admin {
             return Ok(false);
         }
         let statements = match old {
-            LoadedMessage::Event(row) => sql::changes::edit(store, row.id, payload, entry),
-            LoadedMessage::Letter(number, _) => resolve::edit(store, *number, payload, entry),
+            LoadedMessage::Event(row) => {
+                // The row of a dead event can have lines that are no headers, which only a change of the headers removes.
+                let lines = if changes.is_empty() {
+                    row.row.headers.clone()
+                } else {
+                    message::lines(&headers)
+                };
+                sql::changes::edit(store, row.id, payload, &lines, entry)
+            }
+            LoadedMessage::Letter(number, _) => {
+                resolve::edit(store, *number, payload, &headers, entry)
+            }
         };
         for statement in statements {
             tx.execute(statement).await?;
@@ -40,6 +57,51 @@ impl Admin {
             schedule::notify(store, consumer);
         }
         Ok(true)
+    }
+
+    /// Returns the headers of `old` after `changes`. Refuses a reserved name, and an invalid value.
+    pub(super) async fn edited_headers(
+        &self,
+        old: &LoadedMessage,
+        changes: &[(String, Option<String>)],
+    ) -> Result<Headers, AdminError> {
+        let mut headers = match old {
+            LoadedMessage::Event(held) => message::headers(&held.row.headers),
+            LoadedMessage::Letter(_, letter) => letter.message.headers.clone(),
+        };
+        for (name, value) in changes {
+            let set = headers.set_checked(name, value.as_deref());
+            set.map_err(|error| AdminError::Refused(error.to_string()))?;
+            let consumers = self.latest_descriptions().await?;
+            let tenant_name = consumers
+                .values()
+                .next()
+                .map_or(&**self.bus.0.tenant_name(), |consumer| {
+                    consumer.tenant_name()
+                });
+            if name.eq_ignore_ascii_case(tenant_name) {
+                let summary = old.summary();
+                let consumer = summary.consumer.as_deref();
+                let subject = &summary.subject;
+                if tenant_of(
+                    &consumers,
+                    consumer,
+                    summary.event_type.as_deref().unwrap_or_default(),
+                    subject,
+                    &Headers::new(),
+                )
+                .is_some()
+                {
+                    let text = "the tenant of this message is a field of its subject, which no header changes";
+                    return Err(AdminError::Refused(text.to_owned()));
+                }
+                wire::state_tenant(
+                    &mut headers,
+                    value.as_deref().filter(|tenant| !tenant.is_empty()),
+                );
+            }
+        }
+        Ok(headers)
     }
 }
 

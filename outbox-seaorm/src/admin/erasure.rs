@@ -71,6 +71,8 @@ impl Admin {
             location: MessageLocation::Remains,
             saga: None,
             is_of_earlier_run: false,
+            headers: outbox_core::Headers::new(),
+            only_tenant: None,
         }))
     }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use outbox_core::{
-    broker::WireMessage, internal::one_line, store::ConsumerDescription, subject, wire,
+    Headers, broker::WireMessage, internal::one_line, store::ConsumerDescription, subject, wire,
 };
 
 use super::{error::AdminError, handle::Admin, selection::MessageFilter};
@@ -91,21 +91,42 @@ impl Matcher<'_> {
             && filter.until.is_none_or(|until| message.at <= until)
     }
 
-    /// An event of the outbox has no consumer yet, so each consumer that will receive it can name its tenant.
     fn has_tenant(&self, message: &MatchedFields<'_>, wanted: &str) -> bool {
-        let Some(head) = message.head else {
-            return false;
-        };
-        let is_reader = |consumer: &&ConsumerDescription| match message.consumer {
-            Some(name) => consumer.name == name,
-            None => consumer.receives(message.event_type.unwrap_or_default(), &head.subject),
-        };
-        let mut readers = self.consumers.values().filter(is_reader).peekable();
-        if readers.peek().is_none() {
-            return ConsumerDescription::default().tenant_of(head) == Some(wanted);
-        }
-        readers.any(|consumer| consumer.tenant_of(head) == Some(wanted))
+        let event_type = message.event_type.unwrap_or_default();
+        message.head.is_some_and(|head| {
+            let tenant = tenant_of(
+                &self.consumers,
+                message.consumer,
+                event_type,
+                &head.subject,
+                &head.headers,
+            );
+            tenant.as_deref() == Some(wanted)
+        })
     }
+}
+
+/// Returns the tenant of a message as its consumer reads it, or else as its publisher has stated it. An event of the outbox has
+/// no consumer yet, so each consumer that will receive it can name its tenant.
+pub(super) fn tenant_of(
+    consumers: &BTreeMap<String, ConsumerDescription>,
+    consumer: Option<&str>,
+    event_type: &str,
+    subject: &str,
+    headers: &Headers,
+) -> Option<String> {
+    let is_reader = |reader: &&ConsumerDescription| match consumer {
+        Some(name) => reader.name == name,
+        None => reader.receives(event_type, subject),
+    };
+    let unknown = ConsumerDescription::default();
+    let mut readers = consumers.values().filter(is_reader).peekable();
+    let read = match readers.peek() {
+        None => unknown.tenant_in(event_type, subject, headers),
+        Some(_) => readers.find_map(|reader| reader.tenant_in(event_type, subject, headers)),
+    };
+    read.map(str::to_owned)
+        .or_else(|| wire::stated_tenant(headers))
 }
 
 impl MatchedFields<'_> {

@@ -54,7 +54,7 @@ mod unread;
 mod waiting;
 
 pub use self::{
-    action::{Action, ConsumerReset, ReplayOptions, SubjectRemoval},
+    action::{Action, ConsumerReset, HeaderEdit, ReplayOptions, SubjectRemoval},
     activity::Activity,
     advice::{Advice, Step, View},
     causes::DeadLetterCause,

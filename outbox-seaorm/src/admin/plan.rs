@@ -3,8 +3,10 @@
 use std::time::SystemTime;
 
 use outbox_core::{
+    Headers,
     broker::WireMessage,
     internal::{SagaAddress, counted},
+    wire,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -140,7 +142,8 @@ impl Plan {
     #[must_use]
     pub const fn needs_confirmation(&self) -> bool {
         let is_irreversible = self.action.is_irreversible();
-        let is_risky_edit = matches!(self.action, Action::Edit(..)) && !self.warnings.is_empty();
+        let is_risky_edit = matches!(self.action, Action::Edit(..) | Action::EditHeaders(..))
+            && !self.warnings.is_empty();
         !self.is_empty()
             && (self.messages.len() > 1
                 || is_irreversible
@@ -174,6 +177,12 @@ pub struct PlannedMessage {
     /// The plan warns that the message belongs to an earlier run of its saga, so the saga accepts its replay.
     #[serde(skip)]
     pub(super) is_of_earlier_run: bool,
+    /// The headers that can name the tenant of a message with a key.
+    #[serde(skip)]
+    pub(super) headers: Headers,
+    /// The hash of the filter's tenant. Another tenant's message with this id is not meant.
+    #[serde(skip)]
+    pub(super) only_tenant: Option<Uuid>,
 }
 
 /// The state of a message when the plan was made. The action skips a message whose state has changed since then.
@@ -204,6 +213,7 @@ pub(super) enum ChangeResult {
 
 impl PlannedMessage {
     pub(super) fn of_dead(letter: DeadLetterSummary, location: MessageLocation) -> Self {
+        let headers = tenant_headers(letter.head.as_deref().filter(|_| letter.key.is_some()));
         Self {
             id: letter.id.into(),
             message_id: letter.message_id,
@@ -214,11 +224,14 @@ impl PlannedMessage {
             attempt_id: letter.attempt_id,
             location,
             saga: concerned_saga(letter.head.as_deref()),
+            headers,
+            only_tenant: None,
             is_of_earlier_run: false,
         }
     }
 
     pub(super) fn of_pending(message: PendingMessage) -> Self {
+        let headers = tenant_headers(message.head.as_deref().filter(|_| message.key.is_some()));
         Self {
             id: message.id,
             message_id: Some(message.message_id),
@@ -229,6 +242,8 @@ impl PlannedMessage {
             attempt_id: message.attempt_id,
             location: MessageLocation::Pending(message.target),
             saga: concerned_saga(message.head.as_deref()),
+            headers,
+            only_tenant: None,
             is_of_earlier_run: false,
         }
     }
@@ -247,6 +262,17 @@ impl PlannedMessage {
         });
         own.chain([self.id.clone()])
     }
+}
+
+/// Leaves out the headers that each message has, because a plan can have a million messages.
+fn tenant_headers(head: Option<&WireMessage>) -> Headers {
+    let mut headers = head.map(wire::own_headers).unwrap_or_default();
+    wire::state_tenant(
+        &mut headers,
+        head.and_then(|head| wire::stated_tenant(&head.headers))
+            .as_deref(),
+    );
+    headers
 }
 
 fn concerned_saga(head: Option<&WireMessage>) -> Option<Box<SagaAddress>> {

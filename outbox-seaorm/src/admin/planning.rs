@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     Broker,
     internal::{counted, one_line},
-    store::ConsumerDescription,
+    tenant,
 };
 
 use super::{
@@ -19,6 +19,7 @@ use super::{
     edit::check_edit,
     error::AdminError,
     handle::{Admin, ConsumerHalt},
+    matcher::tenant_of,
     message_state::MessageState,
     messages::SEARCHED,
     names::check_name,
@@ -134,7 +135,11 @@ impl Admin {
             Action::ForgetRequests(event_type) => {
                 self.plan_forgetting(event_type, &mut plan).await?
             }
-            Action::Edit(id, payload) => self.plan_edit(id, payload, &mut plan).await?,
+            Action::Edit(id, payload) => self.plan_edit(id, Some(payload), &[], &mut plan).await?,
+            Action::EditHeaders(id, edit) => {
+                self.plan_edit(id, edit.payload.as_deref(), &edit.headers, &mut plan)
+                    .await?
+            }
             _ => {
                 let mut action = action.clone();
                 if let Some(selection) = action.selection_mut() {
@@ -148,45 +153,67 @@ impl Admin {
         warn_of_waiting_sagas(&mut plan);
         warn_of_undropped(&mut plan);
         self.warn_of_extra_runs(&mut plan).await?;
-        self.warn_of_tenants(action, &mut plan).await?;
+
         Ok(plan)
     }
 
-    /// Warns if `action` selects a key without a tenant, in consumers that have tenants. Two tenants can use one key.
-    async fn warn_of_tenants(&self, mut action: Action, plan: &mut Plan) -> Result<(), AdminError> {
-        let Some(Selection::Matching(filter)) = action.selection_mut() else {
-            return Ok(());
+    /// Finds the messages of `selection`. Two tenants can use one key, so a filter with a key must say which tenants it means.
+    async fn find_in_tenants(
+        &self,
+        action: &Action,
+        selection: &Selection,
+    ) -> Result<SelectedMessages, AdminError> {
+        let Selection::Matching(filter) = selection else {
+            return self.find_selected(action, selection).await;
         };
-        if filter.key.is_none() || filter.tenant.is_some() || plan.is_empty() {
-            return Ok(());
+        let is_ambiguous = filter.key.is_some() && filter.tenant.is_none() && !filter.all_tenants;
+        let filter = MessageFilter {
+            wants_headers: is_ambiguous,
+            ..filter.clone()
+        };
+        let only_tenant = filter.tenant.as_deref().map(tenant::id);
+        let mut selected = self.find_selected(action, &filter.into()).await?;
+        for message in &mut selected.messages {
+            message.only_tenant = only_tenant;
+        }
+        if !is_ambiguous || selected.messages.is_empty() {
+            return Ok(selected);
         }
         let consumers = self.latest_descriptions().await?;
-        let is_planned = |consumer: &&ConsumerDescription| {
-            // An event of the outbox has no consumer yet.
-            let mut names = plan
-                .messages
-                .iter()
-                .map(|message| message.consumer.as_ref());
-            names.any(|name| name.is_none_or(|name| *name == consumer.name))
-        };
-        let has_tenants = |consumer: &ConsumerDescription| {
-            let mut handlers = consumer.handlers.iter();
-            consumer.tenant_header.is_some()
-                || handlers.any(|handler| handler.tenant_token.is_some())
-        };
-        if consumers.values().filter(is_planned).any(has_tenants) {
-            plan.warnings.push(
-                "The filter selects this key in all tenants. If two tenants can use one key, add the tenant.".to_owned(),
-            );
+        let tenants = BTreeSet::from_iter(selected.messages.iter().filter_map(|message| {
+            let event_type = message.event_type.as_deref().unwrap_or_default();
+            let subject = message.subject.as_deref().unwrap_or_default();
+            tenant_of(
+                &consumers,
+                message.consumer.as_deref(),
+                event_type,
+                subject,
+                &message.headers,
+            )
+        }));
+        if tenants.is_empty() {
+            return Ok(selected);
         }
-        Ok(())
+        let names = Vec::from_iter(
+            tenants
+                .iter()
+                .take(5)
+                .map(|tenant| format!("`{}`", one_line(tenant, 60))),
+        );
+        Err(AdminError::Refused(format!(
+            "the key selects messages of {} ({}), and two tenants can use one key: name the tenant, or ask for all tenants. \
+             The command has `--tenant` and `--all-tenants`, and the dashboard takes `*` as the tenant",
+            counted(tenants.len() as u64, "tenant"),
+            names.join(", ")
+        )))
     }
 
     /// Selects the one dead letter that `id` names, and warns about fields that the new `payload` lacks or changes.
     async fn plan_edit(
         &self,
         id: &MessageRef,
-        payload: &[u8],
+        payload: Option<&[u8]>,
+        headers: &[(String, Option<String>)],
         plan: &mut Plan,
     ) -> Result<(), AdminError> {
         self.select(plan, &id.clone().into()).await?;
@@ -194,7 +221,10 @@ impl Admin {
             [] => {}
             [one] => {
                 if let Some(old) = self.load_planned(one).await? {
-                    plan.warnings.extend(check_edit(&old, payload)?);
+                    self.edited_headers(&old, headers).await?;
+                    if let Some(payload) = payload {
+                        plan.warnings.extend(check_edit(&old, payload)?);
+                    }
                 }
             }
             several => return Err(ambiguous(id, several.iter().map(|message| &message.id))),
@@ -204,7 +234,7 @@ impl Admin {
 
     /// Fills the plan with the selected messages, and narrows the plan's action to these messages.
     async fn select(&self, plan: &mut Plan, selection: &Selection) -> Result<(), AdminError> {
-        let selected = self.find_selected(&plan.action, selection).await?;
+        let selected = self.find_in_tenants(&plan.action, selection).await?;
         let noun = plan.action.noun().unwrap_or_default();
         let narrowed = match selection {
             Selection::Ids(wanted) => {
@@ -384,7 +414,10 @@ impl Admin {
         let is_release = matches!(action, Action::ReleaseKey(_));
         let is_replay = matches!(
             action,
-            Action::Replay(_) | Action::StartReplay(..) | Action::Edit(..)
+            Action::Replay(_)
+                | Action::StartReplay(..)
+                | Action::Edit(..)
+                | Action::EditHeaders(..)
         );
         match selection {
             Selection::Matching(filter) if is_replay => {
@@ -594,7 +627,7 @@ fn warn_of_announcements(plan: &mut Plan, count: u64) {
     }
     let letters = counted(count, "dead letter");
     match plan.action {
-        Action::Replay(_) | Action::StartReplay(..) | Action::Edit(..) => {
+        Action::Replay(_) | Action::StartReplay(..) | Action::Edit(..) | Action::EditHeaders(..) => {
             plan.replays_announced = true;
             plan.warnings.push(format!(
                 "The consumer has announced {letters}. A saga may have compensated, and a caller keeps the failure as \

@@ -130,9 +130,14 @@ pub struct MessageFilter {
     pub key: Option<String>,
     /// Only messages whose subject matches this one, which can have the wildcards `*` and `>`.
     pub subject: Option<String>,
-    /// Only messages of this tenant, as their consumer's [limit per tenant](outbox_core::Consumer::concurrency_per_tenant)
-    /// reads it. Without such a limit, the tenant is the subject's field `tenant`, or else the header `tenant`.
+    /// Only messages of this [tenant](outbox_core::Envelope::tenant).
     pub tenant: Option<String>,
+    /// Lets an action select [`key`](Self::key) in all tenants. Two tenants can use one key, so an action is otherwise refused if
+    /// its filter has a key and no tenant, and finds a message with a tenant.
+    pub all_tenants: bool,
+    /// Lets a search read the subjects and headers of retrying and running messages.
+    #[serde(skip)]
+    pub(super) wants_headers: bool,
     /// Only messages in this state. That narrows [`Action::Cancel`](super::Action::Cancel), which applies to several states.
     pub state: Option<MessageState>,
     /// Only messages whose error, ordering key or timer name contains this text.
@@ -176,7 +181,7 @@ impl MessageFilter {
 
     /// Returns `true` if the filter has a condition that the attempt log and the heartbeats cannot answer.
     pub(super) const fn needs_headers(&self) -> bool {
-        self.subject.is_some() || self.tenant.is_some()
+        self.subject.is_some() || self.tenant.is_some() || self.wants_headers
     }
 
     /// Describes the conditions in words that can follow a noun, such as ` of shipping with cause 1234abcd`.

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
-use outbox_core::{TraceContext, internal::TestHooks};
+use outbox_core::{
+    BoxError, OutgoingEvent, TraceContext,
+    internal::TestHooks,
+    middleware::{PrepareFn, preparation},
+};
 
-use crate::{Bus, SeaOrm, db::clock::Clock};
+use crate::{AnyTransaction, Bus, SeaOrm, db::clock::Clock};
 
 impl Bus {
     /// Creates the bus of a service, with default settings.
@@ -118,7 +122,7 @@ impl BusBuilder {
         Self(self.0.trace_context(source))
     }
 
-    /// Copies this header from a handled message to each event that its handler publishes. Default: no header is copied.
+    /// Copies this header from a handled message to each event that its handler publishes. Default: only the tenant is copied.
     ///
     /// Names are compared without case, and the event gets the spelling of `name`. A header of
     /// [`PublishOptions`](outbox_core::PublishOptions::header) with this name replaces the copied value.
@@ -130,6 +134,64 @@ impl BusBuilder {
     /// `publish` and the start of a runtime return an error.
     pub fn forward_header(self, name: impl Into<String>) -> Self {
         Self(self.0.forward_header(name))
+    }
+
+    /// The name of the subject's field, and of the header, that have the [tenant](outbox_core::Envelope::tenant). Default: `tenant`.
+    /// Use one name in all services.
+    pub fn tenant_name(self, name: impl Into<String>) -> Self {
+        Self(self.0.tenant_name(name))
+    }
+
+    /// Adds a function that sees each event before it is written, in the publisher's task. It can set headers. If it returns an
+    /// error or panics, `publish` fails, and writes nothing.
+    ///
+    /// ```
+    /// # use outbox_seaorm::{Bus, SeaOrm};
+    /// # fn example(store: SeaOrm) -> Bus {
+    /// Bus::builder("shop", store)
+    ///     .before_publish(|event| match event.tenant() {
+    ///         Some(_) => Ok(()),
+    ///         None => Err("the event has no tenant".into()),
+    ///     })
+    ///     .build()
+    /// # }
+    /// ```
+    ///
+    /// The function also sees requests, replies, deadlines, `statements`, and the event of a schedule when the runtime is built. It
+    /// cannot refuse the [announcement](outbox_core::Dead) of a failure, because an asker waits for that. Several functions run in
+    /// the order of these calls.
+    pub fn before_publish(
+        self,
+        hook: impl Fn(&mut OutgoingEvent<'_>) -> Result<(), BoxError> + Send + Sync + 'static,
+    ) -> Self {
+        Self(self.0.before_publish(hook))
+    }
+
+    /// Adds a function that runs first in each transaction that outbox begins for your code: those of [`Bus::begin`],
+    /// [`Bus::begin_sqlx`] and [`Bus::transaction`], and those of all handlers. Use it for settings such as the tenant.
+    ///
+    /// ```
+    /// # use {outbox_core::middleware::Caller, outbox_seaorm::{AnyTransaction, Bus, SeaOrm}};
+    /// use sea_orm::{ConnectionTrait, DbBackend::Postgres, DbErr, Statement};
+    ///
+    /// async fn set_tenant(tx: &AnyTransaction, caller: &Caller) -> Result<(), DbErr> {
+    ///     let sql = "SELECT set_config('app.tenant', $1, true)";
+    ///     tx.execute_raw(Statement::from_sql_and_values(Postgres, sql, [caller.tenant().into()])).await?;
+    ///     Ok(())
+    /// }
+    ///
+    /// # fn example(store: SeaOrm) -> Bus {
+    /// Bus::builder("shop", store).prepare_transactions(set_tenant).build()
+    /// # }
+    /// ```
+    ///
+    /// After an error of the function, the transaction is rolled back. The layer [`prepare`](outbox_core::middleware::prepare) takes
+    /// the same function, for some handlers only.
+    pub fn prepare_transactions(
+        self,
+        function: impl for<'a> PrepareFn<'a, AnyTransaction>,
+    ) -> Self {
+        Self(self.0.prepare_transactions(preparation(function)))
     }
 
     /// Builds the bus.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    Broker, Cancellation, IntegrationEvent, PublishOptions, PublishTx, Publishing, SqlStatement,
-    TimerRef,
+    Broker, Cancellation, IntegrationEvent, Isolation, PublishOptions, PublishTx, Publishing,
+    SqlStatement, TimerRef, current_tenant,
     error::{PublishError, StoreError},
+    tenant,
 };
 use uuid::Uuid;
 
@@ -66,6 +67,14 @@ impl Bus {
     #[must_use]
     pub fn may_repeat(&self) -> Self {
         Self(self.0.may_repeat())
+    }
+
+    /// Returns a bus that begins its transactions at this isolation level: `bus.with_isolation(Isolation::Serializable).begin()`.
+    ///
+    /// A serialization failure is an error of a statement or of the commit. Run the transaction again then.
+    #[must_use]
+    pub fn with_isolation(&self, level: Isolation) -> Self {
+        Self(self.0.with_isolation(level))
     }
 
     /// The target whose outbox this bus writes to, unless a [route](crate::BusBuilder::route) names others.
@@ -258,6 +267,9 @@ impl Bus {
     /// services, and consumers without an inbox, still handle it. [`status`](Self::status) shows whether it was in time.
     /// A message that is published with this id after the cancellation is not cancelled.
     ///
+    /// A caller with a [tenant](outbox_core::with_tenant) cancels no message of another tenant. It gets an error for the name of such
+    /// an event.
+    ///
     /// This waits for other transactions that cancel or replace the same event. It waits for no handler, except on SQLite.
     ///
     /// # Errors
@@ -278,14 +290,20 @@ impl Bus {
     /// Reads the status of the message `id` in each consumer of this service: whether it is scheduled, pending, running,
     /// retrying, done, replaced, dead or cancelled.
     ///
-    /// This takes five queries by index. The status of a finished message is kept for `inbox_retention`.
+    /// This takes five queries by index. The status of a finished message is kept for `inbox_retention`. A caller with a tenant
+    /// sees no message of another tenant.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn status(&self, id: Uuid) -> BoxFuture<'_, Result<MessageStatus, StoreError>> {
-        Box::pin(job::read_status(self.store(), self.0.source(), id))
+        Box::pin(job::read_status(
+            self.store(),
+            self.0.source(),
+            id,
+            current_tenant().as_deref().map(tenant::id),
+        ))
     }
 
     /// Begins a transaction for your own statements and for [`publish`](Self::publish).

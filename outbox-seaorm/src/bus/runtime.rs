@@ -7,7 +7,7 @@ use outbox_core::{
     Consumer, Health, RelayOptions, Running, RuntimeError,
     broker::{IntoBroker, PublishingBroker},
     internal::HandledMessages,
-    middleware::DeliveryLayer,
+    middleware::{DeliveryLayer, TransactionLayer},
 };
 
 use crate::SeaOrm;
@@ -107,6 +107,14 @@ impl Runtime {
     /// across all consumers, use tower's `GlobalConcurrencyLimitLayer`.
     pub fn layer(self, layer: impl DeliveryLayer) -> Self {
         Self(self.0.layer(layer))
+    }
+
+    /// Adds a layer inside the inbox of every consumer of this runtime, including consumers that are added later. It wraps the
+    /// consumers' own [inner layers](Consumer::layer_in_transaction). In a [stack](Consumer::stack), it wraps the router.
+    ///
+    /// In a consumer without an inbox, the layer sees no transaction, and cannot begin one. It leaves out `replies![..]`.
+    pub fn layer_in_transaction(self, layer: impl TransactionLayer) -> Self {
+        Self(self.0.layer_in_transaction(layer))
     }
 
     /// How long a stop of the runtime may take, including the wait for running handlers. Default 25 s, because

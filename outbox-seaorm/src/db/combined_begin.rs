@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use outbox_core::error::{StoreError, StoreErrorKind};
-use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, IsolationLevel};
 
 use super::{
     Db,
@@ -49,6 +49,7 @@ impl IdleConnection {
     /// `lock_wait`. After an error, no transaction is open, also if the caller is cancelled.
     pub(crate) async fn begin(
         self,
+        isolation: Option<IsolationLevel>,
         statements: &str,
         lock_wait: Duration,
     ) -> Result<BegunTransaction, DbErr> {
@@ -58,7 +59,11 @@ impl IdleConnection {
             Some(session) => Some(session),
             None => SessionFilter::of_transaction(&pools.monitor, &db, &mut statements).await?,
         };
-        let text = format!("{}BEGIN; {statements}", pools.tag());
+        let text = format!(
+            "{}{}; {statements}",
+            pools.tag(),
+            pools.dialect().begin(isolation)
+        );
         let watchdog = Arc::clone(&pools.watchdog);
         let work = async move {
             let beginning = AnyTransaction::begin_sqlx(db.clone(), text);

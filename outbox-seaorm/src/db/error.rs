@@ -375,3 +375,11 @@ fn driver_error(error: &DbErr) -> Option<&sqlx::Error> {
 }
 
 pub(crate) use crate::db::code::Code;
+
+/// Returns whether the database's user lacks a privilege.
+pub(crate) fn is_denied(error: &StoreError) -> bool {
+    matches!(
+        cause(error).and_then(DatabaseError::code),
+        Some("42501" | "1142" | "1143")
+    )
+}

@@ -65,6 +65,7 @@ pub(crate) struct BegunTransaction {
 pub(crate) async fn begin(
     pools: Arc<Pools>,
     driver: SqlLibrary,
+    isolation: Option<IsolationLevel>,
     guard: Option<&'static str>,
 ) -> Result<AnyTransaction, StoreError> {
     let begun = run_to_completion(async move {
@@ -72,12 +73,13 @@ pub(crate) async fn begin(
         let can_combine =
             driver == SqlLibrary::Sqlx && dialect::of_usable(&db).combines_boundaries();
         let tx = match guard {
-            None => AnyTransaction::begin(db, driver, None).await?,
+            None => AnyTransaction::begin(db, driver, isolation).await?,
             Some(guard) if can_combine => {
-                AnyTransaction::begin_sqlx(db, format!("BEGIN; {guard}")).await?
+                let begin = pools.dialect().begin(isolation);
+                AnyTransaction::begin_sqlx(db, format!("{begin}; {guard}")).await?
             }
             Some(guard) => {
-                let mut tx = AnyTransaction::begin(db, driver, None).await?;
+                let mut tx = AnyTransaction::begin(db, driver, isolation).await?;
                 let session = set_and_identify(&tx, guard).await?;
                 tx.hang_watch = pools.hang_watch(session);
                 tx

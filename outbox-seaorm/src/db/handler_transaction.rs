@@ -3,8 +3,10 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use outbox_core::{
+    Isolation,
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
+    store::BeginOptions,
 };
 use sea_orm::{DbErr, IsolationLevel};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -15,6 +17,7 @@ use super::{
     echo,
     error::{overdue, refused},
     guard,
+    last_statements::LastStatements,
     pools::Pools,
     rollback,
 };
@@ -88,12 +91,59 @@ impl Db {
     pub(crate) async fn begin_for_application(
         &self,
         driver: SqlLibrary,
+        isolation: Option<Isolation>,
     ) -> Result<AnyTransaction, StoreError> {
         self.check_connection(guard::BEGIN)?;
         let pools = Arc::clone(&self.connections);
         let guard = self.dialect().guard(ConnectionOwner::Application);
-        self.with_writer_lock(move || guard::begin(Arc::clone(&pools), driver, Some(guard)))
-            .await
+        let isolation = self.isolation_level(isolation);
+        self.with_writer_lock(move || {
+            guard::begin(Arc::clone(&pools), driver, isolation, Some(guard))
+        })
+        .await
+    }
+
+    /// Converts the user's choice. SQLite has no levels, and SeaORM would log a warning there.
+    pub(crate) fn isolation_level(&self, chosen: Option<Isolation>) -> Option<IsolationLevel> {
+        Some(
+            match chosen.filter(|_| !self.dialect().has_single_writer())? {
+                Isolation::ReadCommitted => IsolationLevel::ReadCommitted,
+                Isolation::RepeatableRead => IsolationLevel::RepeatableRead,
+                _ => IsolationLevel::Serializable,
+            },
+        )
+    }
+
+    /// Remembers the search path and the role, if a handler has begun `tx` on the application's pool.
+    pub(crate) async fn save_session(
+        &self,
+        tx: AnyTransaction,
+        options: BeginOptions,
+    ) -> Result<AnyTransaction, StoreError> {
+        match self
+            .dialect()
+            .session_keeper()
+            .filter(|_| options.is_in_handler)
+        {
+            Some(keeper) => guard::set(tx, keeper.save).await,
+            None => Ok(tx),
+        }
+    }
+
+    /// Lets `statements` restore what [`save_session`](Self::save_session) has remembered.
+    pub(crate) fn restoring_session(
+        &self,
+        statements: LastStatements,
+        options: BeginOptions,
+    ) -> LastStatements {
+        match self
+            .dialect()
+            .session_keeper()
+            .filter(|_| options.is_in_handler)
+        {
+            Some(keeper) => statements.after(keeper.restore_at_commit),
+            None => statements,
+        }
     }
 
     /// Runs `begin`, which begins a transaction. SQLite has only one write lock, so there the writers of this process

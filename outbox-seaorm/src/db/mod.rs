@@ -35,6 +35,7 @@ pub(crate) mod service;
 pub(crate) mod single_flight;
 pub(crate) mod system_transaction;
 pub(crate) mod tables;
+pub(crate) mod tenant;
 pub(crate) mod text;
 mod uncancelled;
 pub(crate) mod unguarded;

@@ -20,7 +20,19 @@ pub(crate) async fn outcome(
     key: MessageKey,
     origin: &StreamPosition,
 ) -> Result<Option<EarlierOutcome>, StoreError> {
-    let fingerprint = key.fingerprint();
+    let found = by_fingerprint(store, consumer, key.fingerprint(), origin).await?;
+    if found.is_some() || key.tenant().is_none() {
+        return Ok(found);
+    }
+    by_fingerprint(store, consumer, key.of_own_tenant().fingerprint(), origin).await
+}
+
+async fn by_fingerprint(
+    store: &SeaOrm,
+    consumer: &str,
+    fingerprint: Uuid,
+    origin: &StreamPosition,
+) -> Result<Option<EarlierOutcome>, StoreError> {
     let stored = store.micros("stored_at");
     // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the consumer.
     let select = sql!(

@@ -4,6 +4,7 @@
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
+    Headers,
     broker::{DeadLetter, DeadReason, Replayed},
     error::StoreError,
     store::MessageKey,
@@ -280,8 +281,14 @@ pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(
     })
 }
 
-/// Returns the statements that replace a letter's payload, and keep the old payload in a `superseded` row.
-pub(crate) fn edit(store: &SeaOrm, number: u64, payload: &[u8], entry: i64) -> [Statement; 2] {
+/// Returns the statements that replace a letter's payload and headers, and keep the old ones in a `superseded` row.
+pub(crate) fn edit(
+    store: &SeaOrm,
+    number: u64,
+    payload: &[u8],
+    headers: &Headers,
+    entry: i64,
+) -> [Statement; 2] {
     let table = &store.tables().dead_letter;
     let kept = format!(
         "service, consumer, {CONTENT}, origin_stream, origin_seq, reason, error, attempts, deliveries, dead_at, replays"
@@ -290,6 +297,8 @@ pub(crate) fn edit(store: &SeaOrm, number: u64, payload: &[u8], entry: i64) -> [
         "INSERT INTO {table} (fingerprint, entry, state, discarded_at, {kept}) \
          SELECT ${Uuid::new_v4()}, ${entry}, 'superseded', {store.now()}, {kept} FROM {table} WHERE number = ${number}"
     );
-    let replace = sql!("UPDATE {table} SET payload = ${payload} WHERE number = ${number}");
+    let replace = sql!(
+        "UPDATE {table} SET payload = ${payload}, headers = ${lines(headers)} WHERE number = ${number}"
+    );
     [store.statement(keep), store.statement(replace)]
 }

@@ -5,7 +5,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{Announcement, MessageKey},
 };
-use sea_orm::Statement;
+use sea_orm::{DbErr, Statement};
 use uuid::Uuid;
 
 use super::{
@@ -19,7 +19,9 @@ use crate::{
         dialect::{Fragment, sql},
         error::refused,
         packet::{self, PacketLimit},
+        rows::SqlRow,
         system_transaction::SystemTransaction,
+        tenant,
     },
     inbox::subscriptions,
     queue::{delivery::chain, message::lines},
@@ -77,8 +79,26 @@ pub(crate) async fn store(
         return Ok(number);
     }
 
-    let fingerprint = key.map_or_else(|| by_position(&letter.origin), |key| key.fingerprint());
-    let is_new = row.insert(fingerprint, &letter.origin).await?;
+    // The inbox row or the letter of another tenant's equal message can have the usual fingerprint.
+    let own = key.map(|key| key.of_own_tenant().fingerprint());
+    let mut fingerprint = match key.zip(own) {
+        None => by_position(&letter.origin),
+        Some((_, own)) if letter.reason == DeadReason::ReusedId => own,
+        Some((key, _)) => key.fingerprint(),
+    };
+    let mut is_new = row.insert(fingerprint, &letter.origin).await?;
+    if let Some((key, own)) = key
+        .zip(own)
+        .filter(|(_, own)| !is_new && *own != fingerprint)
+        && tenant::differs_in(
+            &row.find(fingerprint, "headers", |row| row.get::<String>("headers"))
+                .await?,
+            key.tenant(),
+        )
+    {
+        fingerprint = own;
+        is_new = row.insert(fingerprint, &letter.origin).await?;
+    }
     if !is_new {
         // The message already has a letter, which is overwritten in only three cases. The letter is `deleted`, and so has
         // no content. Or the letter says that the handler is missing, which is outdated if the rollback of a deploy has
@@ -220,18 +240,29 @@ impl LetterRow<'_> {
     }
 
     async fn find_number(&self, fingerprint: Uuid) -> Result<u64, StoreError> {
+        self.find(fingerprint, "number", |row| row.get("number"))
+            .await
+    }
+
+    /// Reads `column` of the letter with this fingerprint.
+    async fn find<T>(
+        &self,
+        fingerprint: Uuid,
+        column: &str,
+        read: fn(SqlRow<'_>) -> Result<T, DbErr>,
+    ) -> Result<T, StoreError> {
         let store = self.store;
         let table = &store.tables().dead_letter;
         // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the
         // consumer. The range and its order make it choose the unique index.
         let select = sql!(
-            "SELECT number FROM {table} \
+            "SELECT {column} FROM {table} \
              WHERE consumer = ${self.consumer} AND fingerprint BETWEEN ${fingerprint} AND ${fingerprint} ORDER BY fingerprint"
         );
-        let number = store
-            .fetch_one(STORE, store.statement(select), |row| row.get("number"))
+        let found = store
+            .fetch_one(STORE, store.statement(select), read)
             .await?;
-        number.ok_or_else(|| {
+        found.ok_or_else(|| {
             refused(
                 StoreErrorKind::Busy,
                 STORE,

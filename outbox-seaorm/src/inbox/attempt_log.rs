@@ -81,6 +81,7 @@ pub(super) async fn open_attempt(
             message_id: id,
             token: attempt.attempt_id,
             copy_id: attempt.copy_id,
+            tenant: attempt.tenant,
         };
         if store.coalesced(OPEN, step, consumer, [row]).await {
             return Ok(true);
@@ -124,7 +125,7 @@ pub(super) async fn note_retry(
 ) -> Result<(), StoreError> {
     let update = sql!(
         "UPDATE {store.tables().attempt} SET event_id = ${note.message_id}, event_type = ${note.event_type}, \
-         ordering_key = ${note.key}, receipt = ${note.receipt}, next_attempt_at = {store.after(note.delay)} \
+         ordering_key = ${note.key}, attempt_tenant = ${note.tenant}, receipt = ${note.receipt}, next_attempt_at = {store.after(note.delay)} \
          WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
     );
     store.execute(NOTE, store.statement(update)).await.map(drop)
@@ -186,6 +187,7 @@ pub(super) async fn clear(
             message_id: id,
             token: own,
             copy_id: None,
+            tenant: None,
         };
         if store
             .coalesced(CLEAR, CoalescedStep::ClearAttempts, consumer, [row])
@@ -255,8 +257,8 @@ fn record_open(store: &SeaOrm, consumer: &str, id: Uuid, attempt: &OpenAttempt) 
     );
     let insert = sql!(
         "INSERT INTO {table} (message_id, consumer, changed_at, open_starts, isolated_starts, last_start, exclusive_until, \
-         attempts, uncounted, attempt_of) \
-         VALUES (${id}, ${consumer}, {now}, 1, ${isolated}, ${own}, {exclusive_until}, 0, 0, ${attempt.copy_id})"
+         attempts, uncounted, attempt_of, attempt_tenant) \
+         VALUES (${id}, ${consumer}, {now}, 1, ${isolated}, ${own}, {exclusive_until}, 0, 0, ${attempt.copy_id}, ${attempt.tenant})"
     );
     Upsert {
         update: store.statement(update),

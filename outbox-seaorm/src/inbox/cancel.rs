@@ -30,15 +30,20 @@ pub(super) async fn marked(
     let mut marked = Vec::new();
     for page in messages.chunks(PAGE) {
         let ids = Fragment::list(padded(page).map(MessageKey::id));
-        let select =
-            sql!("SELECT message_id, attempt_id FROM {cancellation::marks(store, consumer, &ids)}");
+        let select = sql!(
+            "SELECT message_id, attempt_id, job_tenant FROM {cancellation::marks(store, consumer, &ids)}"
+        );
         let marks = store.fetch(FIND, store.statement(select), |row| {
-            Ok((row.get::<Uuid>("message_id")?, row.get("attempt_id")?))
+            Ok((
+                row.get::<Uuid>("message_id")?,
+                row.get("attempt_id")?,
+                row.get("job_tenant")?,
+            ))
         });
         let marks = marks.await?;
         marked.extend(page.iter().filter(|message| {
-            let mut own = marks.iter().filter(|(id, _)| *id == message.id());
-            own.any(|(_, cancellation)| message.is_hit_by(*cancellation))
+            let mut own = marks.iter().filter(|(id, ..)| *id == message.id());
+            own.any(|(_, cancellation, tenant)| message.is_hit_by(*cancellation, *tenant))
         }));
     }
     Ok(marked)

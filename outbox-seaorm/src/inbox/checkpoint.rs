@@ -68,12 +68,13 @@ pub(super) async fn claim(
     make_room(store, consumer, *message).await?;
     let take_over = Upsert {
         // The UPDATE waits for a chunk of an earlier attempt that has saved the checkpoint, and has not committed.
-        update: store.statement(sql!("UPDATE {table} SET owner = ${owner}, checkpoint_of = ${message.copy_id()} WHERE {is_row_of(store, consumer, *message)}")),
+        update: store.statement(sql!("UPDATE {table} SET owner = ${owner}, checkpoint_of = ${message.copy_id()}, job_tenant = ${message.tenant()} \
+             WHERE {is_row_of(store, consumer, *message)}")),
         key: KEY,
         insert: store.statement(sql!(
-            "INSERT INTO {table} ({KEY}, service, changed_at, owner, checkpoint_of) VALUES (${message.id()}, \
+            "INSERT INTO {table} ({KEY}, service, changed_at, owner, checkpoint_of, job_tenant) VALUES (${message.id()}, \
              ${store.service.qualify(consumer)}, '{CHECKPOINT}', ${message.id_in_source()}, {store.service.literal()}, \
-             {store.now()}, ${owner}, ${message.copy_id()})"
+             {store.now()}, ${owner}, ${message.copy_id()}, ${message.tenant()})"
         )),
     };
     store.upsert(READ, &take_over).await?;

@@ -21,6 +21,7 @@ use crate::{
         error::failed,
         rows,
         tables::Table,
+        tenant,
     },
     outbox::cancellation,
     store::{CoalescedRequest, CoalescedRow, CoalescingQueue, SeaOrm},
@@ -188,14 +189,25 @@ fn statement(
             let mut columns = open_attempt_columns(store, tokens, exclusive_for);
             let copy_ids: Option<_> = rows.iter().map(|row| row.copy_id).collect();
             columns.extend(copy_ids.map(|ids| Column::new("attempt_of", Items::Ids(ids))));
+            let tenants = rows.iter().map(|row| row.tenant);
+            columns.extend(tenant::column(
+                store.dialect().backend(),
+                "attempt_tenant",
+                tenants,
+            ));
             insert(store, &store.tables().attempt, consumer, ids, columns)
         }
         CoalescedStep::CheckIsNew => count_new(store, consumer, ids),
         CoalescedStep::Record => {
-            let columns = vec![
+            let mut columns = vec![
                 Column::new("fingerprint", Items::Ids(tokens)),
                 Column::constant("processed_at", store.now()),
             ];
+            columns.extend(tenant::column(
+                store.dialect().backend(),
+                "inbox_tenant",
+                rows.iter().map(|row| row.tenant),
+            ));
             insert(store, &store.tables().inbox, consumer, ids, columns)
         }
         CoalescedStep::ClearAttempts => clear_attempts(store, consumer, &ids, &tokens),

@@ -9,6 +9,7 @@ use crate::{
     db::{
         Db,
         dialect::{Column, Items, sql},
+        tenant,
     },
     outbox::cancellation,
 };
@@ -19,7 +20,7 @@ pub(crate) const DISCARDED: i32 = 1;
 pub(crate) const CANCELLED: i32 = 3;
 
 /// Returns the condition for the row of a message that has ended without an effect. A message that follows a cancellation of
-/// its id takes such a row over.
+/// its id takes such a row over, and so does another tenant's message.
 pub(crate) fn can_yield() -> String {
     format!("(discarded = {CANCELLED} OR discarded = {DISCARDED} AND unfinished = 0)")
 }
@@ -45,16 +46,17 @@ pub(super) fn with_reason(
     let dual = store.dialect().dummy_table();
     let consumer = store.service.qualify(consumer);
     let fingerprint = message.fingerprint();
+    let and_own = tenant::and_fits("inbox_tenant", message.tenant());
     let mark_unfinished = sql!(
         "UPDATE {inbox} SET discarded = {reason} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
-         AND consumer = ${consumer} AND fingerprint = ${fingerprint} AND unfinished = 1"
+         AND consumer = ${consumer} AND fingerprint = ${fingerprint}{and_own} AND unfinished = 1"
     );
     let [by_id, by_source] = [message.id(), message.id_in_source()].map(|id| {
         sql!(
-            "INSERT INTO {inbox} (message_id, consumer, fingerprint, discarded, processed_at) \
-             SELECT ${id}, ${consumer}, ${fingerprint}, {reason}, {now}{dual} WHERE NOT EXISTS (\
+            "INSERT INTO {inbox} (message_id, consumer, fingerprint, inbox_tenant, discarded, processed_at) \
+             SELECT ${id}, ${consumer}, ${fingerprint}, ${message.tenant()}, {reason}, {now}{dual} WHERE NOT EXISTS (\
                SELECT 1 FROM {inbox} WHERE message_id IN (${message.id()}, ${id}) AND consumer = ${consumer} \
-               AND (message_id = ${id} OR fingerprint = ${fingerprint})\
+               AND (message_id = ${id} OR fingerprint = ${fingerprint}{and_own})\
              )"
         )
     });
@@ -74,13 +76,18 @@ pub(crate) fn insert_all(
         let ids = chunk.iter().map(MessageKey::id);
         let fingerprints = chunk.iter().map(MessageKey::fingerprint);
         let consumers = vec![store.service.qualify(consumer); chunk.len()];
-        let columns = [
+        let mut columns = vec![
             Column::new("message_id", Items::Ids(ids.collect())),
             Column::new("fingerprint", Items::Ids(fingerprints.collect())),
             Column::new("consumer", Items::Texts(consumers)),
             Column::constant("discarded", reason.to_string()),
             Column::constant("processed_at", store.now()),
         ];
+        columns.extend(tenant::column(
+            store.dialect().backend(),
+            "inbox_tenant",
+            chunk.iter().map(MessageKey::tenant),
+        ));
         statements.push(
             store
                 .dialect()
@@ -97,15 +104,16 @@ pub(crate) fn insert_all(
 /// discarded, and is not deleted. Such a row shows that a handler has committed a part of its work.
 pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
     let inbox = &store.tables().inbox;
+    let and_own = tenant::and_fits("inbox_tenant", message.tenant());
     let own = sql!(
         "message_id IN (${message.id()}, ${message.id_in_source()}) AND consumer = ${store.service.qualify(consumer)} \
-         AND fingerprint = ${message.fingerprint()} AND discarded IN ({DISCARDED}, {CANCELLED})"
+         AND fingerprint = ${message.fingerprint()}{and_own} AND discarded IN ({DISCARDED}, {CANCELLED})"
     );
     [
         store.statement(sql!(
             "UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"
         )),
         store.statement(sql!("DELETE FROM {inbox} WHERE {own}")),
-        cancellation::unmark(store, consumer, &[message.id()]),
+        cancellation::unmark(store, consumer, &[message.id()], message.tenant()),
     ]
 }

@@ -26,7 +26,8 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
 }
 
 /// Returns the first statements of an inbox transaction. They check the [server](crate::db::failover), limit how long the
-/// transaction may be idle, make a handler's own COMMIT fail where that is possible, and set the [guard savepoint](crate::db::guard).
+/// transaction may be idle, remember the search path and the role, make a handler's own COMMIT fail where that is
+/// possible, and set the [guard savepoint](crate::db::guard).
 pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     // If the writer's previous transaction has failed, the writer still lists that transaction's unfinished rows. This
     // call empties the list.
@@ -45,6 +46,7 @@ pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     let mut statements = Vec::new();
     statements.extend(check_server.as_deref());
     statements.extend(limit_idle.as_deref());
+    statements.extend(dialect.session_keeper().map(|keeper| keeper.save));
     statements.extend(dialect.commit_blocker().map(|blocker| blocker.block));
     statements.push(store.handling_guard());
     statements.join("; ")
@@ -52,10 +54,15 @@ pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
 
 /// Returns the last statements of an inbox transaction. The first of them fails if the transaction has ended.
 pub(crate) fn before_commit(store: &SeaOrm, writer: &InboxWriter) -> String {
-    match store.dialect().commit_blocker() {
+    let dialect = store.dialect();
+    let mut statements = match dialect.commit_blocker() {
         Some(blocker) => format!("{RELEASE}; {}", blocker.unblock),
         None => format!("{RELEASE}{}", finish_rows(store, writer)),
+    };
+    if let Some(keeper) = dialect.session_keeper() {
+        statements.extend(["; ", keeper.restore_at_commit]);
     }
+    statements
 }
 
 /// Returns the statements that mark the inbox rows of `writer` as finished. Until then, a row proves no effect, because

@@ -8,6 +8,7 @@ use crate::{
     db::{
         dialect::{Query, sql},
         index_scan::unindexed,
+        tenant,
     },
 };
 
@@ -25,7 +26,7 @@ pub(super) async fn is_announced(
     let of_service = store.service.owns("service");
     let answers = format!("%{ANSWERS}: true%");
     let is_own = unindexed(&sql!(
-        "{of_service} AND fingerprint = ${message.fingerprint()}"
+        "{of_service} AND fingerprint IN (${message.fingerprint()}, ${message.of_own_tenant().fingerprint()})"
     ));
     // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters.
     let id = message.published_id();
@@ -38,5 +39,7 @@ pub(super) async fn is_announced(
     })
     .await?;
     let mark = format!("{ANNOUNCEMENT}: ");
-    Ok(headers.iter().any(|headers| headers.contains(&mark)))
+    Ok(headers
+        .iter()
+        .any(|headers| headers.contains(&mark) && !tenant::differs_in(headers, message.tenant())))
 }

@@ -36,16 +36,19 @@ pub(super) async fn look_up(
     let marks = cancellation::marks(store, consumer, &Fragment::list(padded(&own_ids)));
     let select = sql!(
         "SELECT 0 AS is_mark, {existing_rows(store, consumer, inbox_ids)} \
-         UNION ALL SELECT 1, message_id, attempt_id, 0, 0 FROM {marks}"
+         UNION ALL SELECT 1, message_id, attempt_id, 0, 0, job_tenant FROM {marks}"
     );
     let mut rows: HashMap<Uuid, ExistingInboxRow> = HashMap::new();
-    let mut latest_marks: HashMap<Uuid, Uuid> = HashMap::new();
+    let mut marks_by_id: HashMap<Uuid, Vec<_>> = HashMap::new();
     let read = store.fetch(LOOK_UP, store.statement(select), |row| {
         let id = row.get("message_id")?;
         if row.get("is_mark")? {
             // The id of the cancellation is in the column of the fingerprint.
-            let latest = latest_marks.entry(id).or_default();
-            *latest = row.get::<Uuid>("fingerprint")?.max(*latest);
+            let mark = (
+                row.get::<Uuid>("fingerprint")?,
+                row.get::<Option<Uuid>>("inbox_tenant")?,
+            );
+            marks_by_id.entry(id).or_default().push(mark);
         } else {
             rows.insert(id, ExistingInboxRow::read(row)?);
         }
@@ -62,9 +65,11 @@ pub(super) async fn look_up(
         let recorded = decide_under(message.id())
             .or_else(|| decide_under(message.id_in_source()))
             .unwrap_or(Recorded::ReusedId);
-        match latest_marks.get(&message.id()) {
-            Some(mark) if message.is_hit_by(*mark) => with_mark(recorded),
-            _ => recorded,
+        let mut marks = marks_by_id.get(&message.id()).into_iter().flatten();
+        if marks.any(|(mark, tenant)| message.is_hit_by(*mark, *tenant)) {
+            with_mark(recorded)
+        } else {
+            recorded
         }
     };
     Ok(messages.iter().map(decide).collect())

@@ -35,6 +35,7 @@ use crate::{
         handler_transaction::ResetOnDrop,
         pools::SessionFilter,
         rows::{SqlRow, read_all},
+        tenant,
     },
     outbox::cancellation,
 };
@@ -74,7 +75,7 @@ pub(super) fn existing_rows(
 ) -> Fragment {
     sql!(
         "message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished, \
-         CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield \
+         CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield, inbox_tenant \
          FROM {store.tables().inbox} \
          WHERE consumer = ${store.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
     )
@@ -85,6 +86,7 @@ pub(super) fn existing_rows(
 struct NewInboxRow {
     id: Uuid,
     fingerprint: Uuid,
+    tenant: Option<Uuid>,
 }
 
 impl NewInboxRow {
@@ -92,6 +94,7 @@ impl NewInboxRow {
         Self {
             id: message.id(),
             fingerprint: message.fingerprint(),
+            tenant: message.tenant(),
         }
     }
 }
@@ -103,6 +106,7 @@ pub(super) struct ExistingInboxRow {
     /// Whether a handler's own COMMIT has saved the row before the handler finished. See [`handler_commit`].
     unfinished: bool,
     can_yield: bool,
+    tenant: Option<Uuid>,
 }
 
 impl ExistingInboxRow {
@@ -112,21 +116,28 @@ impl ExistingInboxRow {
             fingerprint: row.get("fingerprint")?,
             unfinished: row.get("unfinished")?,
             can_yield: row.get("can_yield")?,
+            tenant: row.get("inbox_tenant")?,
         })
     }
 
-    /// Returns whether the row is that of a message without an effect, and `message` was published with its id after a cancellation.
+    /// Returns whether the row is that of a message without an effect, and `message` was published with its id after a
+    /// cancellation, or by another tenant.
     pub(super) fn yields_to(self, message: &MessageKey) -> bool {
-        self.can_yield && message.after_cancellation().is_some() && self.compare(message).is_some()
+        let is_later =
+            |recorded| recorded == Recorded::OtherTenant || message.after_cancellation().is_some();
+        self.can_yield && self.compare(message).is_some_and(is_later)
     }
 
     /// Compares the row with a message that has the row's id. Returns `None` if the row belongs to another source.
     pub(super) fn compare(self, message: &MessageKey) -> Option<Recorded> {
         match message.compare(self.fingerprint) {
+            Identity::OtherSource => None,
+            _ if outbox_core::tenant::differ(self.tenant, message.tenant()) => {
+                Some(Recorded::OtherTenant)
+            }
             Identity::Same if self.unfinished => Some(Recorded::Unfinished),
             Identity::Same => Some(Recorded::Duplicate),
             Identity::OtherContent => Some(Recorded::ReusedId),
-            Identity::OtherSource => None,
         }
     }
 }
@@ -164,6 +175,7 @@ pub(crate) async fn begin(
     messages: &[MessageKey],
     whole_call: &[MessageKey],
 ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
+    let isolation = store.isolation_level(writer.isolation()).or(isolation);
     match begin_and_record(store, isolation, writer, messages, whole_call).await {
         Err(error) if Box::pin(store.has_left_server(writer.server(), &error)).await => {
             Err(server_changed(RECORD))
@@ -191,8 +203,14 @@ async fn begin_and_record(
     if let [message] = messages
         && driver == Some(SqlLibrary::Sqlx)
         && combined_begin::is_available(store)
-        && let Some(tx) =
-            Box::pin(begin_with_row(store, writer, *message, marks.as_deref())).await?
+        && let Some(tx) = Box::pin(begin_with_row(
+            store,
+            isolation,
+            writer,
+            *message,
+            marks.as_deref(),
+        ))
+        .await?
     {
         return Ok((tx, vec![Recorded::New]));
     }
@@ -227,7 +245,9 @@ async fn begin_and_record(
     let mut recorded = recording.await?;
     // On MySQL, the error for a taken id hides the count. It matters if the message is no copy, or if others follow it.
     let precedes_others = whole_call.len() > messages.len() && recorded == [Recorded::Duplicate];
-    let is_counted = count_marks.is_some() && !precedes_others && recorded != [Recorded::ReusedId];
+    let is_counted = count_marks.is_some()
+        && !precedes_others
+        && !matches!(recorded[..], [only] if only.is_taken());
     if let Some(marks) = marks.filter(|_| !is_counted) {
         let found = tx
             .get()?
@@ -246,7 +266,7 @@ async fn begin_and_record(
 /// Returns the state of a message that a mark hits. Its id can belong to the message that has replaced it.
 pub(super) const fn with_mark(recorded: Recorded) -> Recorded {
     match recorded {
-        Recorded::New | Recorded::ReusedId => Recorded::Cancelled,
+        Recorded::New | Recorded::ReusedId | Recorded::OtherTenant => Recorded::Cancelled,
         ended => ended,
     }
 }
@@ -257,6 +277,7 @@ pub(super) const fn with_mark(recorded: Recorded) -> Recorded {
 /// open then, and separate statements handle these cases.
 async fn begin_with_row(
     store: &SeaOrm,
+    isolation: Option<IsolationLevel>,
     writer: &InboxWriter,
     message: MessageKey,
     marks: Option<&str>,
@@ -275,7 +296,7 @@ async fn begin_with_row(
     let is_cancelled =
         |error: &DbErr| DatabaseError::from(error).code() == Some(NOT_NULL_VIOLATION);
     let statements = format!("{opening}; {insert}");
-    match connection.begin(&statements, ROW_WAIT).await {
+    match connection.begin(isolation, &statements, ROW_WAIT).await {
         Err(error)
             if is_duplicate(&error)
                 || is_cancelled(&error)
@@ -387,7 +408,11 @@ struct InsertRound {
 impl InsertRound {
     /// Decides whether a message is new. Returns `None` if its id belongs to another source.
     fn decide(&mut self, undecided: &UndecidedMessage) -> Option<Recorded> {
-        let NewInboxRow { id, fingerprint } = undecided.row;
+        let NewInboxRow {
+            id,
+            fingerprint,
+            tenant,
+        } = undecided.row;
         // An inserted row counts only for the first message that matches it. So a message that is listed twice is new
         // only once.
         if self.unclaimed.get(&id) == Some(&fingerprint) {
@@ -396,6 +421,7 @@ impl InsertRound {
                 fingerprint,
                 unfinished: false,
                 can_yield: false,
+                tenant,
             };
             self.existing.insert(id, row);
             return Some(Recorded::New);
@@ -434,7 +460,7 @@ pub(super) async fn record(
             };
             match decision {
                 Some(Recorded::New) => note_inserted(store, writer, message.row.id),
-                Some(Recorded::ReusedId) | None => {
+                Some(Recorded::ReusedId | Recorded::OtherTenant) | None => {
                     ids_of_others.insert(message.row.id);
                 }
                 Some(_) => {}
@@ -464,9 +490,13 @@ async fn take_over(
     if !tx.query_all_raw(store.statement(marks)).await?.is_empty() {
         return Ok(Recorded::Duplicate);
     }
-    let NewInboxRow { id, fingerprint } = later.row;
+    let NewInboxRow {
+        id,
+        fingerprint,
+        tenant,
+    } = later.row;
     let update = sql!(
-        "UPDATE {store.tables().inbox} SET fingerprint = ${fingerprint}, discarded = 0, \
+        "UPDATE {store.tables().inbox} SET fingerprint = ${fingerprint}, inbox_tenant = ${tenant}, discarded = 0, \
          unfinished = {initial_unfinished(store)}, processed_at = {store.now()} \
          WHERE message_id = ${id} AND consumer = ${store.service.qualify(writer.consumer())} AND {can_yield()}"
     );
@@ -483,6 +513,7 @@ async fn take_over(
         fingerprint,
         unfinished: false,
         can_yield: false,
+        tenant,
     };
     Ok(Recorded::New)
 }
@@ -498,7 +529,7 @@ fn undecided_messages(
         if decision.is_none() {
             let row = NewInboxRow {
                 id: id_of(&message),
-                fingerprint: message.fingerprint(),
+                ..NewInboxRow::of(message)
             };
             undecided.push(UndecidedMessage {
                 index,
@@ -578,13 +609,18 @@ fn insert_statement(store: &SeaOrm, writer: &InboxWriter, rows: &[NewInboxRow]) 
     let ids = rows.iter().map(|row| row.id).collect();
     let fingerprints = rows.iter().map(|row| row.fingerprint).collect();
     let consumers = vec![store.service.qualify(writer.consumer()); rows.len()];
-    let columns = [
+    let mut columns = vec![
         Column::new("message_id", Items::Ids(ids)),
         Column::new("fingerprint", Items::Ids(fingerprints)),
         Column::new("consumer", Items::Texts(consumers)),
         Column::constant("unfinished", initial_unfinished(store)),
         Column::constant("processed_at", store.now()),
     ];
+    columns.extend(tenant::column(
+        store.dialect().backend(),
+        "inbox_tenant",
+        rows.iter().map(|row| row.tenant),
+    ));
     let statement = store
         .dialect()
         .insert(&store.tables().inbox, &columns, rows.len());
@@ -665,9 +701,16 @@ fn literal_insert(
     processed_at: &str,
 ) -> String {
     let backend = store.dialect().backend();
+    let (tenant_column, tenant) = match row.tenant {
+        Some(tenant) => (
+            ", inbox_tenant",
+            format!(", {}", literal::id(backend, tenant)),
+        ),
+        None => ("", String::new()),
+    };
     format!(
-        "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at) \
-         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {processed_at})",
+        "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at{tenant_column}) \
+         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {processed_at}{tenant})",
         inbox = store.tables().inbox,
         id = literal::id(backend, row.id),
         fingerprint = literal::id(backend, row.fingerprint),

@@ -49,7 +49,8 @@ pub(super) async fn begin_shared(
 }
 
 /// Runs between two handlers, in one round trip. Checks that the transaction is still open, marks the inbox rows of the
-/// earlier handlers as [finished](handler_commit), limits later waits for locks to `lock_wait` where the database can,
+/// earlier handlers as [finished](handler_commit), restores the search path and the role, limits later waits for locks to
+/// `lock_wait` where the database can,
 /// and records the `next` message.
 pub(super) async fn checkpoint(
     store: &SeaOrm,
@@ -60,6 +61,9 @@ pub(super) async fn checkpoint(
 ) -> Result<Option<Recorded>, StoreError> {
     let finish_rows = handler_commit::finish_rows(store, writer);
     let mut sql = format!("{RENEW_GUARD}{finish_rows}");
+    if let Some(keeper) = store.dialect().session_keeper() {
+        sql.extend(["; ", keeper.restore]);
+    }
     if let Some(lock_timeout) =
         lock_wait.and_then(|limit| store.dialect().local_lock_timeout(limit))
     {

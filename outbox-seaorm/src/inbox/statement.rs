@@ -13,6 +13,7 @@ use crate::{
     db::{
         dialect::{Column, Items, exported, insert_values, sql},
         error::failed,
+        tenant,
     },
 };
 
@@ -57,14 +58,25 @@ pub(super) async fn build(
     rows.sort_unstable();
     let (ids, fingerprints) = rows.into_iter().unzip();
     let consumers = vec![store.service.qualify(consumer); messages.len()];
-    let columns = [
+    let mut columns = vec![
         Column::new("message_id", Items::Ids(ids)),
         Column::new("fingerprint", Items::Ids(fingerprints)),
         Column::new("consumer", Items::Texts(consumers)),
         Column::constant("unfinished", "0"),
         Column::constant("processed_at", store.now()),
     ];
-    let columns = columns.map(|column| exported::column(store.dialect().backend(), column));
+    let backend = store.dialect().backend();
+    // The messages of a batch have one tenant, so their order does not matter.
+    columns.extend(tenant::column(
+        backend,
+        "inbox_tenant",
+        messages.iter().map(MessageKey::tenant),
+    ));
+    let columns = Vec::from_iter(
+        columns
+            .into_iter()
+            .map(|column| exported::column(backend, column)),
+    );
     let insert = insert_values(&store.tables().inbox, &columns, messages.len());
     Ok(exported::statement(store.statement(insert)))
 }

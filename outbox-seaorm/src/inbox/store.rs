@@ -428,8 +428,9 @@ impl InboxStore for SeaOrm {
         consumer: &str,
         target: &VersionTarget,
         applied: &KindVersion,
+        tenant: Option<Uuid>,
     ) -> Result<(), StoreError> {
-        versions::write(self, tx, consumer, target, applied).await
+        versions::write(self, tx, consumer, target, applied, tenant).await
     }
 }
 
@@ -468,6 +469,7 @@ fn coalesced_rows(messages: &[MessageKey]) -> Vec<CoalescedRow> {
         message_id: message.id(),
         token: message.fingerprint(),
         copy_id: None,
+        tenant: message.tenant(),
     };
     messages.iter().map(row).collect()
 }

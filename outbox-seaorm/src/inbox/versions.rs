@@ -5,6 +5,8 @@ use outbox_core::{
     store::{KindVersion, VersionRow, VersionTarget},
 };
 
+use uuid::Uuid;
+
 use crate::{
     SeaOrm,
     db::{
@@ -26,7 +28,7 @@ pub(super) async fn read(
     [first, second]: [&str; 2],
 ) -> Result<Vec<VersionRow>, StoreError> {
     let statement = store.statement(sql!(
-        "SELECT entity, version, entity_kind, kind_version FROM {store.tables().version} \
+        "SELECT entity, version, entity_kind, kind_version, entity_tenant FROM {store.tables().version} \
          WHERE consumer = ${store.service.qualify(consumer)} AND entity IN (${first}, ${second}){store.dialect().for_update()}"
     ));
     let found = writer.transaction(store, READ).await?.rows(statement).await;
@@ -37,6 +39,7 @@ pub(super) async fn read(
             Ok(VersionRow {
                 name: row.get("entity")?,
                 version: row.get("version")?,
+                tenant: row.get("entity_tenant")?,
                 of_kind: kind
                     .zip(kind_version)
                     .map(|(kind, version)| KindVersion { kind, version }),
@@ -53,6 +56,7 @@ pub(super) async fn write(
     consumer: &str,
     target: &VersionTarget,
     applied: &KindVersion,
+    tenant: Option<Uuid>,
 ) -> Result<(), StoreError> {
     let table = &store.tables().version;
     let consumer = store.service.qualify(consumer);
@@ -61,12 +65,12 @@ pub(super) async fn write(
         // The read could not lock a missing row. If another transaction has inserted the row since, this INSERT fails,
         // and the message is retried as after any conflict.
         VersionTarget::New(name) => sql!(
-            "INSERT INTO {table} (version, kind_version, entity_kind, consumer, entity) \
-             VALUES (${version}, ${version}, ${kind}, ${consumer}, ${name})"
+            "INSERT INTO {table} (version, kind_version, entity_kind, consumer, entity, entity_tenant) \
+             VALUES (${version}, ${version}, ${kind}, ${consumer}, ${name}, ${tenant})"
         ),
         VersionTarget::Existing(name) => sql!(
-            "UPDATE {table} SET version = ${version}, kind_version = ${version}, entity_kind = ${kind} \
-             WHERE consumer = ${consumer} AND entity = ${name}"
+            "UPDATE {table} SET version = ${version}, kind_version = ${version}, entity_kind = ${kind}, \
+             entity_tenant = COALESCE(entity_tenant, ${tenant}) WHERE consumer = ${consumer} AND entity = ${name}"
         ),
     };
     let tx = writer.transaction(store, RECORD).await?;

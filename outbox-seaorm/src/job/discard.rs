@@ -44,6 +44,8 @@ pub(crate) struct OperatorCancellation<'a> {
     pub(crate) inbox: &'a str,
     /// The id of the action in the audit log.
     pub(crate) entry: i64,
+    /// The only tenant whose messages the marks hit.
+    pub(crate) tenant: Option<Uuid>,
 }
 
 impl OperatorCancellation<'_> {
@@ -90,7 +92,7 @@ impl OperatorCancellation<'_> {
             "DELETE FROM {store.tables().dead_letter} WHERE {self.is_among(self.consumer, ids)} AND {is_own}"
         );
         self.commit(vec![
-            cancellation::unmark(store, self.inbox, ids),
+            cancellation::unmark(store, self.inbox, ids, self.tenant),
             store.statement(letters),
         ])
         .await
@@ -110,7 +112,13 @@ impl OperatorCancellation<'_> {
         let mut rest = ids.as_slice();
         while !rest.is_empty() {
             let (chunk, later) = rest.split_at(store.dialect().insert_chunk_size(rest.len()));
-            statements.push(cancellation::insert_all(store, self.inbox, chunk, MARK));
+            statements.push(cancellation::insert_all(
+                store,
+                self.inbox,
+                chunk,
+                MARK,
+                self.tenant,
+            ));
             rest = later;
         }
         for table in [&store.tables().inbox, &store.tables().dead_letter] {

@@ -13,6 +13,7 @@ use crate::{
         dialect::{Fragment, sql},
         index_scan::unindexed,
         rows::SqlRow,
+        tenant::{and_fits, differs_in},
     },
     inbox::{checkpoint::CHECKPOINT, discard::can_yield, replaced::REPLACED},
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
@@ -145,7 +146,8 @@ impl MessageStatus {
     }
 }
 
-/// Reads the status of the message `id`. `source` is that of the service's own events.
+/// Reads the status of the message `id`. `source` is that of the service's own events. The rows of another tenant than `tenant` are
+/// left out.
 ///
 /// The tables are read in the order of a message's life, and each later one overrides the state. So a message that moves on
 /// meanwhile is not missed.
@@ -153,9 +155,10 @@ pub(crate) async fn read(
     store: &SeaOrm,
     source: &str,
     id: Uuid,
+    tenant: Option<Uuid>,
 ) -> Result<MessageStatus, StoreError> {
     let mut status = MessageStatus::default();
-    let rows = job_rows(store, id).await?;
+    let rows = job_rows(store, id, tenant).await?;
     let republished = rows.iter().filter(|row| row.kind == REPUBLISHED);
     let republished = republished.max_by_key(|row| row.attempt_id);
     // A message that follows a cancellation inherits nothing from the cancelled one.
@@ -177,10 +180,10 @@ pub(crate) async fn read(
             None => {}
         }
     }
-    add_timer(store, id, &mut status).await?;
-    add_attempts(store, id, &attempt_ids, &mut status).await?;
-    let with_reused_id = add_letters(store, id, &mut status).await?;
-    for row in inbox_rows(store, id).await? {
+    add_timer(store, id, tenant, &mut status).await?;
+    add_attempts(store, id, tenant, &attempt_ids, &mut status).await?;
+    let with_reused_id = add_letters(store, id, tenant, &mut status).await?;
+    for row in inbox_rows(store, id, tenant).await? {
         let Some(job) = status.entry(store, &row.consumer) else {
             continue;
         };
@@ -198,9 +201,14 @@ pub(crate) async fn read(
 }
 
 /// Returns the service's rows of `outbox_job` for the message `id`.
-async fn job_rows(store: &SeaOrm, id: Uuid) -> Result<Vec<JobRow>, StoreError> {
+async fn job_rows(
+    store: &SeaOrm,
+    id: Uuid,
+    tenant: Option<Uuid>,
+) -> Result<Vec<JobRow>, StoreError> {
+    let and_own = and_fits("job_tenant", tenant);
     let select = sql!(
-        "SELECT consumer, kind, attempt_id, owner, progress FROM {store.tables().job} WHERE message_id = ${id}"
+        "SELECT consumer, kind, attempt_id, owner, progress FROM {store.tables().job} WHERE message_id = ${id}{and_own}"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(JobRow {
@@ -226,16 +234,22 @@ struct JobRow {
     progress: Option<Vec<u8>>,
 }
 
-async fn add_timer(store: &SeaOrm, id: Uuid, status: &mut MessageStatus) -> Result<(), StoreError> {
+async fn add_timer(
+    store: &SeaOrm,
+    id: Uuid,
+    tenant: Option<Uuid>,
+    status: &mut MessageStatus,
+) -> Result<(), StoreError> {
     let due_at = store.micros("due_at");
     let is_own = store.service.owns("service");
     let select = sql!(
-        "SELECT {due_at} AS due FROM {store.tables().held} WHERE message_id = ${id} AND reason = 'scheduled' AND {is_own}"
+        "SELECT {due_at} AS due, headers FROM {store.tables().held} WHERE message_id = ${id} AND reason = 'scheduled' AND {is_own}"
     );
-    if let Some(due_at) = store
-        .fetch_one(READ, store.statement(select), |row| row.get("due"))
-        .await?
-    {
+    let timers = store.fetch(READ, store.statement(select), |row| {
+        let is_own = tenant.is_none() || !differs_in(&row.get::<String>("headers")?, tenant);
+        is_own.then(|| row.get("due")).transpose()
+    });
+    if let Some(due_at) = timers.await?.into_iter().flatten().next() {
         status.elsewhere.state = JobState::Scheduled;
         status.elsewhere.due_at = Some(due_at);
     }
@@ -246,6 +260,7 @@ async fn add_timer(store: &SeaOrm, id: Uuid, status: &mut MessageStatus) -> Resu
 async fn add_attempts(
     store: &SeaOrm,
     id: Uuid,
+    tenant: Option<Uuid>,
     attempt_ids: &[Uuid],
     status: &mut MessageStatus,
 ) -> Result<(), StoreError> {
@@ -254,8 +269,9 @@ async fn add_attempts(
         "SELECT consumer, attempts, last_error, {due_at} AS due, \
          CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS is_running FROM {store.tables().attempt}"
     );
+    let and_own = and_fits("attempt_tenant", tenant);
     let select = sql!(
-        "{from_log} WHERE message_id IN ({Fragment::list(attempt_ids)}) UNION ALL {from_log} WHERE event_id = ${id}"
+        "{from_log} WHERE message_id IN ({Fragment::list(attempt_ids)}){and_own} UNION ALL {from_log} WHERE event_id = ${id}{and_own}"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         let last_error: Option<String> = row.get("last_error")?;
@@ -281,16 +297,20 @@ async fn add_attempts(
 async fn add_letters(
     store: &SeaOrm,
     id: Uuid,
+    tenant: Option<Uuid>,
     status: &mut MessageStatus,
 ) -> Result<Vec<String>, StoreError> {
     let mut with_reused_id = Vec::new();
     // A replaying letter is pending, or has the state of its attempts.
     let is_dead = unindexed(&sql!("state = 'dead'"));
     let select = sql!(
-        "SELECT consumer, reason, attempts, error FROM {store.tables().dead_letter} \
+        "SELECT consumer, reason, attempts, error, headers FROM {store.tables().dead_letter} \
          WHERE message_id BETWEEN ${id} AND ${id} AND {is_dead} ORDER BY message_id"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
+        if tenant.is_some() && differs_in(&row.get::<String>("headers")?, tenant) {
+            return Ok(None);
+        }
         if row.get::<String>("reason")? == DeadReason::ReusedId.as_str() {
             with_reused_id.push(row.get("consumer")?);
         }
@@ -300,9 +320,9 @@ async fn add_letters(
             last_error: row.get("error")?,
             ..JobStatus::default()
         };
-        Ok((row.get("consumer")?, found))
+        Ok(Some((row.get("consumer")?, found)))
     });
-    override_with(store, status, rows.await?);
+    override_with(store, status, rows.await?.into_iter().flatten().collect());
     Ok(with_reused_id)
 }
 
@@ -313,12 +333,17 @@ struct EndedMessage {
     can_yield: bool,
 }
 
-async fn inbox_rows(store: &SeaOrm, id: Uuid) -> Result<Vec<EndedMessage>, StoreError> {
+async fn inbox_rows(
+    store: &SeaOrm,
+    id: Uuid,
+    tenant: Option<Uuid>,
+) -> Result<Vec<EndedMessage>, StoreError> {
+    let and_own = and_fits("inbox_tenant", tenant);
     let select = sql!(
         "SELECT consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_done, \
          CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
          CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield \
-         FROM {store.tables().inbox} WHERE message_id = ${id} AND (unfinished = 0 OR discarded <> 0)"
+         FROM {store.tables().inbox} WHERE message_id = ${id}{and_own} AND (unfinished = 0 OR discarded <> 0)"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(EndedMessage {

@@ -10,6 +10,8 @@
 //! written nil. A message names the latest cancellation that its publisher has seen, and only later ones hit it. So a
 //! cancellation hits the same messages, whenever they arrive.
 //!
+//! A cancellation with a `job_tenant` hits no message of another tenant.
+//!
 //! `consumer` is `service.*` if the row concerns all consumers of the service, as each row of the application does.
 //! Consumers only read these rows, and take no
 //! lock. So a cancellation never waits for a handler.
@@ -31,6 +33,7 @@ use crate::db::{
     index_scan::unindexed,
     rows::SqlRow,
     tables::Table,
+    tenant,
 };
 
 pub(crate) use crate::state::job_usage::MARK;
@@ -52,11 +55,12 @@ pub(super) async fn record(
     tx: CallerTransaction<'_>,
     id: Uuid,
     result: Cancellation,
+    tenant: Option<Uuid>,
 ) -> Result<(), StoreError> {
     let kind = if result.is_cancelled() { TIMER } else { MARK };
     HAS_CANCELLED.store(true, Relaxed);
     // The clock of the last cancellation's host can be ahead. The time keeps the order after old rows are pruned.
-    let lowest = latest(tx, id, CANCELLATIONS)
+    let lowest = latest(tx, id, None, CANCELLATIONS)
         .await?
         .map(next)
         .unwrap_or_default();
@@ -66,6 +70,7 @@ pub(super) async fn record(
         &[id],
         kind,
         lowest.max(Uuid::now_v7()),
+        tenant,
     );
     insert(tx, &columns).await
 }
@@ -79,8 +84,8 @@ const fn next(cancellation: Uuid) -> Uuid {
 pub(crate) fn mark_exactly(store: &Db, consumer: &str, message: MessageKey) -> Option<Statement> {
     let mark = next(message.after_cancellation()?);
     Some(store.statement(sql!(
-        "INSERT INTO {store.tables().job} ({KEY}, service, changed_at) \
-         SELECT ${message.id()}, ${store.service.qualify(consumer)}, '{MARK}', ${mark}, {store.service.literal()}, {store.now()}\
+        "INSERT INTO {store.tables().job} ({KEY}, job_tenant, service, changed_at) \
+         SELECT ${message.id()}, ${store.service.qualify(consumer)}, '{MARK}', ${mark}, ${message.tenant()}, {store.service.literal()}, {store.now()}\
          {store.dialect().dummy_table()} WHERE NOT EXISTS ({hit_query(store, consumer, message)})"
     )))
 }
@@ -90,7 +95,7 @@ pub(super) async fn follow(
     tx: CallerTransaction<'_>,
     message: MessageKey,
 ) -> Result<Option<Uuid>, StoreError> {
-    let Some(latest) = latest(tx, message.id(), CANCELLATIONS).await? else {
+    let Some(latest) = latest(tx, message.id(), message.tenant(), CANCELLATIONS).await? else {
         return Ok(None);
     };
     let mut columns = columns(
@@ -99,16 +104,26 @@ pub(super) async fn follow(
         &[message.id()],
         REPUBLISHED,
         latest,
+        message.tenant(),
     );
     let in_attempt_log = message.after(latest).id_in_source();
     columns.push(Column::new("owner", Items::Ids(vec![in_attempt_log])));
     insert(tx, &columns).await.map(|()| Some(latest))
 }
 
-/// Returns whether the latest message with this `id` has a cancellation, which can have been too late.
-pub(super) async fn is_requested(tx: CallerTransaction<'_>, id: Uuid) -> Result<bool, StoreError> {
-    let cancellation = latest(tx, id, CANCELLATIONS).await?;
-    Ok(cancellation.is_some() && cancellation > latest(tx, id, &[REPUBLISHED]).await?)
+/// Returns whether the latest message with the id of `record` has a cancellation, which can have been too late.
+pub(super) async fn is_requested(
+    tx: CallerTransaction<'_>,
+    record: &OutboxRecord,
+) -> Result<bool, StoreError> {
+    let id = record.id;
+    let tenant = tenant_of(record);
+    let cancellation = latest(tx, id, tenant, CANCELLATIONS).await?;
+    Ok(cancellation.is_some() && cancellation > latest(tx, id, tenant, &[REPUBLISHED]).await?)
+}
+
+fn tenant_of(record: &OutboxRecord) -> Option<Uuid> {
+    record.tenant().as_deref().map(outbox_core::tenant::id)
 }
 
 /// Returns the INSERT of `record` for another library. The statement itself finds the cancellation that the event follows.
@@ -119,7 +134,9 @@ pub(super) fn following_statement(
     record: &OutboxRecord,
 ) -> SqlStatement {
     let backend = store.dialect().backend();
-    let query = |line: &str, id: &str| latest_query(store, line, &sql!("{id}"), CANCELLATIONS).sql;
+    let query = |line: &str, id: &str| {
+        latest_query(store, line, &sql!("{id}"), tenant_of(record), CANCELLATIONS).sql
+    };
     let header = (AFTER_CANCELLATION, "attempt_id");
     let append = || exported::append_header(backend, &mut columns, header, query);
     let position = record.has_given_id.then(append).flatten();
@@ -134,10 +151,19 @@ pub(super) fn following_statement(
 async fn latest(
     tx: CallerTransaction<'_>,
     id: Uuid,
+    tenant: Option<Uuid>,
     kinds: &[&str],
 ) -> Result<Option<Uuid>, StoreError> {
     let store = tx.store;
-    let select = || store.statement(latest_query(store, "attempt_id", &sql!("${id}"), kinds));
+    let select = || {
+        store.statement(latest_query(
+            store,
+            "attempt_id",
+            &sql!("${id}"),
+            tenant,
+            kinds,
+        ))
+    };
     let read = |row: SqlRow<'_>| row.get::<Uuid>("attempt_id");
     // On MySQL, a query would fix the snapshot of the application's transaction, or miss a cancellation that is newer than
     // that snapshot. So another connection reads, unless the application shares its pool.
@@ -153,10 +179,17 @@ async fn latest(
 }
 
 /// Returns the query for the `expression` of the latest cancellation of a message. `id` is the SQL of the message's id.
-fn latest_query(store: &Db, expression: &str, id: &Fragment, kinds: &[&str]) -> Fragment {
+fn latest_query(
+    store: &Db,
+    expression: &str,
+    id: &Fragment,
+    tenant: Option<Uuid>,
+    kinds: &[&str],
+) -> Fragment {
     let kinds = kinds.join("', '");
     let is_own = store.service.owns("service");
-    let is_cancellation = unindexed(&sql!("{is_own} AND kind IN ('{kinds}')"));
+    let and_own = tenant::and_fits_literal(store.dialect().backend(), "job_tenant", tenant);
+    let is_cancellation = unindexed(&sql!("{is_own} AND kind IN ('{kinds}'){and_own}"));
     sql!(
         "SELECT {expression} FROM {store.tables().job} WHERE message_id = {id} AND {is_cancellation} \
          ORDER BY attempt_id DESC LIMIT 1"
@@ -171,8 +204,14 @@ async fn insert(tx: CallerTransaction<'_>, columns: &[Column]) -> Result<(), Sto
 }
 
 /// Returns the INSERT of an operator's cancellation, with one row per id.
-pub(crate) fn insert_all(store: &Db, consumer: &str, ids: &[Uuid], kind: &str) -> Statement {
-    let columns = columns(store, consumer, ids, kind, Uuid::now_v7());
+pub(crate) fn insert_all(
+    store: &Db,
+    consumer: &str,
+    ids: &[Uuid],
+    kind: &str,
+    tenant: Option<Uuid>,
+) -> Statement {
+    let columns = columns(store, consumer, ids, kind, Uuid::now_v7(), tenant);
     store
         .dialect()
         .insert(&store.tables().job, &columns, ids.len())
@@ -184,26 +223,34 @@ fn columns(
     ids: &[Uuid],
     kind: &str,
     cancellation: Uuid,
+    tenant: Option<Uuid>,
 ) -> Vec<Column> {
     let consumers = vec![store.service.qualify(consumer); ids.len()];
-    vec![
+    let mut columns = vec![
         Column::new("message_id", Items::Ids(ids.to_vec())),
         Column::new("consumer", Items::Texts(consumers)),
         Column::constant("kind", format!("'{kind}'")),
         Column::new("attempt_id", Items::Ids(vec![cancellation; ids.len()])),
         Column::constant("service", store.service.literal()),
         Column::constant("changed_at", store.now()),
-    ]
+    ];
+    columns.extend(tenant::column(
+        store.dialect().backend(),
+        "job_tenant",
+        ids.iter().map(|_| tenant),
+    ));
+    columns
 }
 
 /// Returns the DELETE of the marks that operators have written for one consumer.
-pub(crate) fn unmark(store: &Db, consumer: &str, ids: &[Uuid]) -> Statement {
+pub(crate) fn unmark(store: &Db, consumer: &str, ids: &[Uuid], tenant: Option<Uuid>) -> Statement {
+    let and_own = tenant::and_fits("job_tenant", tenant);
     let table = &store.tables().job;
     let is_own_mark = unindexed(&sql!(
         "consumer = ${store.service.qualify(consumer)} AND kind = '{MARK}'"
     ));
     store.statement(sql!(
-        "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(ids))}) AND {is_own_mark}"
+        "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(ids))}) AND {is_own_mark}{and_own}"
     ))
 }
 
@@ -221,6 +268,8 @@ pub(crate) fn marks(store: &Db, consumer: &str, ids: &Fragment) -> Fragment {
 /// Returns a query that has a row if a mark hits `message`.
 pub(crate) fn hit_query(store: &Db, consumer: &str, message: MessageKey) -> Fragment {
     let marks = marks(store, consumer, &sql!("${message.id()}"));
+    let and_own = tenant::and_fits("job_tenant", message.tenant());
+    let marks = sql!("{marks}{and_own}");
     match message.after_cancellation() {
         Some(seen) => sql!("SELECT 1 FROM {marks} AND attempt_id > ${seen}"),
         None => sql!("SELECT 1 FROM {marks}"),
@@ -231,8 +280,11 @@ pub(crate) fn hit_query(store: &Db, consumer: &str, message: MessageKey) -> Frag
 pub(crate) fn literal_query(store: &Db, consumer: &str, messages: &[MessageKey]) -> String {
     let literal = |id| literal::id(store.dialect().backend(), id);
     let ids = Vec::from_iter(messages.iter().map(|message| literal(message.id()))).join(", ");
+    // The messages of a call have one tenant.
+    let tenant = messages.first().and_then(MessageKey::tenant);
+    let and_own = tenant::and_fits_literal(store.dialect().backend(), "job_tenant", tenant);
     let query = format!(
-        "SELECT 1 FROM {}",
+        "SELECT 1 FROM {}{and_own}",
         marks(store, consumer, &sql!("{ids}")).sql
     );
     if messages

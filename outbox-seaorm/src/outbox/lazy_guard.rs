@@ -20,7 +20,7 @@ use std::sync::{
 
 use outbox_core::{
     error::StoreError,
-    store::{Coverage, PoolKind, Store},
+    store::{BeginOptions, Coverage, PoolKind, Store},
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use tokio::sync::OnceCell;
@@ -64,17 +64,32 @@ enum GuardState {
 }
 
 impl LazyGuard {
-    pub(super) async fn begin(store: &SeaOrm) -> Result<Self, StoreError> {
+    /// Begins the transaction for [`new`](Self::new).
+    pub(super) async fn begin(
+        store: &SeaOrm,
+        options: BeginOptions,
+    ) -> Result<AnyTransaction, StoreError> {
         store.check_connection(guard::BEGIN)?;
         store
             .check_libraries(store.connections.user(), guard::BEGIN)
             .await?;
-        let guards_at_once = store.dialect().savepoint_begins_transaction();
-        let tx = if guards_at_once {
+        let tx = if store.dialect().savepoint_begins_transaction() {
             store.begin(PoolKind::User).await?
         } else {
-            guard::begin(Arc::clone(&store.connections), SqlLibrary::SeaOrm, None).await?
+            let isolation = store.isolation_level(options.isolation);
+            guard::begin(
+                Arc::clone(&store.connections),
+                SqlLibrary::SeaOrm,
+                isolation,
+                None,
+            )
+            .await?
         };
+        store.save_session(tx, options).await
+    }
+
+    pub(super) fn new(store: &SeaOrm, tx: AnyTransaction) -> Result<Self, StoreError> {
+        let guards_at_once = store.dialect().savepoint_begins_transaction();
         Ok(Self {
             store: store.clone(),
             tx: tx

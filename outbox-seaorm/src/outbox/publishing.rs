@@ -15,6 +15,7 @@ use outbox_core::{
         BusTx, Cancellation, MessageKey, OpenTx, OutboxRecord, OutboxRow, PoolKind, SqlStatement,
         Store, TimerRef, Tracked,
     },
+    tenant,
 };
 use sea_orm::DatabaseTransaction;
 use uuid::Uuid;
@@ -128,10 +129,11 @@ impl Store for SeaOrm {
         &self,
         writer: Writer<'_>,
         timer: &TimerRef,
+        tenant: Option<&str>,
     ) -> Result<Cancellation, StoreError> {
         let cancel: BoxFuture<'_, _> = Box::pin(async {
             let timers = Timers::new(self, writer.transaction(self, CANCEL).await?);
-            timers.cancel(timer).await
+            timers.cancel(timer, tenant.map(tenant::id)).await
         });
         self.within_timeout(CANCEL, cancel).await
     }
@@ -141,6 +143,7 @@ impl Store for SeaOrm {
         writer: Writer<'_>,
         id: Uuid,
         result: Cancellation,
+        tenant: Option<&str>,
     ) -> Result<(), StoreError> {
         const OPERATION: &str = "cancel a message";
         let record: BoxFuture<'_, _> = Box::pin(async {
@@ -154,7 +157,7 @@ impl Store for SeaOrm {
             {
                 tx.fetch(notify, |_| Ok(())).await?;
             }
-            cancellation::record(tx, id, result).await
+            cancellation::record(tx, id, result, tenant.map(tenant::id)).await
         });
         self.within_timeout(OPERATION, record).await
     }
@@ -177,7 +180,7 @@ impl Store for SeaOrm {
 
     async fn begin(&self, pool: PoolKind) -> Result<AnyTransaction, StoreError> {
         if pool != PoolKind::Consumer {
-            return self.begin_for_application(SqlLibrary::SeaOrm).await;
+            return self.begin_for_application(SqlLibrary::SeaOrm, None).await;
         }
         self.check_connection(guard::BEGIN)?;
         let tx = self.begin_handling(SqlLibrary::SeaOrm, None).await?.tx;

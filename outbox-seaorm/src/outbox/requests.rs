@@ -15,6 +15,7 @@ use crate::{
     db::{
         clock::duration_micros,
         dialect::{Column, Items, sql},
+        tenant,
     },
 };
 
@@ -49,6 +50,10 @@ impl NewRequest<'_> {
             Some(_) => UNAWAITED,
             None => REQUESTED,
         }
+    }
+
+    fn tenant(&self) -> Option<Uuid> {
+        self.record.tenant().as_deref().map(outbox_core::tenant::id)
     }
 
     /// Returns the hash by which a repetition is told from another request with the same id.
@@ -101,7 +106,7 @@ async fn reserve(
     let id = own_request_id(store, request.record.id);
     insert_or_lock(tx, id, &request.record.event_type).await?;
     let select = sql!(
-        "SELECT status, saga_key, fingerprint FROM {table} WHERE id = ${id}{store.dialect().for_update()}"
+        "SELECT status, saga_key, fingerprint, request_tenant FROM {table} WHERE id = ${id}{store.dialect().for_update()}"
     );
     let found = tx.fetch(store.statement(select), |row| {
         if row.get::<String>("status")? == LOCKED {
@@ -109,7 +114,8 @@ async fn reserve(
         }
         // A repeated step would not be sent, and its saga would wait for an outcome that it may already have got.
         let has_step = request.saga.is_some() || row.get::<Option<String>>("saga_key")?.is_some();
-        let is_equal = row.get::<Option<Uuid>>("fingerprint")? == Some(request.fingerprint());
+        let is_equal = row.get::<Option<Uuid>>("fingerprint")? == Some(request.fingerprint())
+            && !outbox_core::tenant::differ(row.get("request_tenant")?, request.tenant());
         Ok(Some(if is_equal && !has_step {
             Tracked::Repeated
         } else {
@@ -121,9 +127,7 @@ async fn reserve(
         delete(tx, id).await?;
     }
     // A repetition is not sent, so a request that is meant to replace a cancelled one would never run.
-    if earlier == Some(Tracked::Repeated)
-        && cancellation::is_requested(tx, request.record.id).await?
-    {
+    if earlier == Some(Tracked::Repeated) && cancellation::is_requested(tx, request.record).await? {
         return Ok(Some(Tracked::ReusedId));
     }
     Ok(earlier)
@@ -168,7 +172,7 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
         |delay: &str| dialect.add_micros(&store.now(), &dialect.fail_outside_transaction(delay));
     // `Items` cannot hold NULL, so an empty text stands for a missing key.
     let key_or_null = |key: &str| format!("NULLIF({}, '')", dialect.ordering_key(key));
-    let columns = [
+    let mut columns = vec![
         Column::new("id", Items::Ids(ids.collect())),
         Column::constant("service", store.service.literal()),
         Column::new(
@@ -195,6 +199,11 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
             Items::Ids(requests.iter().map(NewRequest::fingerprint).collect()),
         ),
     ];
+    columns.extend(tenant::column(
+        dialect.backend(),
+        "request_tenant",
+        requests.iter().map(NewRequest::tenant),
+    ));
     tx.execute(dialect.insert(&store.tables().saga, &columns, requests.len()))
         .await
 }

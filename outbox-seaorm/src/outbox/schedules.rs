@@ -121,7 +121,7 @@ pub(crate) async fn withdraw_period(
     };
     let timers = Timers::new(store, tx.connection()?);
     let name = format!("{SCHEDULE_PREFIX}{}", old.name).into();
-    let result = bounded(store, Box::pin(timers.cancel(&name))).await?;
+    let result = bounded(store, Box::pin(timers.cancel(&name, None))).await?;
     if result.is_cancelled() {
         tx.execute(update(store, &spent, &withdrawn)).await?;
     }

@@ -9,7 +9,7 @@ use std::{
 use outbox_core::{
     SqlxGuard,
     error::{StoreError, StoreErrorKind},
-    store::{BusTx, Coverage, PublishTx, Store, UnitOfWork},
+    store::{BeginOptions, BusTx, Coverage, PublishTx, Store, UnitOfWork},
 };
 use sqlx::Transaction;
 use sqlx_core::transaction::TransactionManager;
@@ -71,7 +71,7 @@ pub struct SqlxTransaction<D: SqlxDatabase> {
 impl<D: SqlxDatabase> SqlxTransaction<D> {
     pub(crate) async fn start(bus: &outbox_core::Bus<SeaOrm>) -> Result<Self, StoreError> {
         let store = bus.store();
-        let begin = async {
+        let begin = |options: BeginOptions| async move {
             store.check_connection(BEGIN)?;
             let backend = store.dialect().backend();
             if backend != backend_of_driver::<D>() {
@@ -83,7 +83,10 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
             store
                 .check_libraries(store.connections.user(), BEGIN)
                 .await?;
-            store.begin_for_application(SqlLibrary::Sqlx).await
+            let tx = store
+                .begin_for_application(SqlLibrary::Sqlx, options.isolation)
+                .await?;
+            store.save_session(tx, options).await
         };
         let (mut tx, unit) = bus.begin(begin).await?;
         let hang_watch = tx.hang_watch.take();
@@ -118,6 +121,9 @@ impl<D: SqlxDatabase> SqlxTransaction<D> {
             return Ok(());
         };
         let renumbering = LastStatements::renumbering(&self.keyed_events);
+        let renumbering = self
+            .store
+            .restoring_session(renumbering, self.unit.options());
         // outbox has not seen the application's statements, which can have rolled back to a savepoint.
         let commit = Box::pin(self.store.commit_guarded(tx, renumbering));
         self.unit

@@ -13,6 +13,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     internal::SagaAddress,
     store::{Cancellation, OutboxRecord, TimerRef},
+    tenant,
 };
 use uuid::Uuid;
 
@@ -24,7 +25,9 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::{dialect::Query, error::refused, rows::SqlRow, tables::DEFAULT_TARGET},
+    db::{
+        dialect::Query, error::refused, rows::SqlRow, tables::DEFAULT_TARGET, tenant::differs_in,
+    },
 };
 
 const CHANGE: &str = "change a delayed event";
@@ -70,6 +73,7 @@ struct LockedRow {
     is_step: bool,
     /// What the asker gets, if the event is a request.
     failure: Option<CancelledRequest>,
+    is_of_other_tenant: bool,
 }
 
 impl<'a> Timers<'a> {
@@ -98,7 +102,9 @@ impl<'a> Timers<'a> {
         let _lock = timer_lock::acquire(self.tx).await;
         let locked_names = self.lock_name(name).await?;
         if earlier == EarlierEvent::Cancel {
-            self.delete_rows(&rows_of(&locked_names, name)).await?;
+            let tenant = record.tenant().as_deref().map(tenant::id);
+            self.delete_rows(&rows_of(&locked_names, name), tenant)
+                .await?;
         }
         let mut ids = Vec::new();
         for locked in &locked_names {
@@ -118,7 +124,13 @@ impl<'a> Timers<'a> {
     }
 
     /// Cancels a delayed event in all its targets, or in none if a relay has already taken one of its rows.
-    pub(super) async fn cancel(&self, timer: &TimerRef) -> Result<Cancellation, StoreError> {
+    ///
+    /// `tenant` is the caller's. It finds no event of another tenant by its id, and gets an error for the name of such an event.
+    pub(super) async fn cancel(
+        &self,
+        timer: &TimerRef,
+        tenant: Option<Uuid>,
+    ) -> Result<Cancellation, StoreError> {
         let _lock = timer_lock::acquire(self.tx).await;
         let rows;
         let locked_names;
@@ -128,12 +140,12 @@ impl<'a> Timers<'a> {
                 rows = rows_of(&locked_names, name);
             }
             TimerRef::Id(id) => {
-                rows = self.find(*id).await?;
+                rows = self.find(*id, tenant).await?;
                 locked_names = self.lock_names_of(&rows).await?;
             }
             _ => return Ok(Cancellation::TooLate),
         }
-        let result = self.delete_rows(&rows).await?;
+        let result = self.delete_rows(&rows, tenant).await?;
         for locked in &locked_names {
             self.delete_name(locked).await?;
         }
@@ -200,7 +212,11 @@ impl<'a> Timers<'a> {
 
     /// Finds the scheduled rows of a message. The query takes no lock, because MySQL would also lock the gaps in the
     /// index, and so block INSERTs.
-    async fn find(&self, message_id: Uuid) -> Result<Vec<TimerRow>, StoreError> {
+    async fn find(
+        &self,
+        message_id: Uuid,
+        tenant: Option<Uuid>,
+    ) -> Result<Vec<TimerRow>, StoreError> {
         let store = self.store;
         let from = format!(
             "FROM {} WHERE message_id = ? AND reason = 'scheduled' AND {}",
@@ -208,33 +224,48 @@ impl<'a> Timers<'a> {
             store.service.owns("service")
         );
         let is_open = store.dialect().fail_outside_transaction("1");
-        let sql = format!("SELECT id, timer_name, {is_open} AS is_open {from}");
+        let sql = format!("SELECT id, timer_name, headers, {is_open} AS is_open {from}");
         self.caller().check_open().await?;
         let statement = store.sql(&sql, vec![message_id.into()]);
         let read = |row: SqlRow<'_>| {
-            Ok(TimerRow {
+            let timer = TimerRow {
                 id: row.get("id")?,
                 name: row.get("timer_name")?,
-            })
+            };
+            let is_own = tenant.is_none() || !differs_in(&row.get::<String>("headers")?, tenant);
+            Ok(is_own.then_some(timer))
         };
         let mut rows = self.caller().fetch(statement, read).await?;
         // On MySQL, the transaction's snapshot can be older than the timer, and then lacks its rows. So the query is
         // repeated on another connection. The transaction can still lock the rows, because a locking read ignores the
         // snapshot. With `share_connections`, the query is not repeated: callers like this one could hold all
         // connections of the pool, and each would wait for a second one.
-        if rows.is_empty() && store.dialect().reads_old_snapshot() && !store.connections.shared() {
-            let sql = format!("SELECT id, timer_name {from}");
+        if rows.iter().all(Option::is_none)
+            && store.dialect().reads_old_snapshot()
+            && !store.connections.shared()
+        {
+            let sql = format!("SELECT id, timer_name, headers {from}");
             let statement = store.sql(&sql, vec![message_id.into()]);
             rows = store.fetch(CHANGE, statement, read).await?;
         }
+        let mut rows = Vec::from_iter(rows.into_iter().flatten());
         rows.sort();
         Ok(rows)
     }
 
     /// Deletes the held rows of an event, one per target. Deletes none if a relay has already moved one of them to its
     /// outbox, so that the event is cancelled for all targets or for none. The asker of a request gets a failure.
-    async fn delete_rows(&self, rows: &[TimerRow]) -> Result<Cancellation, StoreError> {
-        let locked = self.lock_rows(rows).await?;
+    async fn delete_rows(
+        &self,
+        rows: &[TimerRow],
+        tenant: Option<Uuid>,
+    ) -> Result<Cancellation, StoreError> {
+        let locked = self.lock_rows(rows, tenant).await?;
+        if locked.iter().any(|row| row.is_of_other_tenant) {
+            let why =
+                "a delayed event of another tenant has this name: put the tenant into each name";
+            return Err(refused(StoreErrorKind::Configuration, CHANGE, why));
+        }
         if let Some(step) = locked.iter().find(|row| row.is_step) {
             let why = format!(
                 "event {} is the step of a saga, which cannot be cancelled. To send a request that can be cancelled, set a \
@@ -265,7 +296,11 @@ impl<'a> Timers<'a> {
     }
 
     /// Locks `rows`, and returns the ones that are still in the held table and are not discarded.
-    async fn lock_rows(&self, rows: &[TimerRow]) -> Result<Vec<LockedRow>, StoreError> {
+    async fn lock_rows(
+        &self,
+        rows: &[TimerRow],
+        tenant: Option<Uuid>,
+    ) -> Result<Vec<LockedRow>, StoreError> {
         let store = self.store;
         let held = &store.tables().held;
         let lock = format!(
@@ -290,6 +325,7 @@ impl<'a> Timers<'a> {
                         copies: row.get("copies")?,
                         is_step: SagaAddress::of_asker(&event.headers).is_some(),
                         failure: CancelledRequest::of_row(store, &target, &event),
+                        is_of_other_tenant: differs_in(&event.headers, tenant),
                     };
                     Ok(is_own.then_some(locked_row))
                 });

@@ -94,9 +94,11 @@ pub struct Transaction {
 
 impl Transaction {
     pub(crate) async fn start(bus: &outbox_core::Bus<SeaOrm>) -> Result<Self, StoreError> {
-        let (open, unit) = bus.begin(LazyGuard::begin(bus.store())).await?;
+        let (tx, unit) = bus
+            .begin(|options| LazyGuard::begin(bus.store(), options))
+            .await?;
         Ok(Self {
-            open: Some(open),
+            open: Some(LazyGuard::new(bus.store(), tx)?),
             unit,
             keyed_events: Arc::default(),
             ended: OnceLock::new(),
@@ -133,6 +135,7 @@ impl Transaction {
             // The rows in memory have their old numbers.
             coverage = Coverage::Partial;
         }
+        let renumbering = store.restoring_session(renumbering, self.unit.options());
         let commit = async {
             let Some(&why) = self.ended.get() else {
                 return open.commit(self.history(), renumbering).await;

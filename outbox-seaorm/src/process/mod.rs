@@ -22,6 +22,7 @@ use uuid::Uuid;
 
 use crate::{
     SeaOrm,
+    db::error::is_denied,
     dead_letter::{read, retention},
     job,
     outbox::{backlog, schedules},
@@ -189,6 +190,10 @@ impl RuntimeStore for SeaOrm {
 
     async fn prune_history(&self) -> Result<(), StoreError> {
         retention::prune(self).await?;
-        self.prune_audit_log().await
+        match self.prune_audit_log().await {
+            // The database's administrator wants to keep the log.
+            Err(error) if is_denied(&error) => Ok(()),
+            pruned => pruned,
+        }
     }
 }

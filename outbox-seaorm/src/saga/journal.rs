@@ -23,7 +23,7 @@ pub(super) struct Journal {
     /// The position of the start in its stream, if the key had an earlier run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restart: Option<StreamPosition>,
-    /// The fields in the subject of the start, such as `tenant`, with their values.
+    /// The tenant of the start and the fields in its subject, each by its name.
     pub(super) fields: BTreeMap<String, String>,
     /// The deadlines that are not handled yet, at most one per event type. Any other deadline is dropped when it arrives.
     pub(super) deadlines: Vec<Deadline>,

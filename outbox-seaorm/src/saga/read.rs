@@ -1,14 +1,15 @@
 //! Reads sagas without a lock, for the application and for operators.
 
-use std::time::SystemTime;
+use std::{collections::BTreeMap, time::SystemTime};
 
 use bytes::Bytes;
 use outbox_core::{
-    OrderingKey,
+    OrderingKey, current_tenant,
     error::StoreError,
     internal::counted,
     serde_time,
     store::{Backlog, OpenSagas},
+    tenant,
 };
 use sea_orm::DbErr;
 use serde::Serialize;
@@ -53,7 +54,7 @@ pub enum ReadSagaError {
 impl Bus {
     /// Reads the saga of this service with this key, for example for a status page. It takes no lock.
     ///
-    /// Returns `None` if the saga has not started, or was pruned or erased.
+    /// Returns `None` if the saga has not started, was pruned or erased, or belongs to another tenant than the caller.
     ///
     /// # Errors
     ///
@@ -69,11 +70,16 @@ impl Bus {
         let Some(StoredSaga {
             details,
             state: Some(json),
+            fields,
             ..
         }) = find(self.store(), S::NAME, &key).await?
         else {
             return Ok(None);
         };
+        let owner = fields.get(&**self.0.tenant_name());
+        if !S::IGNORE_SUBJECT_FIELDS && tenant::differ(owner, current_tenant().as_ref()) {
+            return Ok(None);
+        }
         Ok(Some(SagaSnapshot {
             state: state::decode(&json).map_err(ReadSagaError::Undecodable)?,
             is_ended: details.summary.ended_at.is_some(),
@@ -135,6 +141,7 @@ pub(crate) struct StoredSaga {
     /// The details, without those that need further queries. [`with_related_rows`](Self::with_related_rows) adds those.
     pub(crate) details: SagaDetails,
     run: Uuid,
+    fields: BTreeMap<String, String>,
     /// The state as JSON. This is `None` after an erasure.
     pub(crate) state: Option<Bytes>,
 }
@@ -189,6 +196,7 @@ fn read(row: SqlRow<'_>) -> Result<Option<StoredSaga>, DbErr> {
     Ok(Some(StoredSaga {
         details,
         run,
+        fields: journal.fields,
         state,
     }))
 }

@@ -187,7 +187,7 @@ pub(crate) async fn erase(bus: &Bus, name: &str, key: &str) -> Result<bool, Stor
         }
         for deadline in take(&mut saga.journal.deadlines) {
             let _ = store
-                .cancel_timer(connection.into(), &deadline.message_id.into())
+                .cancel_timer(connection.into(), &deadline.message_id.into(), None)
                 .await?;
         }
         saga.journal.steps.clear();

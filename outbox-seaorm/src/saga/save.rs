@@ -125,7 +125,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             return Journal {
                 start: Some(self.start_hash()),
                 restart: self.call.0.context().origin().filter(|_| had_run).cloned(),
-                fields: self.call.subject_fields(),
+                fields: self.call.fields(),
                 ..Journal::default()
             };
         }
@@ -252,7 +252,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         let _ = self
             .tx
             .store
-            .cancel_timer(tx.into(), &deadline.into())
+            .cancel_timer(tx.into(), &deadline.into(), None)
             .await?;
         Ok(())
     }

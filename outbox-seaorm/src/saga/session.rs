@@ -170,6 +170,10 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
     }
 
     async fn admit_outcome(&mut self, request: Uuid) -> Result<SagaAdmission, HandlerError> {
+        // The handler would run for the outcome's tenant, with the saga's state. Other fields of a reply's subject are free.
+        if let Some(row) = &self.stored {
+            check_fields::<S>(&row.journal, self.call.tenant_field())?;
+        }
         let outcome = self.call.fingerprint();
         match steps::close(self.tx, self.address(), request, outcome).await? {
             StepClosing::Repeated => return Ok(SagaAdmission::Skip),
@@ -209,14 +213,20 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         if self.stored.is_none() && starts == StartsSaga::Never {
             return Err(not_started::<S>());
         }
-        if is_for_others || !self.is_first_sight().await? {
+        if is_for_others {
+            return Ok(SagaAdmission::Skip);
+        }
+        // Another tenant's message can equal one that the saga has got, and must not pass for its copy.
+        if let Some(journal) = journal {
+            check_fields::<S>(journal, self.call.fields())?;
+        }
+        if !self.is_first_sight().await? {
             return Ok(SagaAdmission::Skip);
         }
         match journal {
             None if starts == StartsSaga::Never => return Err(erased::<S>()),
             None => {}
             Some(journal) => {
-                self.check_fields(journal)?;
                 if kind == ArrivalKind::OutcomeForOthers && phase == SagaPhase::Open {
                     return Ok(SagaAdmission::Drop);
                 }
@@ -271,26 +281,6 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             journal: None,
         };
         Ok(row::insert_new(self.tx, seen).await?)
-    }
-
-    /// Fails if the message's subject has another value for a field than the subject of the saga's start had.
-    fn check_fields(&self, journal: &Journal) -> Result<(), HandlerError> {
-        if S::IGNORE_SUBJECT_FIELDS {
-            return Ok(());
-        }
-        for (field, value) in self.call.subject_fields() {
-            if let Some(first) = journal.fields.get(&field).filter(|first| **first != value) {
-                return Err(HandlerError::reject(DeadReason::OtherTenant.because(format!(
-                    "the message has `{}` as its `{field}`, and its key finds a saga `{}` that was started with `{}`: put \
-                     `{field}` into the `key` of each `#[event(..)]` of the saga. If both belong to one saga, add \
-                     `ignore_subject_fields = true` to `#[saga(..)]`",
-                    one_line(&value, 100),
-                    S::NAME,
-                    one_line(first, 100)
-                ))));
-            }
-        }
-        Ok(())
     }
 
     async fn begin_call(mut self, phase: SagaPhase) -> Result<Self, HandlerError> {
@@ -441,4 +431,27 @@ fn no_reply<S: SagaState>(request_type: &str) -> HandlerError {
          event, so it names no request: let the request's handler return the reply, or send it with `ReplyTo`",
         S::NAME
     ))
+}
+
+/// Fails if the `fields` of a message have another tenant than the saga's start had, or another value for a field of the subject.
+fn check_fields<S: SagaState>(
+    journal: &Journal,
+    fields: impl IntoIterator<Item = (String, String)>,
+) -> Result<(), HandlerError> {
+    if S::IGNORE_SUBJECT_FIELDS {
+        return Ok(());
+    }
+    for (field, value) in fields {
+        if let Some(first) = journal.fields.get(&field).filter(|first| **first != value) {
+            return Err(HandlerError::reject(DeadReason::OtherTenant.because(format!(
+                    "the message has `{}` as its `{field}`, and its key finds a saga `{}` that was started with `{}`: put \
+                     `{field}` into the `key` of each `#[event(..)]` of the saga, or into the `saga_key` of its handlers. If both belong to one saga, add \
+                     `ignore_subject_fields = true` to `#[saga(..)]`",
+                    one_line(&value, 100),
+                    S::NAME,
+                    one_line(first, 100)
+                ))));
+        }
+    }
+    Ok(())
 }

@@ -30,7 +30,7 @@ const MAX_BYTES: usize = 1 << 20;
 pub trait SagaState: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name under which the database keeps the sagas of this type: 1 to 64 ASCII letters, digits, `-` and `_`.
     const NAME: &'static str;
-    /// Whether a message may have another value in its subject than the saga's start had, such as another `{tenant}`. By
+    /// Whether a message may have another tenant than the saga's start had, or another value in its subject. By
     /// default, such a message becomes a dead letter.
     const IGNORE_SUBJECT_FIELDS: bool = false;
     /// Whether reading the state may lose or change a value that was written. By default, such a state is not saved, and

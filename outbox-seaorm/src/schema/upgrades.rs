@@ -28,6 +28,11 @@ pub(crate) const UPGRADES: &[Upgrade] = &[
     EXEMPT_SUBJECTS,
     REWINDS,
     SOURCE_POSITIONS,
+    tenant_of("outbox_inbox", &[tenant_column("inbox_tenant")]),
+    tenant_of("outbox_attempt", &[tenant_column("attempt_tenant")]),
+    tenant_of("outbox_job", &[tenant_column("job_tenant")]),
+    tenant_of("outbox_entity_version", &[tenant_column("entity_tenant")]),
+    tenant_of("outbox_saga", &[tenant_column("request_tenant")]),
 ];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
@@ -252,6 +257,24 @@ const SOURCE_POSITIONS: Upgrade = Upgrade {
         sqlite: "TEXT",
     }],
 };
+
+/// The hash of the tenant to which a row belongs. `db/tenant.rs` describes its use.
+const fn tenant_of(table: &'static str, changes: &'static [Change]) -> Upgrade {
+    Upgrade {
+        table,
+        version: 3,
+        changes,
+    }
+}
+
+const fn tenant_column(name: &'static str) -> Change {
+    Change::AddColumn {
+        name,
+        postgres: "UUID",
+        mysql: "BINARY(16)",
+        sqlite: "BLOB",
+    }
+}
 
 /// The changes that bring one table to one version.
 #[doc(hidden)]

@@ -26,6 +26,8 @@ pub(crate) enum RequestState {
 pub(crate) struct StoredReply {
     pub(crate) format: ReplyFormat,
     pub(crate) payload: Bytes,
+    /// The hash of the request's tenant.
+    pub(crate) tenant: Option<Uuid>,
 }
 
 /// What is needed to decode a reply's payload. The column `journal` has it as JSON.

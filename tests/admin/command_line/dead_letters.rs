@@ -112,6 +112,27 @@ on_every_database! {
         consumer.stop().await;
     }
 
+    /// The new tenant selects the letter, and a change by key asks for it.
+    async fn the_headers_of_a_dead_letter_are_edited(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let cli = Cli::new(&shop.db.url);
+        let script = Script::new(|_, _| Act::Reject);
+        let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+        let message = shop.order_for(1, Some("ann")).await;
+        shop.await_dead_letters(1).await;
+        cli.says(&format!("dead edit {message} --header tenant"), 2, "NAME=VALUE").await;
+        cli.says(&format!("dead edit {message} --header tenant=acme"), 0, "edited and replayed").await;
+        cli.await_list("dead list --tenant acme", 1).await;
+        cli.says("dead discard --key ann --yes", 1, "--all-tenants").await;
+        cli.says("dead discard --key ann --all-tenants --dry-run", 0, "1 dead letter").await;
+        cli.says(&format!("dead edit {message} --remove-header tenant"), 0, "edited and replayed").await;
+        eventually("the third call", DEADLINE, async || script.starts(1) == 3).await;
+        shop.await_dead_letters(1).await;
+        cli.says("dead discard --key ann --yes", 0, "1 dead letter discarded").await;
+        relay.stop().await;
+        consumer.stop().await;
+    }
+
     /// Each way to select dead letters of the relay and of a consumer. Then the plan is what happens, after a confirmation.
     async fn a_dry_run_changes_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;

@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use outbox::{
-    Bus, Context, Dead, HandlerError, IntegrationEvent, PublishOptions, State, Tenant, handler,
-    handlers,
+    Bus, Context, Dead, HandlerError, IntegrationEvent, PublishOptions, State, handler, handlers,
     saga::{NewSaga, Saga, SagaState},
 };
 use outbox_core::periods::Periods;
@@ -67,7 +66,7 @@ pub(super) async fn a_publisher_renames_the_header_of_the_tenant(broker: Broker)
     }
 
     let mut scene = Scene::open(broker).await;
-    let imports = handlers![slow].concurrency_per_tenant(1, Tenant::header("tenant"));
+    let imports = handlers![slow].concurrency_per_tenant(1);
     let runtime = scene.runtime().consumer(imports);
     scene.deploy(runtime).await;
     for number in 0..60 {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Consumer, Replace, Tenant,
+    Consumer, Replace,
     admin::{Action, MessageFilter},
 };
 use outbox_tests::Operate;
@@ -69,7 +69,7 @@ async fn older_processes_finish_the_backlog_of_a_canary(cell: Cell) {
 }
 
 fn per_tenant(slots: u32) -> Consumer {
-    worker().concurrency_per_tenant(slots, Tenant::header("tenant"))
+    worker().concurrency_per_tenant(slots)
 }
 
 /// The limit rises, then counts keys instead of tenants, and is then removed.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use outbox::{
-    Consumer, HandlerError, Tenant,
+    Consumer, HandlerError,
     admin::{Action, MessageFilter, MessageState},
     handler, handlers,
 };
@@ -36,7 +36,7 @@ const SHORT: Step = Step::Sleep(Duration::from_millis(30));
 const ONE_AT_A_TIME: [fn(Consumer) -> Consumer; 3] = [
     |consumer| consumer.global_concurrency(1),
     |consumer| consumer.concurrency_per_key(1),
-    |consumer| consumer.concurrency_per_tenant(1, Tenant::header("tenant")),
+    |consumer| consumer.concurrency_per_tenant(1),
 ];
 
 async fn a_global_limit_holds_across_processes(cell: Cell) {

@@ -4,7 +4,7 @@ use std::{slice::from_ref, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use outbox::{
-    Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State, Tenant,
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State,
     admin::{
         Action, Component, LocatedState, MessageFilter, MessageRef, MessageState, Selection,
         SubjectCount,
@@ -130,7 +130,7 @@ async fn publish_exports(bus: &Bus, format: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_warns_of_a_key_without_its_tenant() {
+async fn a_plan_refuses_a_key_without_its_tenant() {
     #[derive(Serialize, Deserialize, IntegrationEvent)]
     #[event(subject = "shop.{tenant}.invoices.print", key = number)]
     struct Print {
@@ -154,14 +154,15 @@ async fn a_plan_warns_of_a_key_without_its_tenant() {
 
     let mut filter = MessageFilter::default();
     filter.key = Some("7".to_owned());
-    for (tenant, count) in [(None, 2), (Some("a".to_owned()), 1)] {
-        filter.tenant = tenant;
-        let cancel = Action::Cancel(filter.clone().into());
-        let plan = world.admin().plan(cancel).await.unwrap();
-        assert_eq!(plan.messages().len(), count);
-        let has_warning = plan.warnings().concat().contains("this key in all tenants");
-        assert_eq!(has_warning, filter.tenant.is_none(), "{plan:?}");
-    }
+    let admin = world.admin();
+    let refusal = admin
+        .plan(Action::Cancel(filter.clone().into()))
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("(`a`, `b`)"), "{refusal}");
+    filter.tenant = Some("a".to_owned());
+    let plan = admin.plan(Action::Cancel(filter.into())).await.unwrap();
+    assert_eq!(plan.messages().len(), 1);
 }
 
 on_direct_brokers!(
@@ -177,7 +178,7 @@ async fn a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel(cell: Cell)
     let calls = Exports::default();
     let service = |name| Bus::new(name, world.db.connection.clone());
     let start = async || {
-        let limited = handlers![export].concurrency_per_tenant(2, Tenant::subject_field("tenant"));
+        let limited = handlers![export].concurrency_per_tenant(2);
         let shop = service("shop")
             .runtime()
             .state(Arc::clone(&calls))

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use outbox::{
-    Tenant,
-    admin::{MessageFilter, MessageState},
-};
+use outbox::admin::{MessageFilter, MessageState};
 use outbox_core::broker::{PublishingBroker, WireMessage};
 use outbox_tests::eventually;
 
@@ -36,9 +33,7 @@ fn of_tenant(tenant: &str, number: i64, steps: &[Step]) -> WireMessage {
 async fn a_job_overtakes_the_burst_of_a_tenant_whose_calls_hang(cell: Cell) {
     let mut workers = Workers::open(cell).await;
     workers
-        .start(1, || {
-            worker().concurrency_per_tenant(16, Tenant::header("Tenant"))
-        })
+        .start(1, || worker().concurrency_per_tenant(16))
         .await;
     let world = &workers.world;
     let burst = Vec::from_iter((1..=BURST).map(|number| of_tenant("large", number, &[Step::Hang])));
@@ -64,11 +59,7 @@ async fn a_job_overtakes_the_burst_of_a_tenant_whose_calls_hang(cell: Cell) {
 async fn the_slow_failures_of_a_tenant_do_not_delay_the_retry_of_another(cell: Cell) {
     const DELAY: Duration = Duration::from_secs(2);
     let mut workers = Workers::open(cell).await;
-    let per_tenant = || {
-        worker()
-            .concurrency(9)
-            .concurrency_per_tenant(8, Tenant::header("Tenant"))
-    };
+    let per_tenant = || worker().concurrency(9).concurrency_per_tenant(8);
     workers.start(1, per_tenant).await;
     let world = &workers.world;
     let slow_failure = [Step::Sleep(Duration::from_secs(2)), Step::RetryAfter];

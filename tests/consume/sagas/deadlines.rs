@@ -61,7 +61,7 @@ on_every_database! {
     }
 
     async fn a_deadline_that_is_already_on_its_way_is_dropped(db: TestDatabase) {
-        let hold = middleware::from_fn(async |_: Delivery, _: Next| Err(Unavailable::with_delay("not yet", HOUR).into()));
+        let hold = middleware::from_fn(async |_: Delivery, _: Next| Err(Unavailable::with_delay("not yet", HOUR)));
         let desk = Desk::open(&db, [handlers![open, change], handlers![remind].named("reminders").layer(hold)]).await;
         for (key, next) in [
             ("kept", changed("kept", Change::Add(1))),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use outbox::{Consumer, HandlerError, IntegrationEvent, Replace, State, Tenant, handler, handlers};
+use outbox::{Consumer, HandlerError, IntegrationEvent, Replace, State, handler, handlers};
 use outbox_tests::Database;
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,8 @@ const VARIANTS: [Variant; 5] = [
     ("`concurrency_per_key(4)`", |consumer| {
         consumer.concurrency_per_key(4)
     }),
-    ("`concurrency_per_tenant(8, ..)`", |consumer| {
-        consumer.concurrency_per_tenant(8, Tenant::subject_field("tenant"))
+    ("`concurrency_per_tenant(8)`", |consumer| {
+        consumer.concurrency_per_tenant(8)
     }),
     ("`latest_per_key(..)`", |consumer| {
         consumer.latest_per_key(Replace::AnyPayload)

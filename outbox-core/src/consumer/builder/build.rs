@@ -15,7 +15,10 @@ use crate::{
         subjects::subscribed,
     },
     handler::{StateMap, VersionScope},
-    middleware::{BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Stack, without_inbox},
+    middleware::{
+        BoxedService, DeliveryLayer, DeliveryService, InboxLayer, Stack, TransactionLayer,
+        without_inbox,
+    },
     name,
     policy::DeadKeyPolicy,
     store::{ConnectionShare, InboxStore, largest_share},
@@ -25,6 +28,13 @@ use crate::{
 const MESSAGE_CONCURRENCY: usize = 16;
 const SHARED_TRANSACTION_CONCURRENCY: usize = 4;
 const BATCH_CONCURRENCY: usize = 2;
+
+/// The layers that a runtime adds to each of its consumers.
+#[derive(Default)]
+pub(crate) struct RuntimeLayers {
+    pub(crate) outer: Vec<Box<dyn DeliveryLayer>>,
+    pub(crate) inner: Vec<Box<dyn TransactionLayer>>,
+}
 
 /// A consumer that is ready to run.
 pub(crate) struct BuiltConsumer {
@@ -38,14 +48,13 @@ pub(crate) struct BuiltConsumer {
 impl Consumer {
     /// Checks the consumer and composes its service.
     ///
-    /// `inboxes` is the number of the runtime's consumers that have an inbox. `layers` are the runtime's layers, which
-    /// wrap each consumer.
+    /// `inboxes` is the number of the runtime's consumers that have an inbox.
     pub(crate) fn build<S: InboxStore>(
         mut self,
         bus: &Bus<S>,
         state: &StateMap,
         inboxes: usize,
-        layers: &[Box<dyn DeliveryLayer>],
+        layers: &RuntimeLayers,
         saga_events: &Arc<SagaEvents>,
     ) -> Result<BuiltConsumer, ConsumerError> {
         for change in &self.change_options {
@@ -69,17 +78,28 @@ impl Consumer {
         self.check_limits().map_err(refuse)?;
         self.check_inheritance().map_err(refuse)?;
         self.check_order().map_err(refuse)?;
-        let mut limits = self.limits.build(&handlers).map_err(refuse)?;
+        let mut limits = self
+            .limits
+            .build(&handlers, bus.tenant_name())
+            .map_err(refuse)?;
         limits.has_rate_limit = !self.call_intervals.is_empty();
         for handler in &self.handlers {
             self.check(handler, bus.store(), state).map_err(refuse)?;
         }
-        let service = self.service(bus).map_err(|why| refuse(why.to_owned()))?;
-        let outer = self.outer.iter().chain(layers);
+        // The consumer that stores replies runs no code of the user, and has no transaction.
+        let inner = if self.declarations().is_built_in {
+            &[]
+        } else {
+            layers.inner.as_slice()
+        };
+        let service = self
+            .service(bus, inner)
+            .map_err(|why| refuse(why.to_owned()))?;
+        let outer = self.outer.iter().chain(&layers.outer);
         let connections =
             largest_share(bus.store().handler_connections(), inboxes.saturating_sub(1));
         Ok(BuiltConsumer {
-            settings: self.settings::<S>(bus.service(), subjects, limits, connections, saga_events),
+            settings: self.settings(bus, subjects, limits, connections, saga_events),
             service: outer.fold(service, |service, layer| layer.wrap(service)),
             state: state.clone(),
             connections: self.mode.has_inbox().then(|| bus.budget().join()),
@@ -115,17 +135,20 @@ impl Consumer {
     }
 
     /// Composes the service that the outer layers wrap: the inbox, the inner layers and the router.
-    fn service<S: InboxStore>(&self, bus: &Bus<S>) -> Result<DeliveryService, &'static str> {
+    fn service<S: InboxStore>(
+        &self,
+        bus: &Bus<S>,
+        of_runtime: &[Box<dyn TransactionLayer>],
+    ) -> Result<DeliveryService, &'static str> {
+        let inner = || {
+            let layers = self.inner.iter().chain(of_runtime);
+            layers.fold(BoxedService::new(self.router()), |service, layer| {
+                layer.wrap(service)
+            })
+        };
         match self.stacks.as_slice() {
-            [] if self.mode.has_inbox() => {
-                let router = BoxedService::new(self.router());
-                let inner = self
-                    .inner
-                    .iter()
-                    .fold(router, |service, layer| layer.wrap(service));
-                Ok(InboxLayer::new(bus).layer(inner).into_service())
-            }
-            [] if self.inner.is_empty() => Ok(without_inbox(bus, self.router())),
+            [] if self.mode.has_inbox() => Ok(InboxLayer::new(bus).layer(inner()).into_service()),
+            [] if self.inner.is_empty() => Ok(without_inbox(bus, inner())),
             [] => Err(
                 "it has no inbox, so there is no transaction: use `layer` instead of `layer_in_transaction`",
             ),
@@ -135,7 +158,12 @@ impl Consumer {
             [_] if !self.inner.is_empty() => Err(
                 "it has `stack` and `layer_in_transaction`: move the layer into the stack, after `InboxLayer`",
             ),
-            [stack] if stack.uses_only(bus.id()) => Ok(stack.service.clone()),
+            [stack] if stack.uses_only(bus.id()) => {
+                if !of_runtime.is_empty() {
+                    stack.router.replace(inner());
+                }
+                Ok(stack.service.clone())
+            }
             [_] => Err(
                 "its `stack` needs the inbox of the runtime's bus: pass that bus to `InboxLayer::new`",
             ),
@@ -147,7 +175,7 @@ impl Consumer {
     /// consumer can get.
     fn settings<S: InboxStore>(
         &self,
-        service: &str,
+        bus: &Bus<S>,
         subjects: Vec<String>,
         limits: ConsumerLimits,
         connections: usize,
@@ -182,6 +210,7 @@ impl Consumer {
                 handler.requirements.borrowed::<S>(),
                 self.per_transaction,
                 self.announcements,
+                handler.info.tenant_token(bus.tenant_name()),
             );
             (handler.info.route, settings)
         });
@@ -215,7 +244,8 @@ impl Consumer {
                 .then(|| self.on_dead_event.unwrap_or_default()),
             has_explicit_block: self.on_dead_event == Some(DeadKeyPolicy::Block),
             consumer_limits: limits,
-            sagas: saga_routing(service, self.handlers()),
+            sagas: saga_routing(bus.service(), self.handlers()),
+            tenant_name: Arc::clone(bus.tenant_name()),
             saga_events: Arc::clone(saga_events),
         }
     }
@@ -226,7 +256,7 @@ impl Consumer {
             BATCH_CONCURRENCY
         } else if self.shares_transactions() {
             SHARED_TRANSACTION_CONCURRENCY
-        } else if let Some((slots, _)) = self.limits.per_tenant {
+        } else if let Some(slots) = self.limits.per_tenant {
             // One tenant must leave room for the others.
             MESSAGE_CONCURRENCY.max((slots as usize).saturating_mul(2))
         } else {

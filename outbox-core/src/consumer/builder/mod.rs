@@ -10,11 +10,10 @@ use std::{fmt, time::Duration};
 
 use tower::service_fn;
 
-pub(crate) use self::build::BuiltConsumer;
+pub(crate) use self::build::{BuiltConsumer, RuntimeLayers};
 use super::{
     limit_options::LimitOptions,
     settings::{AnnouncementOptions, ConsumerMode, DeadDetails, ExpectedFailures},
-    tenant::Tenant,
 };
 use crate::{
     broker::{Replace, StartAt},
@@ -285,21 +284,13 @@ impl Consumer {
     ///
     /// This is [`concurrency_per_key`](Self::concurrency_per_key) with the tenant in place of the key, so the events
     /// keep their keys. The tenants take turns: a message of another tenant overtakes a burst.
-    ///
-    /// ```
-    /// # extern crate outbox_core as outbox;
-    /// use outbox::{Consumer, Tenant};
-    ///
-    /// fn fair(consumer: Consumer) -> Consumer {
-    ///     consumer.concurrency_per_tenant(4, Tenant::header("tenant"))
-    /// }
-    /// ```
+    /// All messages without a [tenant](crate::Envelope::tenant) count as one tenant.
     ///
     /// Keep `messages` below [`concurrency`](Self::concurrency). Otherwise one tenant whose calls hang can occupy a
     /// whole process, and the runtime logs a warning. The default concurrency is therefore at least twice `messages`,
     /// unless the handlers lack connections for that.
-    pub fn concurrency_per_tenant(mut self, messages: u32, tenant: Tenant) -> Self {
-        self.limits.per_tenant = Some((messages, tenant));
+    pub const fn concurrency_per_tenant(mut self, messages: u32) -> Self {
+        self.limits.per_tenant = Some(messages);
         self
     }
 
@@ -503,7 +494,8 @@ impl Consumer {
     }
 
     /// Adds a layer around the handlers, inside the inbox. It sees only new messages, with their transaction. If the
-    /// handler takes no transaction, the layer sees no open transaction either.
+    /// handler takes no transaction, the layer sees no open transaction either. [`prepare`](crate::middleware::prepare) also
+    /// reaches the transactions that begin later.
     pub fn layer_in_transaction(mut self, layer: impl TransactionLayer) -> Self {
         self.inner.push(Box::new(layer));
         self
@@ -534,7 +526,7 @@ impl Consumer {
     pub fn stack<T: Stack>(mut self, build: impl FnOnce(Router) -> T) -> Self {
         let router = self.router();
         self.stacks
-            .push(build_stack(|| build(router).into_service()));
+            .push(build_stack(router, |router| build(router).into_service()));
         self
     }
 }

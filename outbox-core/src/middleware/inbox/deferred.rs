@@ -36,8 +36,8 @@ pub(super) async fn handle<S: InboxStore>(
     mut inner: TransactionService,
 ) -> Result<DeliveryOutcome, BoxError> {
     let mut recorded = look_up(&session, &delivery).await?;
-    if recorded.contains(&Recorded::ReusedId) {
-        delivery = with_second_key(&delivery)?;
+    if recorded.iter().any(|recorded| recorded.is_taken()) {
+        delivery = with_second_key(&delivery, &recorded)?;
         recorded = look_up(&session, &delivery).await?;
     }
     let Some(new) = delivery.only_new(&recorded)? else {
@@ -171,6 +171,8 @@ async fn begin_for_handler<S: InboxStore>(
     if session.has_failed_before(&delivery, Some(tx.get())).await? {
         return Err(StoreError::new(StoreErrorKind::Busy, RECORD, FAILED_BEFORE));
     }
+    tx.prepare(&session.call_state.job.begin_rule.preparations())
+        .await?;
     Ok(Box::new(tx))
 }
 

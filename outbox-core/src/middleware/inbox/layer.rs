@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures_util::{TryFutureExt, future::BoxFuture};
+use futures_util::future::BoxFuture;
 use tower::{Layer, Service, ServiceExt, service_fn};
 
 use super::{deferred, session::InboxSession, shared, transaction};
@@ -17,7 +17,7 @@ use crate::{
     handler::EventSink,
     middleware::{
         BoxedService, Delivery, DeliveryOutcome, DeliveryService, HandledDelivery, InboxMode,
-        MessageOutcome, Router, TransactionalDelivery,
+        MessageOutcome, NotReady, Router, TransactionService, TransactionalDelivery,
     },
     store::{InboxStore, Store},
 };
@@ -65,6 +65,7 @@ tokio::task_local! {
 /// A stack that the user has composed.
 pub(crate) struct BuiltStack {
     pub(crate) service: DeliveryService,
+    pub(crate) router: Router,
     /// The bus of each inbox in the stack.
     inbox_buses: Vec<BusId>,
 }
@@ -80,12 +81,16 @@ impl BuiltStack {
 ///
 /// The finished stack is an opaque service, so the inboxes in it cannot be inspected. So each inbox registers in
 /// [`INBOXES`] when it is created.
-pub(crate) fn build_stack(build: impl FnOnce() -> DeliveryService) -> BuiltStack {
+pub(crate) fn build_stack(
+    router: Router,
+    build: impl FnOnce(Router) -> DeliveryService,
+) -> BuiltStack {
     INBOXES.sync_scope(RefCell::default(), || {
-        let service = build();
+        let service = build(router.clone());
         let inbox_buses = INBOXES.with(RefCell::take);
         BuiltStack {
             service,
+            router,
             inbox_buses,
         }
     })
@@ -130,13 +135,20 @@ where
     }
 }
 
-/// Returns the service of a consumer that has no inbox. It calls the router, and reports each message as handled.
-pub(crate) fn without_inbox<S: Store>(bus: &Bus<S>, router: Router) -> DeliveryService {
-    let sink = EventSink::new(Arc::new(bus.clone()));
+/// Returns the service of a consumer that has no inbox. It calls `inner`, and reports each message as handled.
+pub(crate) fn without_inbox<S: Store>(bus: &Bus<S>, inner: TransactionService) -> DeliveryService {
+    let bus = Arc::new(bus.clone());
+    let sink = EventSink::new(Arc::clone(&bus));
     BoxedService::new(service_fn(move |delivery: Delivery| {
         let outcome = DeliveryOutcome(vec![MessageOutcome::Handled; delivery.messages.len()]);
         let request = TransactionalDelivery::new(delivery, sink.clone(), Arc::default());
-        router.clone().oneshot(request).map_ok(|_| outcome)
+        let bus = Arc::clone(&bus);
+        let inner = inner.clone();
+        async move {
+            request.prepare_with(bus.preparations()).await?;
+            let mut inner = inner.ready_oneshot().await.map_err(NotReady)?;
+            inner.call(request).await.map(|_| outcome)
+        }
     }))
 }
 

@@ -13,7 +13,7 @@ use crate::{
         CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
         TransactionOwner, TransactionService, TransactionalDelivery,
     },
-    store::{CallFailure, Caller, InboxStore, InboxWriter, Recorded, TxGuard},
+    store::{CallFailure, CallerKind, InboxStore, InboxWriter, Recorded, TxGuard},
 };
 
 const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to another delivery";
@@ -49,13 +49,15 @@ impl<S: InboxStore> InboxSession<S> {
             .call_state
             .job
             .begin_rule
-            .note_caller(Caller::Handler);
+            .note_caller(CallerKind::Handler);
         // The first message was fetched first.
         let server = delivery
             .messages
             .iter()
             .find_map(|message| message.ordered_on);
-        let writer = InboxWriter::new(Arc::clone(delivery.inbox())).only_on(server);
+        let writer = InboxWriter::new(Arc::clone(delivery.inbox()))
+            .only_on(server)
+            .with_isolation(delivery.isolation);
         if let TransactionOwner::Inbox { borrowed } = delivery.owner {
             writer.set_borrowed(borrowed);
         }
@@ -138,7 +140,11 @@ impl<S: InboxStore> InboxSession<S> {
         #[cfg(feature = "failpoints")]
         let called = delivery.with_messages(Arc::clone(&delivery.messages));
         let request = TransactionalDelivery::new(delivery, self.sink.clone(), cell);
-        let result = inner.call(request).await.and_then(|handled| {
+        let calling = async move {
+            request.prepare_with(self.bus.preparations()).await?;
+            inner.call(request).await
+        };
+        let result = calling.await.and_then(|handled| {
             #[cfg(feature = "failpoints")]
             self.inject_faults(&called)?;
             let is_ours = |cell: &mut _| Arc::ptr_eq(&handled.0.transaction, cell);
@@ -274,13 +280,20 @@ impl<S: InboxStore> Drop for AbortGuard<'_, S> {
 ///
 /// This is done only if an operator has replayed the message from a `reused-id` dead letter, and has thus confirmed
 /// that it is no copy. Any other message fails with `ReusedId`, and becomes such a dead letter.
-pub(super) fn with_second_key(delivery: &Delivery) -> Result<Delivery, DeliveryError> {
+pub(super) fn with_second_key(
+    delivery: &Delivery,
+    recorded: &[Recorded],
+) -> Result<Delivery, DeliveryError> {
     let message = delivery.first();
-    if !message.may_reuse_id() {
-        return Err(DeliveryError::reused_id(&message.envelope));
-    }
+    let is_of_other_tenant = recorded.contains(&Recorded::OtherTenant);
+    let key = match (message.may_reuse_id(), is_of_other_tenant) {
+        (false, false) => return Err(DeliveryError::reused_id(&message.envelope)),
+        (false, true) => return Err(DeliveryError::id_of_other_tenant()),
+        (true, false) => message.key,
+        (true, true) => message.key.of_own_tenant(),
+    };
     Ok(delivery.with_messages(Arc::new([ReceivedMessage {
-        key: message.key.apart(),
+        key: key.apart(),
         ..message.clone()
     }])))
 }

@@ -9,7 +9,7 @@ use super::session::{InboxSession, InboxTransaction, roll_back, with_second_key}
 use crate::{
     error::BoxError,
     middleware::{Delivery, DeliveryError, DeliveryOutcome, TransactionService},
-    store::{InboxStore, Recorded},
+    store::InboxStore,
 };
 
 pub(super) async fn handle<S: InboxStore>(
@@ -22,8 +22,8 @@ pub(super) async fn handle<S: InboxStore>(
     let keys = delivery.keys();
     let begun = session.begin(store.begin_recorded(writer, &keys)).await;
     let InboxTransaction { tx, mut recorded } = begun.map_err(DeliveryError::from)?;
-    if recorded.contains(&Recorded::ReusedId) {
-        delivery = with_second_key(&delivery)?;
+    if recorded.iter().any(|recorded| recorded.is_taken()) {
+        delivery = with_second_key(&delivery, &recorded)?;
         let again = store.record(tx.get(), writer, &delivery.keys()).await;
         recorded = again.map_err(DeliveryError::from)?;
     }

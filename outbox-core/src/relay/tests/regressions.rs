@@ -186,6 +186,7 @@ impl Store for Fake {
         _: &(),
         _: Uuid,
         _: Cancellation,
+        _: Option<&str>,
     ) -> Result<(), StoreError> {
         Ok(())
     }
@@ -198,7 +199,12 @@ impl Store for Fake {
         Ok(None)
     }
 
-    async fn cancel_timer(&self, _: &(), _: &TimerRef) -> Result<Cancellation, StoreError> {
+    async fn cancel_timer(
+        &self,
+        _: &(),
+        _: &TimerRef,
+        _: Option<&str>,
+    ) -> Result<Cancellation, StoreError> {
         Ok(Cancellation::TooLate)
     }
     async fn begin(&self, _: PoolKind) -> Result<(), StoreError> {

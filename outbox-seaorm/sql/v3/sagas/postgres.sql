@@ -1,3 +1,7 @@
+ALTER TABLE "outbox_saga" ADD COLUMN request_tenant UUID;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_saga', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_saga' AND version = 3);
+
 DO $revoke$ DECLARE entry record; BEGIN FOR entry IN
 WITH anonymous AS (
     SELECT oid, quote_ident(rolname) AS name FROM pg_roles WHERE rolname NOT IN (current_user, session_user) AND (

@@ -5,12 +5,17 @@ use std::{
     time::SystemTime,
 };
 
-use outbox_core::broker::{DeadLetter, DeadReason};
+use outbox_core::{
+    broker::{DeadLetter, DeadReason},
+    store::{ConsumerDescription, SubjectRecord},
+    wire,
+};
 
 use crate::{
     admin::{
         error::AdminError,
         handle::Admin,
+        matcher::tenant_of,
         plan::{ChangeResult, MessageLocation, PlannedMessage},
         sql::{queued, settled::Settlements},
         waiting::BacklogPlace,
@@ -36,27 +41,16 @@ impl Admin {
     ) -> Result<Vec<ChangeResult>, AdminError> {
         let store = self.store();
         let recorded = subscriptions::read(store).await?;
+        let tenant = messages.first().and_then(|message| message.only_tenant);
+        let consumers = self.latest_descriptions().await?;
         let in_consumer = |consumer, inbox| OperatorCancellation {
+            tenant,
             store,
             consumer,
             inbox,
             entry,
         };
-        let mut by_consumer: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for message in messages {
-            let consumer = message.consumer.as_deref().unwrap_or(ALL_CONSUMERS);
-            // A running or retrying message has no known subject. A mark in a further inbox of its consumer has no effect.
-            let inboxes = match &message.subject {
-                Some(subject) => vec![recorded.inbox(consumer, subject)],
-                None => recorded.inboxes_in_use(consumer),
-            };
-            for inbox in inboxes {
-                by_consumer
-                    .entry((consumer, inbox))
-                    .or_default()
-                    .push(message);
-            }
-        }
+        let by_consumer = by_inbox(messages, &recorded);
         for ((consumer, inbox), own) in &by_consumer {
             for chunk in own.chunks(LOADED) {
                 let seqs = Vec::from_iter(chunk.iter().copied().filter_map(queue_seq));
@@ -71,6 +65,7 @@ impl Admin {
                 for page in pages {
                     let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
                     let mut letters = self.letters_of_waiting(consumer, page).await?;
+                    state_tenants(&consumers, consumer, &mut letters);
                     self.fail_waiting_requests(&mut letters).await?;
                     in_consumer(consumer, inbox).cancel(&ids, &letters).await?;
                 }
@@ -156,7 +151,7 @@ impl Admin {
         for (planned_id, stored) in ids.into_iter().zip(loaded) {
             let Some(mut stored) = stored else { continue };
             // A backfill can have given the number in the queue to another message.
-            let envelope = outbox_core::wire::incoming(&stored.message, stored.origin.stored_at);
+            let envelope = wire::incoming(&stored.message, stored.origin.stored_at);
             if envelope.ok().map(|envelope| envelope.id) != planned_id {
                 continue;
             }
@@ -185,4 +180,46 @@ fn queue_seq(message: &PlannedMessage) -> Option<i64> {
         MessageLocation::Waiting(BacklogPlace::Queue(seq)) => Some(seq),
         _ => None,
     }
+}
+
+/// Records in each letter the tenant that `consumer` would have found in its message.
+fn state_tenants(
+    consumers: &BTreeMap<String, ConsumerDescription>,
+    consumer: &str,
+    letters: &mut [DeadLetter],
+) {
+    for DeadLetter { message, .. } in letters {
+        let event_type = wire::event_type(message);
+        let tenant = tenant_of(
+            consumers,
+            Some(consumer),
+            &event_type,
+            &message.subject,
+            &message.headers,
+        );
+        wire::state_tenant(&mut message.headers, tenant.as_deref());
+    }
+}
+
+/// Groups `messages` by their consumer and its inbox.
+fn by_inbox<'a>(
+    messages: &'a [PlannedMessage],
+    recorded: &'a SubjectRecord,
+) -> BTreeMap<(&'a str, &'a str), Vec<&'a PlannedMessage>> {
+    let mut by_consumer: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for message in messages {
+        let consumer = message.consumer.as_deref().unwrap_or(ALL_CONSUMERS);
+        // A running or retrying message has no known subject. A mark in a further inbox of its consumer has no effect.
+        let inboxes = match &message.subject {
+            Some(subject) => vec![recorded.inbox(consumer, subject)],
+            None => recorded.inboxes_in_use(consumer),
+        };
+        for inbox in inboxes {
+            by_consumer
+                .entry((consumer, inbox))
+                .or_default()
+                .push(message);
+        }
+    }
+    by_consumer
 }

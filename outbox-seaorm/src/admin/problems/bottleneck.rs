@@ -119,7 +119,7 @@ fn describe_group(consumer: &ConsumerDescription, message: &WireMessage) -> Stri
         Some(tenant) => format!("belong to tenant `{}`", one_line(tenant, 200)),
         None => format!(
             "lack the header `{}`, and so count as one tenant",
-            consumer.tenant_header.as_deref().unwrap_or_default()
+            consumer.tenant_name()
         ),
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outbox_core::{
     error::StoreError,
     store::{HeldReason, HeldRow},
-    wire,
+    tenant, wire,
 };
 use sea_orm::Statement;
 
@@ -152,6 +152,9 @@ pub(crate) async fn cancel(
             cancellation::ALL_CONSUMERS,
             &[timer.row.id],
             cancellation::TIMER,
+            wire::stated_tenant_of_row(&timer.row.headers)
+                .as_deref()
+                .map(tenant::id),
         );
         store.insert_new(CHANGE, record, cancellation::KEY).await?;
     }
@@ -182,9 +185,15 @@ pub(crate) async fn erase(store: &SeaOrm, held: &HeldRow) -> Result<bool, StoreE
     give_up(store, held, delete).await
 }
 
-/// Returns the statements that replace an event's payload, and keep the old payload in a row with the reason
+/// Returns the statements that replace an event's payload and headers, and keep the old ones in a row with the reason
 /// `superseded`.
-pub(crate) fn edit(store: &SeaOrm, id: i64, payload: &[u8], entry: i64) -> [Statement; 2] {
+pub(crate) fn edit(
+    store: &SeaOrm,
+    id: i64,
+    payload: &[u8],
+    headers: &str,
+    entry: i64,
+) -> [Statement; 2] {
     let table = &store.tables().held;
     let kept = format!("{MESSAGE}, occurred_at, service, target, attempts, held_at, changed_at");
     let keep = format!(
@@ -192,9 +201,12 @@ pub(crate) fn edit(store: &SeaOrm, id: i64, payload: &[u8], entry: i64) -> [Stat
          FROM {table} WHERE id = ?",
         store.now()
     );
-    let replace = format!("UPDATE {table} SET payload = ? WHERE id = ?");
+    let replace = format!("UPDATE {table} SET payload = ?, headers = ? WHERE id = ?");
     [
         store.sql(&keep, vec![entry.into(), id.into()]),
-        store.sql(&replace, vec![payload.to_vec().into(), id.into()]),
+        store.sql(
+            &replace,
+            vec![payload.to_vec().into(), headers.into(), id.into()],
+        ),
     ]
 }

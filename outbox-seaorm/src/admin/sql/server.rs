@@ -9,10 +9,7 @@ use outbox_core::{
 
 use crate::{
     SeaOrm,
-    db::{
-        clock::time_micros,
-        error::{DatabaseError, cause},
-    },
+    db::{clock::time_micros, error::is_denied},
 };
 
 const SERVER: &str = "read the database's settings";
@@ -90,6 +87,10 @@ pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, S
             if table == &tables.migration || table == &tables.installation {
                 continue;
             }
+            // Without this right, the audit log keeps its old entries.
+            if right == "DELETE" && [&tables.audit_log, &tables.audit_message].contains(&table) {
+                continue;
+            }
             let statement = match right {
                 "INSERT" => format!("INSERT INTO {table} ({column}) VALUES (NULL)"),
                 "UPDATE" => format!("UPDATE {table} SET {column} = {column}"),
@@ -112,11 +113,4 @@ pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, S
         }
     }
     Ok(missing)
-}
-
-fn is_denied(error: &StoreError) -> bool {
-    matches!(
-        cause(error).and_then(DatabaseError::code),
-        Some("42501" | "1142" | "1143")
-    )
 }

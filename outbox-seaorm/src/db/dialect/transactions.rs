@@ -92,11 +92,27 @@ pub(crate) trait TransactionSql {
         None
     }
 
+    /// Returns the statements that keep a handler's `SET` of the search path or the role from outlasting its message.
+    fn session_keeper(&self) -> Option<SessionKeeper> {
+        None
+    }
+
     /// Returns the statement that undoes [`transaction_settings`](Self::transaction_settings) and
     /// [`limit_idle`](Self::limit_idle). `None` if the end of the transaction undoes them.
     fn reset_settings(&self) -> Option<&'static str> {
         None
     }
+}
+
+/// Statements that return no row, so that each can share a round trip.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SessionKeeper {
+    /// Remembers the settings until the transaction ends.
+    pub(crate) save: &'static str,
+    /// Returns to the remembered settings at once.
+    pub(crate) restore: &'static str,
+    /// Returns to them when the transaction commits. Deferred triggers still see the handler's settings.
+    pub(crate) restore_at_commit: &'static str,
 }
 
 /// The way in which a server returns a value that outbox has chosen. The value has no quote and no backslash.

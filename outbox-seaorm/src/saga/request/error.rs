@@ -40,7 +40,7 @@ pub enum ReplyError {
     /// This service has no committed request with this id.
     #[error(
         "request {0} is not known: commit its transaction before you wait for the reply. The request is also unknown \
-         after a rollback, in another service, and `inbox_retention` after its outcome"
+         after a rollback, in another service, for another tenant, and `inbox_retention` after its outcome"
     )]
     Unknown(Uuid),
     /// The id belongs to a request with another type of reply.

@@ -3,8 +3,8 @@
 use std::{fmt, marker::PhantomData, sync::Weak, time::Duration};
 
 use outbox_core::{
-    Dead, DeadMessage, IntegrationEvent, PublishOptions, PublishTx, Request, error::PublishError,
-    internal::RequestFailure, store::UnitOfWork, wire::decode_payload,
+    Dead, DeadMessage, IntegrationEvent, PublishOptions, PublishTx, Request, current_tenant,
+    error::PublishError, internal::RequestFailure, store::UnitOfWork, tenant, wire::decode_payload,
 };
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -46,7 +46,7 @@ impl Bus {
     /// # Errors
     ///
     /// As [`request`](Self::request). [`ReusedId`](outbox_core::error::PublishErrorKind::ReusedId) if an earlier request
-    /// has the same id, and another subject or payload.
+    /// has the same id, and another tenant, subject or payload.
     pub async fn request_with<'a, Q: Request>(
         &'a self,
         tx: impl PublishTx<'a, SeaOrm>,
@@ -68,6 +68,8 @@ impl Bus {
             .await?;
         Ok(PendingReply {
             transaction: unit.map(UnitOfWork::while_open).unwrap_or_default(),
+            // The options or the subject can have given the request another tenant than the caller's.
+            tenant: None,
             ..self.reply(id)
         })
     }
@@ -79,6 +81,7 @@ impl Bus {
             store: self.store().clone(),
             id,
             transaction: Weak::new(),
+            tenant: current_tenant().as_deref().map(tenant::id),
             request: PhantomData,
         }
     }
@@ -95,6 +98,8 @@ pub struct PendingReply<Q> {
     id: Uuid,
     /// This can be upgraded while the request's transaction is known to be open.
     transaction: Weak<()>,
+    /// The hash of the caller's tenant.
+    tenant: Option<Uuid>,
     request: PhantomData<fn() -> Q>,
 }
 
@@ -161,6 +166,11 @@ impl<Q: Request> PendingReply<Q> {
         match state {
             RequestState::Waiting | RequestState::Unreadable => Ok(None),
             RequestState::Unknown => Err(ReplyError::Unknown(self.id)),
+            RequestState::Replied(outcome) | RequestState::Failed(outcome)
+                if tenant::differ(outcome.tenant, self.tenant) =>
+            {
+                Err(ReplyError::Unknown(self.id))
+            }
             RequestState::Replied(reply) => self.decode_as(reply).map(Some),
             RequestState::Failed(announcement) => {
                 let dead: Dead<Q> = self.decode_as(announcement)?;

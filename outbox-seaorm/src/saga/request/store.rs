@@ -86,14 +86,15 @@ async fn store_outcome(
     let id = own_request_id(store, request);
     let table = &store.tables().saga;
     let now = store.now();
+    let tenant = message.tenant().map(outbox_core::tenant::id);
     let update = sql!(
         "UPDATE {table} SET state = ${message.payload}, journal = ${journal}, status = '{status}', status_at = {now}, \
          due_at = NULL WHERE id = ${id} AND status = '{REQUESTED}'"
     );
     // The row is missing if an operator has deleted it, or if another program has asked in this service's name.
     let insert = sql!(
-        "INSERT INTO {table} (state, journal, id, name, service, status, started_at, status_at) \
-         VALUES (${message.payload}, ${journal}, ${id}, ${request_type}, {store.service.literal()}, '{status}', {now}, {now})"
+        "INSERT INTO {table} (state, journal, id, name, request_tenant, service, status, started_at, status_at) \
+         VALUES (${message.payload}, ${journal}, ${id}, ${request_type}, ${tenant}, {store.service.literal()}, '{status}', {now}, {now})"
     );
     let upsert = Upsert {
         update: store.statement(update),

@@ -175,8 +175,9 @@ pub(super) async fn read(
     row_ids: &[Uuid],
 ) -> Result<HashMap<Uuid, RequestState>, StoreError> {
     let ids = Fragment::list(padded(row_ids));
-    let select =
-        sql!("SELECT id, status, state, journal FROM {store.tables().saga} WHERE id IN ({ids})");
+    let select = sql!(
+        "SELECT id, status, state, journal, request_tenant FROM {store.tables().saga} WHERE id IN ({ids})"
+    );
     let read_row = |row: SqlRow<'_>| Ok((row.get("id")?, read_state(row)?));
     let rows = store.fetch(READ, store.statement(select), read_row).await?;
     Ok(rows.into_iter().collect())
@@ -189,6 +190,7 @@ fn read_state(row: SqlRow<'_>) -> Result<RequestState, DbErr> {
             // A row that was changed by hand must fail only its own caller, which finds no matching type.
             format: serde_json::from_slice(&format.unwrap_or_default()).unwrap_or_default(),
             payload: row.get::<Option<Bytes>>("state")?.unwrap_or_default(),
+            tenant: row.get("request_tenant")?,
         })
     };
     Ok(match row.get::<String>("status")?.as_str() {

@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use outbox::{
-    Backoff, Consumer, Context, HandlerError, IntegrationEvent, Replace, State, Tenant, handler,
-    handlers,
+    Backoff, Consumer, Context, HandlerError, IntegrationEvent, Replace, State, handler, handlers,
 };
 use sea_orm::{ConnectionTrait, DatabaseConnection};
 use serde::{Deserialize, Serialize};
@@ -33,8 +32,6 @@ pub(super) const REFRESHES: u32 = 2;
 pub(super) const EXPORTS_PER_TENANT: u32 = 2;
 /// It is half of the default, so that a job can outlast it in a short history.
 pub(super) const ACK_WAIT: Duration = Duration::from_secs(15);
-
-pub(super) const TENANT_HEADER: &str = "tenant";
 
 const LONG_WORK: Duration = ACK_WAIT.saturating_add(Duration::from_secs(3));
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -65,7 +62,6 @@ pub(super) struct ExportRequested {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TenantSource {
     Key,
-    Header,
     SubjectField,
 }
 
@@ -73,7 +69,6 @@ impl TenantSource {
     pub(super) const fn of_seed(seed: u64) -> Self {
         match seed % 3 {
             0 => Self::Key,
-            1 => Self::Header,
             _ => Self::SubjectField,
         }
     }
@@ -103,12 +98,7 @@ pub(crate) fn consumers(seed: u64, limits: JobLimits) -> [Consumer; 2] {
     let slots = EXPORTS_PER_TENANT;
     let exporting = match TenantSource::of_seed(seed) {
         TenantSource::Key => exporting.concurrency_per_key(slots),
-        TenantSource::Header => {
-            exporting.concurrency_per_tenant(slots, Tenant::header(TENANT_HEADER))
-        }
-        TenantSource::SubjectField => {
-            exporting.concurrency_per_tenant(slots, Tenant::subject_field("tenant"))
-        }
+        TenantSource::SubjectField => exporting.concurrency_per_tenant(slots),
     };
     let refreshing = refreshing
         .latest_per_key(Replace::AnyPayload)

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    consumers::{CONSUMERS, ExportRequested, TENANT_HEADER, TenantSource, TextEdited, TitleEdited},
+    consumers::{CONSUMERS, ExportRequested, TenantSource, TextEdited, TitleEdited},
     imports,
     plan::{BURST, Behaviour, Burst, Edit, FIRST_NUMBER, Job, Part},
     results::{STALE_PARTS, now_in_micros},
@@ -91,10 +91,10 @@ impl Worker<'_> {
                 // A limit per tenant must hold although all keys differ.
                 key: match TenantSource::of_seed(self.seed) {
                     TenantSource::Key => export.tenant,
-                    TenantSource::Header | TenantSource::SubjectField => export.job.number,
+                    TenantSource::SubjectField => export.job.number,
                 },
             };
-            let options = options(export.job).header(TENANT_HEADER, export.tenant.to_string());
+            let options = options(export.job);
             self.bus.publish_with(&tx, &request, options).await?;
             insert(&tx, "exports", export.job.number).await?;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sea_orm::IsolationLevel;
 
 use super::{
-    super::transactions::{Durability, Echo, ProbeQueries, TransactionSql},
+    super::transactions::{Durability, Echo, ProbeQueries, SessionKeeper, TransactionSql},
     Postgres,
 };
 
@@ -37,6 +37,24 @@ impl TransactionSql for Postgres {
 
     fn begin_read_only(&self) -> &'static str {
         "BEGIN READ ONLY"
+    }
+
+    /// `RESET` would not do, because the user's pool can have set other values than the server's defaults. A rollback undoes a
+    /// `SET` anyway. The remembered role is empty only after a `RESET ALL`.
+    fn session_keeper(&self) -> Option<SessionKeeper> {
+        Some(SessionKeeper {
+            save: "SELECT WHERE set_config('outbox.search_path', current_setting('search_path'), true) = \
+                   set_config('outbox.role', current_setting('role'), true) IS NULL",
+            restore: "SELECT WHERE CASE WHEN current_setting('outbox.role') <> '' THEN \
+                      set_config('search_path', current_setting('outbox.search_path'), false) = \
+                      set_config('role', current_setting('outbox.role'), false) IS NULL END",
+            // A local value hides the session's value until the commit.
+            restore_at_commit: "SELECT WHERE CASE WHEN current_setting('outbox.role') <> '' THEN \
+                set_config('search_path', (ARRAY[current_setting('search_path'), \
+                set_config('search_path', current_setting('outbox.search_path'), false)])[1], true) = \
+                set_config('role', (ARRAY[current_setting('role'), \
+                set_config('role', current_setting('outbox.role'), false)])[1], true) IS NULL END",
+        })
     }
 
     fn echo(&self) -> Option<Echo> {
