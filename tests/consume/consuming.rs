@@ -649,7 +649,7 @@ async fn what_others_write_forges_no_log_line() {
             ("ce-type", event_type),
             ("ce-correlationid", correlation),
             ("ce-traceparent", correlation),
-            ("tenant", "a mark"),
+            ("user", "a mark"),
         ] {
             headers.append(name, value);
         }
