@@ -47,4 +47,5 @@ mod stops;
 mod stream_limits;
 #[cfg(feature = "all")]
 mod streams;
+mod tenants;
 mod world;

@@ -4,3 +4,4 @@ mod defaults;
 mod own_table;
 pub(crate) mod procedures;
 pub(crate) mod recipes;
+mod tenants;
