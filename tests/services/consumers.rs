@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use outbox::{error::RuntimeError, handlers};
-use outbox_tests::{Database, chain};
+use outbox::{Context, HandlerError, error::RuntimeError, handler, handlers};
+use outbox_tests::{Database, chain, eventually};
+use sea_orm::DatabaseTransaction;
 
 use super::support::{
-    InvoiceSent, Pair, Service, Sharing, column, confirm, count, database, remind, stop,
-    test_sharing,
+    InvoiceSent, OrderPlaced, Pair, SOON, Service, Sharing, column, confirm, count, database,
+    execute, remind, stop, test_sharing,
 };
 
 async fn each_service_gets_every_event(kind: Database, sharing: Sharing) {
@@ -43,6 +44,44 @@ async fn each_service_gets_every_event(kind: Database, sharing: Sharing) {
 }
 
 test_sharing!(each_service_gets_every_event: postgres, mariadb, mysql, sqlite);
+
+/// The id of a handler's event derives from the handled message, which both services get.
+async fn each_service_publishes_its_own_ids(kind: Database, sharing: Sharing) {
+    #[handler(consumer = "mails")]
+    async fn bill(
+        order: OrderPlaced,
+        tx: &DatabaseTransaction,
+        cx: Context,
+    ) -> Result<(), HandlerError> {
+        let number = order.number;
+        let id = cx.publish(tx, &InvoiceSent { number }).await?;
+        execute(
+            tx,
+            &format!("INSERT INTO mails VALUES ('', {number}, '{id}', 0)"),
+        )
+        .await;
+        Ok(())
+    }
+
+    let pair = Pair::new(kind, sharing).await;
+    let (shop, depot) = (&pair.shop, &pair.depot);
+    let running = [
+        shop.start(handlers![bill]).await,
+        depot.start(handlers![bill]).await,
+    ];
+    shop.place(0..1).await;
+    eventually("an invoice of each service", SOON, async || {
+        let mut ids = BTreeSet::new();
+        for service in [shop, depot] {
+            ids.extend(column::<String>(&service.db, "SELECT mail_key FROM mails").await);
+        }
+        ids.len() == 2
+    })
+    .await;
+    stop(running).await;
+}
+
+test_sharing!(each_service_publishes_its_own_ids: sqlite);
 
 async fn a_service_gets_only_its_subjects(kind: Database, sharing: Sharing) {
     let pair = Pair::new(kind, sharing).await;

@@ -54,6 +54,7 @@ pub(super) type TraceSource = Arc<dyn Fn() -> TraceContext + Send + Sync>;
 
 /// The settings of a bus that apply to the encoding of each event.
 pub(super) struct EncoderSettings {
+    pub(super) service: String,
     /// The CloudEvents `source` of the events.
     pub(super) source: String,
     pub(super) max_message_bytes: usize,
@@ -67,9 +68,10 @@ pub(super) struct EncoderSettings {
 }
 
 impl EncoderSettings {
-    pub(super) fn new(source: String) -> Self {
+    pub(super) fn new(service: String) -> Self {
         Self {
-            source,
+            source: service.clone(),
+            service,
             max_message_bytes: DEFAULT_MAX_MESSAGE_BYTES,
             verify_payloads: true,
             trace_source: None,
@@ -259,7 +261,7 @@ impl EventEncoder {
         let tracking = track_request(&event, &mut options, provenance)?;
         let id = options
             .id
-            .unwrap_or_else(|| provenance.next_id(event.event_type));
+            .unwrap_or_else(|| provenance.next_id(&self.settings.service, event.event_type));
         let trace = options
             .trace
             .unwrap_or_else(|| self.current_trace(id, &event, provenance));

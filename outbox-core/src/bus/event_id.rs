@@ -58,6 +58,7 @@ impl IdSource {
     /// without a checkpoint, because a later attempt could give its id to another event.
     pub(super) fn next(
         &self,
+        service: &str,
         causes: &[Arc<Envelope<Bytes>>],
         event_type: &str,
         ordinals: &Ordinals,
@@ -72,7 +73,8 @@ impl IdSource {
         let chunk = self.chunk.map_or_else(String::new, |chunk| {
             format!("{} {}", chunk.number.unwrap_or(-1), chunk.saves)
         });
-        let mut inputs = format!("{}\n{event_type}\n{chunk}\n", self.inbox).into_bytes();
+        // Two services can have consumers of one name, which take the same message.
+        let mut inputs = format!("{service}\n{}\n{event_type}\n{chunk}\n", self.inbox).into_bytes();
         inputs.extend(messages.iter().flat_map(Uuid::as_bytes));
         let series = Uuid::new_v5(&Uuid::NAMESPACE_OID, &inputs);
         let ordinal = *ordinals

@@ -71,10 +71,12 @@ impl Provenance {
     }
 
     /// Returns the id of an event for which the publisher has given none.
-    pub(super) fn next_id(&self, event_type: &str) -> Uuid {
+    pub(super) fn next_id(&self, service: &str, event_type: &str) -> Uuid {
         let derived = self.ids.as_ref().zip(self.observers.as_ref());
         derived
-            .and_then(|(ids, observers)| ids.next(&self.messages, event_type, &observers.ordinals))
+            .and_then(|(ids, observers)| {
+                ids.next(service, &self.messages, event_type, &observers.ordinals)
+            })
             .unwrap_or_else(Uuid::now_v7)
     }
 
