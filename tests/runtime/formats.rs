@@ -16,7 +16,7 @@ use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
 
 const ID: &str = "01940000-0000-7000-8000-000000000007";
 const KEY: &str = "Zoë & co";
-const ROW_HEADERS: &str = "ce-source: old%20shop\nce-correlationid: c%201\ntenant: Zoë\n";
+const ROW_HEADERS: &str = "ce-source: old%20shop\nce-correlationid: c%201\nuser: Zoë\n";
 const PAYLOAD: &str = r#"{"number":7,"customer":"Zoë & co"}"#;
 const TIME: &str = "2026-01-02T03:04:05.678901Z";
 
@@ -34,7 +34,7 @@ const MESSAGE: [(&str, &str); 10] = [
     ("ce-datacontenttype", "application/json"),
     ("ce-partitionkey", "Zo%C3%AB%20&%20co"),
     ("ce-correlationid", "c%201"),
-    ("tenant", "Zoë"),
+    ("user", "Zoë"),
 ];
 
 /// The headers that the copy of a dead letter adds to the message, without the times.
@@ -125,10 +125,30 @@ on_every_database! {
         relay.stop().await;
     }
 
+    async fn a_row_with_a_tenant_is_no_copy_of_that_of_another_tenant(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let (id, payload, time) = literals(shop.db.kind);
+        for tenant in ["Zoë", "Ann"] {
+            let insert = format!(
+                "INSERT INTO outbox_event (message_id, event_type, event_version, subject, ordering_key, headers, payload, occurred_at) \
+                 VALUES ({id}, 'shop.orders.placed', 1, 'shop.orders.placed', '{KEY}', '{ROW_HEADERS}tenant: {tenant}\n', {payload}, {time})",
+            );
+            shop.db.connection.execute_unprepared(&insert).await.unwrap();
+        }
+        let relay = shop.relay();
+        shop.await_empty("outbox_event").await;
+        let stream = shop.stream().await;
+        assert_eq!(stream.len(), 2);
+        let mut first = found(&stream[0]);
+        first.remove("Nats-Msg-Id");
+        assert_eq!(first, expected(MESSAGE[1..].iter().chain(&[("tenant", "Zoë")])));
+        relay.stop().await;
+    }
+
     async fn a_row_is_written_as_it_always_was(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let bus = outbox::Bus::builder("shop", outbox_seaorm::SeaOrm::new(shop.db.connection.clone())).source("old shop").build();
-        let options = PublishOptions::new().id(Uuid::parse_str(ID).unwrap()).correlation_id("c 1").header("tenant", "Zoë");
+        let options = PublishOptions::new().id(Uuid::parse_str(ID).unwrap()).correlation_id("c 1").header("user", "Zoë");
         let tx = shop.db.connection.begin().await.unwrap();
         let order = OrderPlaced { number: 7, customer: Some(KEY.to_owned()) };
         bus.publish_with(&tx, &order, options).await.unwrap();

@@ -51,7 +51,6 @@ async fn a_setting_that_cannot_apply_is_refused() {
         ("global_concurrency", with(local().global_concurrency(1))),
         ("concurrency_per_key", with(handlers![mail].concurrency_per_key(2).ordered())),
         ("concurrency_per_key", with(handlers![ship].concurrency_per_key(2).messages_per_transaction(2))),
-        ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2))),
         ("concurrency_per_tenant", with(handlers![mail].concurrency_per_tenant(2).latest_per_key(Replace::AnyPayload))),
         ("latest_per_key", with(handlers![mail].latest_per_key(Replace::AnyPayload).without_inbox())),
         ("latest_per_key", with(local().latest_per_key(Replace::AnyPayload))),

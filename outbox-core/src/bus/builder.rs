@@ -194,10 +194,10 @@ impl<S: Store> BusBuilder<S> {
 fn check_forwarded(option: &str, name: &str) -> Result<(), String> {
     if name.eq_ignore_ascii_case("content-type") {
         return Err(format!(
-            "`{option}`:  header name `{name}` is reserved: it describes the payload of one message"
+            "`{option}`: header name `{name}` is reserved: it describes the payload of one message"
         ));
     }
-    headers::check(name, "").map_err(|error| format!("`{option}`:  {error}"))
+    headers::check(name, "").map_err(|error| format!("`{option}`: {error}"))
 }
 
 impl<S: Store> fmt::Debug for BusBuilder<S> {

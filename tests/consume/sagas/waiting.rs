@@ -11,7 +11,7 @@ use crate::support::shop::DEADLINE;
 
 /// Returns how many of the round trips since the last call have read replies.
 fn reads(tap: &PostgresTap) -> usize {
-    let is_read = |sql: &&String| sql.starts_with("SELECT id, status, state, journal FROM");
+    let is_read = |sql: &&String| sql.starts_with("SELECT id, status, state, journal");
     tap.take().iter().filter(is_read).count()
 }
 
