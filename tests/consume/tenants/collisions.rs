@@ -456,6 +456,16 @@ async fn a_message_gets_no_key_of_another_tenant_that_retries(cell: Cell) {
         world.count(waiting).await == 1
     })
     .await;
+    for (tenant, is_visible) in [("a", true), ("b", false)] {
+        let status = with_tenant(tenant, || world.bus.status(Uuid::from_u128(1)))
+            .await
+            .unwrap();
+        assert_eq!(
+            status.of("at_once").last_error.is_some(),
+            is_visible,
+            "{tenant}"
+        );
+    }
     world.commit_as("b", &note_tenant(), with_id(1)).await;
     eventually("a letter", DEADLINE, async || {
         world.dead_letters().await.len() == 1

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use outbox::{
-    BoxError, Context, IntegrationEvent, PublishOptions, Schedule,
+    BoxError, Context, HandlerError, IntegrationEvent, PublishOptions, ReplyError, Schedule,
     admin::{Action, HeaderEdit, MessageFilter},
     error::PublishErrorKind,
     handler, handlers, replies,
@@ -26,6 +26,11 @@ on_both_brokers!(all:
     a_schedule_has_headers,
     an_operator_gives_a_dead_letter_its_tenant,
     a_key_is_cancelled_only_for_the_named_tenants,
+    an_empty_tenant_is_refused,
+);
+on_both_brokers!(databases:
+    no_header_changes_the_tenant_of_a_subject,
+    an_asker_learns_of_a_failure_despite_the_hook,
 );
 on_both_brokers!(databases: the_hook_and_the_tenant_follow_each_way_of_publishing);
 
@@ -58,6 +63,88 @@ async fn the_hook_refuses_an_event_or_adds_its_header(cell: Cell) {
         .await
         .unwrap();
     world.expect_notes(&["org of ann"]).await;
+    running.stop().await.unwrap();
+}
+
+async fn an_empty_tenant_is_refused(cell: Cell) {
+    let world = World::with_notes(cell, |bus| bus).await;
+    let run = Run::note("'{tenant}'");
+    let refused = Box::pin(with_tenant("", || {
+        world.commit(&run, PublishOptions::new())
+    }))
+    .await;
+    assert!(refused.unwrap_err().to_string().contains("empty tenant"));
+
+    // An empty header does not take the event from its caller's tenant.
+    let running = world.serve([consumer_with_tx(cell)]).await;
+    world
+        .commit_as("a", &run, PublishOptions::new().header("tenant", ""))
+        .await;
+    world.expect_notes(&["a"]).await;
+    running.stop().await.unwrap();
+}
+
+async fn no_header_changes_the_tenant_of_a_subject(cell: Cell) {
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.{tenant}.closed")]
+    struct Closed {
+        tenant: String,
+    }
+
+    #[handler(consumer = "closings")]
+    async fn close(_: Closed) -> Result<(), HandlerError> {
+        Err(HandlerError::reject("it stays open"))
+    }
+
+    let world = World::with_notes(cell, |bus| bus).await;
+    let running = world.serve([handlers![close]]).await;
+    let tenant = "a".to_owned();
+    world
+        .commit(&Closed { tenant }, PublishOptions::new())
+        .await
+        .unwrap();
+    let letter = world.until_dead().await;
+    let mut edit = HeaderEdit::default();
+    edit.headers
+        .push(("tenant".to_owned(), Some("b".to_owned())));
+    let refused = world
+        .admin()
+        .act(Action::EditHeaders(letter.id.into(), edit))
+        .await;
+    assert!(
+        refused
+            .unwrap_err()
+            .to_string()
+            .contains("a field of its subject")
+    );
+    running.stop().await.unwrap();
+}
+
+async fn an_asker_learns_of_a_failure_despite_the_hook(cell: Cell) {
+    #[handler(consumer = "bookings")]
+    async fn refuse(_: Book) -> Result<Booked, HandlerError> {
+        Err(HandlerError::reject("no seat is free"))
+    }
+
+    let world = World::with_notes(cell, |bus| {
+        bus.before_publish(|event| {
+            if event.subject() == Book::SUBJECT {
+                return Ok(());
+            }
+            event.set_header("stamp", "two\nlines");
+            Err("only requests may leave".into())
+        })
+    })
+    .await;
+    let running = world.serve([handlers![refuse], replies![Book]]).await;
+    let tx = world.bus.begin().await.unwrap();
+    let pending = world.bus.request(&tx, &Book { number: 7 }).await.unwrap();
+    tx.commit().await.unwrap();
+    let outcome = pending.wait(DEADLINE).await.map(drop);
+    assert!(
+        matches!(outcome, Err(ReplyError::DeadLetter(_))),
+        "{outcome:?}"
+    );
     running.stop().await.unwrap();
 }
 
