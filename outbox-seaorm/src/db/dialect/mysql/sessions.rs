@@ -66,11 +66,12 @@ impl SessionSql for MySqlSessions {
     }
 
     /// The first condition finds waits for tables, and the second finds waits for rows. The server allows the second
-    /// only to users with the privilege `PROCESS`.
+    /// only to users with the privilege `PROCESS`. `innodb_trx` is a cache, and can show a wait that has ended. So the session
+    /// must still have a statement.
     fn lock_waits(&self) -> &'static [&'static str] {
         &[
             "(state LIKE 'Waiting for%lock' OR state LIKE 'Waiting for table%')",
-            "id IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT')",
+            "info IS NOT NULL AND id IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT')",
         ]
     }
 
