@@ -186,14 +186,20 @@ async fn a_process_that_freezes_settles_nothing_of_others(kind: Database) {
         .await
         .unwrap();
     shop.order(1).await;
-    eventually("the handler waits", LONG, async || waiting(&shop).await > 0).await;
+    eventually("the handler waits", LONG, async || {
+        waiting(&shop, "effects").await > 0
+    })
+    .await;
     frozen.freeze();
     gate.rollback().await.unwrap();
-    eventually("the way is free", LONG, async || waiting(&shop).await == 0).await;
+    eventually("the way is free", LONG, async || {
+        waiting(&shop, "effects").await == 0
+    })
+    .await;
 
     let other = shop.consumer(&script, shipping().ack_wait(Duration::from_secs(1)));
     eventually("the other has it as well", LONG, async || {
-        waiting(&shop).await > 0
+        waiting(&shop, "outbox_inbox").await > 0
     })
     .await;
     frozen.thaw();
@@ -240,7 +246,7 @@ async fn a_handler_that_blocks_its_thread_stops_nobody(kind: Database) {
         expected.sort_unstable();
         shop.await_effects(expected.clone()).await;
         eventually("its message waits elsewhere", LONG, async || {
-            waiting(&shop).await > 0
+            waiting(&shop, "outbox_inbox").await > 0
         })
         .await;
         if killed {
@@ -269,17 +275,17 @@ async fn a_handler_that_blocks_its_thread_stops_nobody(kind: Database) {
 
 test_on!(a_handler_that_blocks_its_thread_stops_nobody: postgres, mariadb, mysql);
 
-/// How many sessions wait for a row.
-async fn waiting(shop: &Shop) -> i64 {
+/// How many sessions wait to insert a row into `table`.
+async fn waiting(shop: &Shop, table: &str) -> i64 {
     let sql = match shop.db.kind {
         Database::Postgres => {
             "SELECT COUNT(*) AS number FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
         }
-        _ => {
-            // Not `innodb_trx`, which shows an old state to a client that asks more than ten times per second.
+        // Not `innodb_trx`, which shows an old state to a client that asks more than ten times per second.
+        _ => &format!(
             "SELECT COUNT(*) AS number FROM information_schema.processlist \
-             WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info LIKE 'INSERT INTO%'"
-        }
+             WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info LIKE '%INSERT%INTO%{table}%'"
+        ),
     };
     numbers(&shop.db.connection, sql).await[0]
 }
