@@ -172,11 +172,11 @@ impl BusBuilder {
     ///
     /// ```
     /// # use {outbox_core::middleware::Caller, outbox_seaorm::{AnyTransaction, Bus, SeaOrm}};
-    /// use sea_orm::{ConnectionTrait, DbBackend::Postgres, DbErr, Statement};
+    /// use sea_orm::{ConnectionTrait, DbBackend, DbErr, Statement};
     ///
     /// async fn set_tenant(tx: &AnyTransaction, caller: &Caller) -> Result<(), DbErr> {
     ///     let sql = "SELECT set_config('app.tenant', $1, true)";
-    ///     tx.execute_raw(Statement::from_sql_and_values(Postgres, sql, [caller.tenant().into()])).await?;
+    ///     tx.execute_raw(Statement::from_sql_and_values(DbBackend::Postgres, sql, [caller.tenant().into()])).await?;
     ///     Ok(())
     /// }
     ///
