@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 /// The header that has the subject, in a topic with several subjects.
 const SUBJECT: &str = "outbox-subject";
+const TYPE: &str = "ce_type";
 const KEY: &str = "ce-partitionkey";
 /// The token that stands for an unknown value of a field in a subject.
 const UNKNOWN_TOKEN: &str = "_";
@@ -63,7 +64,13 @@ pub(super) fn message(
         for Header { key, value } in (0..headers.count()).filter_map(get) {
             match (key, value) {
                 (SUBJECT, Some(value)) => subject_header = str::from_utf8(value).ok(),
-                (_, Some(value)) => pairs.push((key, value)),
+                (_, Some(value)) => {
+                    if key == TYPE {
+                        subject_header = subject_header
+                            .filter(|subject| fits_type(subject, value, &pairs, spec));
+                    }
+                    pairs.push((key, value));
+                }
                 // A header without a value is dropped. Debezium sends such a header for a column that is NULL.
                 (_, None) => {}
             }
@@ -72,7 +79,7 @@ pub(super) fn message(
     let subject_header = subject_header.filter(|header| subject::validate(header).is_ok());
     let subject = choose_subject(subject_header, record.topic(), &spec.subjects);
     if let (None, Some(subject)) = (subject, subject_header) {
-        let event_type = pairs.iter().find(|(name, _)| *name == "ce_type");
+        let event_type = pairs.iter().rfind(|(name, _)| *name == TYPE);
         let event_type = event_type.map(|(_, value)| String::from_utf8_lossy(value));
         return Err(SkippedRecord::OtherSubject {
             event_type: event_type.unwrap_or_default().into_owned(),
@@ -101,6 +108,23 @@ pub(super) fn message(
             subject_of_type(&event_type, spec).ok_or(SkippedRecord::OtherType(event_type))?;
     }
     Ok(message)
+}
+
+/// Returns whether a `subject` that comes before the header `event_type` belongs to that event. Kafka Streams copies the headers
+/// of its input to its output, and appends those of the new event. `earlier` has the headers before the type.
+fn fits_type(
+    subject: &str,
+    event_type: &[u8],
+    earlier: &[(&str, &[u8])],
+    spec: &SourceSpec,
+) -> bool {
+    let has_changed = earlier
+        .iter()
+        .any(|(name, value)| *name == TYPE && *value != event_type);
+    let filter = spec
+        .subjects_by_type
+        .get(&*String::from_utf8_lossy(event_type));
+    !has_changed && filter.is_none_or(|filter| subject::matches(filter, subject))
 }
 
 /// Returns the subject under which the consumer gets a record: the record's header, or otherwise the name of its topic.

@@ -25,10 +25,6 @@ use super::{
 /// The attributes that each CloudEvent has.
 const REQUIRED_ATTRIBUTES: [&str; 4] = ["specversion", "id", "source", "type"];
 
-/// The most bytes of headers that a CloudEvent may have after its attributes have moved from the body into headers. The
-/// limit exists because JetStream stores no dead letter with over 64 KiB of headers.
-const MAX_HEADER_BYTES: usize = 60 * 1024;
-
 /// The members of a JSON object. The values stay raw, so that large numbers keep all their digits.
 type JsonMembers<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -199,7 +195,7 @@ fn to_binary_mode(message: &WireMessage) -> Option<WireMessage> {
             .headers
             .append(format!("ce-{name}"), percent::encode(&value).into_owned());
     }
-    (binary.headers.size() <= MAX_HEADER_BYTES).then_some(binary)
+    (binary.headers.size() <= super::headers::MAX_BYTES).then_some(binary)
 }
 
 /// Returns the payload of a CloudEvent in structured mode, or `None` if its `data_base64` is invalid.

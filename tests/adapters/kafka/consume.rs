@@ -188,3 +188,52 @@ async fn a_consumer_that_starts_now_skips_only_older_records() {
     received.sort_unstable();
     assert_eq!(received, ["later", "new"]);
 }
+
+/// Kafka Streams keeps the headers of the record from which it has made a new one, and appends its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_header_of_a_record_wins() {
+    let scene = Scene::new(KafkaCluster::start().await, 1).await;
+    let old = [
+        ("ce_specversion", "1.0"),
+        ("ce_id", "1"),
+        ("ce_type", "shop.placed"),
+        ("outbox-subject", "shop.placed"),
+    ];
+    let new = [
+        ("ce_specversion", "1.0"),
+        ("ce_id", "2"),
+        ("ce_type", "fraud.found"),
+    ];
+    let producer = scene.producer();
+    // Some serializers remove the old attributes. None knows `outbox-subject`.
+    for inherited in [&old[..], &old[3..]] {
+        let headers =
+            inherited
+                .iter()
+                .chain(&new)
+                .fold(OwnedHeaders::new(), |headers, (key, value)| {
+                    headers.insert(Header {
+                        key,
+                        value: Some(*value),
+                    })
+                });
+        let record = FutureRecord::<str, str>::to(&scene.topic)
+            .payload("{}")
+            .headers(headers);
+        producer.send(record, DEADLINE).await.unwrap();
+    }
+    let kafka = outbox::Kafka::builder().topic(&scene.topic, ["fraud.>"]);
+    let kafka = kafka.connect(scene.cluster.servers()).await.unwrap();
+    let mut spec = scene.spec();
+    spec.subjects = vec!["fraud.found".to_owned()];
+    spec.subjects_by_type
+        .insert("fraud.found".to_owned(), "fraud.found".to_owned());
+    let mut source = kafka.open(&spec).await.unwrap();
+    for message in receive(&mut source, 2).await {
+        let attributes = ["ce-type", "ce-id"].map(|name| message.headers.get(name));
+        assert_eq!(
+            (message.subject.as_str(), attributes),
+            ("fraud.found", [Some("fraud.found"), Some("2")])
+        );
+    }
+}
