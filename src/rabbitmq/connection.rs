@@ -81,7 +81,10 @@ impl Endpoint {
             {
                 "with `existing_topology()`, RabbitMQ's operators must create it"
             }
-            (Some(NOT_ALLOWED), _) => "check the virtual host, and the user's permissions for it",
+            // The limits of connections and channels have the same code (`rabbit_reader.erl` in the server).
+            (Some(NOT_ALLOWED), _) if !says("reached") => {
+                "check the virtual host, and the user's permissions for it"
+            }
             (Some(PRECONDITION_FAILED), _) if says("inequivalent") => {
                 "it has other settings than outbox declares. If they are intended, use `RabbitMq::builder().existing_topology()`"
             }

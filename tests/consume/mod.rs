@@ -34,6 +34,8 @@ mod publish;
 mod retries;
 pub(crate) mod sagas;
 mod second_transaction;
+#[cfg(feature = "all")]
+mod server_limits;
 mod service;
 mod services;
 mod side_paths;

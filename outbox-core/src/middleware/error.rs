@@ -123,6 +123,9 @@ impl fmt::Display for DeliveryError {
             DeliveryErrorKind::TimedOut(after) => {
                 write!(f, "the handler took longer than {after:?}")
             }
+            DeliveryErrorKind::Store(StoreErrorKind::Other) => {
+                f.write_str("the database refused the message's transaction")
+            }
             DeliveryErrorKind::Store(_) => f.write_str("the inbox could not use its database"),
             DeliveryErrorKind::Interrupted => f.write_str("the call was interrupted"),
             DeliveryErrorKind::ReusedId => f.write_str("another event has the same id"),

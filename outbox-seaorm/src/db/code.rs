@@ -96,10 +96,19 @@ impl Code {
     pub(crate) fn is_partial_outage(&self) -> bool {
         match self {
             Self::Postgres(code) => ["55P03", "53100", "53300"].contains(&code.as_str()),
-            Self::MySql(code) => matches!(code, 1205 | 1021 | 1114 | 1040),
+            Self::MySql(code) => matches!(code, 1205 | 1021 | 1114 | 1040 | 1203 | 1226),
             // SQLITE_FULL.
             Self::Sqlite(code) => *code & 0xff == 13,
             _ => false,
+        }
+    }
+
+    /// Returns whether the server has ended a statement that took too long. PostgreSQL has one code for that and for a cancelled
+    /// statement. See the lists of codes below.
+    pub(crate) fn is_time_out(&self) -> bool {
+        match self {
+            Self::Postgres(code) => code == "57014",
+            code => matches!(code, Self::MySql(1969 | 3024)),
         }
     }
 

@@ -105,10 +105,12 @@ impl DatabaseError {
         match error {
             sqlx::Error::Database(error) => {
                 let code = Code::of(error.as_ref());
-                let message = if code.may_quote_data() {
-                    code.description().to_owned()
-                } else {
-                    clip(Some(error.message())).unwrap_or_default()
+                let message = match (code.may_quote_data(), error.constraint()) {
+                    (false, _) => clip(Some(error.message())).unwrap_or_default(),
+                    (true, Some(constraint)) => {
+                        format!("a row violates the constraint `{constraint}`")
+                    }
+                    (true, None) => code.description().to_owned(),
                 };
                 Self {
                     code: code.text(),
@@ -177,6 +179,11 @@ pub(crate) fn cause(error: &StoreError) -> Option<&DatabaseError> {
 /// `Arc<E>`, thiserror's `transparent`, and `anyhow::Error` without context. So this function also recognises the types
 /// that SeaORM's and sqlx's errors have as their sources.
 pub(crate) fn classify(error: &(dyn Error + 'static)) -> Option<StoreErrorKind> {
+    // A handler's statement that is too slow would be so again, unlike one that has met a conflict.
+    let is_of_handler = !chain(error).any(<dyn Error>::is::<StoreError>);
+    if is_of_handler && find_code(error).is_some_and(|code| code.is_time_out()) {
+        return Some(StoreErrorKind::Other);
+    }
     chain(error).find_map(own_kind)
 }
 

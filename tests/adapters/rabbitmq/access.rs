@@ -156,3 +156,20 @@ fn certificates(folder: &WorkDir) -> [String; 3] {
     }
     ["ca.pem", "shop.pem", "shop.key"].map(|name| folder.path().join(name).display().to_string())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_of_connections_is_an_outage() {
+    let server = Box::pin(RabbitMqServer::start()).await;
+    server
+        .control(&["set_vhost_limits", r#"{"max-connections": 0}"#])
+        .await;
+    let broker = RabbitMq::builder().connect(server.url()).await.unwrap();
+    let shop = Service::new("shop", &broker).await;
+    let running = Box::pin(shop.runtime().consumer(mails()).start())
+        .await
+        .unwrap();
+    server.control(&["clear_vhost_limits"]).await;
+    shop.publish(&[order(1)]).await;
+    shop.await_mails([1]).await;
+    running.stop().await.unwrap();
+}

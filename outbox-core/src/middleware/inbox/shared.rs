@@ -132,7 +132,11 @@ async fn call<S: InboxStore>(
     tx: TxGuard<S>,
     limit: Option<Pin<&mut Sleep>>,
 ) -> Result<TxGuard<S>, BoxError> {
-    let span = telemetry::handling_part(&delivery.consumer, &message.envelope);
+    let span = telemetry::handling_part(
+        delivery.messaging_system,
+        &delivery.consumer,
+        &message.envelope,
+    );
     let single = delivery.with_messages(Arc::new([message.clone()]));
     let calling = session.call_in(inner, single, tx);
     let calling = telemetry::in_span(calling, span, &message.envelope.trace);
