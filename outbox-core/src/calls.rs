@@ -59,10 +59,20 @@ impl BusCalls {
         }
     }
 
-    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
+    const fn all(&self) -> [&CallTracker; 4] {
         [&self.begin, &self.publish, &self.cancel, &self.commit]
-            .into_iter()
-            .filter_map(CallTracker::problem)
+    }
+
+    /// Creates the counters of failures at zero.
+    pub(crate) fn declared(self) -> Self {
+        for call in self.all() {
+            call.metrics.operation_exists(call.name);
+        }
+        self
+    }
+
+    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
+        self.all().into_iter().filter_map(CallTracker::problem)
     }
 }
 

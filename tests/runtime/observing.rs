@@ -286,6 +286,26 @@ on_every_database! {
     }
 }
 
+/// Prometheus computes an increase from two samples, so it misses a counter's first value.
+#[tokio::test]
+async fn counters_start_at_zero() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let runtime = shop.bus.runtime().state(Script::always_ship());
+    let running = runtime.consumer(shipping()).start().await.unwrap();
+    // The application can install its recorder after the start.
+    let metrics = Metrics::default();
+    let _guard = metrics::set_default_local_recorder(&metrics);
+    let expected = [
+        r#"outbox_dead_lettered_total{consumer="shipping",reason="rejected"}"#,
+        r#"outbox_deliveries_total{consumer="shipping",result="retry",type="shop.orders.placed"}"#,
+        r#"outbox_publishes_total{result="failed",target="default"}"#,
+        r#"outbox_operation_failures_total{operation="publish"}"#,
+    ];
+    let expected = expected.map(|series| (series, 0.0));
+    eventually("the counters", DEADLINE, async || metrics.are(&expected)).await;
+    running.stop().await.unwrap();
+}
+
 /// The metrics that the alerts are made of tell what happened, each message by how it ended.
 #[tokio::test]
 async fn the_documented_metrics_tell_what_happened() {

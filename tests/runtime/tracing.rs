@@ -1,13 +1,18 @@
 //! Spans by the conventions of OpenTelemetry, from a request to the last handler.
 
 use opentelemetry::{
-    Value,
+    KeyValue, Value,
+    baggage::BaggageExt,
     trace::{SpanId, SpanKind, TracerProvider},
 };
-use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
+use opentelemetry_sdk::{
+    propagation::BaggagePropagator,
+    trace::{InMemorySpanExporter, SdkTracerProvider, SpanData},
+};
 use outbox::{HandlerError, handler, handlers};
 use outbox_tests::{Database, eventually};
 use tracing::{Dispatch, Instrument, subscriber::DefaultGuard};
+use tracing_opentelemetry::OpenTelemetrySpanExt;
 use tracing_subscriber::layer::SubscriberExt;
 
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, shipping};
@@ -104,8 +109,9 @@ async fn one_trace_leads_from_the_request_to_the_last_event() {
         Some(id.to_string())
     );
     assert_eq!(attribute(handled, "error.type"), None);
+    assert_eq!(attribute(sent, "messaging.system").as_deref(), Some("nats"));
     for (name, value) in [
-        ("messaging.system", "outbox"),
+        ("messaging.system", "nats"),
         ("messaging.operation.type", "process"),
         ("messaging.destination.name", "shop.orders.placed"),
         ("messaging.consumer.group.name", "shipping"),
@@ -150,6 +156,70 @@ async fn a_filter_without_the_spans_of_outbox_does_not_cut_the_trace() {
     assert_eq!(packed.span_context.trace_id(), request.trace_id());
     assert_eq!(packed.parent_span_id, request.span_id());
     running.stop().await;
+}
+
+#[tokio::test]
+async fn the_destination_of_a_batch_is_its_subject() {
+    #[derive(serde::Serialize, serde::Deserialize, outbox::IntegrationEvent)]
+    #[event(subject = "shop.{depot}.counted", type = "counted")]
+    struct Counted {
+        depot: String,
+    }
+
+    #[handler(consumer = "counts")]
+    async fn count(_: Vec<Counted>) -> Result<(), HandlerError> {
+        Ok(())
+    }
+
+    let spans = Spans::collect("info,sqlx=off,async_nats=off");
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let tx = shop.bus.begin().await.unwrap();
+    let events = ["north"; 2].map(|depot| Counted {
+        depot: depot.to_owned(),
+    });
+    shop.bus.publish_all(&tx, &events).await.unwrap();
+    tx.commit().await.unwrap();
+    let consumer = handlers![count]
+        .batch_size(2)
+        .linger(std::time::Duration::from_secs(5));
+    let running = Running::start(shop.bus.runtime().consumer(consumer));
+    let handled = spans.first("handle counted").await;
+    assert_eq!(
+        attribute(&handled, "messaging.batch.message_count").as_deref(),
+        Some("2")
+    );
+    assert_eq!(
+        attribute(&handled, "messaging.destination.name").as_deref(),
+        Some("shop.north.counted")
+    );
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn baggage_reaches_the_handler_and_its_events() {
+    let _spans = Spans::collect("info,sqlx=off,async_nats=off");
+    opentelemetry::global::set_text_map_propagator(BaggagePropagator::new());
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let running = [
+        shop.relay(),
+        shop.consumer(&Script::always_ship(), shipping()),
+    ];
+    let request = tracing::info_span!("request");
+    let baggage = opentelemetry::Context::new().with_baggage([KeyValue::new("plan", "gold plus")]);
+    request.set_parent(baggage).unwrap();
+    shop.order(1).instrument(request).await;
+    shop.await_messages(2).await;
+    for message in shop.stream().await {
+        assert_eq!(
+            message.header("baggage"),
+            Some("plan=gold%20plus"),
+            "{}",
+            message.subject
+        );
+    }
+    for running in running {
+        running.stop().await;
+    }
 }
 
 /// For outbox, a layer or a recorder of another version is the same as none.

@@ -57,8 +57,15 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let event_type = handler.info.route.label();
         let delivery = self.delivery(group, handler, call_state);
         let span = match group.len() {
-            1 => telemetry::handling(consumer, &first.envelope, first.attempt, first.deliveries),
+            1 => telemetry::handling(
+                self.messaging_system,
+                consumer,
+                &first.envelope,
+                first.attempt,
+                first.deliveries,
+            ),
             _ => telemetry::handling_together(
+                self.messaging_system,
                 consumer,
                 event_type,
                 delivery.tenant(),
@@ -123,6 +130,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             takes_groups: handler.takes_groups,
             versions: self.settings.versions,
             isolation: handler.options.isolation,
+            messaging_system: self.messaging_system,
             tenant_name: Arc::clone(&self.settings.tenant_name),
             extensions: http::Extensions::new(),
             call_state: Arc::clone(call_state),

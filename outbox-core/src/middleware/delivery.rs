@@ -41,6 +41,7 @@ pub struct Delivery {
     pub(crate) takes_groups: bool,
     pub(crate) versions: VersionScope,
     pub(crate) isolation: Option<Isolation>,
+    pub(crate) messaging_system: &'static str,
     pub(crate) tenant_name: Arc<str>,
     pub(crate) extensions: Extensions,
     pub(crate) call_state: Arc<CallState>,
@@ -86,6 +87,7 @@ impl Delivery {
             takes_groups: false,
             versions: VersionScope::TEST,
             isolation: None,
+            messaging_system: crate::telemetry::OUTBOX,
             tenant_name: tenant::DEFAULT_NAME.into(),
             extensions: Extensions::new(),
             call_state: CallState::new(

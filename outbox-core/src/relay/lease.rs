@@ -431,6 +431,7 @@ pub(super) fn engine_parts<S: RelayStore>(
         signal: Arc::clone(relay.bus.signal()),
         options: relay.options.clone().for_broker(&*relay.broker),
         source_name: relay.bus.encoder().source().to_owned(),
+        messaging_system: crate::telemetry::messaging_system(&relay.broker.describe()),
         metrics: relay.bus.metrics().clone(),
         status: relay.status.clone(),
     }

@@ -35,6 +35,10 @@ pub(crate) struct Recurring {
 }
 
 impl Recurring {
+    pub(crate) fn subject(&self) -> &str {
+        &self.record.subject
+    }
+
     /// Returns the event of a period. The event's id depends only on the service, the schedule and the period. So the
     /// inbox drops the copy if a restored backup publishes the period again.
     pub(super) fn event(&self, service: &str, period: SystemTime) -> OutboxRecord {

@@ -3,20 +3,64 @@
 //! The guide lists the names and labels. Each value of a label creates a time series, so a label must have few values.
 //! A label is never a message id, a key or a tenant.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
 
 use super::recorder::TimeSeries;
-use crate::broker::ConsumerBacklog;
+use crate::broker::{ConsumerBacklog, DeadReason};
 
 /// Records metrics with the label `service`. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Metrics {
     service: Arc<str>,
+    /// The counters that have to exist before their first increase.
+    counters: Arc<Mutex<BTreeSet<NamedCounter>>>,
 }
 
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NamedCounter {
+    name: &'static str,
+    labels: Vec<(&'static str, String)>,
+}
+
+/// The values of the label `result` of `outbox_deliveries_total`.
+const RESULTS: [&str; 9] = [
+    "ok",
+    "duplicate",
+    "replaced",
+    "cancelled",
+    "retry",
+    "unavailable",
+    "busy",
+    "outage",
+    "dead",
+];
+
 impl Metrics {
-    pub(crate) const fn new(service: Arc<str>) -> Self {
-        Self { service }
+    pub(crate) fn new(service: Arc<str>) -> Self {
+        Self {
+            service,
+            counters: Arc::default(),
+        }
+    }
+
+    /// Creates a counter at zero. Prometheus computes an increase from two samples, so it misses a first value.
+    fn declare(&self, name: &'static str, labels: &[(&'static str, &str)]) {
+        self.series(name, labels).add(0);
+        let labels = labels.iter().map(|&(name, value)| (name, value.to_owned()));
+        self.counters.lock().insert(NamedCounter {
+            name,
+            labels: labels.collect(),
+        });
+    }
+
+    /// Creates the counters again, for a recorder that the application has installed since.
+    pub(crate) fn declare_again(&self) {
+        for NamedCounter { name, labels } in &*self.counters.lock() {
+            let labels = Vec::from_iter(labels.iter().map(|(name, value)| (*name, value.as_str())));
+            self.series(name, &labels).add(0);
+        }
     }
 
     const fn series<'a>(
@@ -50,6 +94,36 @@ impl Metrics {
     pub(crate) fn problems(&self, code: &str, component: &str, count: u64) {
         let labels = [("code", code), ("component", component)];
         self.series("outbox_problems", &labels).set_count(count);
+    }
+
+    /// Creates the counters of a consumer at zero.
+    pub(crate) fn consumer_starts<'a>(
+        &self,
+        consumer: &str,
+        event_types: impl Iterator<Item = &'a str>,
+    ) {
+        for reason in DeadReason::ALL {
+            let labels = [("consumer", consumer), ("reason", reason.as_str())];
+            self.declare("outbox_dead_lettered_total", &labels);
+        }
+        for event_type in event_types {
+            for result in RESULTS {
+                let labels = [
+                    ("consumer", consumer),
+                    ("type", event_type),
+                    ("result", result),
+                ];
+                self.declare("outbox_deliveries_total", &labels);
+            }
+        }
+    }
+
+    /// Creates the counter of an operation's failures at zero.
+    pub(crate) fn operation_exists(&self, operation: &'static str) {
+        self.declare(
+            "outbox_operation_failures_total",
+            &[("operation", operation)],
+        );
     }
 
     /// Counts one failure of an operation of outbox.
@@ -88,6 +162,12 @@ impl Metrics {
     pub(crate) fn relay_is_not_leader(&self, target: &str) {
         let labels = [("target", target)];
         self.series("outbox_relay_leader", &labels).set(0.0);
+        for result in ["ok", "failed"] {
+            self.declare(
+                "outbox_publishes_total",
+                &[("target", target), ("result", result)],
+            );
+        }
     }
 
     /// Records the backlog of an outbox, with its held events per reason.

@@ -12,5 +12,6 @@ pub use outage_log::Chain;
 pub(crate) use outage_log::{OutageLog, short};
 pub(crate) use recorder::{describe_metrics, warn_without_recorder};
 pub(crate) use trace::{
-    failed, handling, handling_part, handling_together, in_span, publishing, send_failed, sending,
+    OUTBOX, failed, handling, handling_part, handling_together, in_span, messaging_system,
+    publishing, send_failed, sending,
 };

@@ -8,12 +8,25 @@ use uuid::Uuid;
 
 use super::short;
 use crate::{
-    broker::{FailureKind, PublishFailure, WireMessage},
+    broker::{BrokerInfo, FailureKind, PublishFailure, WireMessage},
     message::envelope::{Envelope, TraceContext},
 };
 
+/// The value of `messaging.system` for the outbox itself, and for the broker in the database.
+pub(crate) const OUTBOX: &str = "outbox";
+
+/// Returns a broker's `messaging.system`. See <https://opentelemetry.io/docs/specs/semconv/messaging/messaging-spans/>.
+pub(crate) fn messaging_system(broker: &BrokerInfo) -> &'static str {
+    let kind = broker.kind.to_ascii_lowercase();
+    ["nats", "kafka", "rabbitmq"]
+        .into_iter()
+        .find(|system| kind.starts_with(system))
+        .unwrap_or(OUTBOX)
+}
+
 /// Creates the span of a handler's attempt. The handler's own log lines belong to this span.
 pub(crate) fn handling<T>(
+    system: &'static str,
     consumer: &str,
     envelope: &Envelope<T>,
     attempt: u32,
@@ -28,7 +41,9 @@ pub(crate) fn handling<T>(
         otel.kind = CONSUMER
     );
     #[cfg(feature = "opentelemetry")]
-    otel::received(&span, consumer, envelope);
+    otel::received(&span, system, consumer, envelope);
+    #[cfg(not(feature = "opentelemetry"))]
+    let _ = system;
     span
 }
 
@@ -38,6 +53,7 @@ pub(crate) fn handling<T>(
     allow(clippy::needless_pass_by_value, reason = "the feature consumes it")
 )]
 pub(crate) fn handling_together<'e, T: 'e>(
+    system: &'static str,
     consumer: &str,
     event_type: &str,
     tenant: Option<&str>,
@@ -47,18 +63,24 @@ pub(crate) fn handling_together<'e, T: 'e>(
         "handle", %consumer, event_type, tenant = tenant.map(short), messages = envelopes.len(), otel.kind = CONSUMER
     );
     #[cfg(feature = "opentelemetry")]
-    otel::received_together(&span, consumer, event_type, envelopes);
+    otel::received_together(&span, system, consumer, event_type, envelopes);
+    #[cfg(not(feature = "opentelemetry"))]
+    let _ = system;
     span
 }
 
 /// Creates the span of one message among several that share a transaction. The span continues the trace of that
 /// message.
-pub(crate) fn handling_part<T>(consumer: &str, envelope: &Envelope<T>) -> Span {
+pub(crate) fn handling_part<T>(
+    system: &'static str,
+    consumer: &str,
+    envelope: &Envelope<T>,
+) -> Span {
     #[cfg(feature = "opentelemetry")]
-    return handling(consumer, envelope, 1, 1);
+    return handling(system, consumer, envelope, 1, 1);
     #[cfg(not(feature = "opentelemetry"))]
     {
-        let _ = (consumer, envelope);
+        let _ = (system, consumer, envelope);
         Span::none()
     }
 }
@@ -118,12 +140,12 @@ pub(crate) fn send_failed(span: &Span, failure: &PublishFailure) {
 }
 
 /// Creates the span in which the relay sends a message.
-pub(crate) fn sending(message: &WireMessage) -> Span {
+pub(crate) fn sending(system: &'static str, message: &WireMessage) -> Span {
     #[cfg(feature = "opentelemetry")]
-    return otel::sending(message);
+    return otel::sending(system, message);
     #[cfg(not(feature = "opentelemetry"))]
     {
-        let _ = message;
+        let _ = (system, message);
         Span::none()
     }
 }
@@ -136,13 +158,18 @@ const CONSUMER: tracing::field::Empty = tracing::field::Empty;
 
 #[cfg(feature = "opentelemetry")]
 mod otel {
-    use std::{str::FromStr, sync::Once};
+    use std::{
+        collections::{BTreeSet, HashMap},
+        str::FromStr,
+        sync::Once,
+    };
 
     use futures_util::future::Either;
 
     use opentelemetry::{
         Context,
         context::{FutureExt, WithContext},
+        global,
         trace::{SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState},
     };
     use tracing::Span;
@@ -158,7 +185,7 @@ mod otel {
     };
     use crate::{telemetry::Chain, text::one_line};
 
-    const SYSTEM: &str = "outbox";
+    const BAGGAGE: &str = "baggage";
 
     /// Sets the span's name and attributes by OpenTelemetry's conventions for messaging.
     ///
@@ -166,18 +193,21 @@ mod otel {
     /// as `shop.{tenant}.orders` has too many values for a label.
     fn describe(
         span: &Span,
+        system: &'static str,
         operation: &'static str,
         kind: &'static str,
         event_type: &str,
-        destination: &str,
+        destination: Option<&str>,
     ) {
         if span.is_disabled() {
             return;
         }
-        span.set_attribute("messaging.system", SYSTEM);
+        span.set_attribute("messaging.system", system);
         span.set_attribute("messaging.operation.name", operation);
         span.set_attribute("messaging.operation.type", kind);
-        span.set_attribute("messaging.destination.name", destination.to_owned());
+        if let Some(destination) = destination {
+            span.set_attribute("messaging.destination.name", destination.to_owned());
+        }
         let name = format!("{operation} {event_type}");
         let context = span.context();
         context.span().update_name(name);
@@ -212,9 +242,9 @@ mod otel {
         trace: &TraceContext,
     ) -> Either<WithContext<F>, F> {
         match span.is_disabled().then(|| parse(trace)).flatten() {
-            Some(parent) => {
-                Either::Left(work.with_context(Context::new().with_remote_span_context(parent)))
-            }
+            Some(parent) => Either::Left(
+                work.with_context(with_baggage(trace).with_remote_span_context(parent)),
+            ),
             None => Either::Right(work),
         }
     }
@@ -228,26 +258,40 @@ mod otel {
         span.set_status(Status::error(one_line(&Chain(error).to_string(), 1000)));
     }
 
-    pub(super) fn received<T>(span: &Span, consumer: &str, envelope: &Envelope<T>) {
+    pub(super) fn received<T>(
+        span: &Span,
+        system: &'static str,
+        consumer: &str,
+        envelope: &Envelope<T>,
+    ) {
         if span.is_disabled() {
             return;
         }
         if let Some(context) = parse(&envelope.trace) {
             // Setting the parent fails only if the span is not exported.
-            let _ = span.set_parent(Context::new().with_remote_span_context(context));
+            let _ =
+                span.set_parent(with_baggage(&envelope.trace).with_remote_span_context(context));
         }
         // A message that is not a CloudEvent has no type.
         let name = match envelope.event_type.as_str() {
             "" => consumer,
             event_type => event_type,
         };
-        describe(span, "handle", "process", name, &envelope.subject);
+        describe(
+            span,
+            system,
+            "handle",
+            "process",
+            name,
+            Some(&envelope.subject),
+        );
         span.set_attribute("messaging.message.id", envelope.id.to_string());
         span.set_attribute("messaging.consumer.group.name", consumer.to_owned());
     }
 
     pub(super) fn received_together<'e, T: 'e>(
         span: &Span,
+        system: &'static str,
         consumer: &str,
         event_type: &str,
         envelopes: impl ExactSizeIterator<Item = &'e Envelope<T>>,
@@ -256,28 +300,41 @@ mod otel {
             return;
         }
         let count = i64::try_from(envelopes.len()).unwrap_or(i64::MAX);
-        for context in envelopes.filter_map(|envelope| parse(&envelope.trace)) {
-            span.add_link(context);
+        let mut subjects = BTreeSet::new();
+        for envelope in envelopes {
+            subjects.insert(envelope.subject.as_str());
+            if let Some(context) = parse(&envelope.trace) {
+                span.add_link(context);
+            }
         }
-        describe(span, "handle", "process", event_type, event_type);
+        // The conventions name a destination only if all messages have it.
+        let destination = subjects.first().copied().filter(|_| subjects.len() == 1);
+        describe(span, system, "handle", "process", event_type, destination);
         span.set_attribute("messaging.batch.message_count", count);
         span.set_attribute("messaging.consumer.group.name", consumer.to_owned());
     }
 
     pub(super) fn publishing(id: Uuid, event_type: &str, subject: &str) -> TraceContext {
         let span = tracing::info_span!("publish", event_type, otel.kind = "producer");
-        describe(&span, "publish", "create", event_type, subject);
+        describe(
+            &span,
+            super::OUTBOX,
+            "publish",
+            "create",
+            event_type,
+            Some(subject),
+        );
         let context = span.context();
         if context.span().span_context().is_valid() {
             span.set_attribute("messaging.message.id", id.to_string());
-            return format(context.span().span_context());
+            return format(&context);
         }
         // The application's `tracing` filter can disable outbox's spans and keep the service's spans. The event then
         // carries the context of the service's current span.
-        format(Span::current().context().span().span_context())
+        format(&Span::current().context())
     }
 
-    pub(super) fn sending(message: &WireMessage) -> Span {
+    pub(super) fn sending(system: &'static str, message: &WireMessage) -> Span {
         let header = |name| message.headers.get(name).map(str::to_owned);
         let trace = TraceContext::new(header(wire::TRACEPARENT), header(wire::TRACESTATE));
         let Some(context) = parse(&trace) else {
@@ -290,7 +347,14 @@ mod otel {
         }
         let _ = span.set_parent(Context::new().with_remote_span_context(context));
         let event_type = message.headers.get("ce-type").unwrap_or_default();
-        describe(&span, "send", "send", event_type, &message.subject);
+        describe(
+            &span,
+            system,
+            "send",
+            "send",
+            event_type,
+            Some(&message.subject),
+        );
         if let Some(id) = message.id {
             span.set_attribute("messaging.message.id", id.to_string());
         }
@@ -298,7 +362,9 @@ mod otel {
     }
 
     /// Formats a span's context as the headers of <https://www.w3.org/TR/trace-context/>.
-    fn format(context: &SpanContext) -> TraceContext {
+    fn format(whole: &Context) -> TraceContext {
+        let span = whole.span();
+        let context = span.span_context();
         if !context.is_valid() {
             return TraceContext::default();
         }
@@ -309,7 +375,26 @@ mod otel {
             context.trace_flags()
         );
         let state = context.trace_state().header();
-        TraceContext::new(Some(parent), Some(state).filter(|state| !state.is_empty()))
+        let mut trace =
+            TraceContext::new(Some(parent), Some(state).filter(|state| !state.is_empty()));
+        // The application's propagator decides whether baggage leaves the process. A layer can have attached it without a span.
+        let mut headers = HashMap::new();
+        global::get_text_map_propagator(|propagator| {
+            propagator.inject_context(whole, &mut headers);
+            propagator.inject_context(&Context::current(), &mut headers);
+        });
+        trace.baggage = headers.remove(BAGGAGE);
+        trace
+    }
+
+    fn with_baggage(trace: &TraceContext) -> Context {
+        let Some(baggage) = &trace.baggage else {
+            return Context::new();
+        };
+        let headers = HashMap::from([(BAGGAGE.to_owned(), baggage.clone())]);
+        global::get_text_map_propagator(|propagator| {
+            propagator.extract_with_context(&Context::new(), &headers)
+        })
     }
 
     fn parse(trace: &TraceContext) -> Option<SpanContext> {

@@ -89,6 +89,7 @@ pub(super) struct EngineParts<S> {
     pub(super) options: RelayOptions,
     /// The CloudEvents `source` for rows whose headers name none.
     pub(super) source_name: String,
+    pub(super) messaging_system: &'static str,
     pub(super) metrics: Metrics,
     pub(super) status: SharedStatus,
 }

@@ -36,7 +36,10 @@ impl<S: RelayStore> Engine<S> {
         self.in_flight += followers.len();
 
         let run = Vec::from_iter(rows.iter().map(|row| row.seq));
-        let spans = Vec::from_iter(rows.iter().map(|row| telemetry::sending(&row.message)));
+        let spans = Vec::from_iter(
+            rows.iter()
+                .map(|row| telemetry::sending(telemetry::OUTBOX, &row.message)),
+        );
         let written = writer.write(rows);
         async move {
             let result = written.await;

@@ -70,7 +70,7 @@ impl<S: RelayStore> Engine<S> {
 
     fn publish(&self, row: EncodedRow) -> impl Future<Output = BrokerAnswer> + use<S> {
         let EncodedRow { seq, message } = row;
-        let span = telemetry::sending(&message);
+        let span = telemetry::sending(self.parts.messaging_system, &message);
         let publish = if self.keeps_confirmed() {
             Arc::clone(&self.loss_check).publish(message).boxed()
         } else {

@@ -525,6 +525,7 @@ fn engine(
             signal: Arc::new(WakeSignal::default()),
             options,
             source_name: "x".into(),
+            messaging_system: "outbox",
             metrics: Default::default(),
             status,
         },
