@@ -109,11 +109,19 @@ async fn the_outbox_event_router_finds_its_columns() {
     assert!(refused.contains("code 23514"), "{refused}");
     drop(tx);
 
-    // The page's scheduled job deletes only old rows.
-    let page = include_str!("../../docs/brokers/debezium.md");
-    let job = page.split('`').find(|code| code.starts_with("DELETE FROM"));
+    // No connector reads, so the page's job deletes nothing. `tests/adapters/debezium` has the other case.
     query("UPDATE outbox_event SET occurred_at = now() - interval '2 days'").await;
-    shop.order(8).await;
-    query(job.expect("the job")).await;
+    query(cleaning_job()).await;
     assert_eq!(shop.count("outbox_event").await, 1);
+}
+
+/// The statement with which the page deletes published rows.
+pub(crate) fn cleaning_job() -> &'static str {
+    let mut blocks = include_str!("../../docs/brokers/debezium.md").split("```");
+    let job = blocks.find_map(|block| {
+        block
+            .strip_prefix("sql\n")
+            .filter(|sql| sql.starts_with("DELETE"))
+    });
+    job.expect("the job")
 }

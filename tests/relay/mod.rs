@@ -2,7 +2,7 @@
 
 mod commit_order;
 #[cfg(feature = "all")]
-mod debezium;
+pub(crate) mod debezium;
 mod key_order;
 mod queues;
 mod relaying;

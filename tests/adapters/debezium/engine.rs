@@ -31,9 +31,9 @@ impl<'a> Engine<'a> {
     ) -> Self {
         let url = url::Url::parse(&db.url).unwrap();
         let settings = format!(
-            "name=test\ntopic.prefix=test\nslot.name={slot}\n\
+            "name=test\ntopic.prefix=test\n\
              database.hostname={}\ndatabase.port={}\ndatabase.user={}\ndatabase.dbname={}\n\
-             offset.storage=org.apache.kafka.connect.storage.MemoryOffsetBackingStore\noffset.flush.interval.ms=1000\n{settings}",
+             offset.storage=org.apache.kafka.connect.storage.MemoryOffsetBackingStore\noffset.flush.interval.ms=1000\n{settings}\nslot.name={slot}",
             url.host_str().unwrap(),
             url.port().unwrap(),
             url.username(),
@@ -60,6 +60,14 @@ impl<'a> Engine<'a> {
                 .ok_or_else(|| self.process.printed())
         })
         .await
+    }
+
+    /// Waits until the engine has written its position.
+    pub(super) async fn await_offsets(file: &std::path::Path) {
+        eventually("the offsets", DEADLINE, async || {
+            std::fs::metadata(file).is_ok_and(|it| it.len() > 100)
+        })
+        .await;
     }
 
     /// Checks that PostgreSQL can remove the log of other tables while no event is published.

@@ -4,6 +4,7 @@
 mod engine;
 mod events;
 mod record;
+mod recovery;
 
 use std::time::Duration;
 
