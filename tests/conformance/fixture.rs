@@ -10,7 +10,7 @@ use outbox_core::{
     },
     store::QueueStore,
 };
-use outbox_tests::{Database, TestDatabase};
+use outbox_tests::{Database, NatsSystem, TestDatabase};
 use uuid::Uuid;
 
 /// The ack wait of the consumers in these tests.
@@ -28,6 +28,7 @@ pub(crate) struct Fixture {
     /// No other test uses subjects with this prefix.
     pub(crate) prefix: String,
     _db: Arc<TestDatabase>,
+    _nats: Option<Arc<NatsSystem>>,
 }
 
 impl Fixture {
@@ -41,6 +42,16 @@ impl Fixture {
             bus,
             prefix,
             _db: Arc::new(db),
+            _nats: None,
+        }
+    }
+
+    /// Keeps the servers of the broker until the fixture is dropped.
+    #[cfg(feature = "all")]
+    pub(crate) fn on(self, nats: NatsSystem) -> Self {
+        Self {
+            _nats: Some(Arc::new(nats)),
+            ..self
         }
     }
 

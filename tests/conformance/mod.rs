@@ -104,6 +104,56 @@ mod jetstream {
     }
 }
 
+/// JetStream in each layout of the harness.
+#[cfg(feature = "all")]
+mod layouts {
+    use outbox::JetStream;
+    use outbox_tests::{NatsLayout, NatsSystem};
+
+    use super::*;
+
+    async fn open(layout: NatsLayout) -> (JetStream, NatsSystem) {
+        let system = NatsSystem::start(layout).await;
+        let builder = system.builder().stream(system.stream("CONF", "conf.>"));
+        (
+            builder.connect(system.url()).await.expect("connect"),
+            system,
+        )
+    }
+
+    macro_rules! layouts {
+        ($($name:ident: $layout:ident,)*) => {
+            $(mod $name {
+                use super::*;
+
+                async fn fixture() -> Fixture {
+                    let (broker, system) = open(NatsLayout::$layout).await;
+                    Fixture::open(Database::Sqlite, Some(Broker::new(broker)), "conf".to_owned()).await.on(system)
+                }
+
+                async fn setup() -> Setup<JetStream> {
+                    let (broker, system) = open(NatsLayout::$layout).await;
+                    // The servers have to outlive this function.
+                    std::mem::forget(system);
+                    Setup::new(broker, "conf")
+                }
+
+                outbox_core::broker_conformance!(setup, publishing);
+                checks!(fixture);
+            })*
+        };
+    }
+
+    layouts! {
+        leaf: Leaf,
+        two_domains: TwoDomains,
+        tls_cluster: TlsCluster,
+        mixed_versions: MixedVersions,
+        limited_account: LimitedAccount,
+        slow_link: SlowLink,
+    }
+}
+
 /// The broker in the database, on each kind of database.
 macro_rules! database {
     ($($name:ident: $kind:ident,)*) => {

@@ -8,6 +8,7 @@
 //! | a pooler in front of one | [`PgBouncer::start`] |
 //! | a NATS server with JetStream | [`shared_nats`], or [`NatsServer::start`] to break it |
 //! | a cluster of them | [`nats_cluster`] |
+//! | a leaf node, two domains, TLS, an account with limits, a slow link | [`NatsSystem`] |
 //! | a RabbitMQ server | [`shared_rabbitmq`], or [`RabbitMqServer::start`] to break it |
 //! | a Kafka cluster | `KafkaCluster::start`, or `KafkaCluster::mock` to break it |
 //! | a browser | [`Browser::start`] |
@@ -81,11 +82,13 @@ pub use self::{
     rotation::rotation,
     rustc::Rustc,
     servers::{
+        certificates::Certificates,
         database_server::{DatabaseServer, connect},
         mysql::{MARIADB_URL, MYSQL_URL, MySql, MySqlConfig, shared_mysql},
         nats::{NATS_URL, Nats, NatsServer, nats_server, shared_nats, unique},
-        nats_cluster::nats_cluster,
+        nats_cluster::{nats_cluster, nats_cluster_with},
         nats_config::NatsConfig,
+        nats_layouts::{NatsLayout, NatsSystem},
         nginx::Nginx,
         pgbouncer::PgBouncer,
         postgres::{POSTGRES_URL, Postgres, PostgresConfig, shared_postgres},

@@ -9,11 +9,10 @@
 //! that broke one; the seed that it prints reproduces plan and faults.
 //!
 //! `outbox-soak chain nats MINUTES [SEED]` runs the chain of services instead. Its servers return to earlier states, and
-//! its handlers move.
+//! its handlers move. With `leaf` in place of `nats`, the services connect to a leaf node whose link is cut at random.
 
 use std::{
     collections::BTreeMap,
-    path::PathBuf,
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -52,7 +51,7 @@ async fn main() -> ExitCode {
     let minutes = args.get(2).and_then(|minutes| minutes.parse::<f64>().ok());
     let (Some(kind), Some(minutes)) = (args.first(), minutes) else {
         eprintln!(
-            "usage: outbox-soak postgres|mariadb|mysql|sqlite nats|rabbitmq|database MINUTES [SEED]\n       outbox-soak chain nats MINUTES [SEED]"
+            "usage: outbox-soak postgres|mariadb|mysql|sqlite nats|rabbitmq|database MINUTES [SEED]\n       outbox-soak chain nats|leaf MINUTES [SEED]"
         );
         return ExitCode::from(2);
     };
@@ -64,7 +63,11 @@ async fn main() -> ExitCode {
     let time = Duration::from_secs_f64(minutes * 60.0);
     println!("{kind}, {minutes} minutes, seed {seed}");
     if kind == "chain" {
-        return Box::pin(soak_chain(program, seed, time)).await;
+        let chain = match args[1].as_str() {
+            "leaf" => Box::pin(Chain::behind_leaf(program, seed)).await,
+            _ => Box::pin(Chain::open(program, seed)).await,
+        };
+        return Box::pin(soak_chain(chain, time)).await;
     }
     let (server, db) = match kind.as_str() {
         "postgres" => {
@@ -99,8 +102,7 @@ async fn main() -> ExitCode {
     soak(&world, &server, time).await
 }
 
-async fn soak_chain(program: PathBuf, seed: u64, time: Duration) -> ExitCode {
-    let mut chain = Chain::open(program, seed).await;
+async fn soak_chain(mut chain: Chain, time: Duration) -> ExitCode {
     let began = Instant::now();
     while began.elapsed() < time {
         chain

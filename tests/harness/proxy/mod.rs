@@ -32,6 +32,8 @@ struct Faults {
     refusing: bool,
     paused: bool,
     delay: Duration,
+    /// The time that one byte takes, on each connection and in each direction.
+    per_byte: Duration,
     dropping: Option<Direction>,
     /// The server that new connections reach instead of the first one.
     other: Option<SocketAddr>,
@@ -133,6 +135,12 @@ impl Proxy {
     /// Forwards everything later by `delay`, in each direction.
     pub fn delay(&self, delay: Duration) {
         self.faults.send_modify(|faults| faults.delay = delay);
+    }
+
+    /// Limits each direction of each connection to this many bytes per second.
+    pub fn throttle(&self, bytes_per_second: u32) {
+        self.faults
+            .send_modify(|faults| faults.per_byte = Duration::from_secs(1) / bytes_per_second);
     }
 
     /// Leads new connections to another server, as an address that moves to a standby.

@@ -125,6 +125,7 @@ async fn pump(
     let mut watched = faults.clone();
     let read = async move {
         let mut buffer = vec![0; 64 * 1024];
+        let mut free_at = Instant::now();
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             let Ok(now) = watched
                 .wait_for(|faults| !faults.paused)
@@ -138,11 +139,9 @@ async fn pump(
                 continue;
             }
             let chunk = Bytes::copy_from_slice(&buffer[..length]);
-            if queue
-                .send((Instant::now() + now.delay, chunk))
-                .await
-                .is_err()
-            {
+            free_at = free_at.max(Instant::now())
+                + now.per_byte * u32::try_from(length).unwrap_or(u32::MAX);
+            if queue.send((free_at + now.delay, chunk)).await.is_err() {
                 break;
             }
         }

@@ -1,5 +1,6 @@
 //! The servers that tests start.
 
+pub(crate) mod certificates;
 pub(crate) mod database_server;
 #[cfg(feature = "kafka")]
 pub(crate) mod kafka;
@@ -7,6 +8,7 @@ pub(crate) mod mysql;
 pub(crate) mod nats;
 pub(crate) mod nats_cluster;
 pub(crate) mod nats_config;
+pub(crate) mod nats_layouts;
 pub(crate) mod nginx;
 pub(crate) mod pgbouncer;
 pub(crate) mod postgres;

@@ -117,7 +117,14 @@ impl NatsServer {
             point_to(dir.path(), config.oldest);
             Recipe::new(dir.path().join(PROGRAM), dir.path()).args(["--config".into(), file])
         };
-        let (process, port) = start_on_free_port(recipe, answers).await;
+        let is_up = async |port| match config.is_silent() {
+            true => TcpStream::connect(("127.0.0.1", port))
+                .await
+                .map(drop)
+                .map_err(|error| error.to_string()),
+            false => answers(port).await,
+        };
+        let (process, port) = start_on_free_port(recipe, is_up).await;
         let nats = Nats {
             url: format!("nats://127.0.0.1:{port}"),
         };

@@ -10,6 +10,11 @@ use crate::{NatsConfig, NatsServer, free_port};
 /// List the test in `tests/only-in-all.txt`, so that it runs only with the newest NATS. Version 2.10 sometimes forms
 /// a new cluster of two servers, and never adds the third.
 pub async fn nats_cluster() -> Vec<NatsServer> {
+    nats_cluster_with("").await
+}
+
+/// Works like [`nats_cluster`], and adds `extra` to the configuration of each server.
+pub async fn nats_cluster_with(extra: &str) -> Vec<NatsServer> {
     let ports = [free_port(), free_port(), free_port()];
     let routes = ports
         .map(|port| format!("nats://127.0.0.1:{port}"))
@@ -20,7 +25,8 @@ pub async fn nats_cluster() -> Vec<NatsServer> {
             "server_name: n{number}\nserver_tags: [\"place:{number}\"]\n\
              cluster {{ name: c, listen: \"127.0.0.1:{port}\", routes: [{routes}] }}"
         );
-        servers.push(NatsServer::start_with(NatsConfig::default().extra(&config)).await);
+        servers
+            .push(NatsServer::start_with(NatsConfig::default().extra(&config).extra(extra)).await);
     }
     servers
 }

@@ -7,6 +7,7 @@ use std::{fmt::Write, path::Path};
 pub struct NatsConfig {
     pub(crate) oldest: bool,
     without_jetstream: bool,
+    domain: String,
     max_payload: Option<usize>,
     users: Vec<String>,
     extra: String,
@@ -25,6 +26,18 @@ impl NatsConfig {
     pub fn without_jetstream(mut self) -> Self {
         self.without_jetstream = true;
         self
+    }
+
+    /// Gives JetStream a domain.
+    #[must_use]
+    pub fn domain(mut self, name: &str) -> Self {
+        self.domain = format!(", domain: {name}");
+        self
+    }
+
+    /// Returns whether the server waits for the client's TLS before it greets.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.extra.contains("handshake_first")
     }
 
     /// Limits the size of a message in bytes, headers included.
@@ -62,7 +75,7 @@ impl NatsConfig {
     pub(crate) fn text(&self, port: u16, store: &Path) -> String {
         let mut text = format!("listen: \"127.0.0.1:{port}\"\n");
         if !self.without_jetstream {
-            let _ = writeln!(text, "jetstream {{ store_dir: {store:?} }}");
+            let _ = writeln!(text, "jetstream {{ store_dir: {store:?}{} }}", self.domain);
         }
         if let Some(bytes) = self.max_payload {
             let _ = writeln!(text, "max_payload: {bytes}");

@@ -28,6 +28,8 @@ pub enum ChainFault {
     Move,
     /// A process is killed, and starts again.
     Kill,
+    /// The link of the leaf node breaks or hangs, for up to ten seconds. Meanwhile, a process can start.
+    CutLink,
 }
 
 impl ChainFault {
@@ -58,6 +60,9 @@ impl Chain {
             // A round has a move and its rollback.
             if faults.contains(&ChainFault::Move) {
                 faults.push(ChainFault::Move);
+            }
+            if self.leaf.is_some() {
+                faults.extend([ChainFault::CutLink; 4]);
             }
             self.random.shuffle(&mut faults);
             // A loss would have to wait for the inbox, as `lose_writes` explains.
@@ -92,10 +97,31 @@ impl Chain {
             }
             ChainFault::DeleteDurable => self.delete_durable(earlier).await,
             ChainFault::Move => self.move_or_roll_back().await,
+            ChainFault::CutLink => self.cut_link().await,
             ChainFault::Kill => {
                 let slot = self.random.usize(..self.slots.len());
                 self.end(slot, End::Kill).await;
             }
+        }
+    }
+
+    async fn cut_link(&mut self) {
+        let Some((_, link)) = &self.leaf else {
+            return;
+        };
+        if self.random.bool() {
+            link.cut().await;
+        } else {
+            link.pause();
+        }
+        if self.random.bool() {
+            let slot = self.random.usize(..self.slots.len());
+            self.end(slot, End::Kill).await;
+            self.start_missing().await;
+        }
+        sleep(Duration::from_millis(self.random.u64(..10_000))).await;
+        if let Some((_, link)) = &self.leaf {
+            link.restore().await;
         }
     }
 

@@ -33,7 +33,13 @@ pub async fn run_chain_node(build: &str) -> Result<(), Box<dyn Error>> {
     let stop = cancelled_by_sigterm()?;
     let db = connect(&env::var("DATABASE_URL")?, 10).await?;
     let bus = Bus::new(build.service().name(), db.clone());
-    let broker = JetStream::builder().stream(StreamSpec::new(STREAM, ["chain.>"]));
+    let mut broker = JetStream::builder().stream(StreamSpec::new(STREAM, ["chain.>"]));
+    if let Some(domain) = env::var("NATS_DOMAIN")
+        .ok()
+        .filter(|domain| !domain.is_empty())
+    {
+        broker = broker.domain(domain);
+    }
     let broker = broker.connect(env::var("NATS_URL")?).await?;
     let mut runtime = bus.runtime().broker(broker);
     for consumer in build.consumers() {

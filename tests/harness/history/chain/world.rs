@@ -12,7 +12,8 @@ use super::{
     services::{Build, Service, TABLES},
 };
 use crate::{
-    Child, Database, NatsServer, ReplicatedPostgres, TestDatabase, eventually,
+    Child, Database, NatsLayout, NatsServer, NatsSystem, Proxy, ReplicatedPostgres, TestDatabase,
+    eventually,
     history::{node::SEED, shop::numbers},
 };
 
@@ -47,6 +48,8 @@ pub(super) enum End {
 pub struct Chain {
     pub(super) slots: Vec<Slot>,
     pub(super) nats: NatsServer,
+    /// The leaf node through which the services reach `nats`, and its link.
+    pub(super) leaf: Option<(NatsServer, Proxy)>,
     pub(super) warehouse_server: ReplicatedPostgres,
     orders: TestDatabase,
     warehouse: TestDatabase,
@@ -70,6 +73,23 @@ impl Chain {
     ///
     /// When a server does not start, or the tables cannot be created.
     pub async fn open(program: PathBuf, seed: u64) -> Self {
+        Self::on(NatsServer::start().await, None, program, seed).await
+    }
+
+    /// Works like [`open`](Self::open), and connects the services to a leaf node.
+    pub async fn behind_leaf(program: PathBuf, seed: u64) -> Self {
+        let (hub, leaf, link) = NatsSystem::start(NatsLayout::Leaf)
+            .await
+            .into_hub_and_leaf();
+        Self::on(hub, Some((leaf, link)), program, seed).await
+    }
+
+    async fn on(
+        nats: NatsServer,
+        leaf: Option<(NatsServer, Proxy)>,
+        program: PathBuf,
+        seed: u64,
+    ) -> Self {
         let warehouse_server = ReplicatedPostgres::start().await;
         let url = warehouse_server.url().to_owned();
         let slots = SLOTS.map(|build| Slot {
@@ -78,7 +98,8 @@ impl Chain {
         });
         let mut chain = Self {
             slots: slots.into(),
-            nats: NatsServer::start().await,
+            nats,
+            leaf,
             warehouse_server,
             orders: Database::Postgres.fresh().await,
             warehouse: TestDatabase::on(Database::Postgres, url).await,
@@ -135,9 +156,14 @@ impl Chain {
         let build = self.slots[slot].build;
         let name = serde_json::to_string(&build).expect("a build's name");
         let seed = self.seed.to_string();
+        let (nats, domain) = match &self.leaf {
+            Some((leaf, _)) => (leaf, "hub"),
+            None => (&self.nats, ""),
+        };
         let envs = [
             ("DATABASE_URL", self.database(build.service()).url.as_str()),
-            ("NATS_URL", self.nats.nats().url()),
+            ("NATS_URL", nats.nats().url()),
+            ("NATS_DOMAIN", domain),
             (SEED, &seed),
         ];
         let process = Child::spawn(&self.program, &["chain", &name], &envs);
