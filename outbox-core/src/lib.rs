@@ -101,6 +101,7 @@ pub mod internal {
     pub use crate::handler::SqlxCell;
     pub use crate::{
         bus::{Due, SagaScope, SentEvents, SentSteps, TestHooks},
+        consumer::ConsumerNeeds,
         handler::{
             ArgumentRole, BeforeCommit, EventRole, HandlerOutput, LoadedArgument, ObservedReplies,
             SagaArgument, SagaCall, StartsSaga,
@@ -123,7 +124,7 @@ pub mod internal {
             notices,
         },
         problem::{Circumstance, retries, stage, subjects},
-        runtime::{HandledMessages, ReadServiceState, ServiceState},
+        runtime::{HandledMessages, ReadServiceState, ServiceNeeds, ServiceState},
         telemetry::Chain,
         text::{counted, one_line, rough},
     };

@@ -1,7 +1,11 @@
 //! Defines [`JetStream`], and implements the broker traits of `outbox-core` for it. Most methods delegate to other
 //! modules.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use outbox_core::broker::{
     Broker, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
@@ -9,6 +13,7 @@ use outbox_core::broker::{
     Publisher, PublishingBroker, SearchResult, ServerInfo, StartAt, StreamChange, StreamPosition,
     StreamWindow, SubscribingBroker, Subscription, WireMessage, async_trait,
 };
+use outbox_core::internal::ServiceNeeds;
 use serde_json::Value;
 
 use crate::{
@@ -16,8 +21,11 @@ use crate::{
     api::Api,
     connection::{ConnectSettings, ReconnectingClient},
     consumer::{ConsumerReader, JetStreamSubscription},
-    dlq::{DeadLetterOptions, Dlq},
-    durable::position::{DurablePositions, oldest_unsettled},
+    dlq::Dlq,
+    durable::{
+        position::{DurablePositions, oldest_unsettled},
+        twin::TwinWatch,
+    },
     erase::erase,
     inspect::{
         found, permissions,
@@ -26,11 +34,13 @@ use crate::{
         search::find,
         streams::{event_streams, has_consumer},
         waiting::visit_waiting,
-        warnings::losses,
+        warnings::warnings,
     },
+    layout::Layout,
     ownership,
     provision::Provision,
     publisher::JetStreamPublisher,
+    rights::{Rights, ServiceRights},
     scope::NatsScope,
     stream::{change::stream_change, spec::StreamSpec},
     subscription::JetStreamDelivery,
@@ -56,9 +66,9 @@ pub(crate) struct Inner {
     pub(crate) settings: Arc<ConnectSettings>,
     pub(crate) api: Api,
     pub(crate) provision: Arc<Provision>,
-    pub(crate) domain: Option<String>,
-    pub(crate) dead_letters: DeadLetterOptions,
+    pub(crate) layout: Layout,
     pub(crate) positions: DurablePositions,
+    pub(crate) twins: TwinWatch,
 }
 
 impl JetStream {
@@ -68,7 +78,7 @@ impl JetStream {
         let dlq = Arc::new(Dlq::new(
             inner.api.clone(),
             &scope,
-            &inner.dead_letters,
+            &inner.layout.dead_letters,
             topology,
         ));
         Self { inner, scope, dlq }
@@ -101,6 +111,60 @@ impl JetStream {
             .connect_error()
             .as_deref()
             .map(BrokerError::from)
+    }
+
+    /// Creates or compares the configured streams.
+    pub(crate) async fn ensure_streams(&self) -> Result<(), BrokerError> {
+        // Without this check, a server without JetStream would give less helpful errors.
+        match self.inner.api.account().await {
+            Err(error) if !error.is_denied() => Err(error.while_doing("use JetStream")),
+            _ => self.inner.provision.ensure_once().await,
+        }
+    }
+
+    /// Creates or changes the configured streams, and returns their names. Later subscriptions add no filter to a durable.
+    #[doc(hidden)]
+    pub async fn provision(&self) -> Result<Vec<String>, BrokerError> {
+        let provision = &self.inner.provision;
+        provision.is_before_deploy.store(true, Ordering::Relaxed);
+        self.ensure_streams().await?;
+        Ok(provision
+            .streams
+            .iter()
+            .map(|stream| stream.name.clone())
+            .collect())
+    }
+
+    /// Returns the name of the service's dead-letter stream.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dead_letter_stream(&self) -> &str {
+        &self.dlq.stream
+    }
+
+    /// Returns the permissions of a service with `Topology::Verify`.
+    #[doc(hidden)]
+    pub async fn rights(&self, needs: &ServiceNeeds) -> Result<Rights, BrokerError> {
+        let inbox_prefix = self.inner.layout.inbox_prefix.as_deref();
+        self.service_rights(needs)
+            .list(inbox_prefix.unwrap_or("_INBOX"))
+            .await
+    }
+
+    /// Describes each thing that keeps the service from running as the connected user. No subscriber gets a message.
+    #[doc(hidden)]
+    pub async fn missing_rights(&self, needs: &ServiceNeeds) -> Result<Vec<String>, BrokerError> {
+        self.service_rights(needs).missing().await
+    }
+
+    fn service_rights<'a>(&'a self, needs: &'a ServiceNeeds) -> ServiceRights<'a> {
+        ServiceRights {
+            provision: &self.inner.provision,
+            scope: &self.scope,
+            dlq: &self.dlq,
+            needs,
+            verifies: self.inner.layout.verifies,
+        }
     }
 
     fn reader(&self, spec: &ConsumerSpec) -> ConsumerReader {
@@ -193,34 +257,30 @@ impl PublishingBroker for JetStream {
     }
 
     fn describe(&self) -> BrokerInfo {
-        let addresses = self
-            .inner
-            .settings
-            .servers
-            .comparable()
-            .into_iter()
-            .map(|address| match &self.inner.domain {
-                Some(domain) => format!("{address}/{domain}"),
-                None => address,
-            });
-        let mut info = BrokerInfo::new("NATS JetStream");
-        info.addresses = addresses.collect();
-        info.namespace = self.scope.namespace.get().map(str::to_owned);
         let Inner {
-            domain,
-            dead_letters,
+            api,
             settings,
+            layout,
             ..
         } = &*self.inner;
-        let options = [
-            ("domain", domain.as_ref()),
-            ("dead_letter_stream", Some(&dead_letters.stream)),
-            ("dead_letter_prefix", Some(&dead_letters.prefix)),
-            ("inbox_prefix", settings.inbox_prefix.as_ref()),
-        ];
-        let given =
-            |(name, value): (&str, Option<&String>)| Some((name.to_owned(), value?.clone()));
-        info.settings = options.into_iter().filter_map(given).collect();
+        let mut info = layout.describe();
+        let addresses =
+            settings
+                .servers
+                .comparable()
+                .into_iter()
+                .map(|address| match &layout.domain {
+                    Some(domain) => format!("{address}/{domain}"),
+                    None => address,
+                });
+        info.addresses = addresses.collect();
+        let server = api
+            .client
+            .current()
+            .map(|connection| connection.nats.server_info());
+        let scheme = settings.scheme(server.as_ref());
+        info.settings
+            .extend((scheme != "nats").then(|| ("scheme".to_owned(), scheme.to_owned())));
         info
     }
 }
@@ -356,6 +416,7 @@ impl Inspect for JetStream {
         for stream in reader.streams().await? {
             match api.consumer(&stream, &name).await {
                 Ok(info) if self.scope.consumer(&name, &info.config).is_some() => {
+                    self.inner.twins.check(api, &stream, &name, &info).await?;
                     all.push(
                         of_durable(api, &self.scope, positions, &stream, consumer, &info).await?,
                     );
@@ -421,18 +482,10 @@ impl Inspect for JetStream {
         });
         let streams = event_streams(api, &self.scope, &self.dlq.stream).await?;
         let warnings = streams
+            .found
             .iter()
-            .flat_map(|stream| losses(&stream.name, &stream.info.config))
-            .map(|setting| setting.text);
+            .flat_map(|stream| warnings(&stream.name, &stream.info.config));
         Ok(ServerInfo::new(version, warnings.collect()))
-    }
-
-    async fn check_permissions(
-        &self,
-        publishes: &[String],
-        reads: &[(String, String)],
-    ) -> Result<Vec<String>, BrokerError> {
-        permissions::missing(&self.inner.api, &self.scope, &self.dlq, publishes, reads).await
     }
 
     async fn stream_change(&self, since: &StreamWindow) -> Result<StreamChange, BrokerError> {

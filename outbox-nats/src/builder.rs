@@ -2,15 +2,16 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use outbox_core::broker::{BrokerError, BrokerErrorKind};
+use async_nats::ConnectOptions;
+use outbox_core::broker::{BrokerError, BrokerErrorKind, BrokerInfo};
 
 use crate::{
     api::Api,
     broker::{Inner, JetStream},
-    connection::{ConnectSettings, NatsClientCertificate, ReconnectingClient},
+    connection::{ConnectSettings, ReconnectingClient, TlsUse},
     credentials::Credentials,
-    dlq::DeadLetterOptions,
-    durable::position::DurablePositions,
+    durable::{position::DurablePositions, twin::TwinWatch},
+    layout::Layout,
     namespace::Namespace,
     provision::Provision,
     scope::NatsScope,
@@ -59,43 +60,25 @@ impl JetStream {
 #[must_use]
 pub struct JetStreamBuilder {
     credentials: Option<Credentials>,
-    inbox_prefix: Option<String>,
-    name: String,
-    require_tls: bool,
-    root_certificates: Vec<PathBuf>,
-    client_certificate: Option<NatsClientCertificate>,
-    connect_timeout: Duration,
-    ping_interval: Duration,
+    options: ConnectOptions,
+    tls: TlsUse,
     request_timeout: Duration,
-    domain: Option<String>,
-    namespace: Option<String>,
-    streams: Vec<StreamSpec>,
+    layout: Layout,
     topology: Topology,
-    dead_letters: DeadLetterOptions,
 }
 
 impl Default for JetStreamBuilder {
     fn default() -> Self {
         Self {
             credentials: None,
-            inbox_prefix: None,
-            name: "outbox".to_owned(),
-            require_tls: false,
-            root_certificates: Vec::new(),
-            client_certificate: None,
-            connect_timeout: CONNECT_TIMEOUT,
-            ping_interval: PING_INTERVAL,
+            options: ConnectOptions::new()
+                .name("outbox")
+                .connection_timeout(CONNECT_TIMEOUT)
+                .ping_interval(PING_INTERVAL),
+            tls: TlsUse::AsUrlSays,
             request_timeout: REQUEST_TIMEOUT,
-            domain: None,
-            namespace: None,
-            streams: Vec::new(),
+            layout: Layout::default(),
             topology: Topology::Ensure,
-            dead_letters: DeadLetterOptions {
-                stream: "OUTBOX_DLQ".to_owned(),
-                prefix: "outbox.dlq".to_owned(),
-                replicas: None,
-                max_bytes: None,
-            },
         }
     }
 }
@@ -154,52 +137,72 @@ impl JetStreamBuilder {
     }
 
     /// Refuses connections without TLS.
-    pub const fn require_tls(mut self) -> Self {
-        self.require_tls = true;
-        self
+    pub fn require_tls(self) -> Self {
+        self.with_tls(|options| options.require_tls(true))
     }
 
     /// A file with trusted CA certificates. This implies [`require_tls`](Self::require_tls).
-    pub fn root_certificates(mut self, path: impl Into<PathBuf>) -> Self {
-        self.root_certificates.push(path.into());
-        self
+    pub fn root_certificates(self, path: impl Into<PathBuf>) -> Self {
+        self.with_tls(|options| options.add_root_certificates(path.into()))
     }
 
     /// The files with the client certificate and its key. This implies [`require_tls`](Self::require_tls).
     pub fn client_certificate(
-        mut self,
+        self,
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        self.client_certificate = Some(NatsClientCertificate {
-            certificate: certificate.into(),
-            key: key.into(),
-        });
+        self.with_tls(|options| options.add_client_certificate(certificate.into(), key.into()))
+    }
+
+    fn with_tls(mut self, change: impl FnOnce(ConnectOptions) -> ConnectOptions) -> Self {
+        self.options = change(self.options);
+        self.tls = TlsUse::Required;
+        self
+    }
+
+    /// Changes the [options of async-nats](ConnectOptions), for settings that this builder lacks.
+    ///
+    /// ```
+    /// # extern crate outbox_nats as outbox;
+    /// // For a server with `handshake_first`.
+    /// let builder = outbox::JetStream::builder().connect_options(|options| options.tls_first());
+    /// ```
+    ///
+    /// outbox replaces a lost connection itself, because async-nats would send old events after newer ones. So it overrides the
+    /// options for reconnects and the `event_callback`. Set the [`inbox_prefix`](Self::inbox_prefix) on this builder, so that
+    /// the commands know it.
+    pub fn connect_options(
+        mut self,
+        change: impl FnOnce(ConnectOptions) -> ConnectOptions,
+    ) -> Self {
+        self.options = change(self.options);
+        self.tls = self.tls.max(TlsUse::Unknown);
         self
     }
 
     /// The prefix of reply subjects, instead of `_INBOX`. With its own prefix, a service does not need the permission to
     /// read the replies of other services.
     pub fn inbox_prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.inbox_prefix = Some(prefix.into());
+        self.layout.inbox_prefix = Some(prefix.into());
         self
     }
 
     /// The name of the connections in the server's monitoring. Default `outbox`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = name.into();
+        self.options = self.options.name(name.into());
         self
     }
 
     /// The time-out for connecting to one server. Default 5 s.
-    pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.options = self.options.connection_timeout(timeout);
         self
     }
 
     /// The interval of pings. The connection counts as lost after three intervals without an answer. Default 5 s.
-    pub const fn ping_interval(mut self, interval: Duration) -> Self {
-        self.ping_interval = interval;
+    pub fn ping_interval(mut self, interval: Duration) -> Self {
+        self.options = self.options.ping_interval(interval);
         self
     }
 
@@ -212,7 +215,7 @@ impl JetStreamBuilder {
     /// The JetStream domain: the name that selects one of several JetStream systems that are connected by leaf nodes.
     /// Default: the JetStream of the server to which the client connects.
     pub fn domain(mut self, domain: impl Into<String>) -> Self {
-        self.domain = Some(domain.into());
+        self.layout.domain = Some(domain.into());
         self
     }
 
@@ -225,7 +228,7 @@ impl JetStreamBuilder {
     ///
     /// A namespace has 1 to 64 ASCII letters, digits, `-` and `_`, and begins with a letter or a digit. Default: none.
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
-        self.namespace = Some(namespace.into());
+        self.layout.namespace = Some(namespace.into());
         self
     }
 
@@ -233,7 +236,7 @@ impl JetStreamBuilder {
     ///
     /// You do not have to add streams that somebody else creates.
     pub fn stream(mut self, stream: StreamSpec) -> Self {
-        self.streams.push(stream);
+        self.layout.streams.push(stream.into());
         self
     }
 
@@ -248,27 +251,62 @@ impl JetStreamBuilder {
     ///
     /// The service's name is appended to both: the service `shop` has the stream `OUTBOX_DLQ_shop` for `outbox.dlq.shop.>`.
     pub fn dead_letters(mut self, stream: impl Into<String>, prefix: impl Into<String>) -> Self {
-        self.dead_letters.stream = stream.into();
-        self.dead_letters.prefix = prefix.into();
+        self.layout.dead_letters.stream = stream.into();
+        self.layout.dead_letters.prefix = prefix.into();
         self
     }
 
     /// The number of replicas of the dead-letter stream. Use the same number as for your other streams.
     pub const fn dead_letter_replicas(mut self, replicas: u8) -> Self {
-        self.dead_letters.replicas = Some(replicas);
+        self.layout.dead_letters.replicas = Some(replicas);
         self
     }
 
     /// The maximum size of the dead-letter stream, in bytes. Default: no limit. Some NATS accounts require a limit.
     /// While the stream is full, new dead letters are only in the database.
     pub const fn dead_letter_max_bytes(mut self, bytes: u64) -> Self {
-        self.dead_letters.max_bytes = Some(bytes);
+        self.layout.dead_letters.max_bytes = Some(bytes);
+        self
+    }
+
+    /// Returns the names and the streams, for a contract.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_layout(&self) -> serde_json::Value {
+        serde_json::json!(Layout {
+            verifies: Some(self.topology == Topology::Verify),
+            ..self.layout.clone()
+        })
+    }
+
+    /// Creates a builder from the result of [`to_layout`](Self::to_layout).
+    #[doc(hidden)]
+    pub fn from_layout(layout: serde_json::Value) -> Result<Self, serde_json::Error> {
+        Ok(Self {
+            layout: serde_json::from_value(layout)?,
+            ..Self::default()
+        })
+    }
+
+    /// Returns the names that a running service would record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn names(&self) -> BrokerInfo {
+        self.layout.describe()
+    }
+
+    /// Forgets the namespace, the domain and the prefix of reply subjects.
+    #[doc(hidden)]
+    pub fn without_names(mut self) -> Self {
+        self.layout.namespace = None;
+        self.layout.domain = None;
+        self.layout.inbox_prefix = None;
         self
     }
 
     /// Connects, and creates the configured streams if they are missing.
     ///
-    /// `url` is one NATS URL, or several separated by commas, such as `nats://host:4222`, `tls://host` or
+    /// `url` is one NATS URL, or several separated by commas, such as `nats://host:4222`, `tls://host`, `wss://host` or
     /// `nats://user:password@host`. Percent-encode special characters in the user and the password.
     ///
     /// If no server can be reached, `connect` logs a warning and returns `Ok`. It keeps trying in the background.
@@ -279,72 +317,72 @@ impl JetStreamBuilder {
     /// [`BrokerError`] if the server refuses the credentials, is older than 2.10.25 or has no JetStream, if a stream
     /// cannot be created, or if the namespace is not allowed.
     pub async fn connect(self, url: impl Into<String>) -> Result<JetStream, BrokerError> {
+        let broker = self.connect_only(url).await?;
+        if broker.is_connected() {
+            ignore_outage(broker.ensure_streams().await)?;
+        }
+        Ok(broker)
+    }
+
+    /// Works like [`connect`](Self::connect), and does not look at the streams.
+    #[doc(hidden)]
+    pub async fn connect_only(self, url: impl Into<String>) -> Result<JetStream, BrokerError> {
         // rustls needs a cryptography provider. If none is installed and the crates' features enable two, rustls
         // panics. So ring is installed here. If the application has installed a provider, this call changes nothing.
         #[cfg(feature = "ring")]
         #[allow(deprecated, reason = "this feature asks for ring")]
         let _ = async_nats::rustls::crypto::ring::default_provider().install_default();
+        let layout = self.layout;
         let scope = NatsScope {
-            namespace: Namespace::new(self.namespace.as_deref())?,
+            namespace: Namespace::new(layout.namespace.as_deref())?,
             owner: None,
         };
         let settings = Arc::new(ConnectSettings {
             servers: Servers::parse(&[url.into()])?,
             credentials: self.credentials,
-            inbox_prefix: self.inbox_prefix,
-            name: self.name,
-            // A configured certificate makes TLS mandatory. Otherwise the client would ignore the certificate, and
-            // connect without encryption to a server that has no TLS.
-            require_tls: self.require_tls
-                || !self.root_certificates.is_empty()
-                || self.client_certificate.is_some(),
-            root_certificates: self.root_certificates,
-            client_certificate: self.client_certificate,
-            connect_timeout: self.connect_timeout,
-            ping_interval: self.ping_interval,
+            options: layout
+                .inbox_prefix
+                .iter()
+                .fold(self.options, ConnectOptions::custom_inbox_prefix),
+            tls: self.tls,
+            discovered: Default::default(),
         });
         let client = ReconnectingClient::open(settings.clone());
         let connected = client.first_attempt().await;
-        let api = Api::new(client, self.domain.as_deref(), self.request_timeout);
-        let streams = self.streams.into_iter().map(|stream| stream.within(&scope));
+        ignore_outage(
+            connected
+                .map(drop)
+                .map_err(|error| BrokerError::from(&*error)),
+        )?;
+        let api = Api::new(client, layout.domain.as_deref(), self.request_timeout);
+        let streams = layout
+            .streams
+            .iter()
+            .map(|stream| stream.clone().into_spec().within(&scope));
         let provision = Arc::new(Provision::new(
             api.clone(),
             streams.collect(),
             self.topology,
         ));
-        let ready = match connected {
-            Ok(_) => match check_jetstream(&api).await {
-                Ok(()) => provision.ensure_once().await,
-                Err(error) => Err(error),
-            },
-            Err(error) => Err(BrokerError::from(&*error)),
+        let inner = Inner {
+            settings,
+            api,
+            provision,
+            layout,
+            positions: DurablePositions::default(),
+            twins: TwinWatch::default(),
         };
-        match ready {
-            Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
-                tracing::warn!("{}; trying again in the background", chain(&error));
-            }
-            ready => ready?,
-        }
-        Ok(JetStream::new(
-            Inner {
-                settings,
-                api,
-                provision,
-                domain: self.domain,
-                dead_letters: self.dead_letters,
-                positions: DurablePositions::default(),
-            },
-            scope,
-        ))
+        Ok(JetStream::new(inner, scope))
     }
 }
 
-/// Checks that the server has JetStream. Without this check, later requests would fail with less helpful errors.
-async fn check_jetstream(api: &Api) -> Result<(), BrokerError> {
-    match api.account().await {
-        Err(error) if error.is_denied() => Ok(()),
-        Err(error) => Err(error.while_doing("use JetStream")),
-        Ok(()) => Ok(()),
+fn ignore_outage(result: Result<(), BrokerError>) -> Result<(), BrokerError> {
+    match result {
+        Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
+            tracing::warn!("{}; trying again in the background", chain(&error));
+            Ok(())
+        }
+        result => result,
     }
 }
 
@@ -352,11 +390,9 @@ impl fmt::Debug for JetStreamBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JetStreamBuilder")
             .field("credentials", &self.credentials)
-            .field("namespace", &self.namespace)
-            .field("streams", &self.streams)
+            .field("options", &self.options)
+            .field("layout", &self.layout)
             .field("topology", &self.topology)
-            .field("connect_timeout", &self.connect_timeout)
-            .field("ping_interval", &self.ping_interval)
             .field("request_timeout", &self.request_timeout)
             .finish_non_exhaustive()
     }

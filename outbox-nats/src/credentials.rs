@@ -1,6 +1,9 @@
 //! Holds the credentials of a connection, and keeps their secrets out of `Debug` output.
 
-use std::{fmt, io, path::PathBuf};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+};
 
 use async_nats::ConnectOptions;
 
@@ -27,15 +30,27 @@ impl Credentials {
         Ok(match self.clone() {
             Self::UserAndPassword { user, password } => options.user_and_password(user, password),
             Self::UserAndPasswordFile { user, path } => {
-                let password = tokio::fs::read_to_string(path).await?;
-                options.user_and_password(user, password.trim_end().to_owned())
+                options.user_and_password(user, read_text(&path).await?.trim_end().to_owned())
             }
             Self::Token(token) => options.token(token),
             Self::NKey(seed) => options.nkey(seed),
-            Self::File(path) => options.credentials_file(path).await?,
+            Self::File(path) => options.credentials(&read_text(&path).await?)?,
             Self::Text(text) => options.credentials(&text)?,
         })
     }
+}
+
+/// Reads a file as editors save it: in UTF-8, or with a BOM also in UTF-16.
+async fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = tokio::fs::read(path).await?;
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
+    if has_errors || text.contains('\0') {
+        return Err(io::Error::other("it is not saved as UTF-8"));
+    }
+    if text.trim().is_empty() {
+        return Err(io::Error::other("it is empty"));
+    }
+    Ok(text.into_owned())
 }
 
 impl fmt::Debug for Credentials {

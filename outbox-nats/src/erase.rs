@@ -40,7 +40,7 @@ pub(crate) async fn erase(
         };
         takes_it && passed.stream_seq < *sequence && info.num_pending + info.num_ack_pending > 0
     };
-    let consumers = api.consumers(stream).await?.into_iter();
+    let consumers = api.consumers(stream, "").await?.into_iter();
     let waiting = Vec::from_iter(consumers.filter(needs_it).map(|consumer| consumer.name));
     if waiting.is_empty() {
         api.delete_message(stream, *sequence).await?;

@@ -101,7 +101,7 @@ async fn candidates(
     };
     let mut candidates = Vec::new();
     for stream in &streams {
-        let durables = api.consumers(stream).await.map_err(|error| {
+        let durables = api.consumers(stream, &prefix).await.map_err(|error| {
             error.while_doing(format_args!("list the consumers of stream `{stream}`"))
         })?;
         for ListedConsumer { name, info } in durables {

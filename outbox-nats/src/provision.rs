@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::{
     api::{Api, JsonSettings},
-    inspect::warnings::{LossySetting, check_confirms, losses},
+    inspect::warnings::{LossySetting, check_confirms, losses, warnings},
     stream::spec::StreamSpec,
     text::chain,
     topology::Topology,
@@ -30,6 +30,8 @@ pub(crate) struct Provision {
     pub(crate) api: Api,
     pub(crate) streams: Vec<StreamSpec>,
     pub(crate) topology: Topology,
+    /// The process is `outbox provision`, and reads no messages.
+    pub(crate) is_before_deploy: AtomicBool,
     /// [`ensure_once`](Self::ensure_once) has succeeded.
     is_ensured: AtomicBool,
     /// A background task is creating the missing streams, or has just done so.
@@ -44,6 +46,7 @@ impl Provision {
             api,
             streams,
             topology,
+            is_before_deploy: AtomicBool::new(false),
             is_ensured: AtomicBool::new(false),
             is_recreating: AtomicBool::new(false),
             accepted: Mutex::default(),
@@ -133,8 +136,8 @@ impl Provision {
             }
         }
         if self.accepted.lock().insert(stream.to_owned()) {
-            for setting in lossy {
-                tracing::warn!("{}", setting.text);
+            for warning in warnings(stream, settings) {
+                tracing::warn!("{warning}");
             }
         }
         Ok(())

@@ -49,12 +49,13 @@ async fn the_documented_defaults_are_those_of_the_code() {
             "RelayOptions" => format!("{:?}", RelayOptions::default()),
             "Bus::builder" => format!("{:?}", Bus::builder("shop", db.clone())),
             "SeaOrm::builder" => format!("{:?}", SeaOrm::builder(db.clone())),
-            "JetStream::builder" => format!("{:?}", JetStream::builder()),
+            "JetStream::builder" => format!("{:?}", JetStream::builder()).replace('"', ""),
             other => panic!("no builder is called {other}"),
         };
         for row in section.lines().filter(|line| line.starts_with("| `")) {
             let cells: Vec<_> = row.split('|').map(str::trim).collect();
             let field = match cells[1].trim_matches('`') {
+                "connect_timeout" => "connection_timeout",
                 "lease_duration" => "lease",
                 "read_batch_size" => "batch",
                 "max_in_flight" => "window",

@@ -7,6 +7,8 @@ mod dead_letters;
 mod delivering;
 mod hostile;
 mod interop;
+#[cfg(feature = "all")]
+mod layouts;
 mod moving;
 mod namespaces;
 mod ownership;

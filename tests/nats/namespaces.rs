@@ -104,13 +104,12 @@ async fn the_checks_of_operators_stay_in_their_namespace() {
             .warnings
             .is_empty()
     );
-    let subjects = ["shop.a".to_owned(), "mall.a".to_owned()];
-    let missing = staging
-        .check_permissions(&subjects, &[])
-        .await
-        .expect("checked");
+    let needs = outbox_core::internal::ServiceNeeds {
+        publishes: vec!["shop.a".to_owned(), "mall.a".to_owned()],
+        consumers: Vec::new(),
+    };
     assert_eq!(
-        missing,
+        staging.missing_rights(&needs).await.expect("checked"),
         ["no stream stores messages for subject `staging.shop.a`"]
     );
 

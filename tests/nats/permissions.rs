@@ -20,9 +20,7 @@ use sea_orm::{ConnectionTrait, TransactionTrait};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{
-    RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec, text,
-};
+use super::{RECOVERY, SOON, dead_letter, message, owner, publish, publisher, pull, shop, spec};
 use crate::support::shop::numbers;
 
 const ALL: &str = r#"{ publish: ">", subscribe: ">" }"#;
@@ -240,72 +238,15 @@ async fn ship(order: OrderPlaced, seen: State<Arc<Mutex<Vec<i64>>>>) -> Result<(
     }
 }
 
-/// `outbox check --contract` asks this with the service's user. Nothing is stored, delivered or acknowledged by it.
-#[tokio::test]
-async fn missing_permissions_are_found_without_any_effect() {
-    let owner = owner("shop", "production");
-    let server = server_with_roles(&owner).await;
-    let relay = bound(&server, "relay", &owner).await;
-    publish(&publisher(&relay).await, "shop.a", "a").await;
-    let publishes = ["shop.a".to_owned(), "cellar.b".to_owned()];
-    let reads = [("shipping".to_owned(), "shop.a".to_owned())];
-    let missing = async |user, publishes, reads| {
-        let broker = bound(&server, user, &owner).await;
-        broker
-            .check_permissions(publishes, reads)
-            .await
-            .expect("checked")
-    };
-
-    assert!(missing("relay", &publishes[..1], &[]).await.is_empty());
-    assert!(missing("consumer", &[], &reads).await.is_empty());
-    let nowhere = missing("admin", &publishes, &reads).await;
-    assert_eq!(
-        nowhere,
-        ["no stream stores messages for subject `cellar.b`"]
-    );
-    let of_the_relay = missing("relay", &publishes, &reads).await;
-    let wanted = [
-        "$JS.ACK.SHOP.shop_shipping.outbox-check",
-        "$JS.API.CONSUMER.CREATE.SHOP.shop_shipping",
-        "$JS.API.CONSUMER.DELETE.SHOP.shop_shipping",
-        "$JS.API.CONSUMER.INFO.SHOP.shop_shipping",
-        "$JS.API.CONSUMER.MSG.NEXT.SHOP.shop_shipping",
-        "$JS.API.STREAM.MSG.DELETE.OUTBOX_DLQ_shop",
-        "$JS.API.STREAM.MSG.GET.OUTBOX_DLQ_shop",
-        "cellar.b",
-        "outbox.dlq.shop.letter.shipping.SHOP.0.0",
-    ];
-    let wanted =
-        wanted.map(|subject| format!("the user has no permission to publish to `{subject}`"));
-    assert_eq!(of_the_relay, wanted);
-
-    let jetstream = admin(&server).await;
-    for (stream, messages) in [("SHOP", 1), ("OUTBOX_DLQ_shop", 0)] {
-        assert_eq!(
-            outbox_tests::count_messages(&jetstream, stream).await,
-            messages
-        );
-    }
-    let consumer = bound(&server, "consumer", &owner).await;
-    let mut subscription = consumer
-        .subscribe(&spec("shipping", &["shop.a"]))
-        .await
-        .expect("subscribe");
-    let delivered = pull(&mut subscription, SOON).await;
-    assert_eq!((text(&delivered), delivered.deliveries), ("a", 1));
-}
-
 #[tokio::test]
 async fn permissions_are_not_called_missing_while_nats_does_not_answer() {
     let owner = owner("shop", "production");
     let server = server_with_roles(&owner).await;
     let relay = bound(&server, "relay", &owner).await;
     server.freeze();
-    let error = relay.check_permissions(&["shop.a".to_owned()], &[]).await;
+    let error = relay.missing_rights(&Default::default()).await;
     let error = error.expect_err("the server is frozen");
     assert_eq!(error.kind(), BrokerErrorKind::Unavailable);
-    assert!(error.to_string().contains("shop.a"), "{error}");
 }
 
 /// The service `shop` in `db`, which owns what is on a [`server_with_roles`].

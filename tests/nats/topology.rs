@@ -351,8 +351,13 @@ async fn filters_grow_and_shrink_only_on_demand() {
         .connect(server.nats().url())
         .await
         .expect("connect");
-    let error = subscribe_error(&verify, &spec("c", &["shop.b"])).await;
-    configuration(&error, &["`filter_subjects`", "shop.a"]);
+    // An older build still starts.
+    verify
+        .subscribe(&spec("c", &["shop.b"]))
+        .await
+        .expect("subscribe");
+    let error = subscribe_error(&verify, &spec("c", &["shop.c"])).await;
+    configuration(&error, &["`filter_subjects`", "shop.c"]);
 
     let apply = shop()
         .topology(Topology::Apply)

@@ -141,20 +141,6 @@ pub trait Inspect: Send + Sync {
     /// The broker is unavailable, or refuses the request.
     async fn server(&self) -> Result<ServerInfo, BrokerError>;
 
-    /// Checks whether the broker's user can publish to the subjects in `publishes`, and read the subjects in `reads`.
-    /// Each entry of `reads` also has the name of its consumer.
-    ///
-    /// Returns one sentence per missing permission. The check stores and delivers nothing.
-    ///
-    /// # Errors
-    ///
-    /// The broker is unavailable, or refuses the request.
-    async fn check_permissions(
-        &self,
-        publishes: &[String],
-        reads: &[(String, String)],
-    ) -> Result<Vec<String>, BrokerError>;
-
     /// Returns whether a stream was deleted, created again or truncated after the observation `since`.
     ///
     /// # Errors

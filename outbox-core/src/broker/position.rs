@@ -49,6 +49,8 @@ pub struct DurableActivity {
     pub has_reader: bool,
     /// The [rewind](RecordedStart::rewind) after which the consumer was created.
     pub rewind: Option<Uuid>,
+    /// Whether another consumer can have settled messages of this one since the last recorded position.
+    pub has_false_acknowledgements: bool,
     /// The time of the stream's first message, if the stream has deleted earlier ones.
     pub first_kept: Option<i64>,
 }

@@ -175,7 +175,7 @@ impl<S: Store> BusBuilder<S> {
                 preparations: self.preparations,
                 encoder: Arc::new(encoder),
                 signals,
-                calls: Arc::new(BusCalls::new(&metrics)),
+                calls: Arc::new(BusCalls::new(&metrics).declared()),
                 metrics,
                 id: uuid::Uuid::new_v4(),
                 budget: std::sync::OnceLock::new(),

@@ -410,6 +410,9 @@ impl EventEncoder {
         if let Some(state) = &trace.tracestate {
             headers::push_line(&mut lines, wire::TRACESTATE, &percent::encode(state));
         }
+        if let Some(baggage) = &trace.baggage {
+            headers::push_line(&mut lines, wire::BAGGAGE, &percent::encode(baggage));
+        }
         if let Some(tenant) = event.tenant() {
             headers::push_line(&mut lines, STATED_TENANT, &percent::encode(tenant));
         }
@@ -422,13 +425,21 @@ impl EventEncoder {
 
     /// Refuses a record whose message can exceed the limit, once the relay has added its headers.
     fn check_size(&self, record: &OutboxRecord) -> Result<(), PublishError> {
-        let size = record.payload.len()
-            + record.headers.len()
+        let header_size = record.headers.len()
             + record.subject.len()
             + record.event_type.len()
             + MAX_KEY_EXPANSION * record.key.as_ref().map_or(0, String::len)
             + wire::w3c_trace_size(&record.headers)
             + ADDED_HEADERS;
+        if header_size > headers::MAX_BYTES {
+            let message = format!(
+                "the headers of event `{}` take {header_size} bytes, over the limit of {} bytes; move the values into the event",
+                record.event_type,
+                headers::MAX_BYTES
+            );
+            return Err(PublishError::new(PublishErrorKind::TooLarge, message));
+        }
+        let size = record.payload.len() + header_size;
         if size > self.settings.max_message_bytes {
             return Err(PublishError::new(
                 PublishErrorKind::TooLarge,

@@ -26,11 +26,14 @@ use super::{
     unhandled_state::UnhandledState,
 };
 use crate::{
-    broker::{Broker, BrokerError, BrokerErrorKind, ConsumerBacklog, Subscription},
+    broker::{
+        Broker, BrokerError, BrokerErrorKind, ConsumerBacklog, PublishingBroker, Subscription,
+    },
     bus::Bus,
     pauses::Pauses,
     position::PositionKeeper,
     store::{Component, RuntimeStore},
+    telemetry,
     telemetry::Chain,
 };
 
@@ -168,8 +171,16 @@ impl ConsumerSet {
         } else {
             UnhandledState::default()
         };
+        let event_types = built
+            .settings
+            .handlers
+            .values()
+            .map(|handler| handler.info.route.label());
+        bus.metrics()
+            .consumer_starts(&built.settings.name, event_types);
         RunningConsumer {
             bus: bus.clone(),
+            messaging_system: telemetry::messaging_system(&environment.broker.describe()),
             store: bus.store().clone(),
             broker: environment.broker.clone(),
             processes: environment.processes.clone(),

@@ -49,6 +49,7 @@ mod unhandled;
 mod unhandled_state;
 
 pub use builder::Consumer;
+pub use builder::ConsumerNeeds;
 pub(crate) use builder::{BuiltConsumer, RuntimeLayers};
 pub(crate) use database_watch::DatabaseWatch;
 pub(crate) use lifecycle::ConsumerSet;

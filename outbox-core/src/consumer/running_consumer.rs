@@ -42,6 +42,7 @@ pub(super) struct RunningConsumer<S: Store> {
     pub(super) bus: Bus<S>,
     pub(super) store: S,
     pub(super) broker: Broker,
+    pub(super) messaging_system: &'static str,
     pub(super) processes: ProcessList<S>,
     pub(super) subscriptions: SubscriptionCache,
     /// The id of the runtime in the table of processes.

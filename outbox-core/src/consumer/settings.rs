@@ -101,7 +101,7 @@ pub(crate) struct Grouping {
 }
 
 /// What the program says about the past of a consumer's handlers.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Declarations {
     /// Filters, each with the name of a consumer that has had the handlers of its subjects.
     pub(crate) moves: Vec<(String, String)>,
@@ -162,6 +162,15 @@ pub(crate) struct HandlerSettings {
     pub(super) tenant_token: Option<usize>,
 }
 
+impl AnnouncementOptions {
+    /// Returns the event whose dead letters `handler` announces. A handler that answers requests always does.
+    pub(super) fn of(self, handler: &HandlerInfo) -> Option<AnnouncedEvent> {
+        handler
+            .announced_event
+            .filter(|_| self.is_on || handler.replies())
+    }
+}
+
 impl HandlerSettings {
     /// Describes a handler whose consumer puts up to `messages_per_transaction` messages into one transaction.
     pub(super) fn new(
@@ -172,9 +181,7 @@ impl HandlerSettings {
         announcements: AnnouncementOptions,
         tenant_token: Option<usize>,
     ) -> Self {
-        let announced = info
-            .announced_event
-            .filter(|_| announcements.is_on || info.replies());
+        let announced = announcements.of(info);
         let inbox_mode = if !info.takes_transaction {
             InboxMode::Deferred
         } else if messages_per_transaction > 1 {

@@ -241,6 +241,7 @@ impl Health {
             }
         }
         describe_metrics();
+        metrics.declare_again();
         loop {
             let report = self.report();
             if report.live {

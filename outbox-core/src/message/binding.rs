@@ -12,7 +12,7 @@ use super::{
     media_type::JSON,
     percent,
     row::SUBJECT_FILTER,
-    wire::{self, DATA_CONTENT_TYPE, SOURCE},
+    wire::{self, DATA_CONTENT_TYPE},
 };
 use crate::message::wire_message::WireMessage;
 
@@ -93,10 +93,16 @@ fn import_one(imported: &mut Headers, name: &[u8], value: &[u8]) {
     });
     let as_name = |name| escape(name, |char| char.is_ascii_graphic() && char != ':');
     match attribute {
-        Some(attribute) => imported.append(
-            format!("ce-{}", as_name(attribute).to_ascii_lowercase()),
-            escape(value, percent::is_plain),
-        ),
+        // Kafka Streams keeps the headers of its input, and Kafka's readers take the last value (`Headers.lastHeader`).
+        Some(attribute) => {
+            let name = format!("ce-{}", as_name(attribute).to_ascii_lowercase());
+            imported.remove(&name);
+            imported.append(name, escape(value, percent::is_plain));
+        }
+        None if name.eq_ignore_ascii_case(CONTENT_TYPE.as_bytes()) => {
+            imported.remove(CONTENT_TYPE);
+            imported.append(as_name(name), escape(value, |char| !char.is_control()));
+        }
         None if name.is_empty() => {}
         None => imported.append(as_name(name), escape(value, |char| !char.is_control())),
     }
@@ -115,13 +121,7 @@ fn with_column(others: Headers, column: &str) -> Headers {
     }
     // Debezium sends the service's name as `ce-source`. But `BusBuilder::source` can set another source, which the
     // column has. So a `ce-source` in the column replaces Debezium's.
-    let has_source = row.headers.get(SOURCE).is_some();
-    let mut imported = Headers::with_capacity(others.len() + row.headers.len());
-    for (name, value) in others {
-        if !has_source || name != SOURCE {
-            imported.append(name, value);
-        }
-    }
+    let mut imported = others;
     for (name, value) in export(&row, "ce_") {
         import_one(&mut imported, name.as_bytes(), value.as_bytes());
     }

@@ -201,8 +201,13 @@ impl AnnouncedEvent {
         AnnouncementNames {
             event_type: self.event_type(),
             subject: self.subject(received),
-            filter: self.subject(self.filter),
+            filter: self.filter(),
         }
+    }
+
+    /// Returns the filter that matches the subjects of all announcements.
+    pub(crate) fn filter(&self) -> String {
+        self.subject(self.filter)
     }
 
     /// Returns the subject of the announcement of a message that has arrived on `received`.

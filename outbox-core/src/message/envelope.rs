@@ -180,6 +180,8 @@ pub struct TraceContext {
     pub traceparent: Option<String>,
     /// The `tracestate` header.
     pub tracestate: Option<String>,
+    /// The [`baggage`](https://www.w3.org/TR/baggage/) header.
+    pub baggage: Option<String>,
 }
 
 impl TraceContext {
@@ -189,6 +191,7 @@ impl TraceContext {
         Self {
             traceparent,
             tracestate,
+            baggage: None,
         }
     }
 

@@ -4,6 +4,10 @@ use std::{borrow::Cow, fmt, vec};
 
 use crate::error::{PublishError, PublishErrorKind};
 
+/// The most bytes of headers that an event may have. JetStream stores 64 KiB (`math.MaxUint16` in `processJetStreamMsg` of the
+/// server's `stream.go`), and a dead letter adds some.
+pub(crate) const MAX_BYTES: usize = 60 * 1024;
+
 /// The prefixes of CloudEvents attributes in the bindings for NATS and HTTP, Kafka, and AMQP.
 pub(super) const ATTRIBUTE_PREFIXES: [&str; 4] = ["ce-", "ce_", "cloudEvents_", "cloudEvents:"];
 /// The prefixes of the headers that the NATS server and outbox itself read.

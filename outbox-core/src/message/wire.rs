@@ -13,8 +13,8 @@
 //! | `ce-correlationid` | the id that all messages with the same original cause share | unless it is the message's own id |
 //! | `ce-causationid` | the id of the message whose handler published it | in handlers |
 //! | `ce-hopcount` | the number of handlers in a row that have led to it, without a delay | from 2 |
-//! | `ce-traceparent`, `ce-tracestate` | the W3C trace context of the publisher | if known |
-//! | `traceparent`, `tracestate` | the same values, where other programs look for them | if known |
+//! | `ce-traceparent`, `ce-tracestate`, `ce-baggage` | the W3C trace context and baggage of the publisher | if known |
+//! | `traceparent`, `tracestate`, `baggage` | the same values, where other programs look for them | if known |
 //! | `ce-replyto` | the asker: a service, or the address of a saga | on a request of `Bus::request`, and on a step |
 //! | `ce-deadsubject` | the subject of the request's failure | on a request with the option `dead_subject` |
 //! | `ce-inreplyto` | the asker, a slash, and the request's id | on the reply or the failure of a request |
@@ -72,11 +72,15 @@ pub(crate) const CAUSATION_ID: &str = "ce-causationid";
 pub(crate) const HOP_COUNT: &str = "ce-hopcount";
 pub(crate) const TRACEPARENT: &str = "ce-traceparent";
 pub(crate) const TRACESTATE: &str = "ce-tracestate";
+pub(crate) const BAGGAGE: &str = "ce-baggage";
 pub(crate) const SOURCE: &str = "ce-source";
 
 /// The CloudEvents attributes of the trace context, each with its header in <https://www.w3.org/TR/trace-context/>.
-const W3C_TRACE_HEADERS: [(&str, &str); 2] =
-    [(TRACEPARENT, "traceparent"), (TRACESTATE, "tracestate")];
+const W3C_TRACE_HEADERS: [(&str, &str); 3] = [
+    (TRACEPARENT, "traceparent"),
+    (TRACESTATE, "tracestate"),
+    (BAGGAGE, "baggage"),
+];
 
 /// Reads the payload of a message as the event `E`, if the message has the content type of its codec.
 ///
@@ -191,6 +195,7 @@ fn add_w3c_trace(message: &mut WireMessage) {
     for (attribute_name, name) in W3C_TRACE_HEADERS {
         if let Ok(Some(value)) = attribute(message, attribute_name)
             && is_allowed_in_row(name, &value)
+            && header(message, name).is_none()
         {
             message.headers.append(name, value);
         }
@@ -469,10 +474,12 @@ pub(crate) fn claims_structured_mode(message: &WireMessage) -> bool {
 /// Reads the trace context from the CloudEvents attributes, or else from the W3C headers that OpenTelemetry's libraries add.
 fn trace(message: &WireMessage) -> Result<TraceContext, DecodeError> {
     let w3c = |name| header(message, name).map(str::to_owned);
-    Ok(match attribute(message, TRACEPARENT)? {
+    let mut trace = match attribute(message, TRACEPARENT)? {
         Some(parent) => TraceContext::new(Some(parent), attribute(message, TRACESTATE)?),
         None => TraceContext::new(w3c("traceparent"), w3c("tracestate")),
-    })
+    };
+    trace.baggage = attribute(message, BAGGAGE)?.or_else(|| w3c("baggage"));
+    Ok(trace)
 }
 
 /// Returns the publisher's headers, which belong neither to CloudEvents nor to NATS.

@@ -124,8 +124,8 @@ impl Observation {
             || self.recorded.streams.iter().any(is_unseen)
     }
 
-    /// Returns whether the record no longer describes a durable: the durable has missed a rewind, or its stream has lost
-    /// messages and uses their sequences again.
+    /// Returns whether the record no longer describes a durable: the durable has missed a rewind or has false
+    /// acknowledgements, or its stream has lost messages and uses their sequences again.
     pub(super) async fn has_invalid_durable(
         &self,
         broker: &dyn SubscribingBroker,
@@ -135,10 +135,11 @@ impl Observation {
             .iter()
             .filter(|present| !present.window.deletes_handled)
         {
-            if self
-                .recorded
-                .rewind
-                .is_some_and(|rewind| present.activity.rewind != Some(rewind))
+            if present.activity.has_false_acknowledgements
+                || self
+                    .recorded
+                    .rewind
+                    .is_some_and(|rewind| present.activity.rewind != Some(rewind))
             {
                 return Ok(true);
             }

@@ -15,6 +15,7 @@ mod maintenance;
 mod moves;
 mod os_signals;
 mod periodic;
+mod provision;
 mod registration;
 mod running;
 mod service_watch;
@@ -41,6 +42,7 @@ use crate::{
 pub use conflict::BrokerConflict;
 pub use handled::HandledMessages;
 pub use os_signals::listen_for_signals;
+pub use provision::ServiceNeeds;
 pub use running::Running;
 pub use service_watch::{ReadServiceState, ServiceState};
 pub use stop::ShutdownReport;

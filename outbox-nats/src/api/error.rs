@@ -79,11 +79,13 @@ pub(crate) enum ApiError {
     Request {
         error: NatsRequestError,
         subject: String,
-        /// `false` if the connected server has announced that it runs without JetStream. `true` in all other cases.
+        /// `false` if the connected server runs without JetStream, and nothing suggests that another server has it.
         jetstream: bool,
     },
     /// JetStream has responded with an error.
     Refused(Refusal),
+    /// The server of the consumer with this name does not answer.
+    Offline(String),
     /// The response cannot be parsed, for the given reason.
     Unreadable(String),
 }
@@ -124,7 +126,7 @@ impl ApiError {
                 error: NatsRequestError::Invalid(_),
                 ..
             } => BrokerErrorKind::Refused,
-            Self::Request { .. } => BrokerErrorKind::Unavailable,
+            Self::Request { .. } | Self::Offline(_) => BrokerErrorKind::Unavailable,
             Self::Refused(refusal) => match refusal.err_code {
                 code::NOT_ENABLED
                 | code::NOT_ENABLED_FOR_ACCOUNT
@@ -155,7 +157,7 @@ impl fmt::Display for ApiError {
                 "JetStream is not available: the server runs without it (start it with `jetstream` enabled)",
             ),
             Self::Request { error: NatsRequestError::NoResponders, subject, .. } => {
-                write!(f, "no responders on `{subject}`: JetStream is not ready, or not enabled for this account")
+                write!(f, "no responders on `{subject}`: JetStream is not ready or cannot be reached, or it is in another account, or it needs another `.domain(..)`")
             }
             Self::Request { error: NatsRequestError::TimedOut, subject, .. } => {
                 write!(f, "no answer to `{subject}` in time")
@@ -169,6 +171,7 @@ impl fmt::Display for ApiError {
                 }
                 Ok(())
             }
+            Self::Offline(name) => write!(f, "the server of consumer `{name}` does not answer"),
             Self::Unreadable(why) => write!(f, "the answer of JetStream cannot be read: {why}"),
         }
     }

@@ -34,8 +34,7 @@ pub(crate) type JsonSettings = Map<String, Value>;
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     pub(crate) client: ReconnectingClient,
-    /// The prefix of the API's subjects: `$JS.API`, or `$JS.<domain>.API`.
-    prefix: String,
+    domain: Option<Arc<str>>,
     pub(crate) timeout: Duration,
     /// Whether each stream is behind a link to other servers, by its name. The number is that of the connection.
     remote: Arc<Mutex<HashMap<String, (u64, bool)>>>,
@@ -154,13 +153,9 @@ pub(crate) struct SequenceInfo {
 
 impl Api {
     pub(crate) fn new(client: ReconnectingClient, domain: Option<&str>, timeout: Duration) -> Self {
-        let prefix = domain.map_or_else(
-            || "$JS.API".to_owned(),
-            |domain| format!("$JS.{domain}.API"),
-        );
         Self {
             client,
-            prefix,
+            domain: domain.map(Arc::from),
             timeout,
             remote: Arc::default(),
         }
@@ -177,7 +172,31 @@ impl Api {
 
     /// Returns the full subject of the API function `suffix`.
     pub(crate) fn subject(&self, suffix: &str) -> String {
-        format!("{}.{suffix}", self.prefix)
+        match &self.domain {
+            Some(domain) => format!("$JS.{domain}.API.{suffix}"),
+            None => format!("$JS.API.{suffix}"),
+        }
+    }
+
+    /// Returns the domain that the requests reach. Without a configured one, that is the domain of the connected server.
+    pub(crate) fn domain(&self) -> Option<Arc<str>> {
+        self.domain
+            .clone()
+            .or_else(|| self.client.current()?.domain.clone())
+    }
+
+    /// Returns a copy that sends its requests to another domain.
+    pub(crate) fn in_domain(&self, domain: &str) -> Self {
+        Self::new(self.client.clone(), Some(domain), self.timeout)
+    }
+
+    /// Returns whether JetStream can be on this server or behind it, so that a missing answer is an outage.
+    fn may_reach_jetstream(&self) -> bool {
+        self.domain().is_some()
+            || self.client.current().is_none_or(|connection| {
+                let server = connection.nats.server_info();
+                server.jetstream || server.cluster.is_some()
+            })
     }
 
     async fn request<T: DeserializeOwned>(
@@ -213,17 +232,11 @@ impl Api {
         match reply {
             Ok(reply) => serde_json::from_value(response_body(&reply.payload)?)
                 .map_err(|error| ApiError::Unreadable(error.to_string())),
-            Err(error) => {
-                let jetstream = self
-                    .client
-                    .current()
-                    .is_none_or(|connection| connection.nats.server_info().jetstream);
-                Err(ApiError::Request {
-                    error,
-                    subject,
-                    jetstream,
-                })
-            }
+            Err(error) => Err(ApiError::Request {
+                error,
+                subject,
+                jetstream: self.may_reach_jetstream(),
+            }),
         }
     }
 
@@ -301,25 +314,40 @@ impl Api {
             .await
     }
 
-    /// Lists all consumers of a stream.
-    pub(crate) async fn consumers(&self, stream: &str) -> Result<Vec<ListedConsumer>, ApiError> {
+    /// Lists the consumers of a stream. Fails if one whose name begins with `prefix` is on a server that does not answer.
+    pub(crate) async fn consumers(
+        &self,
+        stream: &str,
+        prefix: &str,
+    ) -> Result<Vec<ListedConsumer>, ApiError> {
         #[derive(Deserialize)]
         struct Page {
-            #[serde(default)]
             total: usize,
-            #[serde(default)]
+            limit: usize,
             consumers: Option<Vec<ListedConsumer>>,
+            /// The page counts these, too (`jsClusteredConsumerListRequest` in the server's `jetstream_cluster.go`).
+            #[serde(default)]
+            missing: Vec<String>,
         }
         let mut all = Vec::new();
+        let mut offset = 0;
         loop {
-            let body = json!({ "offset": all.len() });
             let page: Page = self
-                .request(&format!("CONSUMER.LIST.{stream}"), &body)
+                .request(
+                    &format!("CONSUMER.LIST.{stream}"),
+                    &json!({ "offset": offset }),
+                )
                 .await?;
-            let consumers = page.consumers.unwrap_or_default();
-            let is_empty_page = consumers.is_empty();
-            all.extend(consumers);
-            if is_empty_page || all.len() >= page.total {
+            if let Some(name) = page
+                .missing
+                .into_iter()
+                .find(|name| name.starts_with(prefix))
+            {
+                return Err(ApiError::Offline(name));
+            }
+            all.extend(page.consumers.unwrap_or_default());
+            offset += page.limit;
+            if page.limit == 0 || offset >= page.total {
                 return Ok(all);
             }
         }

@@ -1,12 +1,13 @@
 //! Opens connections to NATS, with the reconnection of async-nats switched off.
 
-use std::{error::Error, fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{error::Error, fmt, net::IpAddr, sync::Arc, time::Duration};
 
 use async_nats::{
     Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ReconnectToServer, Server,
-    ServerAddr, Subscriber,
+    ServerAddr, ServerInfo, Subscriber,
 };
 use outbox_core::broker::{BrokerError, BrokerErrorKind};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::single::NatsConnection;
@@ -16,24 +17,41 @@ use crate::{credentials::Credentials, servers::Servers, version::Version};
 const NOWHERE: &str = "nats://127.0.0.1:0";
 
 /// The builder's settings for each new connection.
-#[derive(Clone)]
 pub(crate) struct ConnectSettings {
     pub(crate) servers: Servers,
     pub(crate) credentials: Option<Credentials>,
-    pub(crate) inbox_prefix: Option<String>,
-    pub(crate) name: String,
-    pub(crate) require_tls: bool,
-    pub(crate) root_certificates: Vec<PathBuf>,
-    pub(crate) client_certificate: Option<NatsClientCertificate>,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) ping_interval: Duration,
+    pub(crate) options: ConnectOptions,
+    pub(crate) tls: TlsUse,
+    /// The cluster's other servers, as the last connection has announced them. A later client of the broker needs them, too.
+    pub(crate) discovered: Mutex<Vec<ServerAddr>>,
 }
 
-/// The files with which the client authenticates in TLS.
-#[derive(Clone)]
-pub(crate) struct NatsClientCertificate {
-    pub(crate) certificate: PathBuf,
-    pub(crate) key: PathBuf,
+/// What the builder knows about TLS. The options of async-nats cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TlsUse {
+    AsUrlSays,
+    /// The application has changed the options.
+    Unknown,
+    Required,
+}
+
+impl ConnectSettings {
+    /// Returns the scheme with which another program gets a connection that is as safe as this one.
+    pub(crate) fn scheme(&self, server: Option<&ServerInfo>) -> &'static str {
+        let addresses = &self.servers.addresses;
+        let has_tls = self.tls == TlsUse::Required
+            || (self.tls == TlsUse::Unknown
+                && server.is_some_and(|server| server.tls_available || server.tls_required))
+            || addresses
+                .iter()
+                .any(|address| matches!(address.scheme(), "tls" | "wss"));
+        match (addresses.iter().any(ServerAddr::is_websocket), has_tls) {
+            (true, true) => "wss",
+            (true, false) => "ws",
+            (false, true) => "tls",
+            (false, false) => "nats",
+        }
+    }
 }
 
 /// The failure of an attempt to connect. Unlike a `BrokerError`, it can be cloned for all waiting callers.
@@ -96,8 +114,6 @@ pub(super) struct Connected {
 #[derive(Clone)]
 pub(crate) struct Dialer {
     settings: Arc<ConnectSettings>,
-    /// The cluster's other servers, which the server announced on the last connection.
-    discovered: Vec<ServerAddr>,
     /// The count of connections that this dialer has opened. Each new connection takes the count as its id.
     connection_count: u64,
 }
@@ -115,7 +131,6 @@ impl Dialer {
     pub(crate) fn new(settings: Arc<ConnectSettings>) -> Self {
         Self {
             settings,
-            discovered: Vec::new(),
             connection_count: 0,
         }
     }
@@ -130,31 +145,38 @@ impl Dialer {
     /// after all its handles are dropped. So after the handshake, its list of servers is replaced by [`NOWHERE`]. A
     /// broken connection then ends together with its queue, and the caller dials again.
     pub(super) async fn dial(&mut self) -> Result<Connected, DialError> {
-        let mut addresses = self.settings.servers.addresses.clone();
-        addresses.extend(self.discovered.iter().cloned());
-        let timeout = self
-            .settings
-            .connect_timeout
-            .saturating_mul(u32::try_from(addresses.len()).unwrap_or(u32::MAX));
-        match tokio::time::timeout(
-            timeout + Duration::from_millis(500),
-            self.connect(addresses),
-        )
-        .await
-        {
-            Ok(connected) => connected,
-            Err(_) => Err(self.error(
-                BrokerErrorKind::Unavailable,
-                "no answer within the connect time-out",
-            )),
+        let options = self.options().await?;
+        let configured = &self.settings.servers.addresses;
+        let discovered = self.settings.discovered.lock().clone();
+        // async-nats verifies a discovered IP address by the name of the server that has announced it (`tls_name` in its
+        // `connector.rs`). A new client does not know that name.
+        let is_name = |address: &&ServerAddr| address.host().parse::<IpAddr>().is_err();
+        let name = configured
+            .iter()
+            .find(is_name)
+            .map(|address| address.host().to_owned());
+        let by_name = Vec::from_iter(
+            discovered
+                .iter()
+                .filter(|it| matches!(it.scheme(), "tls" | "wss") && !is_name(it))
+                .cloned(),
+        );
+        let all = [configured.clone(), discovered].concat();
+        match (self.connect(options.clone(), all).await, name) {
+            (Err(_), Some(name)) if !by_name.is_empty() => {
+                self.connect(options.tls_server_name(name), by_name).await
+            }
+            (connected, _) => connected,
         }
     }
 
-    async fn connect(&mut self, addresses: Vec<ServerAddr>) -> Result<Connected, DialError> {
+    async fn connect(
+        &mut self,
+        options: ConnectOptions,
+        addresses: Vec<ServerAddr>,
+    ) -> Result<Connected, DialError> {
         let (sender, events) = mpsc::unbounded_channel();
-        let options = self
-            .options()
-            .await?
+        let options = options
             .max_reconnects(addresses.len())
             .reconnect_delay_callback(|_| Duration::ZERO)
             // A cluster announces its servers again after each change, and async-nats adds them to its list.
@@ -200,22 +222,7 @@ impl Dialer {
 
     async fn options(&self) -> Result<ConnectOptions, DialError> {
         let settings = &*self.settings;
-        let mut options = ConnectOptions::new()
-            .name(&settings.name)
-            .connection_timeout(settings.connect_timeout)
-            .ping_interval(settings.ping_interval);
-        if settings.require_tls {
-            options = options.require_tls(true);
-        }
-        for path in &settings.root_certificates {
-            options = options.add_root_certificates(path.clone());
-        }
-        if let Some(NatsClientCertificate { certificate, key }) = &settings.client_certificate {
-            options = options.add_client_certificate(certificate.clone(), key.clone());
-        }
-        if let Some(prefix) = &settings.inbox_prefix {
-            options = options.custom_inbox_prefix(prefix);
-        }
+        let options = settings.options.clone();
         match settings
             .credentials
             .as_ref()
@@ -231,13 +238,11 @@ impl Dialer {
     }
 
     /// Remembers the servers that the cluster has announced, so that the next attempt can try them too.
-    async fn discover(&mut self, client: &Client) {
+    async fn discover(&self, client: &Client) {
         if let Ok(pool) = client.server_pool().await {
-            self.discovered = pool
+            *self.settings.discovered.lock() = pool
                 .into_iter()
-                .filter(|server| {
-                    server.is_discovered && !self.settings.servers.addresses.contains(&server.addr)
-                })
+                .filter(|server| !self.settings.servers.addresses.contains(&server.addr))
                 .map(|server| server.addr)
                 .collect();
         }
@@ -255,12 +260,19 @@ impl Dialer {
             | ConnectErrorKind::Io
             | ConnectErrorKind::MaxReconnects => BrokerErrorKind::Unavailable,
         };
-        self.error(kind, "").with_cause(ConnectCause(error))
+        // Such a server says nothing until the client begins TLS (`TLSHandshakeFirst` in the server's `opts.go`).
+        let is_silent = error.kind() == ConnectErrorKind::TimedOut
+            || error.to_string().contains("expected INFO");
+        let hint = if is_silent {
+            "the server has not greeted. With `handshake_first`, it needs `connect_options(|it| it.tls_first())` or `--nats-tls-first`"
+        } else {
+            ""
+        };
+        self.error(kind, hint).with_cause(ConnectCause(error))
     }
 
     fn error(&self, kind: BrokerErrorKind, why: &str) -> DialError {
-        let Servers { addresses, .. } = &self.settings.servers;
-        let tls = self.settings.require_tls || addresses.iter().any(ServerAddr::tls_required);
+        let tls = matches!(self.settings.scheme(None), "tls" | "wss");
         let with = if tls { " with TLS" } else { "" };
         let colon = if why.is_empty() { "" } else { ": " };
         DialError {

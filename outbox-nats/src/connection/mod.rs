@@ -18,10 +18,10 @@ use self::{
     reconnect::{ClientState, supervise},
 };
 pub(crate) use self::{
-    connect::{ConnectSettings, DialError, NatsClientCertificate},
+    connect::{ConnectSettings, DialError, TlsUse},
     multiplexer::{NatsRequestError, Reply},
     single::NatsConnection,
-    violation::subject as violated_subject,
+    violation::is_about,
 };
 
 /// A handle of a connection that a background task replaces when it is lost. Dropping the last handle closes the

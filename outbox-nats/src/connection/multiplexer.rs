@@ -146,7 +146,7 @@ impl ReplyMultiplexer {
     /// Fails all open requests to a subject for which the server has denied the permission.
     pub(crate) fn deny(&self, subject: &str, text: &Arc<str>) {
         self.fail_where(
-            |request| request.subject.as_str() == subject,
+            |request| super::violation::without_domain(&request.subject) == subject,
             &NatsRequestError::Denied(text.clone()),
         );
     }

@@ -194,7 +194,13 @@ fn handle_event(connection: &NatsConnection, event: &Event) {
                     tracing::error!("NATS refused a subject: {text}");
                 }
             }
-            None => tracing::warn!("NATS reported an error: {text}"),
+            None => {
+                // `ErrTooManySubs` in the server's `errors.go`.
+                if text.contains("maximum subscriptions") {
+                    connection.record_limit(text);
+                }
+                tracing::warn!("NATS reported an error: {text}");
+            }
         },
         Event::ServerError(error) => tracing::warn!("NATS reported an error: {error}"),
         Event::SlowConsumer(_) => {

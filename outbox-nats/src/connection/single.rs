@@ -15,8 +15,13 @@ use outbox_core::failpoint::Failpoint;
 use parking_lot::Mutex;
 use tokio::task::{Unconstrained, unconstrained};
 
-use super::multiplexer::{NatsRequestError, PendingRequest, Reply, ReplyMultiplexer};
+use super::{
+    multiplexer::{NatsRequestError, PendingRequest, Reply, ReplyMultiplexer},
+    violation::{self, without_domain},
+};
 
+/// The start of a reply subject that no client may use (`isReservedReply` in the server's `client.go`).
+const RESERVED_REPLY: &str = "_R_.outbox-check.";
 /// The largest number of denied subjects that a connection remembers.
 const MAX_DENIALS: usize = 256;
 /// The time for which a connection remembers that the server has denied publishing to a subject. The time is limited,
@@ -29,10 +34,13 @@ pub(crate) struct NatsConnection {
     /// The number that tells this connection from the client's earlier and later connections.
     pub(crate) number: u64,
     pub(crate) nats: async_nats::Client,
+    /// The JetStream domain of the server.
+    pub(crate) domain: Option<Arc<str>>,
     pub(super) multiplexer: Arc<ReplyMultiplexer>,
     /// The prefix of reply subjects, with its dot.
     pub(super) inbox: String,
     denials: Mutex<HashMap<String, DeniedSubject>>,
+    limit: Mutex<Option<(Instant, Arc<str>)>>,
 }
 
 /// The server's report that the user has no permission for a subject.
@@ -55,10 +63,16 @@ impl NatsConnection {
     pub(super) fn new(number: u64, nats: async_nats::Client, inbox: String) -> Self {
         Self {
             number,
+            domain: nats
+                .server_info()
+                .domain
+                .filter(|domain| !domain.is_empty())
+                .map(Arc::from),
             nats,
             multiplexer: Arc::default(),
             inbox,
             denials: Mutex::default(),
+            limit: Mutex::default(),
         }
     }
 
@@ -133,16 +147,57 @@ impl NatsConnection {
         }
     }
 
+    /// Publishes a message that the server must refuse, and returns the text of the refusal. That text names `subject` if the
+    /// user may not publish to it.
+    pub(crate) async fn refusal_of(
+        &self,
+        subject: &str,
+        timeout: Duration,
+    ) -> Result<Arc<str>, NatsRequestError> {
+        let mut request = self.multiplexer.register(subject.into(), timeout)?;
+        let reply = format!("{RESERVED_REPLY}{:x}", request.id);
+        self.publish(subject.into(), Some(reply), Bytes::new(), timeout)
+            .await?;
+        match request.reply().await {
+            Err(NatsRequestError::Denied(text))
+                if violation::subject(&text)
+                    .is_some_and(|named| !named.starts_with(&self.inbox)) =>
+            {
+                Ok(text)
+            }
+            answer => Err(answer.err().unwrap_or(NatsRequestError::TimedOut)),
+        }
+    }
+
+    /// Records that the server has refused a subscription because of a limit. The error does not say which one.
+    pub(super) fn record_limit(&self, text: &str) {
+        *self.limit.lock() = Some((Instant::now(), text.into()));
+    }
+
+    /// Returns the server's error text if the server has refused a subscription since `time` because of a limit.
+    pub(crate) fn limit_since(&self, time: Instant) -> Option<Arc<str>> {
+        let limit = self.limit.lock().clone();
+        limit.filter(|(at, _)| *at >= time).map(|(_, text)| text)
+    }
+
     /// Returns the server's error text if the server has recently denied `subject` on this connection.
     pub(crate) fn denial(&self, subject: &str) -> Option<Arc<str>> {
         let denials = self.denials.lock();
-        let denial = denials.get(subject).filter(|denial| denial.is_current())?;
+        let denial = denials
+            .get(&*without_domain(subject))
+            .filter(|denial| denial.is_current())?;
         Some(denial.text.clone())
     }
 
     /// Records that the server has denied `subject`, and fails the affected requests. Returns `true` if the denial was
     /// not known yet.
     pub(super) fn record_denial(&self, subject: &str, text: &Arc<str>) -> bool {
+        if let Some(token) = subject.strip_prefix(RESERVED_REPLY) {
+            self.multiplexer
+                .resolve(token, Err(NatsRequestError::Denied(text.clone())));
+            return false;
+        }
+        let subject = &*without_domain(subject);
         let is_reply_inbox = subject.strip_suffix('*') == Some(self.inbox.as_str());
         // Without the subscription for replies, no request of this connection can succeed.
         if is_reply_inbox {

@@ -1,12 +1,12 @@
 //! Opens the durables of one consumer.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerSpec, History, Instance, StartAt};
 use time::OffsetDateTime;
 
 use crate::{
-    api::{Api, JsonSettings},
+    api::{Api, JsonSettings, metadata},
     durable::{
         old_filters::{FilterConflict, conflict},
         position::DurablePositions,
@@ -110,15 +110,6 @@ impl ConsumerReader {
             .map_or(self.provision.topology, |_| Topology::Ensure)
     }
 
-    /// Returns whether the server is older than 2.13, and so skips messages if a durable has certain pairs of filters.
-    /// An unknown version counts as old, because the workaround does no harm on a newer server.
-    fn has_old_server(&self) -> bool {
-        let connection = self.api.client.current();
-        let version = connection
-            .and_then(|connection| Version::parse(&connection.nats.server_info().version));
-        version.is_none_or(|version| version < Version::ANY_FILTERS)
-    }
-
     /// Describes the durable that the consumer needs for `subjects`, in a stream with these settings.
     pub(super) fn durable(
         &self,
@@ -148,11 +139,16 @@ impl ConsumerReader {
         // For an old server, filters are normally replaced by wider ones, and the extra messages are acknowledged
         // without a handler. A work-queue stream deletes acknowledged messages, so other consumers would lose them.
         // Filters are therefore not widened there.
+        let is_replicated = settings
+            .get("num_replicas")
+            .is_some_and(|replicas| replicas != 1);
         let is_work_queue = settings
             .get("retention")
             .is_some_and(|retention| retention == "workqueue");
         Ok(Durable {
-            widens: self.has_old_server() && self.topology() != Topology::Verify && !is_work_queue,
+            // Any replica can become the leader, and only the leader's version is known.
+            widens: (is_replicated || is_on_old_server(settings)) && !is_work_queue,
+            is_before_deploy: self.provision.is_before_deploy.load(Ordering::Relaxed),
             filters: stored.collect::<Result<_, _>>()?,
             stream: stream.to_owned(),
             name: self.name(),
@@ -215,11 +211,11 @@ impl ConsumerReader {
         let position = self.positions.of(&durable.stream, &durable.name);
         let info = Box::pin(durable.ensure(&self.api, topology, &position, history)).await?;
         if let Some(FilterConflict { skipped, cause, .. }) = conflict(&filters(&info.config))
-            && self.has_old_server()
+            && (is_on_old_server(&settings) || is_on_old_server(&info.config))
         {
             let message = format!(
                 "{durable} has the filters `{skipped}` and `{cause}`, with which a server before {} skips messages; upgrade the \
-                 server, or give one of the two handlers another consumer",
+                 server, run `outbox provision`, or give one of the two handlers another consumer",
                 Version::ANY_FILTERS
             );
             return Err(BrokerError::new(BrokerErrorKind::Configuration, message));
@@ -275,4 +271,12 @@ impl ConsumerReader {
             .any(|subject| !subject.starts_with(['*', '>']));
         Ok(holds_dead_letters(&settings) || (is_of_others && !is_named))
     }
+}
+
+/// Returns whether the server that has reported these settings skips messages if a durable has certain pairs of filters.
+///
+/// Since 2.11, it writes its version into them (`JSServerVersionMetadataKey` in its `jetstream_versioning.go`).
+fn is_on_old_server(settings: &JsonSettings) -> bool {
+    let version = metadata::get(settings, "_nats.ver").and_then(Version::parse);
+    version.is_none_or(|version| version < Version::ANY_FILTERS)
 }

@@ -19,9 +19,10 @@ mod store;
 mod subjects;
 
 use outbox_core::broker::BrokerError;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use self::subjects::{DlqKey, DlqSubjects};
+use self::subjects::DlqSubjects;
 use crate::{
     api::{Api, ApiError},
     scope::NatsScope,
@@ -30,7 +31,7 @@ use crate::{
 };
 
 /// The builder's settings for dead-letter streams.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DeadLetterOptions {
     pub(crate) stream: String,
     pub(crate) prefix: String,
@@ -84,16 +85,9 @@ impl Dlq {
         }
     }
 
-    /// Returns a subject for testing the permission to publish the consumer's dead letters from `stream`. No real
-    /// letter has this subject.
-    pub(crate) fn example_subject(&self, consumer: &str, stream: &str) -> String {
-        let key = DlqKey {
-            consumer: consumer.to_owned(),
-            stream: stream.to_owned(),
-            sequence: 0,
-            stored_at: time::OffsetDateTime::UNIX_EPOCH,
-        };
-        self.subjects.letter(&key)
+    /// Returns the filter of a consumer's dead letters.
+    pub(crate) fn subjects_of(&self, consumer: &str) -> String {
+        format!("{}.letter.{consumer}.>", self.subjects.0)
     }
 
     fn failed(&self, what: &str, error: &ApiError) -> BrokerError {

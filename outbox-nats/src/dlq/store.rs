@@ -135,6 +135,6 @@ fn is_too_large(error: &ApiError) -> bool {
             ..
         } => true,
         ApiError::Refused(refusal) => TOO_LARGE.contains(&refusal.err_code),
-        ApiError::Request { .. } | ApiError::Unreadable(_) => false,
+        ApiError::Request { .. } | ApiError::Offline(_) | ApiError::Unreadable(_) => false,
     }
 }

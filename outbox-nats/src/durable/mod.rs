@@ -16,3 +16,4 @@ pub(crate) mod spec;
 pub(crate) mod start;
 pub(crate) mod transform;
 pub(crate) mod truncation;
+pub(crate) mod twin;

@@ -77,6 +77,14 @@ impl RecordedDurable {
         }
     }
 
+    pub(super) const fn has_moves(&self) -> bool {
+        !self.moved.is_empty()
+    }
+
+    pub(super) fn is_moved(&self, filter: &str) -> bool {
+        self.moved.iter().any(|(moved, _)| covers(moved, filter))
+    }
+
     /// Returns the settings that the durable had at its recorded position.
     pub(super) fn settings(&self) -> Option<JsonSettings> {
         settings_of(self.position.as_ref()?)

@@ -8,6 +8,7 @@ use crate::api::{JsonSettings, metadata};
 
 const SUBJECTS: &str = "outbox.subjects";
 const FILTERS: &str = "outbox.filters";
+const PROVISIONED: &str = "outbox.provisioned";
 
 /// Marks a durable as one that outbox manages.
 pub(crate) fn mark(settings: &mut JsonSettings) {
@@ -23,6 +24,16 @@ pub(crate) fn record_subjects(settings: &mut JsonSettings, subjects: &[String]) 
     if !subjects.is_empty() {
         metadata::set(settings, SUBJECTS, Some(&subjects.join(" ")));
     }
+}
+
+/// Returns whether `outbox provision` has allowed the start of a new build to add `filter`.
+pub(crate) fn is_provisioned(settings: &JsonSettings, filter: &str) -> bool {
+    metadata::get(settings, PROVISIONED)
+        .is_some_and(|filters| filters.split(' ').any(|it| it == filter))
+}
+
+pub(super) fn record_provisioned(settings: &mut JsonSettings, filters: &[String]) {
+    metadata::set(settings, PROVISIONED, Some(&filters.join(" ")));
 }
 
 /// Returns the filters that the server applies. A durable without filters gets all subjects, so the result is then `>`.

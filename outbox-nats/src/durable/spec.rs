@@ -20,8 +20,12 @@ use super::{
     old_filters::for_old_server,
     position::DurablePosition,
     recorded::{self, RecordedDurable},
-    settings::{filters, mark, record_subjects, recorded_subjects, subscribe, subscribed},
+    settings::{
+        filters, is_provisioned, mark, record_provisioned, record_subjects, recorded_subjects,
+        subscribe, subscribed,
+    },
     start::Start,
+    twin,
 };
 use crate::{
     api::{Api, ApiError, ConsumerAction, ConsumerInfo, JsonSettings, StreamInfo, code},
@@ -53,6 +57,8 @@ pub(crate) struct Durable {
     /// `true` if certain pairs of filters are replaced by filters that match more subjects. Servers before 2.13 would
     /// skip messages with such pairs: see [`for_old_server`].
     pub(crate) widens: bool,
+    /// `true` in `outbox provision`, where the running build can lack handlers for some of `filters`.
+    pub(crate) is_before_deploy: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
     /// The runtime that owns the durable, for a consumer on every instance. The server deletes such a durable after an
@@ -318,6 +324,7 @@ impl Durable {
                 }
                 Err(error) if error.is(code::CONSUMER_NOT_FOUND) => {
                     self.check_creatable(topology, stream_info)?;
+
                     Box::pin(self.for_missing(api, stream_info, position, history)).await?
                 }
                 Err(error) => {
@@ -366,11 +373,36 @@ impl Durable {
         if inactivity_limit(stream_info).is_some() {
             self.check_never_expires(stream_info, &found)?;
         }
-        let corrected = self.reconcile(api, topology, stream_info, found).await?;
+        let corrected = if self.is_before_deploy {
+            Box::pin(self.prepare(api, topology, stream_info, found)).await?
+        } else {
+            self.reconcile(api, topology, stream_info, found).await?
+        };
         self.check_never_expires(stream_info, &corrected)?;
         let info = self.skip_empty_backfill(api, topology, corrected).await;
         position.opened(stream_info, &info);
         Ok(info)
+    }
+
+    /// Corrects the settings, and leaves adding filters to the new build's start. The running build would make dead letters of their messages.
+    async fn prepare(
+        &self,
+        api: &Api,
+        topology: Topology,
+        stream_info: Option<&StreamInfo>,
+        found: ConsumerInfo,
+    ) -> Result<ConsumerInfo, BrokerError> {
+        let running = Self {
+            filters: subscribed(&found.config),
+            all_subjects: Vec::new(),
+            ..self.clone()
+        };
+        let mut settings = running
+            .reconcile(api, topology, stream_info, found)
+            .await?
+            .config;
+        record_provisioned(&mut settings, &self.filters);
+        self.update(api, &settings).await
     }
 
     /// Fails if [`Topology::Verify`] forbids creating a durable without a recorded position, or if the stream's settings would make the server
@@ -381,10 +413,13 @@ impl Durable {
         stream_info: Option<&StreamInfo>,
     ) -> Result<(), BrokerError> {
         let Self { stream, name, .. } = self;
-        if topology == Topology::Verify && self.recorded.position.is_none() {
+        if topology == Topology::Verify
+            && self.recorded.position.is_none()
+            && !self.recorded.has_moves()
+        {
             return Err(configuration(format!(
-                "consumer `{name}` of stream `{stream}` does not exist; create it, or let the application do \
-                 so with `Topology::Ensure`"
+                "consumer `{name}` of stream `{stream}` does not exist; create it with `outbox provision`, or let the \
+                 application do so with `Topology::Ensure`"
             )));
         }
         if inactivity_limit(stream_info).is_some() && self.instance.is_none() {
@@ -401,6 +436,9 @@ impl Durable {
         position: &DurablePosition,
         history: History,
     ) -> Result<JsonSettings, BrokerError> {
+        if self.instance.is_none() {
+            twin::check_name(api, &self.stream, &self.name).await?;
+        }
         let latest = position.settings().or_else(|| self.recorded.settings());
         let complete = self.recorded.settings().or_else(|| latest.clone());
         let mut moved = self
@@ -592,9 +630,27 @@ impl Durable {
         let present = filters(&actual);
         actual.insert("filter_subjects".to_owned(), json!(present));
         let subscribed = subscribed(&info.config);
-        let wanted = self.wanted_filters(topology, &subscribed);
+
+        let lacks = |filter: &&String| !subscribed.iter().any(|other| covers(other, filter));
+        let lacking = Vec::from_iter(self.filters.iter().filter(lacks));
+        // `outbox provision` leaves these to the start, which also records the position of a move.
+        let is_allowed = |filter: &&String| {
+            self.recorded.is_moved(filter) || is_provisioned(&info.config, filter)
+        };
+        let adds = !lacking.is_empty() && lacking.iter().all(is_allowed);
+        let topology = if adds { Topology::Ensure } else { topology };
+        let wanted = self.wanted_filters(&subscribed);
         let mut desired = self.required();
-        desired.insert("filter_subjects".to_owned(), json!(self.on_server(&wanted)));
+        // Exact and widened filters deliver the same events. The caller refuses exact ones with which the server skips messages.
+        let is_kept = topology == Topology::Verify && lacking.is_empty();
+        desired.insert(
+            "filter_subjects".to_owned(),
+            json!(if is_kept {
+                present
+            } else {
+                self.on_server(&wanted)
+            }),
+        );
         let found = differences(&actual, &desired);
         self.warn_of_ack_limit(&actual);
         let unrecorded = self.check_owner(&info, MissingOwner::Accept)? == Ownership::Unrecorded;
@@ -607,7 +663,7 @@ impl Durable {
         }
         if topology == Topology::Verify {
             return Err(configuration(format!(
-                "consumer `{name}` of stream `{stream}` differs: {}",
+                "consumer `{name}` of stream `{stream}` differs: {}. `outbox provision` corrects it",
                 diff::list(&found)
             )));
         }
@@ -652,13 +708,10 @@ impl Durable {
         }
     }
 
-    /// Returns the filters that the durable should have. Except with [`Topology::Verify`], the existing filters
-    /// `actual` are kept. During a deploy, another version of the service may have handlers for them.
-    fn wanted_filters(&self, topology: Topology, actual: &[String]) -> Vec<String> {
+    /// Returns the filters that the durable should have. The existing filters `actual` are kept. During a deploy,
+    /// another version of the service may have handlers for them.
+    fn wanted_filters(&self, actual: &[String]) -> Vec<String> {
         let desired = union(self.filters.iter().map(String::as_str));
-        if topology == Topology::Verify {
-            return desired;
-        }
         let extra = actual
             .iter()
             .filter(|filter| !desired.iter().any(|own| covers(own, filter)))

@@ -16,6 +16,7 @@ use crate::{
         position::{DurablePositions, ack_floor, first_unsettled},
         recorded::rewind_of,
         settings::subscribed,
+        twin::has_had_twin,
     },
     scope::NatsScope,
     stream::{
@@ -37,7 +38,7 @@ pub(crate) async fn progress(
         .map_err(|error| error.while_doing("list the streams"))?;
     let mut all: Vec<ConsumerProgress> = Vec::new();
     for stream in streams.into_iter().filter(|stream| *stream != dlq.stream) {
-        let durables = match api.consumers(&stream).await {
+        let durables = match api.consumers(&stream, &scope.durable("")).await {
             Ok(durables) => durables,
             Err(error) if error.is_missing() => continue,
             Err(error) => {
@@ -201,6 +202,7 @@ async fn position(api: &Api, window: &StreamWindow, info: &ConsumerInfo) -> Read
             last_active,
             has_reader: info.num_waiting > 0,
             rewind: rewind_of(&info.config),
+            has_false_acknowledgements: has_had_twin(&info.config),
             first_kept: None,
         },
     }

@@ -49,7 +49,9 @@ pub(crate) async fn find(
     wanted: &MessageQuery,
 ) -> Result<SearchResult<FoundMessage>, BrokerError> {
     let mut result = SearchResult::default();
-    for EventStream { name: stream, info } in event_streams(api, scope, dlq).await? {
+    let streams = event_streams(api, scope, dlq).await?;
+    result.gaps = streams.gaps;
+    for EventStream { name: stream, info } in streams.found {
         let kept = info.state.first_seq.max(1)..=info.state.last_seq;
         let found = search(api, scope, &stream, &kept, wanted).await;
         result.append(found.map_err(|error| {
@@ -102,7 +104,7 @@ async fn own_durables(
     scope: &NatsScope,
     stream: &str,
 ) -> Result<Vec<OwnDurable>, ApiError> {
-    let durables = api.consumers(stream).await?.into_iter();
+    let durables = api.consumers(stream, &scope.durable("")).await?.into_iter();
     let own = durables.filter_map(|durable| {
         Some(OwnDurable {
             consumer: scope

@@ -33,11 +33,12 @@ pub(crate) async fn visit_waiting(
     limit: usize,
     visit: &mut (dyn FnMut(FoundMessage) + Send),
 ) -> Result<Vec<String>, BrokerError> {
-    let mut gaps = Vec::new();
+    let streams = event_streams(api, scope, dlq).await?;
+    let mut gaps = streams.gaps;
     for EventStream {
         name: stream,
         info: stream_info,
-    } in event_streams(api, scope, dlq).await?
+    } in streams.found
     {
         let stream = &stream;
         let failed = |error: ApiError| {
@@ -45,7 +46,11 @@ pub(crate) async fn visit_waiting(
                 "list the waiting messages of stream `{stream}`"
             ))
         };
-        for ListedConsumer { name, info } in api.consumers(stream).await.map_err(failed)? {
+        for ListedConsumer { name, info } in api
+            .consumers(stream, &scope.durable(""))
+            .await
+            .map_err(failed)?
+        {
             let consumer = scope.consumer(&name, &info.config);
             let Some(consumer) = consumer.filter(|own| only.is_none_or(|only| only == *own)) else {
                 continue;

@@ -83,6 +83,26 @@ pub(crate) fn losses(name: &str, settings: &JsonSettings) -> Vec<LossySetting> {
     losses
 }
 
+/// Describes the [`losses`], and the settings that only the relay's kept events make up for.
+pub(crate) fn warnings(name: &str, settings: &JsonSettings) -> Vec<String> {
+    let mut warnings = Vec::from_iter(
+        losses(name, settings)
+            .into_iter()
+            .map(|setting| setting.text),
+    );
+    // `AsyncPersistMode` in the server's `stream.go`.
+    if settings
+        .get("persist_mode")
+        .is_some_and(|mode| mode == "async")
+    {
+        warnings.push(format!(
+            "stream `{name}` has `persist_mode: async`, so a crash of the server can lose confirmed messages. A relay repairs \
+             that within its `keep_confirmed`, and other publishers do not"
+        ));
+    }
+    warnings
+}
+
 fn configuration(message: String) -> BrokerError {
     BrokerError::new(BrokerErrorKind::Configuration, message)
 }

@@ -5,7 +5,7 @@ use outbox_core::broker::{FailureKind, PublishFailure};
 
 use crate::{
     api::Refusal,
-    connection::{NatsRequestError, violated_subject},
+    connection::{NatsRequestError, is_about},
 };
 
 /// The errors that one message causes, although their status 5xx suggests a problem of the server.
@@ -47,9 +47,9 @@ pub(super) fn from_request_error(subject: &str, error: &NatsRequestError) -> Pub
         ),
         NatsRequestError::NoResponders => failure(
             FailureKind::NoStream,
-            "no stream carries it, or its stream has no leader",
+            "no stream carries it, or its stream has no leader or cannot be reached",
         ),
-        NatsRequestError::Denied(text) if violated_subject(text) == Some(subject) => {
+        NatsRequestError::Denied(text) if is_about(text, subject) => {
             failure(FailureKind::Rejected, text)
         }
         // The server has denied the subscription for replies. That affects all messages, so this one is not to blame.

@@ -11,12 +11,13 @@ use crate::api::{Api, ApiError, Part, Selector, code, parse_headers};
 /// The size in bytes from which a temporary consumer costs less than the payload.
 const LARGE: usize = 64 << 10;
 
-pub(super) async fn has_lost(api: &Api, message: &Confirmed) -> Result<bool, BrokerError> {
+pub(super) async fn has_lost(
+    api: &Api,
+    stream: &str,
+    message: &Confirmed,
+) -> Result<bool, BrokerError> {
     let Confirmed {
-        id,
-        stream,
-        sequence,
-        size,
+        id, sequence, size, ..
     } = message;
     let failed = |error: &ApiError| {
         error.while_doing(format_args!(

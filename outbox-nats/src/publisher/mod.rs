@@ -52,6 +52,8 @@ pub(crate) struct JetStreamPublisher {
 struct PubAck<'a> {
     #[serde(borrow, default)]
     stream: Cow<'a, str>,
+    #[serde(borrow, default)]
+    domain: Cow<'a, str>,
     #[serde(default)]
     seq: u64,
     #[serde(default)]
@@ -85,6 +87,7 @@ impl Publisher for JetStreamPublisher {
         // The reference is weak, so that a future that is not polled does not keep the connection alive.
         let connection = self.api.client.current().as_ref().map(Arc::downgrade);
         let stream_names = self.stream_names.clone();
+        let domain = self.api.domain();
         let provision = Arc::downgrade(&self.provision);
         let timeout = self.ack_timeout;
         let prepared = prepare(message, &self.namespace);
@@ -111,7 +114,7 @@ impl Publisher for JetStreamPublisher {
             match reply {
                 Ok(reply) => {
                     point.passed();
-                    parse_confirmation(&subject, &reply, &stream_names)
+                    parse_confirmation(&subject, &reply, domain.as_deref(), &stream_names)
                 }
                 Err(error) => {
                     if matches!(error, NatsRequestError::NoResponders)
@@ -133,8 +136,11 @@ impl Publisher for JetStreamPublisher {
     }
 
     async fn has_lost(&self, message: &Confirmed) -> Result<bool, BrokerError> {
+        if let Some((domain, stream)) = message.stream.split_once('.') {
+            return lost::has_lost(&self.api.in_domain(domain), stream, message).await;
+        }
         self.provision.check_once(&message.stream).await?;
-        lost::has_lost(&self.api, message).await
+        lost::has_lost(&self.api, &message.stream, message).await
     }
 
     async fn stream_of(&self, subject: &str) -> Option<String> {
@@ -209,6 +215,7 @@ fn deduplication_id(message: &WireMessage) -> Option<String> {
 fn parse_confirmation(
     subject: &str,
     reply: &Reply,
+    own_domain: Option<&str>,
     stream_names: &StreamNames,
 ) -> Result<PublishAck, PublishFailure> {
     match serde_json::from_slice::<PubAck<'_>>(&reply.payload) {
@@ -217,7 +224,13 @@ fn parse_confirmation(
             ..
         }) => Err(from_refusal(subject, &refusal)),
         Ok(ack) if ack.seq > 0 && !ack.stream.is_empty() => Ok(PublishAck {
-            stream: stream_names.intern(&ack.stream),
+            // A subject reaches the streams of all domains, and a sequence means nothing in another one.
+            stream: match &*ack.domain {
+                domain if domain.is_empty() || own_domain == Some(domain) => {
+                    stream_names.intern(&ack.stream)
+                }
+                domain => stream_names.intern(&format!("{domain}.{}", ack.stream)),
+            },
             sequence: ack.seq,
             duplicate: ack.duplicate,
         }),
@@ -269,6 +282,7 @@ mod tests {
             &Reply {
                 payload: Bytes::from_static(text.as_bytes()),
             },
+            Some("d"),
             &StreamNames::default(),
         )
     }

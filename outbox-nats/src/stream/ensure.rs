@@ -25,7 +25,7 @@ impl StreamSpec {
             Err(error) if error.is(code::STREAM_NOT_FOUND) => {
                 return match topology {
                     Topology::Verify => Err(configuration(format!(
-                        "stream `{name}` does not exist; create it, or let the application do so with `Topology::Ensure`"
+                        "stream `{name}` does not exist; create it with `outbox provision`, or let the application do so with `Topology::Ensure`"
                     ))),
                     Topology::Ensure | Topology::Apply => self.create(api).await,
                 };

@@ -107,7 +107,7 @@ pub(crate) fn no_stream(specs: &[StreamSpec], subject: &str) -> BrokerError {
         described.join(", ")
     };
     let message = format!(
-        "no stream carries subject `{subject}`; create one, or add it with `JetStream::builder().stream(..)` \
+        "no stream carries subject `{subject}`; start or provision the service that owns the stream, or add the stream with `JetStream::builder().stream(..)` \
          (configured streams: {known})"
     );
     BrokerError::new(BrokerErrorKind::Configuration, message)

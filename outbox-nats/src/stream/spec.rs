@@ -30,7 +30,7 @@ use crate::{
 pub struct StreamSpec {
     pub(crate) name: String,
     pub(crate) subjects: Vec<String>,
-    pub(super) settings: JsonSettings,
+    pub(crate) settings: JsonSettings,
     pub(super) namespace: Namespace,
     /// The metadata that outbox writes into a new stream, such as its namespace and its owner. Unlike `settings`, this
     /// metadata is not compared with an existing stream.
@@ -133,7 +133,15 @@ impl StreamSpec {
         settings.insert("storage".to_owned(), json!("file"));
         settings.insert("retention".to_owned(), json!("limits"));
         settings.insert("discard".to_owned(), json!("new"));
-        settings.insert("num_replicas".to_owned(), json!(3));
+        // The server refuses replicas for such a stream (`checkStreamCfg` in its `stream.go`).
+        let is_async = self
+            .settings
+            .get("persist_mode")
+            .is_some_and(|mode| mode == "async");
+        settings.insert(
+            "num_replicas".to_owned(),
+            json!(if is_async { 1 } else { 3 }),
+        );
         for limit in [
             "max_consumers",
             "max_msgs",

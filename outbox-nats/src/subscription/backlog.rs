@@ -7,7 +7,12 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerBacklog};
 use super::resubscribe::ResubscribeSignal;
 use crate::{
     api::Api,
-    durable::{backfill_state::BackfillState, position::DurablePosition, spec::Durable},
+    durable::{
+        backfill_state::BackfillState,
+        position::DurablePosition,
+        spec::Durable,
+        twin::{self, has_had_twin},
+    },
     scope::MissingOwner,
 };
 
@@ -37,6 +42,11 @@ impl BacklogQuery {
         if let Err(error) = durable.check_owner(&info, MissingOwner::Refuse) {
             resubscribe.raise(error.kind(), error.to_string());
             return Err(error);
+        }
+        if has_had_twin(&info.config) {
+            let refusal = twin::refusal(&durable.stream, &durable.name);
+            resubscribe.raise(refusal.kind(), refusal.to_string());
+            return Err(refusal);
         }
         if let Some(filter) = durable.missing_filter(&info) {
             let message = format!("{durable} no longer has the filter `{filter}`");

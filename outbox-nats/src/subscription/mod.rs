@@ -205,32 +205,30 @@ impl StreamSubscription {
         }
     }
 
-    /// Waits until no pull request is open, so that no message arrives while the caller is not pulling. If the server
-    /// does not end the requests in time, the NATS subscription that receives their messages is dropped.
+    /// Waits until no pull request is open, so that no message arrives while the caller is not pulling. If the server falls
+    /// silent first, the NATS subscription that receives the messages is dropped.
     async fn finish_requests(&mut self) -> Result<(), BrokerError> {
-        let deadline = *self
-            .end_deadline
-            .get_or_insert_with(|| Instant::now() + END_TIMEOUT);
-        let ended = tokio::time::timeout_at(deadline.into(), self.receive_outstanding()).await;
-        self.end_deadline = None;
-        match ended {
-            Ok(expired) => expired,
-            Err(_) => {
-                tracing::debug!("{self}: the end of a pull request was not confirmed");
-                self.inbox = None;
-                Ok(())
-            }
-        }
-    }
-
-    /// Handles arrivals until each open pull request is fulfilled or has expired.
-    async fn receive_outstanding(&mut self) -> Result<(), BrokerError> {
         while let Some(inbox) = &mut self.inbox
             && inbox.demand.outstanding() > 0
         {
-            let arrival = inbox.next().await;
-            self.handle_arrival(arrival)?;
+            let deadline = *self
+                .end_deadline
+                .get_or_insert_with(|| Instant::now() + END_TIMEOUT);
+            match tokio::time::timeout_at(deadline.into(), inbox.next()).await {
+                Ok(arrival) => {
+                    // A slow link is still delivering. The next message can take as long as a heartbeat may.
+                    if matches!(arrival, Arrival::Message(_)) {
+                        self.end_deadline = Some(Instant::now() + HEARTBEAT);
+                    }
+                    self.handle_arrival(arrival)?;
+                }
+                Err(_) => {
+                    tracing::debug!("{self}: the end of a pull request was not confirmed");
+                    self.inbox = None;
+                }
+            }
         }
+        self.end_deadline = None;
         Ok(())
     }
 }

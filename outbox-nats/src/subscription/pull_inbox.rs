@@ -17,9 +17,9 @@ use crate::connection::{NatsConnection, NatsRequestError};
 /// The shortest expiry of a pull request. The server would never end a request with an expiry of zero.
 const MIN_EXPIRY: Duration = Duration::from_millis(5);
 
-/// A request for up to this many messages needs no bound in bytes: the default number of handlers keeps as many in memory.
-/// The bound would cost a status per request.
-const SMALL_BATCH: usize = 16;
+/// The bytes that a request may get without naming a bound, if each message has the server's `max_payload`. A bound costs a
+/// status per request, and the default number of handlers keeps as much in memory.
+const IMPLICIT_BOUND: usize = 16 << 20;
 
 /// The expiry, heartbeat interval and size limits of a durable's pull requests.
 #[derive(Debug, Clone, Copy)]
@@ -106,10 +106,13 @@ pub(super) struct PullInbox {
     received_count: u64,
     /// A request has run out of bytes since the last message. The next message may fit no bound, so it is requested alone.
     next_is_large: bool,
+    max_payload: usize,
+    opened_at: Instant,
 }
 
 impl PullInbox {
     pub(super) async fn open(connection: Arc<NatsConnection>) -> Result<Self, NatsRequestError> {
+        let opened_at = Instant::now();
         let prefix = format!("{}.", connection.nats.new_inbox());
         let subscribing = connection.nats.subscribe(format!("{prefix}*"));
         let subscriber = match tokio::time::timeout(Duration::from_secs(5), subscribing).await {
@@ -118,6 +121,8 @@ impl PullInbox {
             Err(_) => return Err(NatsRequestError::TimedOut),
         };
         Ok(Self {
+            max_payload: connection.nats.server_info().max_payload,
+            opened_at,
             connection,
             subscriber,
             prefix,
@@ -165,7 +170,7 @@ impl PullInbox {
             PullKind::Until(deadline) => timing.until(deadline).waiting_request(batch),
             PullKind::NoWait => json!({ "batch": batch, "no_wait": true }),
         };
-        if batch > SMALL_BATCH {
+        if batch > 1 && batch.saturating_mul(self.max_payload) > IMPLICIT_BOUND {
             request["max_bytes"] = timing.max_bytes.into();
         }
         let number = self.demand.next_number();
@@ -252,7 +257,14 @@ impl PullInbox {
 
     /// Returns the server's error text if the server has denied the subscription of this inbox.
     fn denial(&self) -> Option<Arc<str>> {
-        self.connection.denial(&format!("{}*", self.prefix))
+        let limit = || {
+            self.connection
+                .limit_since(self.opened_at)
+                .filter(|_| self.received_count == 0)
+        };
+        self.connection
+            .denial(&format!("{}*", self.prefix))
+            .or_else(limit)
     }
 
     /// Ends the subscription. Messages in flight still arrive, followed by [`Arrival::Closed`].

@@ -15,6 +15,7 @@ pub enum Topology {
     /// subjects of a stream that the code no longer has. Each change is logged with the old and the new value. A consumer
     /// keeps a subject while a running process has a handler for it.
     Apply,
-    /// Changes nothing. If a stream or consumer is missing or differs, that is an error. Needs the fewest permissions.
+    /// Changes no setting. If a stream or consumer is missing or differs, that is an error, and `outbox provision` corrects it.
+    /// A consumer can have further subjects, and can return to its recorded position. Needs the fewest permissions.
     Verify,
 }

@@ -108,6 +108,9 @@ impl Admin {
 /// Refuses an edit that replaces a JSON payload with invalid JSON. Returns warnings about fields that the new payload
 /// lacks or has with another type, or a warning that the payload's format cannot be checked.
 pub(super) fn check_edit(old: &LoadedMessage, new: &[u8]) -> Result<Vec<String>, AdminError> {
+    if new.trim_ascii().is_empty() {
+        return Err(AdminError::Refused("the new payload is empty".to_owned()));
+    }
     if let Some(other) = old.content_type().filter(|content_type| {
         !media_type::is_same(content_type, media_type::JSON) && !content_type.starts_with("text/")
     }) {
@@ -115,9 +118,18 @@ pub(super) fn check_edit(old: &LoadedMessage, new: &[u8]) -> Result<Vec<String>,
             "The content type stays `{other}`. outbox cannot check that the new payload has this format."
         )]);
     }
-    let Ok(old) = serde_json::from_slice::<Value>(old.payload()) else {
+    let is_declared = old
+        .content_type()
+        .is_some_and(|it| media_type::is_same(&it, media_type::JSON));
+    let old = serde_json::from_slice::<Value>(old.payload()).ok();
+    if old.is_none() && !is_declared {
         return Ok(Vec::new());
-    };
+    }
+    if str::from_utf8(new).is_err() {
+        return Err(AdminError::Refused(
+            "the new payload is not saved as UTF-8".to_owned(),
+        ));
+    }
     let new = serde_json::from_slice::<Value>(new).map_err(|error| {
         let line = error.line();
         let column = error.column();
@@ -126,7 +138,9 @@ pub(super) fn check_edit(old: &LoadedMessage, new: &[u8]) -> Result<Vec<String>,
         ))
     })?;
     let mut warnings = Vec::new();
-    compare("$", &old, &new, &mut warnings);
+    if let Some(old) = old {
+        compare("$", &old, &new, &mut warnings);
+    }
     Ok(warnings)
 }
 

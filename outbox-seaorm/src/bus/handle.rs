@@ -54,6 +54,16 @@ impl Bus {
         self.store().migrate().await
     }
 
+    /// Creates the consumers of `needs` in `broker`, and returns their names.
+    #[doc(hidden)]
+    pub async fn provision(
+        &self,
+        needs: &outbox_core::internal::ServiceNeeds,
+        broker: &outbox_core::Broker,
+    ) -> Result<Vec<String>, outbox_core::BoxError> {
+        needs.provision(&self.0, broker).await
+    }
+
     /// Returns a bus that writes to the outbox of another target, and has no routes. Each target has its own relay.
     #[must_use]
     pub fn with_target(&self, name: impl Into<Arc<str>>) -> Self {

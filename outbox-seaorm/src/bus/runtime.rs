@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     Consumer, Health, RelayOptions, Running, RuntimeError,
     broker::{IntoBroker, PublishingBroker},
-    internal::HandledMessages,
+    internal::{HandledMessages, ServiceNeeds},
     middleware::{DeliveryLayer, TransactionLayer},
 };
 
@@ -161,5 +161,12 @@ impl Runtime {
     #[must_use]
     pub fn handled_messages(&self) -> (&str, Vec<HandledMessages<'_>>) {
         self.0.handled_messages()
+    }
+
+    /// Returns what the runtime needs in its broker, and the description of that broker.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs(&self) -> (ServiceNeeds, outbox_core::broker::BrokerInfo) {
+        (self.0.needs(), self.0.broker_info())
     }
 }

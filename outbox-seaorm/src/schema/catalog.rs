@@ -1,6 +1,6 @@
 //! Lists the tables that may be outbox's, for the program `outbox`, which knows neither their schema nor their prefix.
 
-use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement, sea_query::Query};
 
 use crate::db::dialect;
 
@@ -27,6 +27,26 @@ pub struct CatalogTable {
 }
 
 impl Catalog {
+    /// Lists the tables that the table of migrations with this `name` has recorded.
+    ///
+    /// # Errors
+    ///
+    /// The query fails.
+    pub async fn migrated(
+        db: &DatabaseConnection,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Result<Vec<String>, DbErr> {
+        let mut select = Query::select();
+        select.distinct().column("table_name");
+        match schema {
+            Some(schema) => select.from((schema.to_owned(), name.to_owned())),
+            None => select.from(name.to_owned()),
+        };
+        let rows = db.query_all(&select).await?;
+        rows.iter().map(|row| row.try_get_by_index(0)).collect()
+    }
+
     /// Lists the tables of all schemas that `db` can see.
     ///
     /// # Errors

@@ -106,7 +106,7 @@ impl Consumer {
         })
     }
 
-    fn declarations(&self) -> Declarations {
+    pub(super) fn declarations(&self) -> Declarations {
         let of_handlers = self
             .handlers()
             .filter_map(|handler| Some((handler.subject, handler.moved_from?)));

@@ -5,12 +5,14 @@
 
 mod build;
 mod check;
+mod needs;
 
 use std::{fmt, time::Duration};
 
 use tower::service_fn;
 
 pub(crate) use self::build::{BuiltConsumer, RuntimeLayers};
+pub use self::needs::ConsumerNeeds;
 use super::{
     limit_options::LimitOptions,
     settings::{AnnouncementOptions, ConsumerMode, DeadDetails, ExpectedFailures},
@@ -31,6 +33,8 @@ const LINGER: Duration = Duration::from_millis(20);
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 type OptionsOverride = Box<dyn Fn(HandlerOptions) -> HandlerOptions + Send>;
+
+const ACK_WAIT: Duration = Duration::from_secs(30);
 
 /// A group of handlers with a name, options and layers. Created with [`handlers!`](crate::handlers).
 ///
@@ -115,7 +119,7 @@ impl Consumer {
             batch_size: None,
             linger: None,
             per_transaction: 1,
-            ack_wait: Duration::from_secs(30),
+            ack_wait: ACK_WAIT,
             unsupported_retry_delay: None,
             inheriting_kinds: Vec::new(),
             start_at: None,
