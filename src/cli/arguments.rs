@@ -8,13 +8,14 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
-use humantime::parse_duration;
+
 use outbox_core::store::Component;
 use outbox_seaorm::admin::{MessageRef, MessageState, ReplayOptions};
 use std::time::SystemTime;
 
 use super::{
     change::ChangeFlags,
+    input::parse_duration,
     selection::{FilterFlags, Limit, Messages},
     trace::SearchFlags,
 };
@@ -372,7 +373,7 @@ fn parse_past(text: &str) -> Result<SystemTime, String> {
     let time = by_age.or_else(|| humantime::parse_rfc3339_weak(text).ok());
     time.map(|time| time.max(SystemTime::UNIX_EPOCH))
         .ok_or_else(|| {
-            "write an age such as 2h, or a time in UTC such as 2026-01-31T12:00:00Z".to_owned()
+            "write an age such as 2h, with `m` for minutes, or a time in UTC such as 2026-01-31T12:00:00Z".to_owned()
         })
 }
 

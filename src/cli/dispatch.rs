@@ -248,5 +248,7 @@ fn read_payload(file: Option<&Path>) -> Result<Vec<u8>, CommandError> {
         Some(file) => fs::read(file),
         None => io::stdin().read_to_end(&mut payload).map(|_| payload),
     };
-    read.map_err(|error| CommandError::input(format!("cannot read the new payload: {error}")))
+    let payload =
+        read.map_err(|error| CommandError::input(format!("cannot read the new payload: {error}")))?;
+    Ok(super::input::text(&payload).map_or(payload, String::into_bytes))
 }

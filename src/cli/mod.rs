@@ -41,6 +41,7 @@ mod dead;
 mod dispatch;
 mod error;
 mod exit;
+mod input;
 mod invocation;
 mod messages;
 mod migrate;

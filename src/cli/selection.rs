@@ -8,9 +8,10 @@
 use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args, value_parser};
-use humantime::parse_duration;
+
 use outbox_seaorm::admin::{MessageFilter, MessageRef, Selection};
 
+use super::input::parse_duration;
 use super::output::{note, text::dim};
 
 const CONDITIONS: [&str; 8] = [

@@ -12,7 +12,7 @@ pub(super) fn parameters(address: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Replaces each parameter in `address` with `value`.
-pub(crate) fn fill(address: &str, value: &str) -> String {
+pub(super) fn fill(address: &str, value: &str) -> String {
     let tokens: Vec<_> = address
         .split('.')
         .map(|token| parameter(token).map_or(token, |_| value))

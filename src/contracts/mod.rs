@@ -21,7 +21,7 @@
 //! assert!(outbox::contracts::misfits(&shop, &mails).is_empty());
 //! ```
 
-pub(crate) mod address;
+mod address;
 mod alternatives;
 mod compare;
 mod references;
@@ -30,7 +30,7 @@ mod schemas;
 
 use std::collections::BTreeMap;
 
-use outbox_core::{media_type, wire};
+use outbox_core::{internal::ServiceNeeds, media_type, wire};
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
@@ -47,6 +47,38 @@ pub struct Contract {
     /// The operations by name. Each operation has its own messages, because two consumers can know different fields
     /// of one event.
     operations: BTreeMap<String, Operation>,
+    binding: Binding,
+
+    needs: ServiceNeeds,
+    nats: Option<Value>,
+}
+
+/// The extension of the document with the service's consumers and subjects.
+pub(crate) const NEEDS: &str = "x-outbox-needs";
+/// The extension of the document with the service's streams and names in NATS.
+pub(crate) const NATS: &str = "x-outbox-nats";
+
+/// The protocol binding of CloudEvents, which decides the names of the headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Binding {
+    /// `ce-type`, for NATS and for the broker in the database.
+    Nats,
+    /// `ce_type`, for Kafka.
+    Kafka,
+    /// `cloudEvents_type`, for RabbitMQ.
+    Amqp,
+}
+
+impl Binding {
+    fn header(self, attribute: &str) -> String {
+        let prefix = match self {
+            Self::Nats => "ce-",
+            Self::Kafka => "ce_",
+            Self::Amqp => "cloudEvents_",
+        };
+        format!("{prefix}{attribute}")
+    }
 }
 
 /// An AsyncAPI operation: the service publishes one type of event, or one of its consumers handles one type.
@@ -89,6 +121,9 @@ impl Contract {
             service: service.into(),
             version: version.into(),
             operations: BTreeMap::new(),
+            binding: Binding::Nats,
+            needs: ServiceNeeds::default(),
+            nats: None,
         }
     }
 
@@ -98,7 +133,17 @@ impl Contract {
     /// A runtime does not know which events its service [publishes](Self::publishes), so add those events too.
     pub fn of(runtime: &Runtime, version: impl Into<String>) -> Self {
         let (service, handlers) = runtime.handled_messages();
-        let mut contract = Self::new(service, version);
+        let (needs, broker) = runtime.needs();
+        let binding = match broker.kind.as_str() {
+            "Kafka" => Binding::Kafka,
+            "RabbitMQ" => Binding::Amqp,
+            _ => Binding::Nats,
+        };
+        let mut contract = Self {
+            binding,
+            needs,
+            ..Self::new(service, version)
+        };
         for handler in handlers {
             let operation = contract.operation(
                 OperationDirection::Receive,
@@ -109,6 +154,21 @@ impl Contract {
             operation.add_versions(handler.versions);
         }
         contract
+    }
+
+    /// Names the headers as this binding does. The default is that of the runtime's broker, or else that of NATS.
+    pub const fn binding(mut self, binding: Binding) -> Self {
+        self.binding = binding;
+        self
+    }
+
+    /// Adds the streams, the namespace, the domain and the prefixes of the service's builder, for `outbox provision` and
+    /// `outbox permissions`. The contract gets no address and no credentials.
+    #[cfg(feature = "nats")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "nats")))]
+    pub fn nats(mut self, builder: &crate::nats::JetStreamBuilder) -> Self {
+        self.nats = Some(builder.to_layout());
+        self
     }
 
     /// Adds the schema of one version of an event to the handlers that are already in the contract. A handler that has
@@ -145,6 +205,7 @@ impl Contract {
     pub fn private<E: IntegrationEvent>(mut self) -> Self {
         self.operations
             .retain(|_, operation| operation.event_type != Some(E::TYPE));
+        self.needs.publishes.push(E::SUBJECT.to_owned());
         self
     }
 
@@ -169,6 +230,7 @@ impl Contract {
     }
 
     fn sends<E: IntegrationEvent>(mut self, schema: Option<Value>) -> Self {
+        self.needs.publishes.push(E::SUBJECT.to_owned());
         let operation = self.operation(
             OperationDirection::Send,
             "publish",
@@ -180,6 +242,7 @@ impl Contract {
     }
 
     fn receives<E: IntegrationEvent>(mut self, consumer: &str, schema: Option<Value>) -> Self {
+        self.needs.add_handler::<E>(consumer);
         let operation = self.operation(
             OperationDirection::Receive,
             consumer,
@@ -235,7 +298,7 @@ impl Contract {
                 channel["parameters"][parameter] = json!({ "description": description });
             }
             let mut references = Vec::new();
-            for (name, message) in operation.messages(name) {
+            for (name, message) in operation.messages(name, self.binding) {
                 channel["messages"][name.as_str()] =
                     json!({ "$ref": format!("#/components/messages/{name}") });
                 references.push(json!({ "$ref": format!("#/channels/{id}/messages/{name}") }));
@@ -248,14 +311,19 @@ impl Contract {
             });
             operations.insert(name.clone(), definition);
         }
-        json!({
+        let mut document = json!({
             "asyncapi": "3.0.0",
             "info": { "title": self.service, "version": self.version },
             "defaultContentType": "application/json",
             "channels": channels,
             "operations": operations,
             "components": { "messages": messages },
-        })
+            NEEDS: self.needs,
+        });
+        if let Some(nats) = &self.nats {
+            document[NATS] = nats.clone();
+        }
+        document
     }
 }
 
@@ -286,7 +354,7 @@ impl Operation {
 
     /// Returns the entries of the document's `messages` for this operation, one per version. The newest version has
     /// the operation's `name`, and older versions have a suffix such as `.v1`.
-    fn messages(&self, name: &str) -> Vec<(String, Value)> {
+    fn messages(&self, name: &str, binding: Binding) -> Vec<(String, Value)> {
         let Some(event_type) = self.event_type else {
             return vec![(name.to_owned(), json!({}))];
         };
@@ -296,7 +364,7 @@ impl Operation {
                 0 => name.to_owned(),
                 _ => format!("{name}.v{version}"),
             };
-            let mut message = message(event_type, *version, format.content_type);
+            let mut message = message(event_type, *version, format.content_type, binding);
             if let Some(schema) = &format.schema {
                 message["payload"] = schema.clone();
                 references::make_absolute(&mut message["payload"], &name);
@@ -357,24 +425,34 @@ fn schema<E: IntegrationEvent + JsonSchema>(settings: SchemaSettings) -> Option<
 }
 
 /// Describes one version of an event and its CloudEvents headers as an AsyncAPI message, without the payload.
-fn message(event_type: &str, version: u16, content_type: &str) -> Value {
+fn message(event_type: &str, version: u16, content_type: &str, binding: Binding) -> Value {
     let text = json!({ "type": "string" });
+    let attributes = [
+        ("specversion", true, json!({ "const": "1.0" })),
+        ("id", true, json!({ "type": "string", "format": "uuid" })),
+        ("source", true, text.clone()),
+        ("type", true, json!({ "const": event_type })),
+        (
+            "time",
+            false,
+            json!({ "type": "string", "format": "date-time" }),
+        ),
+        // A message without this header has version 1.
+        (
+            "eventversion",
+            version != 1,
+            json!({ "const": version.to_string() }),
+        ),
+        ("partitionkey", false, text),
+    ];
+    let required = attributes.iter().filter(|(_, is_required, _)| *is_required);
+    let required = Vec::from_iter(required.map(|(name, ..)| binding.header(name)));
+    let properties =
+        Map::from_iter(attributes.map(|(name, _, schema)| (binding.header(name), schema)));
     json!({
         "name": event_type,
         "contentType": content_type,
-        "headers": {
-            "type": "object",
-            "required": ["ce-specversion", "ce-id", "ce-source", "ce-type"],
-            "properties": {
-                "ce-specversion": { "const": "1.0" },
-                "ce-id": { "type": "string", "format": "uuid" },
-                "ce-source": text,
-                "ce-type": { "const": event_type },
-                "ce-time": { "type": "string", "format": "date-time" },
-                "ce-eventversion": { "const": version.to_string() },
-                "ce-partitionkey": text,
-            },
-        },
+        "headers": { "type": "object", "required": required, "properties": properties },
         "x-event-version": version,
     })
 }

@@ -5,7 +5,7 @@ use std::{path::Path, process::Stdio};
 use outbox::{
     IntegrationEvent,
     codec::Prost,
-    contracts::{Contract, misfits},
+    contracts::{Binding, Contract, misfits},
 };
 use outbox_tests::{Database, NatsServer};
 use schemars::JsonSchema;
@@ -293,4 +293,30 @@ async fn the_command_checks_contracts() {
     )
     .await;
     assert!(compared.contains("customer"), "{compared}");
+}
+
+#[test]
+fn a_contract_names_the_headers_on_the_wire() {
+    #[derive(Serialize, Deserialize, IntegrationEvent)]
+    #[event(subject = "shop.second", version = 2)]
+    struct Second {}
+
+    for (binding, prefix) in [
+        (Binding::Nats, "ce-"),
+        (Binding::Kafka, "ce_"),
+        (Binding::Amqp, "cloudEvents_"),
+    ] {
+        let contract = Contract::new("shop", "1.0.0")
+            .binding(binding)
+            .publishes::<OrderPlaced>();
+        let document = contract.publishes_without_schema::<Second>().document();
+        let required = |event: &str| {
+            document["components"]["messages"][format!("publish.{event}")]["headers"]["required"]
+                .clone()
+        };
+        let names = ["specversion", "id", "source", "type", "eventversion"]
+            .map(|name| format!("{prefix}{name}"));
+        assert_eq!(required("shop.orders.placed"), json!(names[..4]));
+        assert_eq!(required("shop.second"), json!(names));
+    }
 }

@@ -35,12 +35,22 @@ pub(super) struct Arguments {
 pub(super) enum ProgramCommand {
     #[command(flatten)]
     Service(Box<Command>),
-    /// Check that NATS lets this user publish and read the events of a contract
+    /// Create the streams and the consumers of a service in NATS
     ///
-    /// Connect as the service's own user
+    /// Run it after `migrate`, as a user who may change them. The service can then run with `Topology::Verify`
+    Provision {
+        /// The AsyncAPI document of the service
+        contract: PathBuf,
+    },
+    /// Check or print the permissions that a service needs in NATS
+    ///
+    /// For the check, connect as the service's own user
     Permissions {
         /// The AsyncAPI document of the service
         contract: PathBuf,
+        /// Print the permissions for `Topology::Verify`, as text for the server's configuration
+        #[arg(long)]
+        print: bool,
     },
     /// Check that a consumer can read what other services publish. Needs no database
     Contract {

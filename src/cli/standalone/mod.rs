@@ -6,18 +6,21 @@ mod contract;
 mod database;
 mod help;
 mod nats;
+mod rights;
 mod service;
 mod tables;
 
-use std::{env, path::Path, process::ExitCode};
+use std::{env, process::ExitCode};
 
 use clap::{ArgMatches, FromArgMatches};
 use outbox_core::broker::PublishingBroker;
+use outbox_nats::Topology;
 use serde_json::json;
 
 use self::{
     arguments::{Arguments, MigrateOptions, ProgramCommand},
     database::Database,
+    rights::NatsContract,
     service::{ANY_SERVICE, RecordedService, UnknownService},
 };
 use super::{
@@ -29,7 +32,7 @@ use super::{
     output::{Output, OutputFormat, note, text::dim},
     session::{CommandSession, Connections},
 };
-use crate::Bus;
+use crate::{Bus, SeaOrm};
 
 /// Runs the program `outbox`, and returns its exit code.
 #[must_use]
@@ -90,8 +93,40 @@ async fn run(
             publishers,
             consumer,
         } => contract::compare(publishers, consumer, out),
-        ProgramCommand::Permissions { contract } => {
-            check_permissions(arguments, contract, out).await
+        ProgramCommand::Provision { contract } => {
+            provision(arguments, NatsContract::read(contract)?, program, out).await
+        }
+        ProgramCommand::Permissions { contract, print } => {
+            let NatsContract {
+                service,
+                needs,
+                builder,
+            } = NatsContract::read(contract)?;
+            let service = arguments.service.clone().unwrap_or(service);
+            // The command must also work before the first deploy, and without the database.
+            let recorded = recorded_service(arguments, &service, program).await;
+            let recorded = recorded.inspect_err(|error| {
+                note(dim(format!(
+                    "the service's recorded settings are not used: {}",
+                    error.message
+                )))
+            });
+            let broker = recorded
+                .as_ref()
+                .ok()
+                .and_then(RecordedService::last_broker);
+            let nats = arguments
+                .nats
+                .connect_for(builder, broker, Topology::Verify)
+                .await?;
+            note(dim(format!(
+                "service: {service} | broker: {}",
+                nats.describe()
+            )));
+            match print {
+                true => rights::print(&nats, &service, &needs, out).await,
+                false => rights::check(&nats, &service, &needs, out).await,
+            }
         }
         ProgramCommand::Service(command) => match **command {
             Command::Migrate { print } => {
@@ -117,26 +152,7 @@ async fn run_command(
     program: &str,
     out: &Output,
 ) -> Result<CommandOutcome, CommandError> {
-    let Database {
-        connection,
-        location,
-    } = database::connect().await?;
-    let migration = format!("{program} migrate");
-    let Some(tables) = arguments.tables.find(&connection).await? else {
-        let message = format!(
-            "the database {location} has no tables of outbox. If it is the service's database, create them"
-        );
-        return Err(CommandError::new("schema", message).suggest(migration));
-    };
-    let store = tables.open(connection)?;
-    if let Err(error) = Bus::new(ANY_SERVICE, store.clone()).check_schema().await {
-        let error = CommandError::from(error);
-        return Err(if error.code == "schema" {
-            error.suggest(migration)
-        } else {
-            error
-        });
-    }
+    let (store, location) = open_store(arguments, program).await?;
     let is_takeover = matches!(command, Command::TakeOver(_));
     // `take-over` is needed when NATS records another database as the owner of the service's consumers. The service
     // then cannot start, so this database may have no record of it, and an unknown name is accepted.
@@ -206,39 +222,60 @@ async fn bus_to_migrate(
     Ok(Bus::new(ANY_SERVICE, tables.open(connection)?))
 }
 
-/// Runs `outbox permissions`. The command must also work before the first deploy, so with `--service` it continues
-/// without the database.
-async fn check_permissions(
+/// Connects to the database, and checks its tables. Returns the store, and the name of the database for the operator.
+async fn open_store(
     arguments: &Arguments,
-    contract: &Path,
+    program: &str,
+) -> Result<(SeaOrm, String), CommandError> {
+    let Database {
+        connection,
+        location,
+    } = database::connect().await?;
+    let migration = format!("{program} migrate");
+    let Some(tables) = arguments.tables.find(&connection).await? else {
+        let message = format!(
+            "the database {location} has no tables of outbox. If it is the service's database, create them"
+        );
+        return Err(CommandError::new("schema", message).suggest(migration));
+    };
+    let store = tables.open(connection)?;
+    if let Err(error) = Bus::new(ANY_SERVICE, store.clone()).check_schema().await {
+        let error = CommandError::from(error);
+        return Err(if error.code == "schema" {
+            error.suggest(migration)
+        } else {
+            error
+        });
+    }
+    Ok((store, location))
+}
+
+/// Reads what the database knows about a service that need not have run.
+async fn recorded_service(
+    arguments: &Arguments,
+    name: &str,
+    program: &str,
+) -> Result<RecordedService, CommandError> {
+    let (store, _) = open_store(arguments, program).await?;
+    RecordedService::choose(store, Some(name), UnknownService::Accept).await
+}
+
+async fn provision(
+    arguments: &Arguments,
+    contract: NatsContract,
+    program: &str,
     out: &Output,
 ) -> Result<CommandOutcome, CommandError> {
-    let recorded = async {
-        let connection = database::connect().await?.connection;
-        let tables = arguments.tables.find(&connection).await?;
-        let store = tables
-            .ok_or_else(|| CommandError::usage("name the service with `--service`"))?
-            .open(connection)?;
-        RecordedService::choose(store, arguments.service.as_deref(), UnknownService::Accept).await
-    };
-    let service = recorded.await;
-    let (name, broker) = match (&service, &arguments.service) {
-        (Ok(service), _) => (service.bus.service(), service.last_broker()),
-        (Err(error), Some(name)) => {
-            note(dim(format!(
-                "the service's recorded settings are not used: {}",
-                error.message
-            )));
-            (name.as_str(), None)
-        }
-        (Err(error), None) => return Err(CommandError::new(error.code, &error.message)),
-    };
-    let url = nats::url(broker)
-        .ok_or_else(|| CommandError::usage("`permissions` asks NATS: set NATS_URL"))?;
-    let nats = arguments.nats.connect(&url, broker).await?;
+    let name = arguments.service.as_deref().unwrap_or(&contract.service);
+    let (store, location) = open_store(arguments, program).await?;
+    let service = RecordedService::choose(store, Some(name), UnknownService::Accept).await?;
+    let nats = arguments
+        .nats
+        .connect_for(contract.builder, service.last_broker(), Topology::Apply)
+        .await?;
     note(dim(format!(
-        "service: {name} | broker: {}",
+        "service: {name} | database: {location} | broker: {}",
         nats.describe()
     )));
-    contract::check_permissions(contract, name, &nats, out).await
+    rights::provision(&service.bus, nats, &contract.needs, out).await
 }

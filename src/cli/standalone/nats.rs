@@ -7,14 +7,19 @@
     reason = "the doc comments of clap's types are the command's help"
 )]
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, builder::FalseyValueParser};
-use humantime::parse_duration;
-use outbox_core::broker::BrokerInfo;
+
+use outbox_core::{broker::BrokerInfo, internal::Chain};
 use outbox_nats::{JetStream, JetStreamBuilder, Topology};
 
-use crate::cli::{error::CommandError, session::variable};
+use crate::cli::{
+    error::CommandError,
+    input::{parse_duration, read_text},
+    output::note,
+    session::variable,
+};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "NATS")]
@@ -60,6 +65,9 @@ pub(super) struct NatsOptions {
     /// Refuse connections without TLS
     #[arg(long, global = true, hide_short_help = true, env = "NATS_REQUIRE_TLS", value_parser = FalseyValueParser::new())]
     nats_require_tls: bool,
+    /// Begin TLS before the server greets, for a server with `handshake_first`
+    #[arg(long, global = true, hide_short_help = true, env = "NATS_TLS_FIRST", value_parser = FalseyValueParser::new())]
+    nats_tls_first: bool,
     /// A file with trusted CA certificates. Can be repeated
     #[arg(
         long,
@@ -189,11 +197,19 @@ pub(super) fn url(recorded: Option<&BrokerInfo>) -> Option<String> {
             .filter_map(|address| address.split('/').next());
         Some(
             servers
-                .map(|server| format!("nats://{server}"))
+                .map(|server| format!("{}://{server}", scheme(broker)))
                 .collect::<Vec<_>>()
                 .join(","),
         )
     })
+}
+
+/// Returns the scheme of the service's own connection.
+fn scheme(recorded: &BrokerInfo) -> &str {
+    recorded
+        .settings
+        .get("scheme")
+        .map_or("nats", String::as_str)
 }
 
 impl NatsOptions {
@@ -204,14 +220,50 @@ impl NatsOptions {
         url: &str,
         recorded: Option<&BrokerInfo>,
     ) -> Result<JetStream, CommandError> {
-        let mut builder = JetStream::builder()
-            .name(&self.nats_name)
+        let builder = self
+            .names(JetStream::builder(), recorded)
             .topology(Topology::Verify);
-        builder = self.credentials(builder)?;
-        builder = self.tls(builder)?;
-        builder = self.timeouts(builder);
-        builder = self.names(builder, recorded);
-        Ok(builder.connect(url).await?)
+        let nats = self.connection(builder, recorded)?.connect(url).await?;
+        // Many commands work without NATS. The errors of the others only say that the connection is down.
+        if let Some(error) = nats.connection_error() {
+            note(Chain(&error).to_string());
+        }
+        Ok(nats)
+    }
+
+    /// Connects for a contract, and does not look at its streams. The names in the contract's `builder` come before the recorded ones.
+    pub(super) async fn connect_for(
+        &self,
+        builder: Option<JetStreamBuilder>,
+        recorded: Option<&BrokerInfo>,
+        topology: Topology,
+    ) -> Result<JetStream, CommandError> {
+        let url = url(recorded)
+            .ok_or_else(|| CommandError::usage("this command asks NATS: set NATS_URL"))?;
+        let of_contract = builder.as_ref().map(JetStreamBuilder::names);
+        let builder = self.names(
+            builder.unwrap_or_default().without_names(),
+            of_contract.as_ref().or(recorded),
+        );
+        let nats = self
+            .connection(builder.topology(topology), recorded)?
+            .connect_only(url)
+            .await?;
+        nats.connection_error()
+            .map_or(Ok(nats), |error| Err(error.into()))
+    }
+
+    fn connection(
+        &self,
+        builder: JetStreamBuilder,
+        recorded: Option<&BrokerInfo>,
+    ) -> Result<JetStreamBuilder, CommandError> {
+        let mut builder = self.credentials(builder.name(&self.nats_name))?;
+        // A server can also accept a password without TLS.
+        if recorded.is_some_and(|broker| matches!(scheme(broker), "tls" | "wss")) {
+            builder = builder.require_tls();
+        }
+        Ok(self.timeouts(self.tls(builder)?))
     }
 
     fn credentials(&self, builder: JetStreamBuilder) -> Result<JetStreamBuilder, CommandError> {
@@ -230,7 +282,7 @@ impl NatsOptions {
         if let Some(file) = &self.nats_nkey {
             // The error does not quote the file's name, because the operator can have passed the seed itself by
             // mistake.
-            let seed = fs::read_to_string(file).map_err(|error| {
+            let seed = read_text(file).map_err(|error| {
                 CommandError::usage(format!("cannot read the file of `--nats-nkey`: {error}"))
             })?;
             return Ok(builder.nkey(seed.trim()));
@@ -249,6 +301,9 @@ impl NatsOptions {
     fn tls(&self, mut builder: JetStreamBuilder) -> Result<JetStreamBuilder, CommandError> {
         if self.nats_require_tls {
             builder = builder.require_tls();
+        }
+        if self.nats_tls_first {
+            builder = builder.connect_options(|options| options.tls_first());
         }
         for file in &self.nats_ca {
             builder = builder.root_certificates(file);

@@ -93,7 +93,7 @@ impl TableOptions {
                 if other_schema || (self.prefix.is_none() && !only.prefix.is_empty()) {
                     note(format!("using the tables of `{only}`"));
                 }
-                Ok(Some(only.clone()))
+                Ok(Some(only.clone().without_copies(db).await?))
             }
             _ => Err(ask_to_choose("outbox has several sets of tables", fitting)),
         }
@@ -109,6 +109,27 @@ fn ask_to_choose<'a>(what: &str, found: impl IntoIterator<Item = &'a TableSet>) 
 }
 
 impl TableSet {
+    /// Keeps the targets whose tables a migration has created. A copy such as `outbox_event_backup` has only the name of one.
+    async fn without_copies(mut self, db: &DatabaseConnection) -> Result<Self, CommandError> {
+        if !self.targets.is_empty() {
+            let migrated = Catalog::migrated(
+                db,
+                self.schema.as_deref(),
+                &format!("{}{MARKER}", self.prefix),
+            )
+            .await;
+            let migrated = migrated.map_err(|error| {
+                CommandError::new("database", format!("cannot list the tables: {error}"))
+            })?;
+            self.targets.retain(|target| {
+                migrated
+                    .iter()
+                    .any(|table| table.ends_with(&format!("{TARGET}{target}")))
+            });
+        }
+        Ok(self)
+    }
+
     pub(super) fn open(&self, db: DatabaseConnection) -> Result<SeaOrm, CommandError> {
         let mut store = SeaOrm::builder(db).share_connections().prefix(&self.prefix);
         if let Some(schema) = self.schema.as_ref().filter(|_| !self.is_default_schema) {
@@ -142,6 +163,14 @@ fn table_sets(tables: &[CatalogTable]) -> Vec<TableSet> {
     let sets = tables.iter().filter_map(|marker| {
         let prefix = marker.name.strip_suffix(MARKER)?;
         let same_schema = tables.iter().filter(|table| table.schema == marker.schema);
+        // A copy of the marker alone is no set. A migration that has just begun has only the marker, and is found by its flags.
+        let is_copy = !prefix.is_empty()
+            && !same_schema
+                .clone()
+                .any(|table| table.name.strip_prefix(prefix) == Some("outbox_event"));
+        if is_copy {
+            return None;
+        }
         let has_sagas = same_schema
             .clone()
             .any(|table| table.name.strip_prefix(prefix) == Some(SAGAS));

@@ -101,7 +101,11 @@ async fn the_permissions_of_the_template_are_enough() {
         .await;
     let folder = WorkDir::new("secrets");
     let file = folder.path().join("password");
-    std::fs::write(&file, "hunter2\n").unwrap();
+    // As `>` saves it in PowerShell 5.
+    let saved = "\u{feff}hunter2\r\n"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes);
+    std::fs::write(&file, Vec::from_iter(saved)).unwrap();
     let flags = format!(
         "--nats-user service --nats-password-file '{}'",
         file.display()

@@ -1,11 +1,9 @@
 //! The service and the program sign in to NATS in the same ways.
 
-use std::process::Command;
-
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use nkeys::KeyPair;
 use outbox::{Bus, JetStream, StreamSpec, nats::JetStreamBuilder};
-use outbox_tests::{Database, NatsConfig, NatsServer, WorkDir, program};
+use outbox_tests::{Certificates, Database, NatsConfig, NatsServer, WorkDir};
 use serde_json::{Value, json};
 
 use super::Cli;
@@ -128,32 +126,21 @@ async fn with_a_credentials_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_client_certificate() {
-    let folder = WorkDir::new("certificates");
-    for request in [
-        "-subj /CN=authority -keyout ca.key -out ca.pem",
-        "-subj /CN=shop -keyout shop.key -out shop.pem -CA ca.pem -CAkey ca.key \
-         -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1,DNS:localhost",
-    ] {
-        let openssl = Command::new(program("openssl", "openssl"))
-            .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes".split(' '))
-            .args(request.split(' '))
-            .current_dir(folder.path())
-            .output()
-            .unwrap();
-        assert!(openssl.status.success(), "{openssl:?}");
-    }
-    let [ca, certificate, key] = ["ca.pem", "shop.pem", "shop.key"]
-        .map(|name| folder.path().join(name).display().to_string());
-    let server = format!(
-        "tls {{ ca_file: {ca:?}, cert_file: {certificate:?}, key_file: {key:?}, verify: true }}"
-    );
+    let certificates = Certificates::new("IP:127.0.0.1,DNS:localhost");
+    let Certificates {
+        ca,
+        certificate,
+        key,
+        ..
+    } = &certificates;
+    let server = certificates.nats_block("verify: true");
     let service = JetStream::builder()
-        .root_certificates(&ca)
-        .client_certificate(&certificate, &key);
+        .root_certificates(ca)
+        .client_certificate(certificate, key);
     let variables = [
-        ("NATS_CA", &*ca),
-        ("NATS_CERT", &certificate),
-        ("NATS_KEY", &key),
+        ("NATS_CA", ca.as_str()),
+        ("NATS_CERT", certificate),
+        ("NATS_KEY", key),
     ];
     signs_in(&server, service, &variables).await;
 }

@@ -4,6 +4,7 @@ mod advice;
 mod connecting;
 mod credentials;
 mod dead_letters;
+mod input;
 mod output;
 mod pending;
 mod services;
