@@ -187,11 +187,10 @@ impl ServiceRights<'_> {
         })
     }
 
-    /// Describes each thing that keeps the service from running as the connected user.
-    pub(crate) async fn missing(&self) -> Result<Vec<String>, BrokerError> {
+    /// Returns the subjects that the service needs, and to which the connected user cannot publish.
+    async fn denied(&self, uses: &Uses) -> Result<Vec<String>, BrokerError> {
         let api = self.api();
-        let uses = self.uses().await?;
-        let mut subjects = uses.subjects;
+        let mut subjects = uses.subjects.clone();
         // The service runs without the other requests.
         let is_needed = |request: &&String| {
             !["INFO", "STREAM.NAMES", "CONSUMER.LIST.*"].contains(&request.as_str())
@@ -224,6 +223,13 @@ impl ServiceRights<'_> {
                 denied.push(usual);
             }
         }
+        Ok(denied)
+    }
+
+    /// Describes each thing that keeps the service from running as the connected user.
+    pub(crate) async fn missing(&self) -> Result<Vec<String>, BrokerError> {
+        let uses = self.uses().await?;
+        let denied = self.denied(&uses).await?;
         let denied = denied
             .iter()
             .map(|subject| format!("the user has no permission to publish to `{subject}`"));
