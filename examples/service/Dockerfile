@@ -1,5 +1,5 @@
 # Without Compose: docker build --build-context outbox=../outbox .
-FROM rust:1-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 COPY --from=outbox . /outbox
 WORKDIR /service
 COPY . .

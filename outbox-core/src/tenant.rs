@@ -74,7 +74,7 @@ pub(crate) fn handling<F: Future>(
 
 /// Returns the index of the token that has the field `name` in a subject such as `shop.{tenant}.orders`.
 pub(crate) fn token_index(template: &str, name: &str) -> Option<usize> {
-    let field = |token| str::strip_prefix(token, '{')?.strip_suffix('}');
+    let field = |token| str::strip_circumfix(token, '{', '}');
     template
         .split('.')
         .position(|token| field(token) == Some(name))

@@ -118,7 +118,7 @@ fn decode(text: &str) -> String {
             }
         }
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 /// Returns the byte of the `%XX` escape with which `text` begins, if there is one.
@@ -137,6 +137,8 @@ fn configuration(message: impl Into<String>) -> BrokerError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn parse(urls: &str) -> Result<Servers, BrokerError> {
@@ -166,9 +168,7 @@ mod tests {
     #[test]
     fn a_user_without_password_is_a_token() {
         let servers = parse("nats://s3cr3t@localhost").unwrap();
-        assert!(
-            matches!(servers.credentials, Some(Credentials::Token(token)) if token == "s3cr3t")
-        );
+        assert_matches!(servers.credentials, Some(Credentials::Token(token)) if token == "s3cr3t");
     }
 
     #[test]

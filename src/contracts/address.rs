@@ -3,7 +3,7 @@
 
 /// Returns the name between the braces, if this token of an address is a parameter.
 fn parameter(token: &str) -> Option<&str> {
-    token.strip_prefix('{')?.strip_suffix('}')
+    token.strip_circumfix('{', '}')
 }
 
 /// Returns the names of the parameters in `address`.

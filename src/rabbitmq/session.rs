@@ -81,7 +81,7 @@ impl RabbitMqSession {
         mut batch: Vec<PublishRequest>,
         requests: &mut PublishRequests,
         confirms: &mut Confirms,
-    ) -> lapin::Result<std::convert::Infallible> {
+    ) -> lapin::Result<!> {
         let channel = within_timeout(self.connection.create_channel()).await?;
         within_timeout(channel.confirm_select(ConfirmSelectOptions::default())).await?;
         let mut check = interval(Duration::from_secs(1));

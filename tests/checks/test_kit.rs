@@ -1,6 +1,6 @@
 //! The module `testing` itself: it has to find the mistakes that it is for.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use outbox::{
     Backoff, BoxError, Bus, PublishOptions, Runtime, handlers,
@@ -97,7 +97,7 @@ async fn a_test_that_cannot_settle_says_why() {
     let test = open(&db).await;
     order(&test, 1, PublishOptions::new()).await.unwrap();
     let error = test.settle().await.unwrap_err();
-    assert!(matches!(error, TestError::Unsettled(_)), "{error}");
+    assert_matches!(error, TestError::Unsettled(_));
     let text = error.to_string();
     assert!(
         text.contains("1 events wait in the outbox") && text.contains("no process runs the relay"),

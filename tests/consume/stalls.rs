@@ -1,6 +1,6 @@
 //! The overview names the cause when messages wait and are no dead letters.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use outbox::{
     DeadKeyPolicy, JetStream, StreamSpec,
@@ -324,10 +324,7 @@ async fn another_broker_or_an_unknown_name_is_refused() {
         without_nats.act(Action::RetryNow(all.clone().into())).await,
         renamed.discard(all.clone()).await,
     ] {
-        assert!(
-            matches!(result, Err(AdminError::WrongBroker { .. })),
-            "{result:?}"
-        );
+        assert_matches!(result, Err(AdminError::WrongBroker { .. }));
     }
 
     let typo = without_nats
@@ -344,10 +341,7 @@ async fn another_broker_or_an_unknown_name_is_refused() {
             .act(Action::Pause(Component::Relay("partner".to_owned())))
             .await,
     ] {
-        assert!(
-            matches!(result, Err(AdminError::UnknownName { .. })),
-            "{result:?}"
-        );
+        assert_matches!(result, Err(AdminError::UnknownName { .. }));
     }
     assert_eq!(world.count("outbox_audit_log").await, 0);
     running.stop().await.unwrap();

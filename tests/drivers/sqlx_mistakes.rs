@@ -1,5 +1,7 @@
 //! A transaction of the wrong database or library is refused, with the fix.
 
+use std::assert_matches;
+
 use outbox::{
     BoxError, Consumer, Context, HandlerError, handler, handlers,
     middleware::{HandledDelivery, Next, TransactionalDelivery, from_fn},
@@ -118,8 +120,8 @@ async fn a_program_can_still_match_the_errors_of_sqlx() {
     );
 
     let error = sqlx::Error::from(bus.begin_sqlx::<Sqlite>().await.unwrap_err());
-    assert!(matches!(error, sqlx::Error::Configuration(_)), "{error}");
+    assert_matches!(error, sqlx::Error::Configuration(_));
     bus.sqlx_pool::<Postgres>().unwrap().close().await;
     let error = sqlx::Error::from(bus.begin_sqlx::<Postgres>().await.unwrap_err());
-    assert!(matches!(error, sqlx::Error::PoolClosed), "{error}");
+    assert_matches!(error, sqlx::Error::PoolClosed);
 }

@@ -1,6 +1,6 @@
 //! Procedures of the documentation, step by step. The first modules contain the code of the guide.
 
-use std::{fs, ops::Range};
+use std::{assert_matches, fs, ops::Range};
 
 use outbox::{
     Bus, Consumer, HandlerError, IntegrationEvent, PublishOptions, Running, SeaOrm,
@@ -124,10 +124,7 @@ async fn two_services_in_one_database_change_their_broker() {
     order(&shop, 3..4).await;
     await_effects(&db, [-2, -1, 1, 2, 3]).await;
     let refused = shop.runtime().start().await.unwrap_err();
-    assert!(
-        matches!(refused, RuntimeError::BrokerConflict { .. }),
-        "{refused:?}"
-    );
+    assert_matches!(refused, RuntimeError::BrokerConflict { .. });
     let said = run(&db.url, None, "forget --service billing").await;
     assert!(said.contains("is forgotten"), "{said}");
 

@@ -135,8 +135,8 @@ async fn the_tutorial_can_be_typed_from_top_to_bottom() {
     fs::create_dir(folder.join("src")).unwrap();
     fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
     let (mut file, mut shop) = ("", None);
-    for pair in page.split("```").collect::<Vec<_>>().chunks_exact(2) {
-        let (language, code) = pair[1].split_once('\n').unwrap();
+    for [text, block] in page.split("```").collect::<Vec<_>>().as_chunks().0 {
+        let (language, code) = block.split_once('\n').unwrap();
         match language {
             "sh" => assert_eq!(code, "cargo new shop\ncd shop\n"),
             "console" => {
@@ -152,8 +152,8 @@ async fn the_tutorial_can_be_typed_from_top_to_bottom() {
                 }
             }
             _ => {
-                file = pair[0].rsplit('`').nth(1).unwrap_or(file);
-                edit(&folder.join(file), pair[0], language, code);
+                file = text.rsplit('`').nth(1).unwrap_or(file);
+                edit(&folder.join(file), text, language, code);
             }
         }
     }

@@ -151,7 +151,7 @@ impl ServerProcess {
     #[must_use]
     pub fn log(&self) -> String {
         let log = std::fs::read(self.recipe.log()).unwrap_or_default();
-        String::from_utf8_lossy(&log).into_owned()
+        String::from_utf8_lossy_owned(log)
     }
 
     /// The last lines that the process printed.

@@ -1,22 +1,41 @@
 //! Compiles a file with the libraries of the tests' build. A separate build would take minutes.
 
-use std::{collections::BTreeMap, env, path::PathBuf, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use serde_json::Value;
 
 /// The compiler, and the libraries that `tests/run all` has built.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Rustc {
     libraries: BTreeMap<String, PathBuf>,
+    /// Cargo builds each crate in its own folder.
+    folders: BTreeSet<PathBuf>,
 }
 
 impl Rustc {
     /// Asks Cargo for the libraries, and builds them if they are missing.
     #[must_use]
     pub fn of_this_build() -> Self {
-        Self {
-            libraries: libraries(),
+        let mut rustc = Self::default();
+        for line in build().lines() {
+            let message: Value = serde_json::from_str(line).unwrap();
+            let Some(name) = message["target"]["name"].as_str() else {
+                continue;
+            };
+            for file in message["filenames"].as_array().into_iter().flatten() {
+                let file = Path::new(file.as_str().unwrap());
+                rustc.folders.insert(file.with_file_name(""));
+                if file.extension().is_some_and(|it| it == "rlib") {
+                    rustc.libraries.insert(name.replace('-', "_"), file.into());
+                }
+            }
         }
+        rustc
     }
 
     /// A call of the compiler that can use these crates, such as `sea_orm`.
@@ -30,13 +49,15 @@ impl Rustc {
                 self.libraries[name].display()
             ));
         }
-        let dependencies = self.libraries["tokio"].with_file_name("");
-        command.arg(format!("-Ldependency={}", dependencies.display()));
+        for folder in &self.folders {
+            command.arg(format!("-Ldependency={}", folder.display()));
+        }
         command
     }
 }
 
-fn libraries() -> BTreeMap<String, PathBuf> {
+/// Returns Cargo's messages, with one line of JSON for each.
+fn build() -> String {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args([
         "test",
@@ -59,20 +80,5 @@ fn libraries() -> BTreeMap<String, PathBuf> {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let lines = String::from_utf8(output.stdout).unwrap();
-    let mut libraries = BTreeMap::new();
-    for line in lines.lines() {
-        let message: Value = serde_json::from_str(line).unwrap();
-        let Some(files) = message["filenames"].as_array() else {
-            continue;
-        };
-        let library = files
-            .iter()
-            .filter_map(Value::as_str)
-            .find(|file| file.ends_with(".rlib"));
-        if let (Some(library), Some(name)) = (library, message["target"]["name"].as_str()) {
-            libraries.insert(name.replace('-', "_"), library.into());
-        }
-    }
-    libraries
+    String::from_utf8(output.stdout).unwrap()
 }

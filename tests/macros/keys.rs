@@ -1,6 +1,6 @@
 //! The ordering key.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{assert_matches, borrow::Cow, sync::Arc};
 
 use outbox::{IntegrationEvent, OrderingKey};
 use serde::{Deserialize, Serialize};
@@ -151,7 +151,7 @@ fn borrows_from_a_string() {
         order: order(Some("n")),
         number: 9,
     };
-    assert!(matches!(event.key(), Some(Cow::Borrowed("n"))));
+    assert_matches!(event.key(), Some(Cow::Borrowed("n")));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use outbox_tests::Rustc;
 
 /// The compiler's wording changes between releases. The files were written by this one. With another release, each
 /// mistake must still fail in its line, and with our message.
-const PINNED: &str = "rustc 1.95.";
+const PINNED: &str = "rustc 1.100.";
 
 #[test]
 fn the_compiler_explains_each_mistake() {

@@ -1,6 +1,6 @@
 //! Code that is generic over the transaction, and returns `DbErr`.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use outbox::{
     Bus, Context, InTransaction, IntegrationEvent, State,
@@ -160,10 +160,7 @@ async fn a_conversion_to_db_err_hides_no_deadlock() {
 
     // The constraint is checked by the COMMIT.
     let duplicate = fail().await.sql_err();
-    assert!(matches!(
-        duplicate,
-        Some(SqlErr::UniqueConstraintViolation(_))
-    ));
+    assert_matches!(duplicate, Some(SqlErr::UniqueConstraintViolation(_)));
 
     // Errors that no statement has returned, such as the one of `cx.begin()` for a copy.
     for kind in [StoreErrorKind::Busy, StoreErrorKind::Unavailable] {

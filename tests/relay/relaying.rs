@@ -1,6 +1,9 @@
 //! The relay's side: each committed event is published, and a bad row stops no other.
 
-use std::time::{Duration, Instant};
+use std::{
+    assert_matches,
+    time::{Duration, Instant},
+};
 
 use outbox::{
     Backoff, Bus, IntegrationEvent, PublishOptions, RelayOptions, SeaOrm,
@@ -426,7 +429,7 @@ on_every_database! {
         let active = shop.relay();
         eventually("another leader", DEADLINE, async || shop.count("outbox_event").await == 0).await;
         let refused = relay.dispatch_batch().await.unwrap_err();
-        assert!(matches!(refused, DispatchError::NotLeader { .. }), "{refused}");
+        assert_matches!(refused, DispatchError::NotLeader { .. });
         active.stop().await;
         assert_eq!(relay.dispatch_batch().await.unwrap().published, 0);
     }

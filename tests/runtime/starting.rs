@@ -1,6 +1,9 @@
 //! Faults that refuse a start, and faults that delay it.
 
-use std::time::{Duration, Instant};
+use std::{
+    assert_matches,
+    time::{Duration, Instant},
+};
 
 use outbox::{
     Bus, Consumer, HandlerError, IntegrationEvent, JetStream, Runtime, SeaOrm, State, StreamSpec,
@@ -118,7 +121,7 @@ async fn a_wrong_consumer_is_refused_at_the_start() {
         ),
     ] {
         let error = refused(&shop, consumers).await;
-        assert!(matches!(error, RuntimeError::Consumer(_)), "{error:?}");
+        assert_matches!(error, RuntimeError::Consumer(_));
         assert!(error.to_string().contains(why), "{error}");
     }
 }
@@ -224,7 +227,7 @@ async fn a_stop_does_not_wait_for_a_locked_file() {
     }
     writer.rollback().await.unwrap();
     let error = refused.await.unwrap();
-    assert!(matches!(error, RuntimeError::Broker(_)), "{error}");
+    assert_matches!(error, RuntimeError::Broker(_));
 }
 
 /// A permanent fault is refused by its name: here an outbox that the store does not have.

@@ -1,5 +1,7 @@
 //! The services of one database share its relay, so they need the same broker.
 
+use std::assert_matches;
+
 use outbox::admin::Action;
 use outbox::{JetStream, admin::AdminError, error::RuntimeError, handlers};
 use outbox_tests::sentences;
@@ -10,10 +12,7 @@ use crate::support::shop::DEADLINE;
 
 async fn assert_conflict(service: &Service) {
     let error = service.refusal(handlers![confirm]).await;
-    assert!(
-        matches!(error, RuntimeError::BrokerConflict(_)),
-        "{error:?}"
-    );
+    assert_matches!(error, RuntimeError::BrokerConflict(_));
     let error = chain(&error);
     for part in [
         "`shop`",
@@ -39,10 +38,7 @@ async fn refused_until_forgotten(kind: Database, brokers: [Option<&JetStream>; 2
         .admin()
         .run(Action::ForgetService, "ann", "retired")
         .await;
-    assert!(
-        matches!(forgotten, Err(AdminError::Refused(_))),
-        "{forgotten:?}"
-    );
+    assert_matches!(forgotten, Err(AdminError::Refused(_)));
     assert_eq!(sentences(&running.health().report()), [""; 0]);
     stop([running]).await;
     assert_conflict(&depot).await;

@@ -1,6 +1,6 @@
 //! Two services with a consumer of the same name, and the rules for names.
 
-use std::collections::BTreeSet;
+use std::{assert_matches, collections::BTreeSet};
 
 use outbox::{Context, HandlerError, error::RuntimeError, handler, handlers};
 use outbox_tests::{Database, chain, eventually};
@@ -144,7 +144,7 @@ async fn an_invalid_name_is_refused() {
     for name in ["", "a.b", "a b", "*", "ü", &"a".repeat(65)] {
         let rule = format!("name {name:?} is not allowed: use 1 to 64 ASCII letters");
         let error = shop.refusal(handlers![confirm].named(name)).await;
-        assert!(matches!(error, RuntimeError::Consumer(_)), "{error:?}");
+        assert_matches!(error, RuntimeError::Consumer(_));
         assert!(chain(&error).contains(&rule), "{}", chain(&error));
 
         let service = Service::new(name, &db, None).await;

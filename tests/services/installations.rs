@@ -1,5 +1,7 @@
 //! One service name in several databases on one NATS.
 
+use std::assert_matches;
+
 use futures_util::TryStreamExt;
 use outbox::admin::Action;
 use outbox::{error::RuntimeError, handlers};
@@ -18,7 +20,7 @@ fn name_of(db: &TestDatabase) -> &str {
 /// The start is refused, with both installations and the step that ends the conflict.
 async fn assert_refused(service: &Service, own: &TestDatabase, owner: &TestDatabase) {
     let error = service.refusal(handlers![confirm]).await;
-    assert!(matches!(error, RuntimeError::Broker(_)), "{error:?}");
+    assert_matches!(error, RuntimeError::Broker(_));
     let error = chain(&error);
     for part in [
         name_of(own),

@@ -1,5 +1,7 @@
 //! An operator's action on one service leaves the other service unchanged.
 
+use std::assert_matches;
+
 use outbox::admin::Action;
 use outbox::{
     Broker,
@@ -118,7 +120,7 @@ async fn dead_events_are_separate(kind: Database) {
     );
     assert_eq!((letters.len(), kept.len()), (3, 2));
     for letter in &kept {
-        assert!(matches!(letter.id, DeadLetterId::Outbox(_)));
+        assert_matches!(letter.id, DeadLetterId::Outbox(_));
         assert_eq!(own.dead_letters_of(&letter.id.into()).await.unwrap(), []);
         assert!(!own.replay(letter.id).await.unwrap());
         assert!(!own.discard(letter.id).await.unwrap());

@@ -173,7 +173,9 @@ async fn run<S: Session, F: Future<Output = Result<S, BrokerError>>>(
     state: watch::Sender<SessionState>,
 ) {
     let mut failures = 0_u32;
-    for number in 1.. {
+    let mut number = 0;
+    loop {
+        number += 1;
         let error = match opened {
             Ok(session) => {
                 failures = 0;

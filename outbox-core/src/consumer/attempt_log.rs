@@ -9,7 +9,7 @@
 //!
 //! Opening an attempt costs a commit, so it happens only where [`OpenPolicy`] asks for it.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -183,7 +183,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
 
     /// Excuses the attempts that outlast the beginning of a stop. A supervisor can kill the process before `stop_timeout`,
     /// and that kill says nothing about the messages.
-    pub(super) async fn excuse_at_stop(&self, deliveries: &[InFlightDelivery]) -> Infallible {
+    pub(super) async fn excuse_at_stop(&self, deliveries: &[InFlightDelivery]) -> ! {
         self.stop.cancelled().await;
         Box::pin(async {
             sleep(EXCUSE_AFTER).await;

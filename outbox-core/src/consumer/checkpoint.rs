@@ -3,7 +3,7 @@
 //! The handler commits its chunks without outbox, so only the database knows whether a save has committed. A job has
 //! *advanced* if it has committed a higher number than ever before.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use tokio::time::sleep;
 
@@ -24,11 +24,7 @@ const COMMIT_POLL: Backoff =
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Runs beside a call, and keeps a long job from delaying other work. A job that advances is no longer isolated. A job
     /// ends with its next chunk if the runtime stops, or if an isolated message waits for it.
-    pub(super) async fn watch_job(
-        &self,
-        job: &JobControl,
-        ready: &mut ReadyCall<'_>,
-    ) -> Infallible {
+    pub(super) async fn watch_job(&self, job: &JobControl, ready: &mut ReadyCall<'_>) -> ! {
         job.checkpoint_changed.notified().await;
         Box::pin(async {
             while let Some(used) = job.used_checkpoint() {

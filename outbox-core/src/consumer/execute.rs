@@ -75,8 +75,8 @@ pub(super) async fn execute<S: RuntimeStore>(
                 "handling a message panicked outside its handler; the message is redelivered after the ack wait"
             );
         },
-        never = heartbeats(&consumer, &deliveries) => match never {},
-        never = consumer.excuse_at_stop(&deliveries) => match never {},
+        never = heartbeats(&consumer, &deliveries) => never,
+        never = consumer.excuse_at_stop(&deliveries) => never,
     }
 }
 
@@ -244,7 +244,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let result = tokio::select! {
             biased;
             result = self.call(group, handler, call_state) => result,
-            never = self.watch_job(&call_state.job, ready) => match never {},
+            never = self.watch_job(&call_state.job, ready) => never,
         };
         drop(listed);
         let wait = match result.as_ref().map_err(|failure| failure.class) {

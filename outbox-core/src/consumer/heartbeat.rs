@@ -1,6 +1,6 @@
 //! Heartbeats tell the broker and the attempt log that messages are still in flight.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(30);
 pub(super) async fn heartbeats<S: RuntimeStore>(
     running: &RunningConsumer<S>,
     deliveries: &[InFlightDelivery],
-) -> Infallible {
+) -> ! {
     let consumer = &running.settings.name;
     let period = running.settings.ack_wait / 3;
     let overdue = Instant::now() + running.settings.longest_timeout() + GRACE;
@@ -105,7 +105,7 @@ async fn repeat<'a, T, F: Future<Output = ()>>(
     period: Duration,
     items: &'a [T],
     send: impl Fn(&'a T) -> F,
-) -> Infallible {
+) -> ! {
     loop {
         let next = sleep(period);
         join_all(items.iter().map(&send)).await;

@@ -79,7 +79,7 @@ impl SagaCall<'_> {
     fn subject_fields(self) -> BTreeMap<String, String> {
         let template = self.0.handler.subject_template.unwrap_or_default();
         let subject = &self.0.envelope().subject;
-        let field_name = |token: &'static str| token.strip_prefix('{')?.strip_suffix('}');
+        let field_name = |token: &'static str| token.strip_circumfix('{', '}');
         let filter = template
             .split('.')
             .map(|token| field_name(token).map_or(token, |_| "*"));

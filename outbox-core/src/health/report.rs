@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::Arc,
     time::Duration,
 };
@@ -230,7 +229,7 @@ impl Health {
 
     /// Keeps the gauges of the runtime's state and problems up to date. This reads memory only, so the gauges also change
     /// while the database hangs.
-    pub(crate) async fn keep_gauges(&self) -> Infallible {
+    pub(crate) async fn keep_gauges(&self) -> ! {
         let metrics = self.metrics();
         // The application can install its recorder after the runtime has started.
         let began = tokio::time::Instant::now();

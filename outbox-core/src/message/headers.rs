@@ -83,7 +83,6 @@ impl Headers {
     }
 
     /// All names and values.
-    #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         self.0
             .iter()

@@ -143,7 +143,6 @@ impl Delivery {
     }
 
     /// All messages of the delivery. There is at least one.
-    #[must_use]
     pub fn envelopes(&self) -> impl ExactSizeIterator<Item = &Envelope<Bytes>> {
         self.messages.iter().map(|message| &*message.envelope)
     }

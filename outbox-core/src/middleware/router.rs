@@ -29,7 +29,6 @@ pub type ServiceFuture = BoxFuture<'static, Result<HandledDelivery, DeliveryErro
 /// Calls the handler `H`. `#[handler]` generates a `Service::call` that uses this function.
 ///
 /// A panic and a time-out become errors, which all layers see.
-#[must_use]
 pub fn call_handler<H: Handler>(request: TransactionalDelivery) -> ServiceFuture {
     Box::pin(async move {
         let call = HandlerCall {

@@ -329,7 +329,7 @@ async fn run_engines<S: RelayStore>(
         let span = tracing::info_span!("relay", target_name = %lease.target);
         let exit = tokio::select! {
             exit = engine.run(stop).instrument(span) => exit,
-            never = store.listen(|| signal.on_notification()) => match never {},
+            never = store.listen(|| signal.on_notification()) => never,
         };
         let undeleted = engine.into_undeleted();
         match exit {

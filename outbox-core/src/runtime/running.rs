@@ -1,6 +1,6 @@
 //! This module has [`Running`], the handle with which a program waits for its runtime and stops it.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
@@ -63,7 +63,7 @@ impl Running {
                 let _stopped = health.clone().stopped_when_dropped();
                 let ended = tokio::select! {
                     biased;
-                    never = stop_at_early_signal(&signals) => match never {},
+                    never = stop_at_early_signal(&signals) => never,
                     ended = runtime.run(&signals, started) => ended,
                 };
                 if let Err(error) = &ended {
@@ -146,7 +146,7 @@ impl Running {
         };
         tokio::select! {
             biased;
-            never = listening => match never {},
+            never = listening => never,
             ended = serving => ended,
         }
     }
@@ -161,7 +161,7 @@ impl Running {
     /// [`RuntimeError`], if the database or the broker could not be reached at the start, and the runtime later finds
     /// that something is missing or not valid.
     pub async fn until_signal(self) -> Result<ShutdownReport, RuntimeError> {
-        let no_server = self.stopping().map(Ok::<_, Infallible>);
+        let no_server = self.stopping().map(Ok::<_, !>);
         self.serve(no_server).await
     }
 
@@ -213,7 +213,7 @@ fn flatten(
 }
 
 /// Begins the stop at the first signal of the operating system, and cancels running handlers at the second signal.
-async fn forward_signals(os_signals: OsSignals, signals: &StopSignals) -> Infallible {
+async fn forward_signals(os_signals: OsSignals, signals: &StopSignals) -> ! {
     os_signals.first.await;
     tracing::info!("stopping: running requests and handlers finish first");
     signals.began.get_or_init(Instant::now);
@@ -226,7 +226,7 @@ async fn forward_signals(os_signals: OsSignals, signals: &StopSignals) -> Infall
 
 /// Stops the runtime at a signal that arrives before the program calls `serve` or `until_signal`. This needs an earlier
 /// call of `listen_for_signals`.
-async fn stop_at_early_signal(signals: &StopSignals) -> Infallible {
+async fn stop_at_early_signal(signals: &StopSignals) -> ! {
     if let Some(os_signals) = OsSignals::from_the_start() {
         os_signals.first.await;
         if !signals.is_served.is_cancelled() {

@@ -50,7 +50,7 @@ impl<S: RuntimeStore> Runtime<S> {
         tokio::select! {
             biased;
             report = self.start_and_run(signals, started).boxed() => report,
-            never = health.keep_gauges() => match never {},
+            never = health.keep_gauges() => never,
         }
     }
 

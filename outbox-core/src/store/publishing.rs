@@ -2,7 +2,6 @@
 
 use std::{
     any::{Any, TypeId},
-    convert::Infallible,
     error::Error,
     fmt,
     future::Future,
@@ -225,7 +224,7 @@ pub trait Store: Clone + Send + Sync + 'static {
 
     /// Calls `wake` for each [notification](Self::notify) from another process. The default implementation never calls it.
     #[doc(hidden)]
-    async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
+    async fn listen(&self, wake: impl Fn() + Send + Sync) -> ! {
         let _ = wake;
         std::future::pending().await
     }

@@ -62,7 +62,7 @@ fn qualifiers(sig: &Signature, ctxt: &Ctxt) {
     if let Some(token) = &sig.constness {
         ctxt.error(token, "a handler cannot be `const`");
     }
-    if let Some(token) = &sig.unsafety {
+    if let syn::Safety::Unsafe(token) = &sig.safety {
         ctxt.error(token, "a handler cannot be `unsafe`");
     }
     if let Some(abi) = &sig.abi {

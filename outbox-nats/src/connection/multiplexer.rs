@@ -265,6 +265,8 @@ impl Drop for PendingRequest {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn reply() -> Result<Reply, NatsRequestError> {
@@ -312,22 +314,13 @@ mod tests {
         multiplexer.expire(Instant::now());
         multiplexer.deny("c", &"no".into());
         multiplexer.close(&NatsRequestError::Disconnected);
-        assert!(matches!(
-            expired.reply().await,
-            Err(NatsRequestError::TimedOut)
-        ));
-        assert!(matches!(
-            denied.reply().await,
-            Err(NatsRequestError::Denied(_))
-        ));
-        assert!(matches!(
-            closed.reply().await,
-            Err(NatsRequestError::Disconnected)
-        ));
-        assert!(matches!(
+        assert_matches!(expired.reply().await, Err(NatsRequestError::TimedOut));
+        assert_matches!(denied.reply().await, Err(NatsRequestError::Denied(_)));
+        assert_matches!(closed.reply().await, Err(NatsRequestError::Disconnected));
+        assert_matches!(
             multiplexer.register("e".into(), LONG),
             Err(NatsRequestError::Disconnected)
-        ));
+        );
         assert_eq!(open_requests(&multiplexer), 0);
         let slots = multiplexer.lock();
         assert_eq!(slots.slots.len(), slots.free.len());

@@ -154,7 +154,8 @@ fn waiting_and_latest(
         .fold(first_latest, u64::min)
         .max(*kept.start());
     if last < first + MAX_SEARCHED {
-        return vec![first..=last];
+        let all = first..=last;
+        return vec![all];
     }
     let last_waiting = first + MAX_SEARCHED - MIN_SEARCHED - 1;
     vec![first..=last_waiting, first_latest..=last]

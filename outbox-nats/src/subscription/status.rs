@@ -59,6 +59,8 @@ fn pending(headers: &HeaderMap) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use async_nats::StatusCode;
     use bytes::Bytes;
 
@@ -98,10 +100,10 @@ mod tests {
             status(409, "Consumer Deleted", None),
             Some(PullStatus::Deleted)
         );
-        assert!(matches!(
+        assert_matches!(
             status(409, "Consumer is push based", None),
             Some(PullStatus::Unusable { .. })
-        ));
+        );
         for why in [
             "Leadership Change",
             "Server Shutdown",

@@ -1,6 +1,6 @@
 //! Defines a shared pointer that shortens the build of this crate.
 //!
-//! `#[async_trait]` adds bounds on lifetimes to each method. Under such bounds, rustc 1.95 does not cache its proof that a
+//! `#[async_trait]` adds bounds on lifetimes to each method. Under such bounds, rustc does not cache its proof that a
 //! type is `Send`. It walks through all nested fields again, once per nesting level, and the types of sqlx's pools are very
 //! deep. The walk ends at a trait object.
 

@@ -82,7 +82,7 @@ impl FromColumn for String {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         nullable(row, column).or_else(|_| {
             let bytes = nullable::<Vec<u8>>(row, column)?;
-            Ok(bytes.map(|bytes| Self::from_utf8_lossy(&bytes).into_owned()))
+            Ok(bytes.map(Self::from_utf8_lossy_owned))
         })
     }
 }

@@ -71,7 +71,7 @@ pub(crate) async fn values(
         let json: Vec<u8> = row.get("progress")?;
         Ok((
             consumer(store, row.get("consumer")?),
-            String::from_utf8_lossy(&json).into_owned(),
+            String::from_utf8_lossy_owned(json),
         ))
     });
     Ok(rows.await?.into_iter().collect())

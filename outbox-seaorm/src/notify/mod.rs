@@ -10,7 +10,7 @@ mod received;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use sea_orm::Statement;
 use tokio::{runtime::Handle, time::sleep};
@@ -78,7 +78,7 @@ impl SeaOrm {
     }
 
     /// Calls `wake` each time a notification says that events may have been committed. Runs until it is dropped.
-    pub(crate) async fn wake_on_events(&self, wake: impl Fn()) -> Infallible {
+    pub(crate) async fn wake_on_events(&self, wake: impl Fn()) -> ! {
         let _listener = self.listener();
         let mut events_committed = self.inner.notifier.events_committed.subscribe();
         loop {

@@ -2,7 +2,6 @@
 
 use std::{
     any::{Any, TypeId},
-    convert::Infallible,
     error::Error,
     time::Duration,
 };
@@ -58,7 +57,7 @@ impl Store for SeaOrm {
         self.send_notification(Notification::Events, &[]);
     }
 
-    async fn listen(&self, wake: impl Fn() + Send + Sync) -> Infallible {
+    async fn listen(&self, wake: impl Fn() + Send + Sync) -> ! {
         self.wake_on_events(wake).await
     }
 

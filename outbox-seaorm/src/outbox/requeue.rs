@@ -121,21 +121,18 @@ pub(super) async fn blocking_from(
     from: &HeldFrom,
     limit: u32,
 ) -> Result<Vec<HeldSummary>, StoreError> {
-    let start;
-    let order;
-    let value;
-    match from {
-        HeldFrom::Number(seq) => {
-            start = "ordering_key IS NULL AND seq >= ?".to_owned();
-            order = "seq";
-            value = Value::from(*seq);
-        }
-        HeldFrom::Key(key) => {
-            start = format!("ordering_key >= {}", store.dialect().ordering_key("?"));
-            order = "ordering_key, seq";
-            value = ordering_key::parameter(key);
-        }
-    }
+    let (start, order, value) = match from {
+        HeldFrom::Number(seq) => (
+            "ordering_key IS NULL AND seq >= ?".to_owned(),
+            "seq",
+            Value::from(*seq),
+        ),
+        HeldFrom::Key(key) => (
+            format!("ordering_key >= {}", store.dialect().ordering_key("?")),
+            "ordering_key, seq",
+            ordering_key::parameter(key),
+        ),
+    };
     let sql = format!(
         "SELECT {} FROM {} WHERE target = ? AND blocks_key = 1 AND {start} ORDER BY {order} LIMIT ?",
         columns(store),

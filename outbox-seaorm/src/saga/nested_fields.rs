@@ -56,7 +56,7 @@ impl StoredValue<'_> {
         let items = stored.iter().zip(&known);
         // A `HashSet` writes its items in another order than it has read them, so a position proves nothing there.
         let pairs = items.map(|(stored, known)| {
-            Some(StoredValue { stored, known }).filter(|_| is_within(known, stored))
+            is_within(known, stored).then_some(StoredValue { stored, known })
         });
         let mut unmatched = Vec::from_iter(pairs);
         let take_equal = |item: &RawValue| {

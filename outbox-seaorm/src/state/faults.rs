@@ -67,9 +67,9 @@ impl Faults {
 
     pub(crate) fn fails_commit(&self) -> bool {
         let count_down = |left: u32| left.checked_sub(1);
-        let left =
-            self.failing_commit
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
+        let left = self
+            .failing_commit
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
         left == Ok(1)
     }
 }

@@ -35,7 +35,6 @@ use super::{
 use crate::{Bus, SeaOrm};
 
 /// Runs the program `outbox`, and returns its exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     let parsed = arguments::definition()
         .try_get_matches()

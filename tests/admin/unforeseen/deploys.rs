@@ -168,7 +168,7 @@ pub(super) async fn one_replica_has_a_stale_secret(broker: Broker) {
     scene.await_well().await;
     let producer = scene.producer.clone();
     scene.traffic.spawn(async move {
-        for number in 1.. {
+        for number in 1..i64::MAX {
             order(&producer, number).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -227,7 +227,7 @@ pub(super) async fn a_rollback_meets_newer_events(broker: Broker) {
     pay(&scene.producer, 1).await;
     let producer = scene.producer.clone();
     scene.traffic.spawn(async move {
-        for number in 2.. {
+        for number in 2..i64::MAX {
             tokio::time::sleep(PACE).await;
             pay(&producer, number).await;
         }

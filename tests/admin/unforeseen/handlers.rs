@@ -100,7 +100,7 @@ pub(super) async fn a_publisher_sends_each_event_twice(broker: Broker) {
         .await;
     let producer = scene.producer.clone();
     scene.traffic.spawn(async move {
-        for id in 0.. {
+        for id in 0..i64::MAX {
             let tx = producer.begin().await.unwrap();
             let twice = [CustomerChanged { id }, CustomerChanged { id }];
             producer.publish_all(&tx, &twice).await.unwrap();

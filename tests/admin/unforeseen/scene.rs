@@ -268,7 +268,7 @@ impl Scene {
         order(&self.producer, 1).await;
         let producer = self.producer.clone();
         self.traffic.spawn(async move {
-            for number in 2.. {
+            for number in 2..i64::MAX {
                 tokio::time::sleep(PACE).await;
                 order(&producer, number).await;
             }

@@ -1,5 +1,7 @@
 //! Releases add and remove handlers and consumers.
 
+use std::assert_matches;
+
 use outbox::{
     IntegrationEvent,
     admin::{Action, AdminError, SubjectRemoval},
@@ -83,10 +85,7 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     world.publish(&[Mail(Default::default())]).await;
     world.settle(&old).await;
     let refused = world.remove_consumer("mailer").await;
-    assert!(
-        matches!(&refused, Err(AdminError::Refused(why)) if why.contains("still runs")),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Err(AdminError::Refused(why)) if why.contains("still runs"));
     old.stop().await.unwrap();
 
     // In an ordered consumer, each of these events blocks its key.
@@ -101,10 +100,10 @@ async fn a_removed_handler_and_a_removed_consumer_leave_nothing_behind(cell: Cel
     world.publish(&of_one_key([5])).await;
     let new = world.start().await;
     world.remove_consumer("mailer").await.unwrap();
-    assert!(matches!(
+    assert_matches!(
         world.remove_consumer("mailer").await,
         Err(AdminError::UnknownName { .. })
-    ));
+    );
     world.until_effects(2).await;
     world
         .until("the dead letters", async || {

@@ -1,6 +1,9 @@
 //! A build without a handler runs beside one with the handler, or after it.
 
-use std::time::{Duration, Instant};
+use std::{
+    assert_matches,
+    time::{Duration, Instant},
+};
 
 use outbox::{
     Consumer, StartAt,
@@ -136,10 +139,7 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
     };
     let new = world.start_consumer(from_now(cell.larger_consumer())).await;
     let refused = remove().await;
-    assert!(
-        matches!(&refused, Err(AdminError::Refused(why)) if why.contains("still handles")),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Err(AdminError::Refused(why)) if why.contains("still handles"));
     new.stop().await.unwrap();
 
     let old = world.start_consumer(from_now(cell.consumer())).await;
@@ -151,10 +151,7 @@ async fn a_removed_subject_gets_no_further_messages(cell: Cell) {
     }
     remove().await.unwrap();
     assert_eq!(world.consumers().await[0].subjects, ["shop.jobs.added"]);
-    assert!(matches!(
-        remove().await,
-        Err(AdminError::UnknownName { .. })
-    ));
+    assert_matches!(remove().await, Err(AdminError::UnknownName { .. }));
 
     // RabbitMQ refuses a message that no queue wants.
     if cell.broker.keeps_all_messages() {

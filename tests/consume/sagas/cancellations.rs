@@ -1,6 +1,6 @@
 //! A request that ends without reaching its handler gives its asker the failure `cancelled`.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use outbox::{
     Bus, Context, HandlerError, IntegrationEvent, PendingReply, PublishOptions, ReplyError,
@@ -58,10 +58,7 @@ async fn ask<Q: Request>(bus: &Bus, request: Q, options: PublishOptions) -> Pend
 
 async fn assert_cancelled<Q: Request<Reply: std::fmt::Debug>>(pending: &PendingReply<Q>) {
     let outcome = pending.wait(DEADLINE).await;
-    assert!(
-        matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.reason == "cancelled" && dead.id == pending.id()),
-        "{outcome:?}"
-    );
+    assert_matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.reason == "cancelled" && dead.id == pending.id());
 }
 
 async fn a_request_that_is_never_published_fails_as_cancelled(cell: Cell) {
@@ -216,9 +213,6 @@ async fn a_request_that_an_operator_takes_from_its_consumer_fails_as_cancelled(c
     admin.act(removal).await.unwrap();
     assert_cancelled(&removed).await;
     let outcome = removed.get().await;
-    assert!(
-        matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.service == "credit"),
-        "{outcome:?}"
-    );
+    assert_matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.service == "credit");
     stage.close([shop, observing]).await;
 }

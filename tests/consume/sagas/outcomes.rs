@@ -1,5 +1,7 @@
 //! The outcome that a caller reads is what has happened.
 
+use std::assert_matches;
+
 use outbox::{
     Bus, Context, Envelope, HandlerError, IntegrationEvent, PendingReply, PublishOptions,
     ReplyError, ReplyTo,
@@ -64,10 +66,7 @@ async fn a_request_with_the_id_of_another_is_a_repetition_or_an_error(cell: Cell
     let third = ask(bus, &request, options.clone()).await;
     stage.settle().await;
     for pending in [first, second, third] {
-        assert!(matches!(
-            pending.unwrap().get().await,
-            Err(ReplyError::DeadLetter(_))
-        ));
+        assert_matches!(pending.unwrap().get().await, Err(ReplyError::DeadLetter(_)));
     }
     let other = ask(bus, &make("7", 2), options).await.unwrap_err();
     assert_eq!(other.kind(), PublishErrorKind::ReusedId);
@@ -95,7 +94,7 @@ async fn a_failure_stays_the_outcome_while_its_request_is_a_dead_letter(cell: Ce
     .await;
     let again = ask(bus, &make("7", -1), options).await.unwrap();
     stage.settle().await;
-    assert!(matches!(again.get().await, Err(ReplyError::DeadLetter(_))));
+    assert_matches!(again.get().await, Err(ReplyError::DeadLetter(_)));
     stage.close([shop]).await;
 }
 
@@ -232,7 +231,7 @@ on_every_database! {
             let copy = test.bus().store().published().await.unwrap().remove(0);
             test.send(&copy.subject, copy.headers, copy.payload).await.unwrap();
             test.settle().await.unwrap();
-            assert!(matches!(pending.get().await, Err(ReplyError::DeadLetter(_))));
+            assert_matches!(pending.get().await, Err(ReplyError::DeadLetter(_)));
             assert_eq!(test.published::<PartMade>().await.unwrap().len(), 0);
             assert_eq!(test.published::<outbox::Dead<MakePart>>().await.unwrap().len(), 1);
 

@@ -1,6 +1,6 @@
 //! A request gets its first outcome: the handler's reply, or the request's dead letter.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, PendingReply, PublishOptions, Replace,
@@ -153,10 +153,7 @@ async fn a_caller_gets_the_first_outcome_from_another_service(cell: Cell) {
         .reply::<CheckCredit>(approved.id())
         .get()
         .await;
-    assert!(
-        matches!(foreign, Err(ReplyError::Unknown(_))),
-        "{foreign:?}"
-    );
+    assert_matches!(foreign, Err(ReplyError::Unknown(_)));
     assert_eq!(world.count("outbox_saga").await, 3);
     assert_eq!(world.count("outbox_saga WHERE service = 'shop'").await, 3);
 }
@@ -230,7 +227,7 @@ on_every_database! {
         assert_eq!(numbers(&db.connection, "SELECT number FROM effects").await, [4]);
         assert_eq!(pending.wait(DEADLINE).await.unwrap().limit, 8);
         let confused = test.bus().reply::<Inspect>(pending.id()).get().await;
-        assert!(matches!(confused, Err(ReplyError::OtherType { .. })));
+        assert_matches!(confused, Err(ReplyError::OtherType { .. }));
         running.stop().await.unwrap();
     }
 
@@ -278,10 +275,7 @@ async fn a_saga_replies_after_a_later_message() {
         assert_eq!(reply, Some(CreditChecked { limit: 9 }));
     }
     let refused = ask(desk.test.bus(), 7).await.wait(DEADLINE).await;
-    assert!(
-        matches!(refused, Err(ReplyError::DeadLetter(_))),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(ReplyError::DeadLetter(_)));
     desk.stop().await;
 }
 
@@ -294,7 +288,7 @@ async fn a_wait_before_the_commit_needs_no_connection() {
     let tx = bus.begin().await.unwrap();
     let pending = bus.request(&tx, &Inspect {}).await.unwrap();
     let error = pending.wait(DEADLINE).await.err();
-    assert!(matches!(error, Some(ReplyError::Unknown(_))), "{error:?}");
+    assert_matches!(error, Some(ReplyError::Unknown(_)));
 }
 
 #[handler(consumer = "inspections")]
@@ -340,10 +334,7 @@ async fn a_request_that_is_only_published_stores_nothing() {
     // The transaction has the only connection to this database.
     let tx = bus.begin().await.unwrap();
     let pending = bus.request(&tx, &CheckCredit { cents: 2 }).await.unwrap();
-    assert!(matches!(
-        pending.wait(DEADLINE).await,
-        Err(ReplyError::Unknown(_))
-    ));
+    assert_matches!(pending.wait(DEADLINE).await, Err(ReplyError::Unknown(_)));
     tx.commit().await.unwrap();
     assert_eq!(pending.wait(DEADLINE).await.unwrap().limit, 4);
     desk.stop().await;
@@ -412,10 +403,7 @@ async fn the_caller_of_a_cancelled_request_gets_a_failure(database: Database) {
     assert!(service("credit").admin().act(all).await.unwrap());
     let running = answering().await;
     let outcome = pending.wait(DEADLINE).await;
-    assert!(
-        matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.reason == "cancelled"),
-        "{outcome:?}"
-    );
+    assert_matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.reason == "cancelled");
     assert_eq!(world.count("outbox_dead_letter").await, 0);
     running.stop().await.unwrap();
     asking.stop().await.unwrap();

@@ -54,7 +54,7 @@ pub(crate) struct Reminder {
 }
 
 /// A handler takes this event also after the end.
-#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[derive(Debug, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.tallies.inspected", key = key)]
 pub(crate) struct Inspected {
     pub(crate) key: String,

@@ -1,6 +1,6 @@
 //! Two tenants use the same ids, keys, names and payloads. Each feature is right, or refuses the second tenant.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use outbox::{
     Backoff, BoxError, Cancellation, Context, HandlerOptions, IntegrationEvent, PublishOptions,
@@ -239,7 +239,7 @@ async fn requests(world: &World) {
     let error = Box::pin(with_tenant("b", ask)).await.unwrap_err();
     assert!(chain(&*error).contains("same tenant"), "{error}");
     let read = with_tenant("b", async || bus.reply::<Ask>(id).get().await).await;
-    assert!(matches!(read, Err(ReplyError::Unknown(_))), "{read:?}");
+    assert_matches!(read, Err(ReplyError::Unknown(_)));
     assert!(bus.reply::<Ask>(id).get().await.unwrap().is_some());
     running.stop().await.unwrap();
 }

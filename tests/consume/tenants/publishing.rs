@@ -1,6 +1,6 @@
 //! The hook sees each event, and the tenant reaches the end of a chain.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{assert_matches, collections::BTreeSet, sync::Arc, time::Duration};
 
 use outbox::{
     BoxError, Context, HandlerError, IntegrationEvent, PublishOptions, ReplyError, Schedule,
@@ -141,10 +141,7 @@ async fn an_asker_learns_of_a_failure_despite_the_hook(cell: Cell) {
     let pending = world.bus.request(&tx, &Book { number: 7 }).await.unwrap();
     tx.commit().await.unwrap();
     let outcome = pending.wait(DEADLINE).await.map(drop);
-    assert!(
-        matches!(outcome, Err(ReplyError::DeadLetter(_))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(ReplyError::DeadLetter(_)));
     running.stop().await.unwrap();
 }
 

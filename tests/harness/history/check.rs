@@ -360,7 +360,7 @@ async fn texts(db: &TestDatabase, sql: &str) -> Vec<String> {
         // MySQL returns a column with a binary collation as bytes.
         let bytes = || {
             row.try_get("", "what")
-                .map(|bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned())
+                .map(|bytes: Vec<u8>| String::from_utf8_lossy_owned(bytes))
         };
         row.try_get("", "what")
             .or_else(|_| bytes())

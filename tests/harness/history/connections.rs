@@ -1,6 +1,6 @@
 //! Counts the connections of the nodes. With three services, each slot has a database user.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use sea_orm::{ConnectionTrait, DbErr, Statement};
 use tokio::time::sleep;
@@ -26,7 +26,7 @@ pub(super) struct ConnectionWatch {
 }
 
 impl ConnectionWatch {
-    pub(super) async fn run(&mut self, world: &World) -> Infallible {
+    pub(super) async fn run(&mut self, world: &World) -> ! {
         loop {
             // The count fails while the server restarts.
             for (name, open, limit) in count(world, self.further_nodes).await.unwrap_or_default() {

@@ -313,7 +313,7 @@ impl<'a> Storm<'a> {
         connections.further_nodes = self.lost.len() + 1;
         tokio::select! {
                     () = Box::pin(self.cause(fault)) => {}
-                    never = connections.run(world) => match never {},
+                    never = connections.run(world) => never,
         }
         self.connections = connections;
         let recovery = || Recovery::after(format!("{fault:?}"), world);

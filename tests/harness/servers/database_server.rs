@@ -78,7 +78,6 @@ impl DatabaseServer {
 /// a test around them.
 ///
 /// While the server is down, a statement waits up to ten seconds for a connection and then fails.
-#[must_use]
 pub fn connect(
     url: &str,
     connections: u32,

@@ -1,6 +1,6 @@
 //! A service runs with `Topology::Verify`, and with exactly the permissions that `outbox permissions --print` lists.
 
-use std::{path::PathBuf, time::Duration};
+use std::{assert_matches, path::PathBuf, time::Duration};
 
 use async_nats::ConnectOptions;
 use futures_util::{FutureExt, StreamExt};
@@ -260,10 +260,7 @@ impl Company {
         let pending = bus.request(&tx, &Check {}).await.unwrap();
         tx.commit().await.unwrap();
         let outcome = pending.wait(DEADLINE).await;
-        assert!(
-            matches!(outcome, Err(ReplyError::DeadLetter(_))),
-            "{outcome:?}"
-        );
+        assert_matches!(outcome, Err(ReplyError::DeadLetter(_)));
     }
 
     /// The database loses an effect, and the record of the position after it.

@@ -1,6 +1,7 @@
 //! Runs the engine over a store in memory, in situations in which an earlier version broke a guarantee.
 
 use std::{
+    assert_matches,
     collections::BTreeMap,
     sync::{
         Arc, Mutex,
@@ -859,7 +860,7 @@ async fn a_move_that_fails_holds_up_no_other_row() {
         SharedStatus::default(),
     );
     let end = tokio::time::timeout(Duration::from_secs(10), first.run(&stop)).await;
-    assert!(matches!(end, Ok(EngineExit::Rebuild)), "{end:?}");
+    assert_matches!(end, Ok(EngineExit::Rebuild));
     first.into_undeleted().delete().await;
     let mut second = engine(&store, Pub::default(), options, SharedStatus::default());
     let _ = tokio::time::timeout(Duration::from_secs(10), second.run(&stop)).await;
