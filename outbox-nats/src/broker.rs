@@ -122,7 +122,7 @@ impl JetStream {
         }
     }
 
-    /// Creates or changes the configured streams, and returns their names. Later subscriptions add no filter to a durable.
+    /// Creates or changes the configured streams, and returns their names. Later subscriptions change nothing for the running build.
     #[doc(hidden)]
     pub async fn provision(&self) -> Result<Vec<String>, BrokerError> {
         let provision = &self.inner.provision;

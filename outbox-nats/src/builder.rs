@@ -275,6 +275,7 @@ impl JetStreamBuilder {
     pub fn to_layout(&self) -> serde_json::Value {
         serde_json::json!(Layout {
             verifies: Some(self.topology == Topology::Verify),
+            requires_tls: self.tls == TlsUse::Required,
             ..self.layout.clone()
         })
     }
@@ -282,9 +283,14 @@ impl JetStreamBuilder {
     /// Creates a builder from the result of [`to_layout`](Self::to_layout).
     #[doc(hidden)]
     pub fn from_layout(layout: serde_json::Value) -> Result<Self, serde_json::Error> {
-        Ok(Self {
+        let builder = Self {
             layout: serde_json::from_value(layout)?,
             ..Self::default()
+        };
+        Ok(if builder.layout.requires_tls {
+            builder.require_tls()
+        } else {
+            builder
         })
     }
 

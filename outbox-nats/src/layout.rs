@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{api::JsonSettings, dlq::DeadLetterOptions, stream::spec::StreamSpec};
 
-/// The settings of a builder that say nothing about its connection.
+/// The settings of a builder that a contract stores. They have no address and no secret.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Layout {
     pub(crate) domain: Option<String>,
@@ -15,6 +15,9 @@ pub(crate) struct Layout {
     pub(crate) dead_letters: DeadLetterOptions,
     /// Whether the service has `Topology::Verify`, if a contract says so.
     pub(crate) verifies: Option<bool>,
+    /// Whether a contract says that the service requires TLS.
+    #[serde(default)]
+    pub(crate) requires_tls: bool,
 }
 
 /// A [`StreamSpec`] before it gets its namespace.
@@ -33,6 +36,7 @@ impl Default for Layout {
             inbox_prefix: None,
             streams: Vec::new(),
             verifies: None,
+            requires_tls: false,
             dead_letters: DeadLetterOptions {
                 stream: "OUTBOX_DLQ".to_owned(),
                 prefix: "outbox.dlq".to_owned(),

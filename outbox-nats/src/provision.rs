@@ -53,6 +53,10 @@ impl Provision {
         }
     }
 
+    pub(crate) fn is_before_deploy(&self) -> bool {
+        self.is_before_deploy.load(Ordering::Relaxed)
+    }
+
     /// Creates the configured streams that are missing, and compares the others with their configuration. The topology
     /// decides what happens with a difference. After one success, further calls do nothing.
     pub(crate) async fn ensure_once(&self) -> Result<(), BrokerError> {

@@ -1,6 +1,6 @@
 //! Lists the permissions that a service needs, and compares them with those of the connected user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use outbox_core::{
@@ -10,7 +10,7 @@ use outbox_core::{
 };
 
 use crate::{
-    api::Api,
+    api::{Api, JsonSettings},
     connection::{NatsRequestError, is_about},
     dlq::Dlq,
     durable::{
@@ -19,7 +19,7 @@ use crate::{
     },
     provision::Provision,
     scope::NatsScope,
-    stream::locate::locate,
+    stream::{locate::locate, spec::nanos},
 };
 
 /// The token with which a check fills a wildcard.
@@ -117,7 +117,7 @@ impl ServiceRights<'_> {
         uses: &mut Uses,
         consumer: &ConsumerNeeds,
     ) -> Result<(), BrokerError> {
-        let streams = self.streams(uses, &consumer.subjects).await?;
+        let mut streams = self.streams(uses, &consumer.subjects).await?;
         if consumer.is_on_every_instance {
             for stream in streams {
                 // The name of such a durable ends with the id of its runtime.
@@ -132,6 +132,11 @@ impl ServiceRights<'_> {
         }
         let name = self.scope.durable(&consumer.name);
         uses.add(&["CONSUMER.INFO.*"], &name);
+        // The consumer also reads a stream that has lost its subject, or whose last handler is removed.
+        for stream in self.durables(&name).await.into_keys() {
+            uses.add(&LOOK, &stream);
+            streams.push(stream);
+        }
         uses.add(
             &["STREAM.MSG.GET", "STREAM.MSG.DELETE", "CONSUMER.CREATE"],
             &self.dlq.stream,
@@ -157,6 +162,21 @@ impl ServiceRights<'_> {
             uses.durables.insert(durable);
         }
         Ok(())
+    }
+
+    /// Returns the settings of the durables with this name, by their streams. Leaves out the streams that do not answer.
+    async fn durables(&self, name: &str) -> BTreeMap<String, JsonSettings> {
+        let streams = self.scope.streams(self.api()).await.unwrap_or_default();
+        let found = join_all(
+            streams
+                .iter()
+                .map(|stream| self.api().consumer(stream, name)),
+        )
+        .await;
+        let found = streams.into_iter().zip(found);
+        found
+            .filter_map(|(stream, info)| Some((stream, info.ok()?.config)))
+            .collect()
     }
 
     /// Returns the permissions that are enough on each server of the account.
@@ -260,8 +280,8 @@ impl ServiceRights<'_> {
                 .iter()
                 .map(|text| format!("{text}: run `outbox provision`")),
         );
-        if self.verifies == Some(true) && missing.is_empty() {
-            match self.provision.ensure_once().await {
+        if missing.is_empty() {
+            match self.compare_streams().await {
                 Err(error) if error.kind() == BrokerErrorKind::Configuration => {
                     missing.push(error.to_string())
                 }
@@ -280,6 +300,35 @@ impl ServiceRights<'_> {
         Ok(missing)
     }
 
+    /// Fails as the start would for the settings of the service's streams, and for the owner of its dead letters.
+    async fn compare_streams(&self) -> Result<(), BrokerError> {
+        let has_dlq = self.has_durable();
+        // Without the database, the installation is unknown.
+        if has_dlq
+            && self
+                .scope
+                .owner
+                .as_ref()
+                .is_some_and(|owner| !owner.installation.is_nil())
+        {
+            self.dlq.check_if_permitted().await?;
+        }
+        if self.verifies == Some(true) {
+            self.provision.ensure_once().await?;
+            if has_dlq {
+                self.dlq.compare().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_durable(&self) -> bool {
+        self.needs
+            .consumers
+            .iter()
+            .any(|consumer| !consumer.is_on_every_instance)
+    }
+
     async fn may_create(&self, stream: &str) -> Result<bool, BrokerError> {
         may_publish(
             self.api(),
@@ -291,13 +340,8 @@ impl ServiceRights<'_> {
     /// Returns the service's own streams that the server lacks.
     async fn absent_streams(&self) -> Result<Vec<&str>, BrokerError> {
         let configured = self.provision.streams.iter().map(|stream| &stream.name);
-        let has_durable = self
-            .needs
-            .consumers
-            .iter()
-            .any(|consumer| !consumer.is_on_every_instance);
         let mut absent = Vec::new();
-        for stream in configured.chain(has_durable.then_some(&self.dlq.stream)) {
+        for stream in configured.chain(self.has_durable().then_some(&self.dlq.stream)) {
             match self.api().stream(stream).await {
                 Err(error) if error.is_missing() => absent.push(stream.as_str()),
                 Err(error) if !error.is_denied() => {
@@ -309,7 +353,7 @@ impl ServiceRights<'_> {
         Ok(absent)
     }
 
-    /// Describes the durables and the filters of a consumer that a start with `Topology::Verify` would miss.
+    /// Describes the durables, filters and settings of a consumer that a start with `Topology::Verify` would miss.
     async fn absent_filters(&self, consumer: &ConsumerNeeds) -> Result<Vec<String>, BrokerError> {
         let unmoved = consumer
             .subjects
@@ -318,6 +362,9 @@ impl ServiceRights<'_> {
         let subjects = Vec::from_iter(unmoved.map(|subject| self.scope.namespace.subject(subject)));
         let name = self.scope.durable(&consumer.name);
         let mut absent = Vec::new();
+        if self.durables(&name).await.values().any(is_provisioned) {
+            return Ok(absent);
+        }
         for (stream, subjects) in locate(self.api(), &self.provision.streams, &subjects)
             .await?
             .streams
@@ -332,15 +379,19 @@ impl ServiceRights<'_> {
                 }
                 Err(error) => return Err(error.while_doing(format_args!("look up {durable}"))),
             };
+            if is_provisioned(&actual) {
+                continue;
+            }
+            if actual.get("ack_wait") != Some(&nanos(consumer.ack_wait)) {
+                absent.push(format!("{durable} has another `ack_wait`"));
+            }
             let settings = self.provision.settings(&stream).await?;
             let present = subscribed(&actual);
             let filters = subjects
                 .iter()
                 .filter_map(|subject| stored_filter(&settings, subject).ok());
-            let lacking = filters.filter(|filter| {
-                !is_provisioned(&actual, filter)
-                    && !present.iter().any(|other| covers(other, filter))
-            });
+            let lacking =
+                filters.filter(|filter| !present.iter().any(|other| covers(other, filter)));
             absent.extend(lacking.map(|filter| format!("{durable} lacks the subject `{filter}`")));
         }
         Ok(absent)

@@ -20,7 +20,7 @@ use crate::{
     durable::{
         moved::{carries, has_unsettled, moved_at, moved_filter},
         position::server_time,
-        settings::{recorded_subjects, subscribed},
+        settings::{is_provisioned, recorded_subjects, subscribed},
     },
     stream::locate::LocatedStreams,
 };
@@ -135,8 +135,37 @@ impl ConsumerReader {
                 plan.to_open.push(planned);
             }
         }
+        if provision.is_before_deploy() {
+            // The running build would find a durable in a further stream, and lack its handlers.
+            self.leave_new_streams(&mut plan, &existing);
+            former.clear();
+        }
+        let is_provisioned = existing
+            .values()
+            .any(|durable| is_provisioned(&durable.info.config));
         plan.add_remaining_durables(existing, &former);
+        for planned in &mut plan.to_open {
+            planned.is_provisioned = is_provisioned;
+        }
         Ok(plan)
+    }
+
+    /// Removes from `plan` the streams that the consumer has never read, unless it has read none.
+    fn leave_new_streams(
+        &self,
+        plan: &mut StreamPlan,
+        existing: &BTreeMap<String, ExistingDurable>,
+    ) {
+        let positions = &self.spec.recorded.positions;
+        let was_read = |planned: &PlannedStream| {
+            existing.contains_key(&planned.stream)
+                || positions
+                    .iter()
+                    .any(|position| position.window.stream == planned.stream)
+        };
+        if !existing.is_empty() || plan.to_open.iter().any(was_read) {
+            plan.to_open.retain(was_read);
+        }
     }
 
     /// Lists the streams in which the consumer could have a durable.

@@ -1,6 +1,6 @@
 //! Opens the durables of one consumer.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerSpec, History, Instance, StartAt};
 use time::OffsetDateTime;
@@ -11,7 +11,7 @@ use crate::{
         old_filters::{FilterConflict, conflict},
         position::DurablePositions,
         recorded::RecordedDurable,
-        settings::filters,
+        settings::{filters, is_provisioned},
         spec::Durable,
         transform::stored_filter,
     },
@@ -56,6 +56,8 @@ pub(super) struct PlannedStream {
     /// `true` if all of `subjects` are new to the consumer, because a deploy has added their handlers. With
     /// `StartAt::Now`, a new durable then delivers only new messages.
     pub(super) is_added: bool,
+    /// `true` if `outbox provision` has marked one of the consumer's durables, in any stream.
+    pub(super) is_provisioned: bool,
 }
 
 impl ConsumerReader {
@@ -103,11 +105,34 @@ impl ConsumerReader {
         Ok(streams)
     }
 
-    fn topology(&self) -> Topology {
+    /// Returns the topology that applies to `durable`, and notes there whether it is provisioned.
+    ///
+    /// `outbox provision` runs beside the old build, so it only marks an existing durable. The start of each build then adapts it.
+    async fn apply_provisioning(&self, durable: &mut Durable) -> Result<Topology, BrokerError> {
         // A consumer on every instance has one durable per runtime, with a random name. No operator can create that
         // durable beforehand, so outbox creates it even with `Topology::Verify`.
-        self.instance
-            .map_or(self.provision.topology, |_| Topology::Ensure)
+        if self.instance.is_some() {
+            return Ok(Topology::Ensure);
+        }
+        let topology = self.provision.topology;
+        let is_before_deploy = self.provision.is_before_deploy();
+        if topology != Topology::Verify && !is_before_deploy {
+            return Ok(topology);
+        }
+        let running = match self.api.consumer(&durable.stream, &durable.name).await {
+            Ok(info) => Some(info.config),
+            Err(error) if error.is_missing() => durable.recorded.settings(),
+            Err(error) => return Err(durable.api_error(&error, "read the settings of")),
+        };
+        durable.is_provisioned |= is_before_deploy || running.as_ref().is_some_and(is_provisioned);
+        if is_before_deploy && let Some(running) = &running {
+            durable.keep_delivery_of(running);
+        }
+        Ok(if durable.is_provisioned {
+            Topology::Ensure
+        } else {
+            topology
+        })
     }
 
     /// Describes the durable that the consumer needs for `subjects`, in a stream with these settings.
@@ -148,7 +173,7 @@ impl ConsumerReader {
         Ok(Durable {
             // Any replica can become the leader, and only the leader's version is known.
             widens: (is_replicated || is_on_old_server(settings)) && !is_work_queue,
-            is_before_deploy: self.provision.is_before_deploy.load(Ordering::Relaxed),
+            is_provisioned: false,
             filters: stored.collect::<Result<_, _>>()?,
             stream: stream.to_owned(),
             name: self.name(),
@@ -202,7 +227,8 @@ impl ConsumerReader {
         durable.filters.extend(planned.filters.iter().cloned());
         durable.since = planned.since;
 
-        let topology = self.topology();
+        durable.is_provisioned = planned.is_provisioned;
+        let topology = Box::pin(self.apply_provisioning(&mut durable)).await?;
         let history = if planned.is_added {
             History::Empty
         } else {

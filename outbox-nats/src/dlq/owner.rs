@@ -6,6 +6,7 @@ use super::Dlq;
 use crate::{
     api::{ApiError, JsonSettings, code},
     scope::{MissingOwner, Ownership},
+    topology::Topology,
 };
 
 /// The settings of a dead-letter stream that records no other owner than this service and installation.
@@ -29,6 +30,11 @@ impl Dlq {
             }) => self.stamp(settings).await,
             _ => Ok(()),
         }
+    }
+
+    /// Fails if the stream's settings differ from those of the code.
+    pub(crate) async fn compare(&self) -> Result<(), BrokerError> {
+        self.spec.ensure(&self.api, Topology::Verify).await
     }
 
     /// Fails if the dead-letter stream belongs to another service or installation. Returns `None` if the check is

@@ -86,7 +86,7 @@ impl RecordedDurable {
     }
 
     /// Returns the settings that the durable had at its recorded position.
-    pub(super) fn settings(&self) -> Option<JsonSettings> {
+    pub(crate) fn settings(&self) -> Option<JsonSettings> {
         settings_of(self.position.as_ref()?)
     }
 

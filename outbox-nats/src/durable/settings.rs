@@ -26,14 +26,13 @@ pub(crate) fn record_subjects(settings: &mut JsonSettings, subjects: &[String]) 
     }
 }
 
-/// Returns whether `outbox provision` has allowed the start of a new build to add `filter`.
-pub(crate) fn is_provisioned(settings: &JsonSettings, filter: &str) -> bool {
-    metadata::get(settings, PROVISIONED)
-        .is_some_and(|filters| filters.split(' ').any(|it| it == filter))
+/// Returns whether `outbox provision` has allowed the start of each build to adapt the consumer's durables to its handlers.
+pub(crate) fn is_provisioned(settings: &JsonSettings) -> bool {
+    metadata::get(settings, PROVISIONED).is_some()
 }
 
-pub(super) fn record_provisioned(settings: &mut JsonSettings, filters: &[String]) {
-    metadata::set(settings, PROVISIONED, Some(&filters.join(" ")));
+pub(super) fn mark_provisioned(settings: &mut JsonSettings) {
+    metadata::set(settings, PROVISIONED, Some("1"));
 }
 
 /// Returns the filters that the server applies. A durable without filters gets all subjects, so the result is then `>`.

@@ -21,7 +21,7 @@ use super::{
     position::DurablePosition,
     recorded::{self, RecordedDurable},
     settings::{
-        filters, is_provisioned, mark, record_provisioned, record_subjects, recorded_subjects,
+        filters, is_provisioned, mark, mark_provisioned, record_subjects, recorded_subjects,
         subscribe, subscribed,
     },
     start::Start,
@@ -57,8 +57,8 @@ pub(crate) struct Durable {
     /// `true` if certain pairs of filters are replaced by filters that match more subjects. Servers before 2.13 would
     /// skip messages with such pairs: see [`for_old_server`].
     pub(crate) widens: bool,
-    /// `true` in `outbox provision`, where the running build can lack handlers for some of `filters`.
-    pub(crate) is_before_deploy: bool,
+    /// `true` if the durable gets the mark of `outbox provision`: see [`is_provisioned`].
+    pub(crate) is_provisioned: bool,
     pub(crate) ack_wait: Duration,
     pub(crate) start: StartAt,
     /// The runtime that owns the durable, for a consumer on every instance. The server deletes such a durable after an
@@ -148,6 +148,9 @@ impl Durable {
         // temporary durable per runtime, which should not be listed.
         if self.instance.is_none() {
             mark(settings);
+        }
+        if self.is_provisioned {
+            mark_provisioned(settings);
         }
         record_subjects(settings, &self.all_subjects);
         self.scope.stamp(settings, Some(&self.consumer));
@@ -373,36 +376,20 @@ impl Durable {
         if inactivity_limit(stream_info).is_some() {
             self.check_never_expires(stream_info, &found)?;
         }
-        let corrected = if self.is_before_deploy {
-            Box::pin(self.prepare(api, topology, stream_info, found)).await?
-        } else {
-            self.reconcile(api, topology, stream_info, found).await?
-        };
+        let corrected = self.reconcile(api, topology, stream_info, found).await?;
         self.check_never_expires(stream_info, &corrected)?;
         let info = self.skip_empty_backfill(api, topology, corrected).await;
         position.opened(stream_info, &info);
         Ok(info)
     }
 
-    /// Corrects the settings, and leaves adding filters to the new build's start. The running build would make dead letters of their messages.
-    async fn prepare(
-        &self,
-        api: &Api,
-        topology: Topology,
-        stream_info: Option<&StreamInfo>,
-        found: ConsumerInfo,
-    ) -> Result<ConsumerInfo, BrokerError> {
-        let running = Self {
-            filters: subscribed(&found.config),
-            all_subjects: Vec::new(),
-            ..self.clone()
-        };
-        let mut settings = running
-            .reconcile(api, topology, stream_info, found)
-            .await?
-            .config;
-        record_provisioned(&mut settings, &self.filters);
-        self.update(api, &settings).await
+    /// Takes the filters and the ack wait from the settings of the `running` build, which would make dead letters of other subjects.
+    pub(crate) fn keep_delivery_of(&mut self, running: &JsonSettings) {
+        self.filters = subscribed(running);
+        let subjects = recorded_subjects(running).unwrap_or_default();
+        self.all_subjects = subjects.into_iter().map(str::to_owned).collect();
+        let ack_wait = running.get("ack_wait").and_then(Value::as_u64);
+        self.ack_wait = ack_wait.map_or(self.ack_wait, Duration::from_nanos);
     }
 
     /// Fails if [`Topology::Verify`] forbids creating a durable without a recorded position, or if the stream's settings would make the server
@@ -633,11 +620,9 @@ impl Durable {
 
         let lacks = |filter: &&String| !subscribed.iter().any(|other| covers(other, filter));
         let lacking = Vec::from_iter(self.filters.iter().filter(lacks));
-        // `outbox provision` leaves these to the start, which also records the position of a move.
-        let is_allowed = |filter: &&String| {
-            self.recorded.is_moved(filter) || is_provisioned(&info.config, filter)
-        };
-        let adds = !lacking.is_empty() && lacking.iter().all(is_allowed);
+        // Only the start can record the position of a move, so no operator can have added its filters.
+        let adds =
+            !lacking.is_empty() && lacking.iter().all(|filter| self.recorded.is_moved(filter));
         let topology = if adds { Topology::Ensure } else { topology };
         let wanted = self.wanted_filters(&subscribed);
         let mut desired = self.required();
@@ -658,7 +643,8 @@ impl Durable {
             && recorded_subjects(&actual).is_none_or(|recorded| recorded != self.all_subjects);
         let is_outdated = topology != Topology::Verify
             && (has_other_subjects || self.missing_filter(&info).is_some());
-        if found.is_empty() && !unrecorded && !is_outdated {
+        let lacks_mark = self.is_provisioned && !is_provisioned(&actual);
+        if found.is_empty() && !unrecorded && !is_outdated && !lacks_mark {
             return Ok(info);
         }
         if topology == Topology::Verify {
@@ -681,6 +667,9 @@ impl Durable {
         if unrecorded {
             tracing::info!("{self} records no owner, and is assigned to this installation");
             self.stamp(&mut settings);
+        }
+        if lacks_mark {
+            mark_provisioned(&mut settings);
         }
         record_subjects(&mut settings, &self.all_subjects);
         self.set_filters(&mut settings, &info.config, &wanted, &moved);

@@ -16,6 +16,7 @@ pub enum Topology {
     /// keeps a subject while a running process has a handler for it.
     Apply,
     /// Changes no setting. If a stream or consumer is missing or differs, that is an error, and `outbox provision` corrects it.
-    /// A consumer can have further subjects, and can return to its recorded position. Needs the fewest permissions.
+    /// A consumer can have further subjects, and can return to its recorded position. One that `outbox provision` has prepared
+    /// follows the code, as with `Ensure`. Needs the fewest permissions.
     Verify,
 }

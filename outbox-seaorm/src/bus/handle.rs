@@ -54,6 +54,14 @@ impl Bus {
         self.store().migrate().await
     }
 
+    /// Returns the owner that brokers record for this service.
+    #[doc(hidden)]
+    pub async fn owner(
+        &self,
+    ) -> Result<Option<outbox_core::broker::Owner>, outbox_core::error::StoreError> {
+        self.0.store().owner().await
+    }
+
     /// Creates the consumers of `needs` in `broker`, and returns their names.
     #[doc(hidden)]
     pub async fn provision(

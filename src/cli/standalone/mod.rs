@@ -122,10 +122,14 @@ async fn run(
                 "service: {service} | broker: {}",
                 nats.describe()
             )));
-            match print {
-                true => rights::print(&nats, &service, &needs, out).await,
-                false => rights::check(&nats, &service, &needs, out).await,
+            if *print {
+                return rights::print(&nats, &service, &needs, out).await;
             }
+            let owner = match &recorded {
+                Ok(recorded) => recorded.bus.owner().await.ok().flatten(),
+                Err(_) => None,
+            };
+            rights::check(&nats, &service, owner, &needs, out).await
         }
         ProgramCommand::Service(command) => match **command {
             Command::Migrate { print } => {

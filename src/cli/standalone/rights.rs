@@ -98,13 +98,19 @@ pub(super) async fn print(
     Ok(CommandOutcome::Success)
 }
 
+/// `owner` is `None` without the service's database.
 pub(super) async fn check(
     nats: &JetStream,
     service: &str,
+    owner: Option<Owner>,
     needs: &ServiceNeeds,
     out: &Output,
 ) -> Result<CommandOutcome, CommandError> {
-    let missing = of_service(nats, service).missing_rights(needs).await?;
+    let nats = owner.map_or_else(
+        || of_service(nats, service),
+        |owner| nats.with_owner(&owner),
+    );
+    let missing = nats.missing_rights(needs).await?;
     Ok(contract::report(
         &missing,
         "the service can run as this user",

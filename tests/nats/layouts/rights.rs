@@ -51,6 +51,19 @@ async fn remind(invoice: Invoiced, tx: &DatabaseTransaction) -> Result<(), Handl
     Ok(())
 }
 
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "pay.received")]
+struct Paid {
+    number: i64,
+}
+
+#[handler(consumer = "shipping")]
+async fn release_parcel(paid: Paid, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    tx.execute_unprepared(&format!("INSERT INTO effects VALUES ({})", paid.number))
+        .await?;
+    Ok(())
+}
+
 #[handler(consumer = "cache")]
 async fn forget(_: OrderShipped) -> Result<(), HandlerError> {
     Ok(())
@@ -62,6 +75,8 @@ enum Release {
     First,
     WithReminders,
     WithMovedReminders,
+    /// Also has another ack wait.
+    WithPayments,
 }
 
 impl Release {
@@ -74,6 +89,9 @@ impl Release {
         match self {
             Self::First => all.push(handlers![ship]),
             Self::WithReminders => all.push(handlers![ship, remind]),
+            Self::WithPayments => {
+                all.push(handlers![ship, remind, release_parcel].ack_wait(Duration::from_mins(1)))
+            }
             Self::WithMovedReminders => all.extend([
                 handlers![ship],
                 handlers![remind].named("reminders").moved_from("shipping"),
@@ -89,6 +107,7 @@ struct Company {
     server: NatsServer,
     folder: WorkDir,
     domain: Option<&'static str>,
+    streams: Vec<StreamSpec>,
 }
 
 impl Company {
@@ -109,12 +128,19 @@ impl Company {
             server: NatsServer::start_with(config).await,
             folder,
             domain,
+            streams: vec![
+                StreamSpec::new("SHOP", ["shop.>"]),
+                StreamSpec::new("PAY", ["pay.>"]),
+            ],
         }
     }
 
     fn builder(&self) -> JetStreamBuilder {
-        let builder = JetStream::builder()
-            .stream(StreamSpec::new("SHOP", ["shop.>"]))
+        let builder = self
+            .streams
+            .iter()
+            .cloned()
+            .fold(JetStream::builder(), JetStreamBuilder::stream)
             .inbox_prefix("_INBOX_shop")
             .topology(Topology::Verify);
         self.domain
@@ -147,8 +173,13 @@ impl Company {
     }
 
     fn write_contract(&self, release: Release) {
+        self.write_contract_with(release, &self.builder());
+    }
+
+    fn write_contract_with(&self, release: Release, builder: &JetStreamBuilder) {
         let contract = Contract::of(&self.runtime(release), "1.0.0")
-            .nats(&self.builder())
+            .nats(builder)
+            .publishes_without_schema::<Paid>()
             .publishes_without_schema::<OrderPlaced>()
             .publishes_without_schema::<OrderShipped>()
             .publishes_without_schema::<Invoiced>()
@@ -226,11 +257,13 @@ impl Company {
     }
 
     async fn invoice(&self, number: i64) {
-        let (bus, tenant) = (&self.site.bus, "acme".to_owned());
-        let tx = bus.begin().await.unwrap();
-        bus.publish(&tx, &Invoiced { tenant, number })
-            .await
-            .unwrap();
+        let tenant = "acme".to_owned();
+        self.publish(&Invoiced { tenant, number }).await;
+    }
+
+    async fn publish(&self, event: &impl IntegrationEvent) {
+        let tx = self.site.bus.begin().await.unwrap();
+        self.site.bus.publish(&tx, event).await.unwrap();
         tx.commit().await.unwrap();
     }
 
@@ -263,18 +296,26 @@ impl Company {
         assert_matches!(outcome, Err(ReplyError::DeadLetter(_)));
     }
 
-    /// The database loses an effect, and the record of the position after it.
-    async fn rewind(&self, release: Release) {
+    /// Handles an order. Then the database loses its effect, and the record of the position after it.
+    async fn handle_and_forget(&self, release: Release, number: i64) {
         self.execute("CREATE TABLE old_loss AS SELECT * FROM outbox_loss; CREATE TABLE old_inbox AS SELECT * FROM outbox_inbox").await;
         let running = self.start(release).await;
-        self.site.order(3..4).await;
-        self.site.await_effects(0..4).await;
-        running.stop().await.unwrap();
-        self.execute(
-            "DELETE FROM outbox_loss; INSERT INTO outbox_loss SELECT * FROM old_loss; DELETE FROM effects WHERE number = 3;
-             DELETE FROM outbox_inbox; INSERT INTO outbox_inbox SELECT * FROM old_inbox",
-        )
+        self.site.order(number..number + 1).await;
+        let query = format!("SELECT number FROM effects WHERE number = {number}");
+        eventually("the effect", DEADLINE, async || {
+            numbers(&self.site.db.connection, &query).await == [number]
+        })
         .await;
+        running.stop().await.unwrap();
+        self.execute(&format!(
+            "DELETE FROM outbox_loss; INSERT INTO outbox_loss SELECT * FROM old_loss; DELETE FROM effects WHERE number = {number};
+             DELETE FROM outbox_inbox; INSERT INTO outbox_inbox SELECT * FROM old_inbox; DROP TABLE old_loss; DROP TABLE old_inbox"
+        ))
+        .await;
+    }
+
+    async fn rewind(&self, release: Release) {
+        self.handle_and_forget(release, 3).await;
         let running = self.start(release).await;
         self.site.await_effects(0..4).await;
         running.stop().await.unwrap();
@@ -367,8 +408,18 @@ async fn the_check_passes_only_if_the_service_can_run_and_reaches_no_subscriber(
         shop.says(&check, 3, needed).await;
     }
     company.grant(&permissions).await;
-    company.write_contract(Release::WithReminders);
-    shop.says(&check, 3, "lacks the subject `shop.*.invoiced`")
+    company.write_contract(Release::WithPayments);
+    shop.says(&check, 3, "MSG.NEXT.PAY.shop_shipping").await;
+    company.write_contract_with(
+        Release::First,
+        &company.builder().dead_letter_max_bytes(1 << 20),
+    );
+    shop.says(&check, 3, "`OUTBOX_DLQ_shop` differs").await;
+    company.write_contract(Release::First);
+    let elsewhere = Site::open().await;
+    shop.clone()
+        .with("DATABASE_URL", &elsewhere.db.url)
+        .says(&check, 3, "outbox take-over")
         .await;
     company
         .grant(&company.prepare(Release::WithReminders).await)
@@ -380,4 +431,84 @@ async fn the_check_passes_only_if_the_service_can_run_and_reaches_no_subscriber(
     shop.says(&check, 0, "can run").await;
     round_trip().await;
     assert!(events.next().now_or_never().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn provisioning_changes_nothing_for_the_running_build() {
+    let company = Company::open(None).await;
+    company.deploy(Release::First).await.stop().await.unwrap();
+
+    // The command rewinds the durable, and then the running build does.
+    Box::pin(company.handle_and_forget(Release::First, 2)).await;
+    company
+        .grant(&company.prepare(Release::WithPayments).await)
+        .await;
+    assert_eq!(company.filters().await, ["shop.orders.placed"]);
+    let jetstream = async_nats::jetstream::new(company.as_admin().await);
+    assert_eq!(
+        jetstream
+            .get_stream("PAY")
+            .await
+            .unwrap()
+            .cached_info()
+            .state
+            .consumer_count,
+        0
+    );
+    company.publish(&Paid { number: 4 }).await;
+    company.invoice(5).await;
+    let running = company.start(Release::First).await;
+    company.site.await_effects(2..3).await;
+    running.stop().await.unwrap();
+    Box::pin(company.handle_and_forget(Release::First, 3)).await;
+    let running = company.start(Release::First).await;
+    company.site.await_effects(2..4).await;
+    running.stop().await.unwrap();
+
+    let running = company.start(Release::WithPayments).await;
+    company.site.await_effects(2..6).await;
+    running.stop().await.unwrap();
+
+    // After a rollback, the consumer still reads the stream of the removed handler.
+    let permissions = company.prepare(Release::First).await;
+    assert!(
+        permissions.contains("MSG.NEXT.PAY.shop_shipping"),
+        "{permissions}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subject_moves_to_a_provisioned_stream_after_its_unread_messages() {
+    let mut company = Company::open(None).await;
+    let apart = std::mem::replace(
+        &mut company.streams,
+        vec![StreamSpec::new("SHOP", ["shop.>", "pay.>"])],
+    );
+    company
+        .deploy(Release::WithPayments)
+        .await
+        .stop()
+        .await
+        .unwrap();
+    let relay = company
+        .site
+        .bus
+        .runtime()
+        .broker(company.broker().await)
+        .start()
+        .await
+        .unwrap();
+    company.publish(&Paid { number: 0 }).await;
+    let jetstream = async_nats::jetstream::new(company.as_admin().await);
+    await_count("the payment", 1, async || {
+        count_messages(&jetstream, "SHOP").await.cast_signed()
+    })
+    .await;
+    relay.stop().await.unwrap();
+
+    company.streams = apart;
+    company.publish(&Paid { number: 1 }).await;
+    let running = company.deploy(Release::WithPayments).await;
+    company.site.await_effects(0..2).await;
+    running.stop().await.unwrap();
 }

@@ -1,9 +1,9 @@
 //! TLS and WebSockets.
 
-use outbox::{JetStream, StreamSpec};
+use outbox::{JetStream, StreamSpec, contracts::Contract};
 use outbox_core::broker::SubscribingBroker;
 use outbox_tests::{
-    Certificates, NatsConfig, NatsLayout, NatsServer, NatsSystem, eventually, free_port,
+    Certificates, NatsConfig, NatsLayout, NatsServer, NatsSystem, WorkDir, eventually, free_port,
 };
 
 use super::Site;
@@ -46,19 +46,30 @@ async fn the_command_uses_tls_if_the_service_does() {
     let builder = shop()
         .root_certificates(&certificates.ca)
         .user_and_password("app", "app");
-    let broker = builder
-        .connect(url.replace("nats://", "tls://"))
-        .await
-        .unwrap();
     let site = Site::open().await;
-    let running = site
-        .start(broker, Script::always_ship(), shipping())
-        .await
-        .unwrap();
     let cli = site
         .cli()
         .with("NATS_USER", "app")
         .with("NATS_PASSWORD", "app");
+
+    // Before the first start, only the contract knows.
+    let folder = WorkDir::new("tls");
+    let file = folder.path().join("shop.json");
+    let contract = Contract::of(&site.bus.runtime(), "1.0.0").nats(&builder);
+    std::fs::write(&file, contract.document().to_string()).unwrap();
+    cli.clone()
+        .with("NATS_URL", url)
+        .says(&format!("provision '{}'", file.display()), 1, "certificate")
+        .await;
+
+    let broker = builder
+        .connect(url.replace("nats://", "tls://"))
+        .await
+        .unwrap();
+    let running = site
+        .start(broker, Script::always_ship(), shipping())
+        .await
+        .unwrap();
     for cli in [cli.clone(), cli.with("NATS_URL", url)] {
         cli.says("consumers", 1, "certificate").await;
         cli.with("NATS_CA", &certificates.ca)

@@ -18,7 +18,7 @@ pub struct ConsumerNeeds {
     pub name: String,
     pub subjects: Vec<String>,
     pub is_on_every_instance: bool,
-    pub(crate) ack_wait: Duration,
+    pub ack_wait: Duration,
     pub(crate) starts_now: bool,
     pub(crate) declared: Declarations,
 }
