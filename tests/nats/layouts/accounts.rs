@@ -107,7 +107,7 @@ async fn commands_work_while_the_server_of_another_team_is_down() {
 
     assert!(await_waiting().await.contains("`BILLING`"));
     assert_eq!(cli.json("consumers", 0).await[0]["progress"]["pending"], 10);
-    cli.says("trace --key nobody", 0, "`BILLING`").await;
+    cli.says("trace --key nobody", 1, "`BILLING`").await;
     cli.says("cancel --all --yes", 0, "10 messages cancelled")
         .await;
 }

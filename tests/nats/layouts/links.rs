@@ -16,10 +16,12 @@ async fn an_old_jetstream_behind_a_new_leaf_node_skips_nothing() {
     let system = NatsSystem::start(NatsLayout::MixedVersions).await;
     let broker = connect(&system).await;
     let publisher = publisher(&broker).await;
-    // The server searches by the filters only if the next message matches none.
-    for subject in ["shop.acme.placed", "shop.carts.changed"].repeat(30) {
-        publish(&publisher, "shop.other", "other").await;
-        publish(&publisher, subject, "wanted").await;
+    // The server skips the second subject only if no message of the first one follows.
+    for subject in ["shop.acme.placed", "shop.carts.changed"] {
+        for _ in 0..30 {
+            publish(&publisher, "shop.other", "other").await;
+            publish(&publisher, subject, "wanted").await;
+        }
     }
     let spec = spec("both", &["shop.*.placed", "shop.carts.changed"]);
     let mut subscription = broker.subscribe(&spec).await.unwrap();
