@@ -38,6 +38,7 @@ mod second_transaction;
 mod server_limits;
 mod service;
 mod services;
+mod shared_constraints;
 mod side_paths;
 #[cfg_attr(not(any(feature = "kafka", feature = "rabbitmq")), allow(unused))]
 mod source;

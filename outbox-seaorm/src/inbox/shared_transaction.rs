@@ -48,7 +48,7 @@ pub(super) async fn begin_shared(
     }
 }
 
-/// Runs between two handlers, in one round trip. Checks that the transaction is still open, marks the inbox rows of the
+/// Runs between two handlers, in one round trip. Checks that the transaction is still open and valid, marks the inbox rows of the
 /// earlier handlers as [finished](handler_commit), restores the search path and the role, limits later waits for locks to
 /// `lock_wait` where the database can,
 /// and records the `next` message.
@@ -60,7 +60,12 @@ pub(super) async fn checkpoint(
     lock_wait: Option<Duration>,
 ) -> Result<Option<Recorded>, StoreError> {
     let finish_rows = handler_commit::finish_rows(store, writer);
-    let mut sql = format!("{RENEW_GUARD}{finish_rows}");
+    let mut sql = RENEW_GUARD.to_owned();
+    // The next handler could otherwise repair a violation, and so let a message succeed that fails alone.
+    if let Some(check) = store.dialect().check_deferred() {
+        sql.extend(["; ", check]);
+    }
+    sql.push_str(&finish_rows);
     if let Some(keeper) = store.dialect().session_keeper() {
         sql.extend(["; ", keeper.restore]);
     }

@@ -40,6 +40,13 @@ pub(crate) trait InboxSql {
         None
     }
 
+    /// Returns the statements that check the deferred constraints, and leave them deferred. They roll back to the guard, so they
+    /// must follow it directly. MySQL has no such constraints, and SQLite
+    /// can only check whole tables.
+    fn check_deferred(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Returns the statement that limits waits for locks until the transaction ends. MySQL has none, because its limit
     /// would outlast the transaction.
     fn local_lock_timeout(&self, _limit: Duration) -> Option<String> {

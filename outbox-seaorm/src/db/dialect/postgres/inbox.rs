@@ -30,6 +30,11 @@ impl InboxSql for Postgres {
         ))
     }
 
+    /// The rollback restores the modes, and the commit runs each trigger again (`AfterTriggerEndSubXact` in the server's `trigger.c`).
+    fn check_deferred(&self) -> Option<&'static str> {
+        Some("SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO SAVEPOINT outbox_guard")
+    }
+
     fn local_lock_timeout(&self, limit: Duration) -> Option<String> {
         Some(format!("SET LOCAL lock_timeout = {}", limit.as_millis()))
     }
