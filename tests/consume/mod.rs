@@ -30,6 +30,7 @@ mod positions;
 #[cfg(feature = "all")]
 mod procedures;
 mod publish;
+mod read_ahead;
 #[cfg(feature = "all")]
 mod retries;
 pub(crate) mod sagas;

@@ -32,16 +32,21 @@ impl Collector {
         }
     }
 
-    /// Waits for at least one fetched batch, and returns at most `groups` of them. This method is cancel safe.
+    /// Waits for at least one fetched batch, and returns at most `groups` of them. Without batches, a pull asks for
+    /// `ahead` further messages, which later calls return. This method is cancel safe.
     pub(super) async fn next(
         &mut self,
         subscription: &mut dyn Subscription,
         groups: usize,
+        ahead: usize,
     ) -> Result<Vec<Vec<Delivered>>, BrokerError> {
         let Grouping { size, linger } = self.grouping;
         if size == 1 {
-            let messages = subscription.pull(groups).await?;
-            return Ok(messages.into_iter().map(|message| vec![message]).collect());
+            if self.collected.is_empty() {
+                self.collected = subscription.pull(groups + ahead).await?;
+            }
+            let messages = self.collected.drain(..groups.min(self.collected.len()));
+            return Ok(messages.map(|message| vec![message]).collect());
         }
         // An idle collector first waits for one message, and then asks for the rest. After a full fetched batch, more
         // messages probably wait, so the collector asks for all of them at once.
@@ -82,8 +87,8 @@ impl Collector {
             || sizes.sum::<usize>() >= WireMessage::PAGE_BYTES
     }
 
-    /// Returns the messages of the incomplete fetched batch.
-    pub(super) fn into_rest(self) -> Vec<Delivered> {
-        self.collected
+    /// Returns the messages that were pulled and not returned.
+    pub(super) fn take_rest(&mut self) -> Vec<Delivered> {
+        std::mem::take(&mut self.collected)
     }
 }

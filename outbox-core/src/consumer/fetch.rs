@@ -26,12 +26,13 @@ use super::{
     just_in_time::JustInTime,
     permits::Permits,
     rate_limit::RateLimiter,
+    read_ahead::{MIN_ACK_WAIT, ReadAhead},
     running_consumer::RunningConsumer,
     settlement::nak_all,
     status::{ConsumerState, SharedConsumerStatus},
 };
 use crate::{
-    broker::{BrokerError, Delivered, DeliveryMode, Instance, Subscription},
+    broker::{Broker, BrokerError, Delivered, DeliveryMode, Instance, Subscription},
     loss,
     periods::Periods,
     policy::Backoff,
@@ -230,9 +231,16 @@ impl<S: RuntimeStore> Fetcher<S> {
         let mut paused = pin!(consumer.until_paused());
         let mut isolating = pin!(consumer.isolation.until_blocking());
         let limiter = consumer.rate_limiter.as_deref().filter(|_| is_from_broker);
+        let reads_ahead = self.reads_ahead();
+        let mut pace = ReadAhead::new(consumer.settings.concurrency);
         let end = loop {
             let demand = limiter.map_or(usize::MAX, RateLimiter::demand);
             let available = permits.available().min(demand);
+            let ahead = if reads_ahead && available > 0 {
+                pace.request()
+            } else {
+                0
+            };
             tokio::select! {
                 biased;
                 () = &mut stopped => {
@@ -250,19 +258,21 @@ impl<S: RuntimeStore> Fetcher<S> {
                     consumer.status.set_token_period(limiter.map(RateLimiter::period).unwrap_or_default());
                     backlog.request(subscription, consumer);
                 }
-                fetched = collector.next(subscription, available), if available > 0 => match fetched {
+                fetched = collector.next(subscription, available, ahead), if available > 0 => match fetched {
                     Ok(batches) => {
                         outage.worked(name);
                         consumer.status.mark_active();
                         if !batches.is_empty() {
                             consumer.status.mark_received();
                         }
+                        pace.count_started(batches.len());
                         for batch in batches {
                             self.start_executor(batch, permits);
                         }
                     }
                     Err(error) => break FetchEnd::Failed(error),
                 },
+                () = pace.until_too_slow(), if available == 0 => self.close(subscription, collector.take_rest()).await,
                 // When a fetch permit is released, the loop starts again and asks for more messages. That cancels the
                 // running `collector.next`. So this branch is off while the collector gathers several messages for a
                 // batch or a shared transaction.
@@ -273,16 +283,36 @@ impl<S: RuntimeStore> Fetcher<S> {
             }
         };
         drop(backlog);
-        if is_from_broker {
-            // Only `BacklogReport` updates these errors, and it has ended. Otherwise the status would keep showing
-            // them.
-            consumer.status.update(|status| {
+        self.clear_broker_errors();
+        self.close(subscription, collector.take_rest()).await;
+        end
+    }
+
+    /// Only a running `BacklogReport` updates these errors, so the status would keep showing them.
+    fn clear_broker_errors(&self) {
+        if self.feed.is_from_broker() {
+            self.consumer.status.update(|status| {
                 status.broker_error = None;
                 status.stream_error = None;
             });
         }
-        self.close(subscription, collector.into_rest()).await;
-        end
+    }
+
+    /// Returns whether this feed can ask for more messages than it can start. A queue in the database prefetches for itself.
+    fn reads_ahead(&self) -> bool {
+        let RunningConsumer {
+            broker,
+            settings,
+            rate_limiter,
+            ..
+        } = &*self.consumer;
+        let spec = settings.spec();
+        self.feed == FeedKind::Durable
+            && matches!(broker, Broker::Direct(_))
+            && spec.delivery_mode() == DeliveryMode::Plain
+            && spec.ack_wait >= MIN_ACK_WAIT
+            && settings.grouping.size == 1
+            && rate_limiter.is_none()
     }
 
     fn start_executor(&self, batch: Vec<Delivered>, permits: &Arc<Permits>) {

@@ -34,6 +34,7 @@ mod pacing;
 mod permits;
 mod process_list;
 mod rate_limit;
+mod read_ahead;
 mod replace;
 mod report;
 mod reread;

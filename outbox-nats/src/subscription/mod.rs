@@ -1,4 +1,4 @@
-//! Pulls the messages of one durable, and never requests more messages than the caller can take.
+//! Pulls the messages of one durable, and never requests more messages than the caller asks for.
 //!
 //! This module implements the pull protocol itself. The pull streams of async-nats fetch ahead, do not end when their
 //! consumer is deleted, and lose a wake-up in some versions. Here, "inbox" means the NATS subscription on which the
