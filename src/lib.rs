@@ -198,7 +198,7 @@ pub mod __private {
     /// The transaction that a handler borrows.
     #[diagnostic::on_unimplemented(
         message = "a handler cannot borrow `{Self}`",
-        label = "expected `DatabaseTransaction`",
+        label = "expected `DatabaseTransaction` or `AnyTransaction`",
         note = "for the transaction, write `tx: &DatabaseTransaction`, with `use sea_orm::DatabaseTransaction;`",
         note = "with sqlx, write `tx: &mut sqlx::Transaction<'_, Postgres>`, or the same for your database",
         note = "every other argument is taken by value, such as `State<T>` and `Context`"
@@ -212,9 +212,20 @@ pub mod __private {
         fn borrow<'a>(call: &HandlerCall<'a>) -> Result<&'a Self, HandlerError> {
             call.tx()
         }
+
+        /// Asks the inbox for it.
+        fn requirements(required: &mut Requirements) {
+            required.transaction::<Self>();
+        }
     }
 
     impl TransactionArgument for DatabaseTransaction {}
+
+    impl TransactionArgument for crate::AnyTransaction {
+        fn requirements(required: &mut Requirements) {
+            Self::require(required);
+        }
+    }
 }
 
 /// The code of the guides, so that it is compiled.

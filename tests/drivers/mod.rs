@@ -1,5 +1,6 @@
 //! Services that do not use SeaORM: those with sqlx, and those that run outbox's statements with another library.
 
+mod any_transaction;
 mod combined;
 mod in_step;
 mod kit;

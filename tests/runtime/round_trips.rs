@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use outbox::{Bus, HandlerError, IntegrationEvent, Running, Runtime, handler, handlers};
+use outbox::{
+    AnyTransaction, Bus, HandlerError, IntegrationEvent, Running, Runtime, handler, handlers,
+};
 use outbox_tests::{Database, Periods, PostgresTap, connect, eventually, set_periods};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
@@ -38,6 +40,12 @@ async fn file_note_with_sqlx(
     connection: &mut sqlx::PgConnection,
 ) -> sqlx::Result<()> {
     sqlx::raw_sql(EFFECT).execute(connection).await?;
+    Ok(())
+}
+
+#[handler(consumer = "notes")]
+async fn file_note_quickly(_: NoteWritten, tx: &AnyTransaction) -> Result<(), HandlerError> {
+    tx.execute_unprepared(EFFECT).await?;
     Ok(())
 }
 
@@ -162,6 +170,21 @@ async fn jetstream_takes_ten() {
     let _running = with_consumer(bus.runtime().broker(scene.shop.broker.clone())).await;
     let trace = scene.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 10, "{trace:#?}");
+}
+
+/// The handler has 3, and runs SeaORM's queries.
+#[tokio::test(flavor = "multi_thread")]
+async fn jetstream_with_any_transaction_takes_eight() {
+    let scene = Scene::open().await;
+    let bus = scene.process().await;
+    let runtime = bus.runtime().broker(scene.shop.broker.clone());
+    let _running = runtime
+        .consumer(handlers![file_note_quickly])
+        .start()
+        .await
+        .unwrap();
+    let trace = scene.trace(&bus, &NOTE).await;
+    assert_eq!(trace.len(), 8, "{trace:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -107,7 +107,7 @@ impl FromDelivery<'_> for Context {
 /// The transaction that a handler borrows.
 ///
 /// Every type implements this trait, so a wrong transaction type is found only when the runtime starts. The crate
-/// `outbox` uses another trait, which only SeaORM's transaction implements, so that the compiler finds a wrong type.
+/// `outbox` uses another trait, which only transactions implement, so that the compiler finds a wrong type.
 pub trait BorrowedTransaction: Sized + 'static {
     /// Borrows the transaction from the call.
     ///
@@ -116,6 +116,11 @@ pub trait BorrowedTransaction: Sized + 'static {
     /// As [`HandlerCall::tx`].
     fn borrow<'a>(call: &HandlerCall<'a>) -> Result<&'a Self, HandlerError> {
         call.tx()
+    }
+
+    /// Asks the inbox for this transaction.
+    fn requirements(required: &mut Requirements) {
+        required.transaction::<Self>();
     }
 }
 

@@ -117,7 +117,8 @@ impl TransactionCell {
         self.get().ok_or_else(|| {
             cannot_begin(
                 "the handler already has a transaction of another library: use `cx.begin` with SeaORM, and \
-                 `cx.begin_sqlx` with sqlx. A handler with a saga takes sqlx's transaction as an argument",
+                 `cx.begin_sqlx` with sqlx. A handler with a saga takes sqlx's transaction as an argument. One with \
+                 `tx: &AnyTransaction` uses that `tx`",
             )
         })
     }

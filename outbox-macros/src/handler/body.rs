@@ -135,7 +135,13 @@ pub(crate) fn stub(attr: &HandlerAttr) -> TokenStream {
 pub(crate) fn requirements(attr: &HandlerAttr, shape: &Shape<'_>) -> TokenStream {
     let private = attr.root.private();
     let steps = shape.arguments.iter().map(|argument| match argument {
-        Argument::Transaction(ty) => quote!(#private::Requirements::transaction::<#ty>(required);),
+        Argument::Transaction(ty) => {
+            let private = attr.root.private_at(ty.span());
+            quote_spanned!(ty.span()=> <#ty as #private::TransactionArgument>::requirements)
+                .into_iter()
+                .chain(quote!((required);))
+                .collect()
+        }
         Argument::SqlxTransaction(ty) => {
             quote!(<#ty as #private::SqlxArgument>::requirements(required);)
         }

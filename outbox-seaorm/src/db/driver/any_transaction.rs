@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use outbox_core::internal::SqlxCell;
+use outbox_core::{Requirements, internal::SqlxCell};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, ExecResult,
     IsolationLevel, QueryResult, Statement, TransactionOptions, TransactionTrait,
@@ -24,10 +24,12 @@ use crate::db::{
     pools::HangWatch,
 };
 
-/// The transaction of a handler, whether the handler uses SeaORM or sqlx.
+/// The transaction of a handler. SeaORM's entities and queries accept it, and so does `publish`.
 ///
-/// A layer that serves both kinds of handler gets it from `delivery.tx::<AnyTransaction>()`. SeaORM's entities and
-/// queries accept it, and so does `publish`.
+/// A handler that takes `tx: &AnyTransaction` needs three round trips to PostgreSQL, where `&DatabaseTransaction` needs five.
+/// sqlx runs its statements, so it has no nested transactions and no streams, and SeaORM's metric callback does not see them.
+///
+/// A layer gets it from `delivery.tx::<AnyTransaction>()`, for each kind of handler. A unit test creates it from a `DatabaseTransaction`.
 pub struct AnyTransaction {
     inner: Inner,
     /// The events that the commit may have to renumber. `None` unless the transaction is a handler's.
@@ -48,6 +50,9 @@ pub(crate) enum SqlLibrary {
     Sqlx,
 }
 
+/// Stands for an [`AnyTransaction`] that is a handler's argument. Only sqlx can send BEGIN and COMMIT with other statements.
+struct TakenByHandler;
+
 impl SqlLibrary {
     /// Returns the library whose transaction on `backend` can be borrowed as the type `wanted`.
     pub(crate) fn lending(wanted: TypeId, backend: DbBackend) -> Option<Self> {
@@ -60,6 +65,9 @@ impl SqlLibrary {
             };
         }
         for_each_database!(check);
+        if wanted == TypeId::of::<TakenByHandler>() {
+            return Some(Self::Sqlx);
+        }
         let of_sea_orm = [
             TypeId::of::<DatabaseTransaction>(),
             TypeId::of::<AnyTransaction>(),
@@ -75,6 +83,12 @@ impl AnyTransaction {
             keyed_events: None,
             hang_watch: None,
         }
+    }
+
+    /// Declares that a handler takes this type as an argument.
+    #[doc(hidden)]
+    pub fn require(required: &mut Requirements) {
+        required.transaction_for::<TakenByHandler, Self>();
     }
 
     /// Begins a transaction on `db`. Dropping the future can leave the connection inside a transaction.
@@ -222,7 +236,6 @@ fn of_other_driver() -> DbErr {
     DbErr::Custom("the transaction belongs to another library".to_owned())
 }
 
-#[doc(hidden)]
 impl From<DatabaseTransaction> for AnyTransaction {
     fn from(tx: DatabaseTransaction) -> Self {
         Self::new(Inner::SeaOrm(tx))
