@@ -22,19 +22,26 @@ use self::{
     plan::{HELP, Plan},
     report::Report,
     scenarios::{
-        consume, costs, drain, hour, kept, latency, libraries, limits, processes, publish, replies,
-        river, sagas, statements,
+        consume, costs, drain, hour, jetstream, kept, latency, libraries, limits, processes,
+        publish, replies, river, sagas, statements,
     },
-    traffic::{driver::Outcome, service},
+    traffic::{driver::Outcome, service, without_library},
     world::World,
 };
 
 #[tokio::main]
 async fn main() -> Outcome {
-    if let [_, first, service, run] = Vec::from_iter(std::env::args()).as_slice()
-        && first == service::SERVE
-    {
-        return service::serve(serde_json::from_str(service)?, serde_json::from_str(run)?).await;
+    if let [_, first, settings, run] = Vec::from_iter(std::env::args()).as_slice() {
+        if first == service::SERVE {
+            return service::serve(serde_json::from_str(settings)?, serde_json::from_str(run)?)
+                .await;
+        } else if first == without_library::SERVE {
+            return without_library::serve(
+                serde_json::from_str(settings)?,
+                serde_json::from_str(run)?,
+            )
+            .await;
+        }
     }
     let Some(plan) = Plan::parse()? else {
         println!("{HELP}");
@@ -69,6 +76,7 @@ async fn main() -> Outcome {
         ("publish", "run"),
         ("steady", "run of the comparison"),
         ("hour", "run of the hour"),
+        ("jetstream", "run through JetStream"),
         ("kept", "run of the kept events"),
         ("limits", "run of the limits"),
         ("replies", "run of the replies"),
@@ -108,6 +116,7 @@ async fn measure(scenario: &str, plan: &Plan, report: &mut Report) -> Outcome {
         "consume" => on_each_database(consume::measure, plan, report).await,
         "latency" => latency::measure(report).await,
         "statements" => statements::measure(report).await,
+        "jetstream" => jetstream::measure(plan, report).await,
         "kept" => kept::measure(plan, report).await,
         "limits" => limits::measure(plan, report).await,
         "replies" => replies::measure(report).await,

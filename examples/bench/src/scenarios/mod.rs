@@ -4,6 +4,7 @@ pub(crate) mod consume;
 pub(crate) mod costs;
 pub(crate) mod drain;
 pub(crate) mod hour;
+pub(crate) mod jetstream;
 pub(crate) mod kept;
 pub(crate) mod latency;
 pub(crate) mod libraries;

@@ -33,6 +33,8 @@ pub(crate) const WRITERS: u32 = 32;
 /// The connections of a library, including those of its handlers.
 pub(crate) const CONNECTIONS: u32 = 36;
 
+/// The orders of one of the [`Load::Turns`].
+const TURN: usize = 2000;
 /// The backlog at which the writers of [`Load::Highest`] wait. It is twice the highest number of workers.
 const MAX_BACKLOG: usize = 1000;
 const WARM_UP: Duration = Duration::from_millis(1500);
@@ -41,6 +43,7 @@ static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 static HANDLED: AtomicUsize = AtomicUsize::new(0);
 static LATENCIES: Mutex<Vec<f64>> = Mutex::new(Vec::new());
 static ROOM: Semaphore = Semaphore::const_new(MAX_BACKLOG);
+static TO_PLACE: Semaphore = Semaphore::const_new(0);
 
 /// The settings of a process. They are its last argument, as JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -62,6 +65,8 @@ pub(crate) enum Load {
     Highest,
     /// So many orders per second. An order does not wait for the previous one.
     Fixed(u32),
+    /// The writers place [`TURN`] orders for each line of the input. A period ends when these are handled.
+    Turns,
     /// The process only handles messages.
     None,
 }
@@ -106,7 +111,8 @@ pub(crate) async fn drive(library: impl Library, run: &Run) -> Outcome {
     }
     library.start(run).await?;
     match run.load {
-        Load::Highest => (0..WRITERS).for_each(|_| spawn(write(Arc::clone(&library)))),
+        Load::Highest => write_at_most(Semaphore::MAX_PERMITS, &library),
+        Load::Turns => return take_turns(&library).await,
         Load::Fixed(rate) => write_at(rate, Arc::clone(&library)),
         Load::Backlog(_) | Load::None => {}
     }
@@ -118,14 +124,7 @@ pub(crate) async fn drive(library: impl Library, run: &Run) -> Outcome {
         while count() < last && began.elapsed() < period {
             sleep(Duration::from_millis(10)).await;
         }
-        let (all, latencies) = (count(), std::mem::take(&mut *LATENCIES.lock()));
-        let rate = (all - first) as f64 / began.elapsed().as_secs_f64();
-        println!(
-            "{all} {rate} {} {}",
-            quantile(&latencies, 0.5),
-            quantile(&latencies, 0.99)
-        );
-        if all >= last {
+        if report(first, began) >= last {
             break;
         }
     }
@@ -133,8 +132,45 @@ pub(crate) async fn drive(library: impl Library, run: &Run) -> Outcome {
     std::future::pending().await
 }
 
+/// Prints the line of a period that has begun after `first` messages. Returns the number of all handled messages.
+fn report(first: usize, began: Instant) -> usize {
+    let (all, latencies) = (
+        HANDLED.load(Ordering::Relaxed),
+        std::mem::take(&mut *LATENCIES.lock()),
+    );
+    let rate = (all - first) as f64 / began.elapsed().as_secs_f64();
+    println!(
+        "{all} {rate} {} {}",
+        quantile(&latencies, 0.5),
+        quantile(&latencies, 0.99)
+    );
+    all
+}
+
+/// The first turn is the warm-up, and waits for no line.
+async fn take_turns(library: &Arc<impl Library>) -> Outcome {
+    write_at_most(0, library);
+    let mut first = 0;
+    loop {
+        let began = Instant::now();
+        TO_PLACE.add_permits(TURN);
+        while HANDLED.load(Ordering::Relaxed) < first + TURN {
+            sleep(Duration::from_millis(2)).await;
+        }
+        first = report(first, began);
+        let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+        line.ok_or("the input has ended")??;
+    }
+}
+
+fn write_at_most(orders: usize, library: &Arc<impl Library>) {
+    TO_PLACE.add_permits(orders);
+    (0..WRITERS).for_each(|_| spawn(write(Arc::clone(library))));
+}
+
 async fn write(library: Arc<impl Library>) -> Outcome {
     loop {
+        TO_PLACE.acquire().await?.forget();
         ROOM.acquire().await?.forget();
         library
             .place(EPOCH.elapsed().as_micros().try_into()?)

@@ -3,3 +3,4 @@
 pub(crate) mod driver;
 pub(crate) mod process;
 pub(crate) mod service;
+pub(crate) mod without_library;

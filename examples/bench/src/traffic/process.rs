@@ -3,7 +3,7 @@
 use std::{path::Path, process::Stdio, time::Duration};
 
 use tokio::{
-    io::{AsyncBufReadExt, BufReader, Lines},
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
     process::{Child, ChildStdout, Command},
     time::timeout,
 };
@@ -45,7 +45,11 @@ impl Process {
     pub(crate) async fn start(program: &Path, arguments: &[&str], run: &Run) -> Outcome<Self> {
         let mut command = Command::new(program);
         command.args(arguments).arg(serde_json::to_string(run)?);
-        let mut child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
         let lines = BufReader::new(child.stdout.take().ok_or("the process has no output")?).lines();
         let mut process = Self {
             child,
@@ -58,6 +62,17 @@ impl Process {
 
     pub(crate) fn id(&self) -> Outcome<u32> {
         Ok(self.child.id().ok_or("the process has ended")?)
+    }
+
+    /// Lets a process with [`Load::Turns`](super::driver::Load::Turns) take one turn.
+    pub(crate) async fn turn(&mut self) -> Outcome<Sample> {
+        let input = self
+            .child
+            .stdin
+            .as_mut()
+            .ok_or("the process has no input")?;
+        input.write_all(b"\n").await?;
+        self.sample().await
     }
 
     /// Waits for the end of the current period.

@@ -3,7 +3,8 @@
 use std::{sync::OnceLock, time::Duration};
 
 use outbox::{
-    Bus, HandlerError, JetStream, RelayOptions, Running, SeaOrm, State, handler, handlers,
+    AnyTransaction, Bus, HandlerError, JetStream, RelayOptions, Running, SeaOrm, State, handler,
+    handlers,
 };
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, sqlx};
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,8 @@ pub(crate) struct Service {
 pub(crate) enum Mode {
     #[default]
     Inbox,
+    /// The handler runs SeaORM's statement in an `AnyTransaction`.
+    AnyTransaction,
     /// Writers and handlers have sqlx's transaction.
     Sqlx,
     /// The handlers of up to [`SHARED`] messages have one transaction.
@@ -50,6 +53,13 @@ pub(crate) enum Mode {
 
 #[handler(consumer = "effects")]
 async fn insert(placed: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    execute(tx, EFFECT).await?;
+    handled(placed.number);
+    Ok(())
+}
+
+#[handler(consumer = "effects")]
+async fn insert_in_any(placed: Placed, tx: &AnyTransaction) -> Result<(), HandlerError> {
     execute(tx, EFFECT).await?;
     handled(placed.number);
     Ok(())
@@ -100,7 +110,7 @@ pub(crate) async fn serve(service: Service, run: Run) -> Outcome {
 }
 
 /// A pool with the settings that the peers have.
-async fn pool(url: &str, connections: u32) -> Outcome<DatabaseConnection> {
+pub(super) async fn pool(url: &str, connections: u32) -> Outcome<DatabaseConnection> {
     let mut options = ConnectOptions::new(url);
     options
         .max_connections(connections)
@@ -134,6 +144,7 @@ impl Library for Outbox {
         let mut runtime = self.bus.runtime();
         let mut consumer = match self.service.mode {
             Mode::Inbox => handlers![insert],
+            Mode::AnyTransaction => handlers![insert_in_any],
             Mode::Sqlx => handlers![insert_with_sqlx],
             Mode::Shared => handlers![insert].messages_per_transaction(SHARED),
             Mode::Slow => handlers![slow],
