@@ -1,4 +1,4 @@
-//! A consumer pulls ahead from JetStream only while its handlers are fast.
+//! A consumer pulls ahead from JetStream only while its handlers are fast, and acknowledges messages together.
 
 use std::time::Duration;
 
@@ -99,4 +99,31 @@ async fn slow_handlers_get_no_surplus() {
     await_effects(&shop, 10).await;
     running.stop().await;
     assert_eq!(largest(&mut pulls), u64::from(CONCURRENCY));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acknowledgements_share_a_confirmation() {
+    let (shop, _) = with_backlog(100).await;
+    let client = shop.nats.nats().connect().await;
+    let acks = client.subscribe("$JS.ACK.>").await.unwrap();
+    let jetstream = async_nats::jetstream::new(client);
+    let stream = jetstream.get_stream("SHOP").await.unwrap();
+    let running = shop.consumer(
+        &Script::always_ship(),
+        consumer().messages_per_transaction(20),
+    );
+    let acks = acks
+        .filter(|ack| std::future::ready(ack.payload == "+ACK"))
+        .take(100);
+    let acks: Vec<_> = tokio::time::timeout(DEADLINE, acks.collect())
+        .await
+        .unwrap();
+    running.stop().await;
+
+    assert!(acks.iter().any(|ack| ack.reply.is_none()));
+    let info = stream.consumer_info("shop_shipping").await.unwrap();
+    assert_eq!(
+        (info.ack_floor.stream_sequence, info.num_ack_pending),
+        (100, 0)
+    );
 }

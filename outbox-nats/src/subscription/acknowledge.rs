@@ -6,6 +6,7 @@ use async_nats::Subject;
 use bytes::Bytes;
 use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle, async_trait};
 
+use super::ack_batch::{ACK, AckTicket};
 use crate::{api::Api, connection::NatsRequestError, text::one_line};
 
 /// The maximum length in bytes of the reason that is sent with `+TERM`.
@@ -16,6 +17,8 @@ pub(crate) struct JetStreamDelivery {
     api: Api,
     reply: Subject,
     pub(super) is_read_again: bool,
+    /// Without a ticket, the acknowledgement is sent alone.
+    pub(super) ticket: Option<AckTicket>,
 }
 
 impl JetStreamDelivery {
@@ -24,6 +27,7 @@ impl JetStreamDelivery {
             api,
             reply,
             is_read_again: false,
+            ticket: None,
         }
     }
 
@@ -63,8 +67,11 @@ impl DeliveryHandle for JetStreamDelivery {
     }
 
     async fn ack(&self) -> Result<(), BrokerError> {
-        self.settle("acknowledge", Bytes::from_static(b"+ACK"))
-            .await
+        let confirmed = match &self.ticket {
+            Some(ticket) => ticket.ack(&self.reply).await,
+            None => self.api.settle(&self.reply, ACK).await,
+        };
+        confirmed.map_err(|error| self.error("acknowledge", &error))
     }
 
     async fn nak(&self, delay: Duration) -> Result<(), BrokerError> {

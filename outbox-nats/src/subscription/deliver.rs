@@ -1,10 +1,12 @@
 //! Converts received messages into deliveries for the consumer, and acknowledges those that no handler should get.
 
 use async_nats::Message;
-use bytes::Bytes;
 use outbox_core::{broker::Delivered, subject::matches};
 
-use super::{JetStreamDelivery, StreamSubscription};
+use super::{
+    JetStreamDelivery, StreamSubscription,
+    ack_batch::{ACK, AckTicket},
+};
 use crate::{
     api::AckSubject,
     api::{Api, origin},
@@ -30,7 +32,7 @@ impl StreamSubscription {
                     || is_unsubscribed(&self.api, &self.durable, &message.subject).await)
             {
                 // A failure is ignored. The server then redelivers the message, and it is checked again.
-                let _ = self.api.settle(&reply, Bytes::from_static(b"+ACK")).await;
+                let _ = self.api.settle(&reply, ACK).await;
                 self.arrived.pop_front();
                 continue;
             }
@@ -39,6 +41,7 @@ impl StreamSubscription {
                 &self.durable.scope.namespace,
                 message,
                 self.read_before,
+                self.acks.ticket(),
             );
             if let Some(ack_subject) = message.reply.as_deref().and_then(AckSubject::parse) {
                 // Another process can replace the durable without a failure of this subscription.
@@ -82,6 +85,7 @@ fn to_delivery(
     namespace: &Namespace,
     message: &Message,
     read_before: u64,
+    ticket: AckTicket,
 ) -> Option<Delivered> {
     let reply = message.reply.clone()?;
     let Some(ack_subject) = AckSubject::parse(&reply) else {
@@ -97,6 +101,7 @@ fn to_delivery(
         .map(wire::from_nats)
         .unwrap_or_default();
     let mut handle = JetStreamDelivery::new(api.clone(), reply);
+    handle.ticket = Some(ticket);
     handle.is_read_again = ack_subject.deliveries == 1 && ack_subject.sequence <= read_before;
     Some(Delivered {
         message: wire::received(

@@ -29,6 +29,7 @@
 //! Messages that have waited here for half of the ack wait are dropped, and the server redelivers them. The module
 //! `unreadable` deals with messages whose headers break the connection.
 
+mod ack_batch;
 mod acknowledge;
 mod backlog;
 mod deliver;
@@ -42,6 +43,7 @@ mod unreadable;
 use std::{
     collections::VecDeque,
     fmt,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -53,6 +55,7 @@ use outbox_core::broker::{
 use serde_json::Value;
 
 use self::{
+    ack_batch::AckBatch,
     pull_inbox::{Arrival, PullInbox, PullKind, PullTiming},
     unreadable::ConnectionLosses,
 };
@@ -90,6 +93,7 @@ pub(crate) struct StreamSubscription {
     position: DurablePosition,
     timing: PullTiming,
     pull_subject: Subject,
+    acks: Arc<AckBatch>,
     /// The sequence up to which a first delivery repeats one of an earlier durable.
     read_before: u64,
     inbox: Option<PullInbox>,
@@ -152,6 +156,7 @@ impl StreamSubscription {
                 .min(WireMessage::PAGE_BYTES as u64),
         };
         Self {
+            acks: AckBatch::new(api.clone()),
             api,
             durable,
             position,

@@ -141,7 +141,8 @@ impl NatsSystem {
         .await;
     }
 
-    pub(crate) fn into_hub_and_leaf(self) -> (NatsServer, NatsServer, Proxy) {
+    #[must_use]
+    pub fn into_hub_and_leaf(self) -> (NatsServer, NatsServer, Proxy) {
         let [hub, leaf] = self.servers.try_into().expect("two servers");
         (hub, leaf, self.link.expect("a link"))
     }
