@@ -141,6 +141,7 @@ impl NatsSystem {
         .await;
     }
 
+    /// Returns the hub, its leaf node, and the link between them.
     #[must_use]
     pub fn into_hub_and_leaf(self) -> (NatsServer, NatsServer, Proxy) {
         let [hub, leaf] = self.servers.try_into().expect("two servers");
