@@ -13,7 +13,7 @@ use std::{
 
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
-    store::Lease,
+    store::{Lease, MessageKey},
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -85,6 +85,18 @@ pub(crate) struct CoalescedRow {
     pub(crate) copy_id: Option<Uuid>,
     /// The tenant of an inbox row.
     pub(crate) tenant: Option<Uuid>,
+}
+
+impl CoalescedRow {
+    /// Returns the values for a statement on the inbox.
+    pub(crate) fn of(message: &MessageKey) -> Self {
+        Self {
+            message_id: message.id(),
+            token: message.fingerprint(),
+            copy_id: None,
+            tenant: message.tenant(),
+        }
+    }
 }
 
 /// The kind of a lease's renewal.

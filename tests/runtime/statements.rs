@@ -302,3 +302,41 @@ async fn system_transactions_ignore_the_servers_default_isolation() {
     order(&shop, 1).await;
     shop.await_effects([1]).await;
 }
+
+/// The statements that have read cancellations by their messages' ids.
+const MARK_SEARCHES: &str = "%outbox_job%message_id IN%";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_on_jetstream_searches_for_cancellations_only_after_the_first() {
+    let (_server, shop) = open().await;
+    // A checkpoint is a row of the same table.
+    let checkpoint = "INSERT INTO outbox_job (message_id, consumer, kind, attempt_id, service, changed_at) \
+        VALUES (gen_random_uuid(), 'shop.imports', 'checkpoint', gen_random_uuid(), 'shop', now())";
+    run(&shop.db.connection, checkpoint).await;
+    let _relay = shop.relay();
+    let runtime = Bus::new("shop", shop.db.connect(2).await)
+        .runtime()
+        .broker(shop.broker.clone());
+    let runtime = runtime.without_relay().state(Script::always_ship());
+    let _worker = runtime.consumer(shipping()).start().await.unwrap();
+    let searches_for_one = async || {
+        reset(&shop).await;
+        let before = shop.count("effects").await;
+        shop.order(before).await;
+        await_count("the effect", before + 1, async || {
+            shop.count("effects").await
+        })
+        .await;
+        sum(&shop, "calls", MARK_SEARCHES).await
+    };
+    // The worker searches until it listens for notifications.
+    eventually("no search", DEADLINE, async || {
+        searches_for_one().await == 0
+    })
+    .await;
+
+    let tx = shop.bus.begin().await.unwrap();
+    let _ = shop.bus.cancel(&tx, uuid::Uuid::now_v7()).await.unwrap();
+    tx.commit().await.unwrap();
+    eventually("a search", DEADLINE, async || searches_for_one().await > 0).await;
+}

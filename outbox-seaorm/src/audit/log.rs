@@ -21,6 +21,7 @@ use crate::{
         error::refused,
         rows::SqlRow,
     },
+    state::job_usage::MARK,
 };
 
 const WRITE: &str = "write to the audit log";
@@ -211,9 +212,8 @@ impl SeaOrm {
         key: AuditKey,
         state: ChangeState,
     ) -> Result<(), StoreError> {
-        self.execute(WRITE, self.change_state_statement(key, state))
+        self.set_change_states(key.entry, &[key.position], state)
             .await
-            .map(drop)
     }
 
     /// Records the same result for the messages at these `positions` of an entry.
@@ -223,28 +223,21 @@ impl SeaOrm {
         positions: &[i64],
         state: ChangeState,
     ) -> Result<(), StoreError> {
-        let update = sql!(
-            "UPDATE {self.tables().audit_message} SET state = ${state_name(state)}, at = {self.now()} \
-             WHERE entry = ${entry} AND ordinal IN ({Fragment::list(padded(positions))})"
-        );
-        self.execute(WRITE, self.statement(update)).await.map(drop)
+        let update = self.change_states_statement(entry, positions, state);
+        self.execute(WRITE, update).await.map(drop)
     }
 
-    /// Returns the statement that records whether a message was changed, for use in the caller's transaction.
-    pub(crate) fn change_state_statement(&self, key: AuditKey, state: ChangeState) -> Statement {
-        let sql = format!(
-            "UPDATE {} SET state = ?, at = {} WHERE entry = ? AND ordinal = ?",
-            self.tables().audit_message,
-            self.now()
-        );
-        self.sql(
-            &sql,
-            vec![
-                state_name(state).into(),
-                key.entry.into(),
-                key.position.into(),
-            ],
-        )
+    /// Returns the statement of [`set_change_states`](Self::set_change_states), for use in the caller's transaction.
+    pub(crate) fn change_states_statement(
+        &self,
+        entry: i64,
+        positions: &[i64],
+        state: ChangeState,
+    ) -> Statement {
+        self.statement(sql!(
+            "UPDATE {self.tables().audit_message} SET state = ${state_name(state)}, at = {self.now()} \
+             WHERE entry = ${entry} AND ordinal IN ({Fragment::list(padded(positions))})"
+        ))
     }
 
     /// Pauses a consumer or a relay because of the action with this `entry`.
@@ -295,21 +288,29 @@ impl SeaOrm {
         self.entries_of_pauses(&ids).await
     }
 
-    /// Reads the pauses, and in the same statement whether the service has a row in `outbox_job`.
+    /// Reads the pauses, and in the same statement whether the service has a row in `outbox_job`, and a cancellation among them.
     pub(crate) async fn read_operator_state(&self) -> Result<OperatorState, StoreError> {
         let is_visible = self.service.sees("service");
         let is_own = self.service.owns("service");
-        // The row without an entry stands for the jobs.
+        let usage = &self.inner.job_usage;
+        let service = self.service.name().unwrap_or_default();
+        let watch = usage.current_watch();
+        // The row without an entry stands for the jobs, and the row with 0 for the cancellations.
         let select = sql!(
             "SELECT entry FROM {self.tables().pause} WHERE {is_visible} UNION ALL \
-             SELECT NULL FROM (SELECT kind FROM {self.tables().job} WHERE {is_own} ORDER BY kind LIMIT 1) AS job"
+             SELECT NULL FROM (SELECT kind FROM {self.tables().job} WHERE {is_own} ORDER BY kind LIMIT 1) AS job UNION ALL \
+             SELECT 0 FROM (SELECT kind FROM {self.tables().job} WHERE {is_own} AND kind = '{MARK}' ORDER BY is_delivered LIMIT 1) AS mark"
         );
         let rows = self
             .fetch(PAUSED, self.statement(select), |row| {
                 row.get::<Option<i64>>("entry")
             })
             .await?;
-        let ids = Vec::from_iter(rows.iter().copied().flatten());
+        match rows.contains(&Some(0)) {
+            true => usage.announce(service),
+            false => usage.observe_no_mark(service, watch),
+        }
+        let ids = Vec::from_iter(rows.iter().copied().flatten().filter(|entry| *entry != 0));
         let entries = self.entries_of_pauses(&ids).await?;
         Ok(OperatorState {
             pauses: entries

@@ -1,19 +1,22 @@
 //! Finds the marks of cancellations for a consumer, and records a message as cancelled.
 
+use futures_util::future::BoxFuture;
 use outbox_core::{
     error::StoreError,
-    store::{Announcement, MessageKey},
+    store::{Announcement, MessageKey, Recorded},
 };
 use uuid::Uuid;
 
-use super::{checkpoint, discard};
+use super::{checkpoint, coalesce::CoalescedStep, discard, read_beside::read_beside};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, padded, sql},
+        dialect::{Fragment, Query, padded, sql},
+        handler_transaction::ResetOnDrop,
         system_transaction::SystemTransaction,
     },
     outbox::{cancellation, insert::insert},
+    store::CoalescedRow,
 };
 
 const FIND: &str = "look for cancellations";
@@ -21,9 +24,56 @@ const RECORD: &str = "record a cancelled message";
 /// The most ids in one query.
 const PAGE: usize = 512;
 
-/// Returns those of `messages` that `consumer` must cancel.
+/// A handler's transaction with its inbox rows, before the handler's call.
+pub(super) struct RecordedTransaction<'a> {
+    pub(super) tx: ResetOnDrop<'a>,
+    pub(super) recorded: Vec<Recorded>,
+}
+
+/// Runs `beginning`, and finds out whether `consumer` must cancel one of `messages`.
+///
+/// A mark that commits after this search finds a running message. Its inbox row then decides whether it is done or cancelled.
+pub(super) async fn search_with<'a>(
+    store: &SeaOrm,
+    consumer: &str,
+    messages: &[MessageKey],
+    beginning: BoxFuture<'_, Result<RecordedTransaction<'a>, StoreError>>,
+) -> Result<(RecordedTransaction<'a>, bool), StoreError> {
+    let service = store.service.name().unwrap_or_default();
+    if messages.is_empty() || !store.inner.job_usage.may_have_cancellations(service) {
+        return Ok((beginning.await?, false));
+    }
+    if !store.dialect().has_server() {
+        // The transaction can have waited for the write lock of a cancellation.
+        let begun = beginning.await?;
+        let found = marked(store, Some(begun.tx.get()?), consumer, messages).await?;
+        return Ok((begun, !found.is_empty()));
+    }
+    // The search comes first. A transaction that waited for it could hold the connection that it needs, also in a pooler.
+    let is_marked = Box::pin(is_any_marked(store, consumer, messages)).await?;
+    Ok((beginning.await?, is_marked))
+}
+
+/// Concurrent handlers share one query, unless one of their ids has a mark.
+async fn is_any_marked(
+    store: &SeaOrm,
+    consumer: &str,
+    messages: &[MessageKey],
+) -> Result<bool, StoreError> {
+    let rows = Vec::from_iter(messages.iter().map(CoalescedRow::of));
+    if store
+        .coalesced(FIND, CoalescedStep::CheckHasNoMark, consumer, rows)
+        .await
+    {
+        return Ok(false);
+    }
+    Ok(!marked(store, None, consumer, messages).await?.is_empty())
+}
+
+/// Returns those of `messages` that `consumer` must cancel. `tx` is their handler's transaction, if that should run the query.
 pub(super) async fn marked(
     store: &SeaOrm,
+    tx: Option<&dyn Query>,
     consumer: &str,
     messages: &[MessageKey],
 ) -> Result<Vec<MessageKey>, StoreError> {
@@ -33,7 +83,7 @@ pub(super) async fn marked(
         let select = sql!(
             "SELECT message_id, attempt_id, job_tenant FROM {cancellation::marks(store, consumer, &ids)}"
         );
-        let marks = store.fetch(FIND, store.statement(select), |row| {
+        let marks = read_beside(store, tx, FIND, select, |row| {
             Ok((
                 row.get::<Uuid>("message_id")?,
                 row.get("attempt_id")?,

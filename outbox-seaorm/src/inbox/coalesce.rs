@@ -41,6 +41,8 @@ pub(crate) enum CoalescedStep {
     OpenAttempt(Duration),
     /// Checks that the inbox has no row for the message, and that its cancellation was not requested.
     CheckIsNew,
+    /// Checks only the cancellation. A handler with a transaction needs this step, and none of the others.
+    CheckHasNoMark,
     /// Inserts the message's inbox row.
     Record,
     /// Deletes the message's row from the attempt log.
@@ -121,7 +123,9 @@ async fn run(
         let (chunk, rest) = rows.split_at(size);
         let statement = statement(store, step, consumer, chunk);
         succeeded += match step {
-            CoalescedStep::CheckIsNew => count(store, operation, statement).await?,
+            CoalescedStep::CheckIsNew | CoalescedStep::CheckHasNoMark => {
+                count(store, operation, statement).await?
+            }
             _ => write(store, operation, statement).await?.rows_affected(),
         };
         rows = rest;
@@ -197,7 +201,13 @@ fn statement(
             ));
             insert(store, &store.tables().attempt, consumer, ids, columns)
         }
-        CoalescedStep::CheckIsNew => count_new(store, consumer, ids),
+        CoalescedStep::CheckIsNew => {
+            let inbox_row = sql!(
+                "SELECT 1 FROM {store.tables().inbox} WHERE message_id = wanted.id AND consumer = ${consumer}"
+            );
+            count_unmarked(store, consumer, ids, &sql!(" AND ({inbox_row}) IS NULL"))
+        }
+        CoalescedStep::CheckHasNoMark => count_unmarked(store, consumer, ids, &sql!("")),
         CoalescedStep::Record => {
             let mut columns = vec![
                 Column::new("fingerprint", Items::Ids(tokens)),
@@ -252,19 +262,21 @@ fn insert(
     statement
 }
 
-/// Returns the query that counts those of `ids` that have no inbox row and no cancellation.
-fn count_new(store: &SeaOrm, consumer: &str, ids: Vec<Uuid>) -> Statement {
+/// Returns the query that counts those of `ids` that have no cancellation, and meet `and_further` as `wanted.id`.
+fn count_unmarked(
+    store: &SeaOrm,
+    consumer: &str,
+    ids: Vec<Uuid>,
+    and_further: &Fragment,
+) -> Statement {
     let id_rows = store
         .dialect()
         .parameter_rows("wanted", &[("id", Items::Ids(ids))]);
     let name = store.service.unqualify(consumer).unwrap_or(consumer);
-    // Unlike a join, a subquery per row uses the index even in a plan that was made while the inbox was empty.
-    let inbox_row = sql!(
-        "SELECT 1 FROM {store.tables().inbox} WHERE message_id = wanted.id AND consumer = ${consumer}"
-    );
+    // Unlike a join, a subquery per row uses the index even in a plan that was made while its table was empty.
     let marks = cancellation::marks(store, name, &sql!("wanted.id"));
     let sql = sql!(
-        "SELECT COUNT(*) AS count FROM {id_rows} WHERE ({inbox_row}) IS NULL AND (SELECT 1 FROM {marks} LIMIT 1) IS NULL"
+        "SELECT COUNT(*) AS count FROM {id_rows} WHERE (SELECT 1 FROM {marks} LIMIT 1) IS NULL{and_further}"
     );
     store.statement(sql)
 }

@@ -22,14 +22,18 @@ use outbox_core::{
 use sea_orm::{ConnectionTrait, DbErr, ExecResult, IsolationLevel, QueryResult, Statement};
 use uuid::Uuid;
 
-use super::{discard::can_yield, handler_commit};
+use super::{
+    cancel::{self, RecordedTransaction},
+    discard::can_yield,
+    handler_commit,
+};
 use crate::{
     AnyTransaction, SeaOrm,
     db::{
         combined_begin,
         dialect::{Column, Fragment, Items, literal, sql},
         driver::SqlLibrary,
-        error::{DatabaseError, failed, is_duplicate},
+        error::{failed, is_duplicate},
         failover::server_changed,
         guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
@@ -176,54 +180,51 @@ pub(crate) async fn begin(
     whole_call: &[MessageKey],
 ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
     let isolation = store.isolation_level(writer.isolation()).or(isolation);
-    match begin_and_record(store, isolation, writer, messages, whole_call).await {
-        Err(error) if Box::pin(store.has_left_server(writer.server(), &error)).await => {
-            Err(server_changed(RECORD))
-        }
-        begun => begun,
+    let beginning = Box::pin(begin_and_record(store, isolation, writer, messages));
+    let (begun, is_marked) =
+        match cancel::search_with(store, writer.consumer(), whole_call, beginning).await {
+            Err(error) if Box::pin(store.has_left_server(writer.server(), &error)).await => {
+                return Err(server_changed(RECORD));
+            }
+            found => found?,
+        };
+    let RecordedTransaction { tx, mut recorded } = begun;
+    if is_marked {
+        // The mark can be that of a later message, whose row the transaction inserts without a further search.
+        let precedes_others =
+            whole_call.len() > messages.len() && recorded == [Recorded::Duplicate];
+        recorded = match precedes_others {
+            true => vec![Recorded::Cancelled],
+            false => recorded.into_iter().map(with_mark).collect(),
+        };
     }
+    Ok((tx.into_inner()?, recorded))
 }
 
-async fn begin_and_record(
-    store: &SeaOrm,
+async fn begin_and_record<'a>(
+    store: &'a SeaOrm,
     isolation: Option<IsolationLevel>,
     writer: &InboxWriter,
     messages: &[MessageKey],
-    whole_call: &[MessageKey],
-) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
+) -> Result<RecordedTransaction<'a>, StoreError> {
     let backend = store.dialect().backend();
-    let service = store.service.name().unwrap_or_default();
-    let may_be_cancelled =
-        !whole_call.is_empty() && store.inner.job_usage.may_have_cancellations(service);
-    let marks =
-        may_be_cancelled.then(|| cancellation::literal_query(store, writer.consumer(), whole_call));
     let driver = writer
         .borrowed()
         .and_then(|wanted| SqlLibrary::lending(wanted, backend));
     if let [message] = messages
         && driver == Some(SqlLibrary::Sqlx)
         && combined_begin::is_available(store)
-        && let Some(tx) = Box::pin(begin_with_row(
-            store,
-            isolation,
-            writer,
-            *message,
-            marks.as_deref(),
-        ))
-        .await?
+        && let Some(tx) = Box::pin(begin_with_row(store, isolation, writer, *message)).await?
     {
-        return Ok((tx, vec![Recorded::New]));
+        return Ok(RecordedTransaction {
+            tx: ResetOnDrop::new(store, tx),
+            recorded: vec![Recorded::New],
+        });
     }
     let beginning = store.begin_handling(driver.unwrap_or(SqlLibrary::SeaOrm), isolation);
     let BegunTransaction { tx, session } = beginning.await?;
     let tx = ResetOnDrop::new(store, tx);
-    let mut opening = handler_commit::after_begin(store, writer);
-    let count_marks = marks
-        .as_deref()
-        .and_then(|marks| store.dialect().count_marks(marks));
-    if let Some(count_marks) = &count_marks {
-        opening = format!("{count_marks}; {opening}");
-    }
+    let opening = handler_commit::after_begin(store, writer);
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
         Box::pin(record_in_shared_session(
             store,
@@ -242,25 +243,8 @@ async fn begin_and_record(
             messages,
         ))
     };
-    let mut recorded = recording.await?;
-    // On MySQL, the error for a taken id hides the count. It matters if the message is no copy, or if others follow it.
-    let precedes_others = whole_call.len() > messages.len() && recorded == [Recorded::Duplicate];
-    let is_counted = count_marks.is_some()
-        && !precedes_others
-        && !matches!(recorded[..], [only] if only.is_taken());
-    if let Some(marks) = marks.filter(|_| !is_counted) {
-        let found = tx
-            .get()?
-            .query_all_raw(Statement::from_string(backend, marks))
-            .await;
-        if !found.map_err(|error| failed(RECORD, &error))?.is_empty() {
-            recorded = match precedes_others {
-                true => vec![Recorded::Cancelled],
-                false => recorded.into_iter().map(with_mark).collect(),
-            };
-        }
-    }
-    Ok((tx.into_inner()?, recorded))
+    let recorded = recording.await?;
+    Ok(RecordedTransaction { tx, recorded })
 }
 
 /// Returns the state of a message that a mark hits. Its id can belong to the message that has replaced it.
@@ -273,35 +257,21 @@ pub(super) const fn with_mark(recorded: Recorded) -> Recorded {
 
 /// Begins sqlx's transaction, sets its guard, and records a new message, all in one round trip.
 ///
-/// Returns `None` if the message's id is taken, if the query `marks` has a row, or if the connection was dead. Nothing is
-/// open then, and separate statements handle these cases.
+/// Returns `None` if the message's id is taken, or if the connection was dead. Nothing is open then, and separate statements handle these cases.
 async fn begin_with_row(
     store: &SeaOrm,
     isolation: Option<IsolationLevel>,
     writer: &InboxWriter,
     message: MessageKey,
-    marks: Option<&str>,
 ) -> Result<Option<AnyTransaction>, StoreError> {
-    const NOT_NULL_VIOLATION: &str = "23502";
     let connection = combined_begin::acquire(store).await?;
     // The statements depend on what the pool has learned from its first connection.
     let opening = handler_commit::after_begin(store, writer);
-    // sqlx's `begin_with` returns no number of rows, so a copy and a cancellation must cause an error.
-    let now = store.now();
-    let processed_at = match marks {
-        Some(marks) => format!("CASE WHEN NOT EXISTS ({marks}) THEN {now} END"),
-        None => now,
-    };
-    let insert = literal_insert(store, writer, NewInboxRow::of(message), &processed_at);
-    let is_cancelled =
-        |error: &DbErr| DatabaseError::from(error).code() == Some(NOT_NULL_VIOLATION);
+    // sqlx's `begin_with` returns no number of rows, so a copy must cause an error.
+    let insert = literal_insert(store, writer, NewInboxRow::of(message));
     let statements = format!("{opening}; {insert}");
     match connection.begin(isolation, &statements, ROW_WAIT).await {
-        Err(error)
-            if is_duplicate(&error)
-                || is_cancelled(&error)
-                || guard::lost_its_connection(&error) =>
-        {
+        Err(error) if is_duplicate(&error) || guard::lost_its_connection(&error) => {
             store.connections.replace_if_stale(&error);
             Ok(None)
         }
@@ -344,13 +314,8 @@ async fn guard_and_record(
 ) -> Result<Vec<Recorded>, StoreError> {
     let [message] = messages else {
         let guarded = tx.execute_unprepared(opening).await;
-        let guarded = guarded.map_err(|error| failed(guard::BEGIN, &error))?;
-        let mut recorded = store.record(tx, writer, messages).await?;
-        // SQLite reports the rows of an earlier statement, and `begin` reads its marks separately.
-        if store.dialect().has_server() && guarded.rows_affected() > 0 {
-            recorded = recorded.into_iter().map(with_mark).collect();
-        }
-        return Ok(recorded);
+        guarded.map_err(|error| failed(guard::BEGIN, &error))?;
+        return store.record(tx, writer, messages).await;
     };
     let recorded = guard_and_record_one(store, tx, opening, writer, *message).await;
     Ok(vec![finish_recording(store, recorded)?])
@@ -673,7 +638,7 @@ async fn guard_and_insert(
         let inserted = insert(store, tx, writer, &[row]).await?;
         return Ok(inserted.contains(&row.id).then_some(Recorded::New));
     }
-    let insert = literal_insert(store, writer, row, &store.now());
+    let insert = literal_insert(store, writer, row);
     let skip_duplicates = dialect.skip_duplicates().unwrap_or_default();
     // The tag is an SQL comment by which outbox finds this statement among the server's running statements, to cancel
     // it. The tag occurs twice, because PostgreSQL lists the whole text, and MySQL lists only the INSERT.
@@ -685,21 +650,14 @@ async fn guard_and_insert(
         Err(error) => return Err(error),
     };
     Ok(match rows {
-        // The further rows are those of `count_marks`.
-        2.. => Some(Recorded::Cancelled),
         // Without the clause, a copy fails. The sum of rows is not probed on such a database, so no effect may depend on it.
         0 if dialect.skip_duplicates().is_some() => None,
         _ => Some(Recorded::New),
     })
 }
 
-/// Returns a plain INSERT of `row` without parameters. `processed_at` is an SQL expression.
-fn literal_insert(
-    store: &SeaOrm,
-    writer: &InboxWriter,
-    row: NewInboxRow,
-    processed_at: &str,
-) -> String {
+/// Returns a plain INSERT of `row` without parameters.
+fn literal_insert(store: &SeaOrm, writer: &InboxWriter, row: NewInboxRow) -> String {
     let backend = store.dialect().backend();
     let (tenant_column, tenant) = match row.tenant {
         Some(tenant) => (
@@ -710,7 +668,8 @@ fn literal_insert(
     };
     format!(
         "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at{tenant_column}) \
-         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {processed_at}{tenant})",
+         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now}{tenant})",
+        now = store.now(),
         inbox = store.tables().inbox,
         id = literal::id(backend, row.id),
         fingerprint = literal::id(backend, row.fingerprint),

@@ -77,11 +77,7 @@ pub(super) async fn checkpoint(
     let checked = match next {
         Some(message) => Box::pin(guard_and_record_one(store, tx, &sql, writer, message))
             .await
-            .map(|recorded| match recorded {
-                // `begin` has looked for cancellations. The further rows of this text are those of `finish_rows`.
-                Recorded::Cancelled => Some(Recorded::New),
-                other => Some(other),
-            }),
+            .map(Some),
         None => tx.execute_unprepared(&sql).await.map(|_| None),
     };
     Failpoint::after(|| format!("{CHECK}: SAVEPOINT")).passed();

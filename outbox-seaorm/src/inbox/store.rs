@@ -234,7 +234,7 @@ impl InboxStore for SeaOrm {
         consumer: &str,
         messages: &[MessageKey],
     ) -> Result<Vec<MessageKey>, StoreError> {
-        cancel::marked(self, consumer, messages).await
+        cancel::marked(self, None, consumer, messages).await
     }
 
     async fn record_cancelled(
@@ -465,11 +465,5 @@ fn early_end(store: &SeaOrm, state: StateAtRollback, failure: CallFailure) -> Op
 }
 
 fn coalesced_rows(messages: &[MessageKey]) -> Vec<CoalescedRow> {
-    let row = |message: &MessageKey| CoalescedRow {
-        message_id: message.id(),
-        token: message.fingerprint(),
-        copy_id: None,
-        tenant: message.tenant(),
-    };
-    messages.iter().map(row).collect()
+    messages.iter().map(CoalescedRow::of).collect()
 }

@@ -88,6 +88,13 @@ impl SeaOrm {
         }
     }
 
+    /// Returns the [`listener`](Self::listener) if it would report a service's first cancellation.
+    pub(crate) fn cancellation_listener(&self) -> Option<Arc<ListenerTask>> {
+        let has_channels =
+            self.dialect().notification_method() == Some(NotificationMethod::ListenNotify);
+        has_channels.then(|| self.listener()).flatten()
+    }
+
     /// Returns the task that receives notifications, and starts it if necessary. The task runs while any caller keeps
     /// the result. Returns `None` if outbox may use only the user's pool, because the task would need a separate
     /// connection.

@@ -275,30 +275,3 @@ pub(crate) fn hit_query(store: &Db, consumer: &str, message: MessageKey) -> Frag
         None => sql!("SELECT 1 FROM {marks}"),
     }
 }
-
-/// Returns a query without parameters that has a row if a mark hits one of `messages`. Such a query can share a round trip.
-pub(crate) fn literal_query(store: &Db, consumer: &str, messages: &[MessageKey]) -> String {
-    let literal = |id| literal::id(store.dialect().backend(), id);
-    let ids = Vec::from_iter(messages.iter().map(|message| literal(message.id()))).join(", ");
-    // The messages of a call have one tenant.
-    let tenant = messages.first().and_then(MessageKey::tenant);
-    let and_own = tenant::and_fits_literal(store.dialect().backend(), "job_tenant", tenant);
-    let query = format!(
-        "SELECT 1 FROM {}{and_own}",
-        marks(store, consumer, &sql!("{ids}")).sql
-    );
-    if messages
-        .iter()
-        .all(|message| message.after_cancellation().is_none())
-    {
-        return query;
-    }
-    let hits = messages.iter().map(|message| {
-        let id = literal(message.id());
-        match message.after_cancellation().map(literal) {
-            Some(seen) => format!("message_id = {id} AND attempt_id > {seen}"),
-            None => format!("message_id = {id}"),
-        }
-    });
-    format!("{query} AND ({})", Vec::from_iter(hits).join(" OR "))
-}

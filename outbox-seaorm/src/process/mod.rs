@@ -135,11 +135,7 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn operator_state(&self) -> Result<OperatorState, StoreError> {
-        let usage = &self.inner.job_usage;
-        let watch = usage.current_watch();
-        let state = self.read_operator_state().await?;
-        usage.observe(self.service.name().unwrap_or_default(), &state, watch);
-        Ok(state)
+        self.read_operator_state().await
     }
 
     async fn redeliver_cancelled(

@@ -1,12 +1,10 @@
 //! Remembers which services of a store use cancellations.
 //!
-//! The statement that begins a handler's transaction is not prepared. A search for cancellations in that statement costs
-//! PostgreSQL about as much as a further statement, so a service that never cancels leaves the search out. That is safe only
-//! while a notification would report the service's first cancellation at once.
+//! A service that never cancels leaves out the search for cancellations before each handler. That is safe only while a notification
+//! would report the service's first cancellation at once.
 
 use std::collections::HashSet;
 
-use outbox_core::store::OperatorState;
 use parking_lot::RwLock;
 
 /// The `kind` of a row of `outbox_job` that requests a cancellation.
@@ -36,17 +34,15 @@ impl JobUsage {
         self.0.read().current
     }
 
-    /// Records the result of a query of `service`, which has begun during `watch`.
-    pub(crate) fn observe(&self, service: &str, state: &OperatorState, watch: Option<Watch>) {
+    /// Records that a query, which has begun during `watch`, has found no cancellation of `service`.
+    pub(crate) fn observe_no_mark(&self, service: &str, watch: Option<Watch>) {
         let mut services = self.0.write();
-        if state.has_jobs {
-            services.using.insert(service.to_owned());
-        } else if watch.is_some() && watch == services.current {
+        if watch.is_some() && watch == services.current {
             services.checked.insert(service.to_owned());
         }
     }
 
-    /// Records that this process or another one writes a cancellation for `service`.
+    /// Records that this process or another one writes or has written a cancellation for `service`.
     pub(crate) fn announce(&self, service: &str) {
         self.0.write().using.insert(service.to_owned());
     }

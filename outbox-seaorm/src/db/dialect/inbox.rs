@@ -17,12 +17,6 @@ pub(crate) trait InboxSql {
         None
     }
 
-    /// Returns statements whose rows add up to at least 2 with an inserted inbox row if the query `marks` has a row, and
-    /// otherwise to 0. They come first in a handler's transaction, and keep no lock. `None` if queries need no round trip.
-    fn count_marks(&self, _marks: &str) -> Option<String> {
-        None
-    }
-
     /// Returns the statements that make a handler's own `COMMIT` fail, if the database can refuse a commit.
     fn commit_blocker(&self) -> Option<CommitBlocker> {
         None

@@ -11,14 +11,6 @@ impl InboxSql for MySql {
         None
     }
 
-    /// `INTO` makes the query count its row. The query fixes a snapshot, or at SERIALIZABLE takes locks, so the transaction
-    /// begins again after it. Otherwise the handler would read older rows than it does without outbox.
-    fn count_marks(&self, marks: &str) -> Option<String> {
-        Some(format!(
-            "SELECT 1 INTO @outbox_marked FROM DUAL WHERE EXISTS ({marks}); COMMIT AND CHAIN"
-        ))
-    }
-
     /// Without the hint, MySQL would scan a small table, and so wait for rows that other transactions have locked.
     fn finish_rows_hint(&self) -> &'static str {
         " FORCE INDEX (PRIMARY)"

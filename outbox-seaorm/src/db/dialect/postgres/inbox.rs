@@ -23,13 +23,6 @@ impl InboxSql for Postgres {
         })
     }
 
-    /// The result has two rows, because the INSERT of a copy counts none.
-    fn count_marks(&self, marks: &str) -> Option<String> {
-        Some(format!(
-            "SELECT FROM (VALUES (1), (2)) AS twice WHERE EXISTS ({marks})"
-        ))
-    }
-
     /// The rollback restores the modes, and the commit runs each trigger again (`AfterTriggerEndSubXact` in the server's `trigger.c`).
     fn check_deferred(&self) -> Option<&'static str> {
         Some("SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO SAVEPOINT outbox_guard")
