@@ -307,11 +307,14 @@ impl<S: RuntimeStore> Fetcher<S> {
             ..
         } = &*self.consumer;
         let spec = settings.spec();
-        self.feed == FeedKind::Durable
-            && matches!(broker, Broker::Direct(_))
+        let pulls_single_messages = match self.feed {
+            FeedKind::Durable => matches!(broker, Broker::Direct(_)) && settings.grouping.size == 1,
+            FeedKind::Replays => true,
+            FeedKind::Instance => false,
+        };
+        pulls_single_messages
             && spec.delivery_mode() == DeliveryMode::Plain
             && spec.ack_wait >= MIN_ACK_WAIT
-            && settings.grouping.size == 1
             && rate_limiter.is_none()
     }
 

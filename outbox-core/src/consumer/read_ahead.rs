@@ -1,4 +1,4 @@
-//! A consumer with fast handlers asks a direct broker for more messages than it can start, so that one pull serves many messages.
+//! A consumer with fast handlers asks a direct broker, and its replays, for more messages than it can start, so that one pull serves many messages.
 //!
 //! The *surplus* waits in this process without heartbeats. The fetch loop returns it to the broker if the handlers slow down.
 

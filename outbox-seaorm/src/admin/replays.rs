@@ -3,7 +3,10 @@
 //! The canary is the first few dead letters, which are replayed as a test. The operator's process waits for their
 //! results, and then gives each other letter a due time. Consumers and relays take the letters that are due.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use outbox_core::{
     broker::{DeadLetterId, DeadReason},
@@ -29,11 +32,8 @@ use super::{
     },
 };
 use crate::{
-    audit::entry::{AuditKey, ChangeState},
-    db::system_transaction::SystemTransaction,
-    dead_letter::replay::schedule,
-    outbox::held,
-    queue::queue_row,
+    audit::entry::ChangeState, db::system_transaction::SystemTransaction,
+    dead_letter::replay::schedule, outbox::held, queue::queue_row,
 };
 
 /// The longest wait for the result of the canary.
@@ -184,6 +184,7 @@ impl Admin {
             let tx = SystemTransaction::begin(store, "replay dead letters").await?;
             let mut changed = Vec::new();
             let mut skipped = Vec::new();
+            let mut positions: HashMap<_, Vec<_>> = HashMap::new();
             for &(message, position) in page {
                 let delay = per_second.map(|rate| {
                     (Duration::from_secs(scheduled) / rate).saturating_sub(began.elapsed())
@@ -200,7 +201,10 @@ impl Admin {
                     skipped.push(message.id.clone());
                     ChangeState::Skipped
                 };
-                tx.execute(store.change_state_statement(AuditKey { entry, position }, state))
+                positions.entry(state).or_default().push(position);
+            }
+            for (state, positions) in positions {
+                tx.execute(store.change_states_statement(entry, &positions, state))
                     .await?;
             }
             let count = sql::replays::count_scheduled(store, entry, changed.len());

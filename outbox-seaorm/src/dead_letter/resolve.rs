@@ -115,10 +115,13 @@ impl<'a> LockedLetter<'a> {
 
     /// Applies the SQL assignments `changes`, marks the letter's copy as outdated, and commits.
     async fn set(self, changes: Fragment) -> Result<bool, StoreError> {
-        let store = &self.queue.store;
+        let assignments = ending(&self.queue.store, &changes);
+        self.update(assignments).await
+    }
+
+    async fn update(self, assignments: Fragment) -> Result<bool, StoreError> {
         let update = sql!(
-            "UPDATE {store.tables().dead_letter} \
-             SET {changes}, blocking_seq = NULL, paced_by = NULL, {copies::outdate(store)} WHERE number = ${self.number}"
+            "UPDATE {self.queue.store.tables().dead_letter} SET {assignments} WHERE number = ${self.number}"
         );
         self.commit(update).await
     }
@@ -131,13 +134,24 @@ impl<'a> LockedLetter<'a> {
                 sql!("DELETE FROM {db.tables().dead_letter} WHERE number = ${self.number}");
             return self.commit(delete).await;
         }
-        let no_payload: &[u8] = &[];
-        let changes = sql!(
-            "state = 'deleted', discarded_at = {db.now()}, subject = '', headers = '', error = '', first_error = NULL, \
-             payload = ${no_payload}"
-        );
-        self.set(changes).await
+        let assignments = deletion_with_copy(&self.queue.store);
+        self.update(assignments).await
     }
+}
+
+/// Adds to `changes` the SQL assignments that end a letter's replay and its blocking, and that outdate its copy.
+fn ending(store: &SeaOrm, changes: &Fragment) -> Fragment {
+    sql!("{changes}, blocking_seq = NULL, paced_by = NULL, {copies::outdate(store)}")
+}
+
+/// Returns the SQL assignments for a deleted letter whose row must stay until its copy has left the DLQ.
+pub(super) fn deletion_with_copy(store: &SeaOrm) -> Fragment {
+    let no_payload: &[u8] = &[];
+    let changes = sql!(
+        "state = 'deleted', discarded_at = {store.now()}, subject = '', headers = '', error = '', first_error = NULL, \
+         payload = ${no_payload}"
+    );
+    ending(store, &changes)
 }
 
 fn key(letter: &DeadLetter) -> Option<MessageKey> {

@@ -10,12 +10,13 @@ use outbox_core::{
     error::StoreError,
 };
 
-use super::delivery::ReplayDelivery;
+use super::{delivery::ReplayDelivery, handled::HandledReplays};
 use crate::{
     SeaOrm,
     db::{
         Db,
-        dialect::{Fragment, sql},
+        dialect::{Fragment, padded, sql},
+        index_scan::unindexed,
         page,
         system_transaction::SystemTransaction,
     },
@@ -50,18 +51,16 @@ pub(super) async fn claim(
     store: &SeaOrm,
     spec: &ConsumerSpec,
     demand: usize,
+    handled: &HandledReplays,
 ) -> Result<Vec<Delivered>, StoreError> {
-    let table = &store.tables().dead_letter;
     let consumer = store.service.qualify(&spec.name);
     let in_flight = store.inner.in_flight.clone();
     let letters = due_letters(store, &consumer);
     let limit = page::limit(store, CLAIM, &letters, demand).await?;
-    let tx = SystemTransaction::begin_volatile(store, CLAIM).await?;
-    let is_due = is_due(store);
     let select = sql!(
         "SELECT {message::columns(store)}, {replays::COLUMNS}, replay_deliveries FROM {letters} LIMIT ${limit as u64}"
     );
-    let due = tx.fetch(store.statement(select), |row| {
+    let due = store.fetch(CLAIM, store.statement(select), |row| {
         Ok(ClaimCandidate {
             replay: replays::replayed(row)?,
             deliveries: row.get("replay_deliveries")?,
@@ -69,36 +68,67 @@ pub(super) async fn claim(
         })
     });
     let mut due = due.await?;
-    // All processes update the rows in the same order, which prevents deadlocks.
     due.sort_by_key(|candidate| candidate.replay.number);
-    let mut claimed = Vec::new();
-    for ClaimCandidate {
-        replay,
-        deliveries,
-        stored,
-    } in due
-    {
-        let update = sql!(
-            "UPDATE {table} SET replay_deliveries = replay_deliveries + 1, replay_at = {store.after(spec.ack_wait)} \
-             WHERE number = ${replay.number} AND replays = ${replay.count} AND replay_deliveries = ${deliveries} AND {is_due}"
-        );
-        if tx.execute(store.statement(update)).await? > 0 {
-            claimed.push(Delivered {
-                message: stored.message,
-                origin: stored.origin,
-                deliveries: deliveries + 1,
-                replay: Some(replay),
-                handle: Box::new(ReplayDelivery {
-                    store: store.clone(),
-                    consumer: spec.name.clone(),
-                    replay,
-                    ack_wait: spec.ack_wait,
-                    _in_flight: in_flight.clone(),
-                }),
-            });
-        }
+    let claimed = take(store, due, spec.ack_wait).await?;
+    let deliver = |ClaimCandidate {
+                       replay,
+                       deliveries,
+                       stored,
+                   }| Delivered {
+        message: stored.message,
+        origin: stored.origin,
+        deliveries: deliveries + 1,
+        replay: Some(replay),
+        handle: Box::new(ReplayDelivery {
+            store: store.clone(),
+            consumer: spec.name.clone(),
+            replay,
+            ack_wait: spec.ack_wait,
+            handled: handled.clone(),
+            _in_flight: in_flight.clone(),
+        }),
+    };
+    Ok(claimed.into_iter().map(deliver).collect())
+}
+
+/// Postpones those of the `due` letters that have not changed since they were read, and returns them.
+async fn take(
+    store: &SeaOrm,
+    mut due: Vec<ClaimCandidate>,
+    ack_wait: Duration,
+) -> Result<Vec<ClaimCandidate>, StoreError> {
+    if due.is_empty() {
+        return Ok(due);
     }
-    tx.commit().await.map(|()| claimed)
+    let table = &store.tables().dead_letter;
+    let among = |letters: &[ClaimCandidate]| {
+        let numbers = Vec::from_iter(letters.iter().map(|letter| letter.replay.number));
+        sql!("number IN ({Fragment::list(padded(&numbers))})")
+    };
+    let tx = SystemTransaction::begin_volatile(store, CLAIM).await?;
+    // All processes lock the rows in the same order, which prevents deadlocks.
+    let is_due = unindexed(&sql!("{is_due(store)}"));
+    let select = sql!(
+        "SELECT number, replays, replay_deliveries FROM {table} WHERE {among(&due)} AND {is_due} ORDER BY number{store.dialect().for_update()}"
+    );
+    let locked = tx.fetch(store.statement(select), |row| {
+        Ok((
+            row.get::<u64>("number")?,
+            row.get::<u32>("replays")?,
+            row.get::<u64>("replay_deliveries")?,
+        ))
+    });
+    let locked = locked.await?;
+    due.retain(|letter| {
+        locked.contains(&(letter.replay.number, letter.replay.count, letter.deliveries))
+    });
+    if !due.is_empty() {
+        let update = sql!(
+            "UPDATE {table} SET replay_deliveries = replay_deliveries + 1, replay_at = {store.after(ack_wait)} WHERE {among(&due)}"
+        );
+        tx.execute(store.statement(update)).await?;
+    }
+    tx.commit().await.map(|()| due)
 }
 
 /// The due times of a consumer's replays.

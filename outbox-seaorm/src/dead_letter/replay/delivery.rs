@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_core::broker::{BrokerError, DeliveryHandle, Replayed};
 
-use super::schedule;
+use super::{handled::HandledReplays, schedule};
 use crate::{
     SeaOrm,
     db::dialect::sql,
@@ -24,6 +24,7 @@ pub(super) struct ReplayDelivery {
     pub(super) consumer: String,
     pub(super) replay: Replayed,
     pub(super) ack_wait: Duration,
+    pub(super) handled: HandledReplays,
     pub(super) _in_flight: InFlightToken,
 }
 
@@ -42,6 +43,9 @@ impl DeliveryHandle for ReplayDelivery {
     }
 
     async fn ack(&self) -> Result<(), BrokerError> {
+        if self.handled.ask(self.replay).await == Some(true) {
+            return Ok(());
+        }
         let queue = Queue::named(&self.store, self.store.service.qualify(&self.consumer));
         resolve::handled(&queue, self.replay)
             .await

@@ -4,6 +4,7 @@
 
 mod claim;
 pub(crate) mod delivery;
+mod handled;
 mod pace;
 mod requeue;
 pub(crate) mod schedule;

@@ -18,8 +18,15 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{claim, pace, requeue, schedule};
-use crate::{SeaOrm, db::clock::Clock, queue::broker_error, state::prefetch::PrefetchBuffer};
+use super::{
+    claim,
+    handled::{self, HandledReplays},
+    pace, requeue, schedule,
+};
+use crate::{
+    SeaOrm, db::clock::Clock, notify::ListenerTask, queue::broker_error,
+    state::prefetch::PrefetchBuffer,
+};
 
 /// The result of one poll for due letters.
 #[derive(Debug)]
@@ -56,6 +63,9 @@ pub(crate) struct ReplaySubscription {
     changes: watch::Receiver<Option<Instant>>,
     /// This buffer never gets messages. It only keeps the subscription registered for `wakes`.
     _registration: Arc<PrefetchBuffer>,
+    /// Each durable consumer has this subscription, on each broker. With a listener, its handlers need not search for cancellations.
+    _listener: Option<Arc<ListenerTask>>,
+    handled: HandledReplays,
 }
 
 impl ReplaySubscription {
@@ -76,6 +86,8 @@ impl ReplaySubscription {
             wakes: registration.wakes.subscribe(),
             changes: subscriptions.changes(),
             _registration: registration,
+            _listener: store.cancellation_listener(),
+            handled: handled::start(store),
         }
     }
 
@@ -102,6 +114,7 @@ impl ReplaySubscription {
         let poll = ReplayPoll {
             store: self.store.clone(),
             spec: self.spec.clone(),
+            handled: self.handled.clone(),
             demand,
             changed_at: self.changed_at,
             repairs,
@@ -142,6 +155,7 @@ impl Subscription for ReplaySubscription {
 struct ReplayPoll {
     store: SeaOrm,
     spec: ConsumerSpec,
+    handled: HandledReplays,
     demand: usize,
     /// The consumers of a process share one query for replays. This poll accepts its result only if the query began
     /// after this time.
@@ -184,7 +198,7 @@ impl ReplayPoll {
                 return Ok(PolledReplays::none_until(Instant::now()));
             }
         } else if due.any_is_due {
-            let letters = claim::claim(store, &self.spec, self.demand).await?;
+            let letters = claim::claim(store, &self.spec, self.demand, &self.handled).await?;
             if !letters.is_empty() {
                 return Ok(PolledReplays {
                     letters,
