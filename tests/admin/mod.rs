@@ -6,6 +6,8 @@ mod dashboard;
 mod erasure;
 mod held_events;
 mod incidents;
+#[cfg(feature = "all")]
+mod large_actions;
 mod losses;
 mod pausing;
 mod problems;

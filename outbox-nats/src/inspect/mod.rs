@@ -1,5 +1,6 @@
 //! Answers the read-only queries of operators, about progress, messages, permissions and risky settings.
 
+mod bisect;
 pub(crate) mod found;
 pub(crate) mod permissions;
 pub(crate) mod progress;

@@ -1,7 +1,7 @@
 //! Searches the streams for a message, by its id, its key or its cause.
 //!
-//! JetStream has no index on ids or keys. An id contains the time of its creation, so the search reads the messages
-//! that were stored soon after that time. The messages are read one by one through the API, because a delivery with
+//! JetStream has no index on ids or keys. An id contains the time of its creation, so the search [bisects](bisect) the stream, and then
+//! reads the messages that were stored soon after that time. The messages are read one by one through the API, because a delivery with
 //! headers that async-nats cannot parse would end the connection.
 
 use std::{
@@ -17,6 +17,7 @@ use outbox_core::{
 use time::OffsetDateTime;
 
 use super::{
+    bisect,
     found::describe,
     streams::{EventStream, event_streams},
 };
@@ -69,11 +70,35 @@ async fn search(
     wanted: &MessageQuery,
 ) -> Result<SearchResult<FoundMessage>, ApiError> {
     let durables = own_durables(api, scope, stream).await?;
+    if let MessageQuery::Id(id) = wanted {
+        let near = bisect::candidates(api, &scope.namespace, stream, kept, *id).await?;
+        let result = read(api, scope, stream, near, wanted, &durables).await?;
+        if !result.messages.is_empty() {
+            return Ok(result);
+        }
+    }
     let ranges = match created_at(wanted) {
         Some(created) => vec![range_after(api, stream, kept, created).await?],
         None => waiting_and_latest(kept, &durables),
     };
-    let mut messages = stream::iter(ranges.clone().into_iter().flatten())
+    let sequences = ranges.iter().cloned().flatten().collect();
+    let mut result = read(api, scope, stream, sequences, wanted, &durables).await?;
+    if result.messages.is_empty() || !matches!(wanted, MessageQuery::Id(_)) {
+        result.record_extent(stream, kept, &ranges);
+    }
+    Ok(result)
+}
+
+/// Returns the matches among `sequences`. A search for an id ends at its first match.
+async fn read(
+    api: &Api,
+    scope: &NatsScope,
+    stream: &str,
+    sequences: Vec<u64>,
+    wanted: &MessageQuery,
+    durables: &[OwnDurable],
+) -> Result<SearchResult<FoundMessage>, ApiError> {
+    let mut messages = stream::iter(sequences)
         .map(|sequence| api.message_at(stream, sequence, Part::Whole))
         .buffered(CONCURRENT_READS);
     let mut result = SearchResult::default();
@@ -92,10 +117,9 @@ async fn search(
             .collect();
         result.messages.push(message);
         if matches!(wanted, MessageQuery::Id(_)) {
-            return Ok(result);
+            break;
         }
     }
-    result.record_extent(stream, kept, &ranges);
     Ok(result)
 }
 

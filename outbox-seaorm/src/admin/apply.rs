@@ -207,6 +207,7 @@ impl Admin {
             };
             let is_same_kind = |one: &PlannedMessage, other: &PlannedMessage| {
                 one.is_cancelled_in_consumer() == other.is_cancelled_in_consumer()
+                    && one.only_tenant == other.only_tenant
             };
             for run in page.chunk_by(is_same_kind) {
                 if run.iter().any(PlannedMessage::is_cancelled_in_consumer) {

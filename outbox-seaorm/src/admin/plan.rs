@@ -180,7 +180,7 @@ pub struct PlannedMessage {
     /// The headers that can name the tenant of a message with a key.
     #[serde(skip)]
     pub(super) headers: Headers,
-    /// The hash of the filter's tenant. Another tenant's message with this id is not meant.
+    /// The hash of the filter's tenant, or of the tenant of a message that is named by its id. Another tenant's message with this id is not meant.
     #[serde(skip)]
     pub(super) only_tenant: Option<Uuid>,
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outbox_core::{
-    broker::{FoundMessage, SearchResult, StreamPosition},
+    broker::{FoundMessage, MessageQuery, SearchResult, StreamPosition},
     foreign,
 };
 
@@ -21,6 +21,8 @@ use crate::state::stored::StoredMessage;
 /// The most messages that a listing reads per queue or durable. JetStream needs one request per message.
 const MAX_READ: usize = 10_000;
 const CONCURRENT_READS: usize = 32;
+/// The most ids that are searched one by one. Each search takes some dozen requests.
+const MAX_LOCATED: usize = 100;
 
 /// The place from which a message of a consumer's backlog can be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +100,52 @@ impl Admin {
         &self,
         consumer: Option<&str>,
         limit: usize,
+        visit: impl FnMut(PendingMessage, BacklogPlace) + Send,
+    ) -> Result<Vec<String>, AdminError> {
+        self.visit_backlog_with(consumer, limit, None, visit).await
+    }
+
+    /// Finds a few messages in the broker's streams by their ids, once per consumer that may still get them. Returns `None` if
+    /// the backlog has to be read instead.
+    pub(super) async fn locate_in_streams(
+        &self,
+        wanted: impl ExactSizeIterator<Item = &MessageRef>,
+    ) -> Result<Option<Vec<FoundMessage>>, AdminError> {
+        self.check_broker().await?;
+        let Some(direct) = self.direct().await?.filter(|_| wanted.len() <= MAX_LOCATED) else {
+            return Ok(None);
+        };
+        let mut located = Vec::new();
+        for wanted in wanted {
+            let MessageRef::Message { id, .. } = wanted else {
+                continue;
+            };
+            let query = MessageQuery::Id(*id);
+            if query.created_at().is_none() {
+                return Ok(None);
+            }
+            let found = direct.find(&query).await?.messages;
+            // An earlier message can have had the id.
+            if found.iter().all(|found| found.waits_for.is_empty()) {
+                return Ok(None);
+            }
+            for found in &found {
+                let for_one = |consumer: &String| FoundMessage {
+                    waits_for: vec![consumer.clone()],
+                    ..found.clone()
+                };
+                located.extend(found.waits_for.iter().map(for_one));
+            }
+        }
+        Ok(Some(located))
+    }
+
+    /// Works like [`visit_backlog`](Self::visit_backlog). With `located`, it visits these messages in place of the broker's backlog.
+    pub(super) async fn visit_backlog_with(
+        &self,
+        consumer: Option<&str>,
+        limit: usize,
+        located: Option<Vec<FoundMessage>>,
         mut visit: impl FnMut(PendingMessage, BacklogPlace) + Send,
     ) -> Result<Vec<String>, AdminError> {
         self.check_broker().await?;
@@ -116,9 +164,14 @@ impl Admin {
                 };
                 visit_found(found, place);
             };
-            gaps = direct
-                .visit_waiting(consumer, limit, &mut in_stream)
-                .await?;
+            match located {
+                Some(located) => located.into_iter().for_each(in_stream),
+                None => {
+                    gaps = direct
+                        .visit_waiting(consumer, limit, &mut in_stream)
+                        .await?
+                }
+            }
         }
         let in_queue =
             |QueuedMessage { seq, message }| visit_found(message, BacklogPlace::Queue(seq));

@@ -1,7 +1,6 @@
-//! Removes cancelled messages from the queue of a consumer with chains.
+//! Removes cancelled messages from a queue.
 //!
-//! Such a consumer drops the cancelled messages of a key or tenant one by one. The next message of that key or tenant
-//! would wait minutes for a large cancelled backlog.
+//! The consumer would need a transaction to drop each of them, and its next message would wait for a large cancelled backlog.
 
 use std::collections::HashMap;
 
@@ -11,7 +10,7 @@ use uuid::Uuid;
 use super::{
     consumer_queue::Queue,
     message::LETTERS,
-    queue_row::{self, QueueState},
+    queue_row::{self, QueueRow, QueueState},
 };
 use crate::db::{dialect::sql, system_transaction::SystemTransaction};
 
@@ -63,5 +62,44 @@ pub(crate) async fn remove(
     if !seqs.is_empty() {
         queue.delete(&tx, &seqs, None).await?;
     }
+    skip_removed_in(queue, &tx, row).await?;
     tx.commit().await
+}
+
+/// Moves the queue's position to its next message. Each fetch would otherwise claim only a few numbers of removed messages.
+pub(crate) async fn skip_removed(queue: &Queue) -> Result<(), StoreError> {
+    let tx = SystemTransaction::begin_volatile(&queue.store, REMOVE).await?;
+    if let Some(row) = queue_row::lock(&tx, &queue.name)
+        .await?
+        .filter(|row| row.state == QueueState::Live)
+    {
+        skip_removed_in(queue, &tx, row).await?;
+    }
+    tx.commit().await
+}
+
+async fn skip_removed_in(
+    queue: &Queue,
+    tx: &SystemTransaction<'_>,
+    mut row: QueueRow,
+) -> Result<(), StoreError> {
+    let store = &queue.store;
+    let select = sql!(
+        "SELECT MIN(seq) AS next_seq FROM {store.tables().queue_message} WHERE queue = ${queue.name} AND seq > ${row.delivered_seq}"
+    );
+    let next = tx
+        .fetch(store.statement(select), |row| {
+            row.get::<Option<i64>>("next_seq")
+        })
+        .await?;
+    let last_removed = next
+        .into_iter()
+        .flatten()
+        .next()
+        .map_or(row.last_seq, |seq| seq - 1);
+    if last_removed > row.delivered_seq {
+        row.delivered_seq = last_removed;
+        tx.execute(row.update(store)).await?;
+    }
+    Ok(())
 }

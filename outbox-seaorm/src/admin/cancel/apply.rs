@@ -29,8 +29,6 @@ use crate::{
 
 /// The error in the letter of a cancelled message.
 pub(in crate::admin) const CANCELLED_ERROR: &str = "an operator has cancelled this message";
-/// The most messages whose payloads are in memory at once.
-const LOADED: usize = 128;
 
 impl Admin {
     /// Cancels `messages` for the action with this audit `entry`. Returns the result for each of them.
@@ -52,23 +50,21 @@ impl Admin {
         };
         let by_consumer = by_inbox(messages, &recorded);
         for ((consumer, inbox), own) in &by_consumer {
-            for chunk in own.chunks(LOADED) {
-                let seqs = Vec::from_iter(chunk.iter().copied().filter_map(queue_seq));
-                let sizes = queued::sizes(store, consumer, &seqs).await?;
-                let pages = page::split(chunk, PAGE_BYTES, |message| match &message.location {
-                    MessageLocation::Waiting(BacklogPlace::Queue(seq)) => {
-                        sizes.get(seq).copied().unwrap_or_default()
-                    }
-                    MessageLocation::Waiting(BacklogPlace::Stream { size, .. }) => *size,
-                    _ => 0,
-                });
-                for page in pages {
-                    let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
-                    let mut letters = self.letters_of_waiting(consumer, page).await?;
-                    state_tenants(&consumers, consumer, &mut letters);
-                    self.fail_waiting_requests(&mut letters).await?;
-                    in_consumer(consumer, inbox).cancel(&ids, &letters).await?;
+            let seqs = Vec::from_iter(own.iter().copied().filter_map(queue_seq));
+            let sizes = queued::sizes(store, consumer, &seqs).await?;
+            let pages = page::split(own, PAGE_BYTES, |message| match &message.location {
+                MessageLocation::Waiting(BacklogPlace::Queue(seq)) => {
+                    sizes.get(seq).copied().unwrap_or_default()
                 }
+                MessageLocation::Waiting(BacklogPlace::Stream { size, .. }) => *size,
+                _ => 0,
+            });
+            for page in pages {
+                let ids = Vec::from_iter(page.iter().filter_map(|message| message.message_id));
+                let mut letters = self.letters_of_waiting(consumer, page).await?;
+                state_tenants(&consumers, consumer, &mut letters);
+                self.fail_waiting_requests(&mut letters).await?;
+                in_consumer(consumer, inbox).cancel(&ids, &letters).await?;
             }
         }
 
@@ -108,7 +104,7 @@ impl Admin {
         Ok(messages.iter().map(result).collect())
     }
 
-    /// Removes `cancelled` messages from the queue of `consumer`, if later messages would wait for each of them.
+    /// Removes `cancelled` messages from the queue of `consumer`.
     async fn remove_from_queue(
         &self,
         consumer: &str,
@@ -124,7 +120,7 @@ impl Admin {
         let descriptions = self.latest_descriptions().await?;
         // With `latest_per_key`, a later message replaces the cancelled ones of its series at once.
         let description = descriptions.get(consumer);
-        if description.is_some_and(|consumer| consumer.has_chains() && !consumer.latest_per_key) {
+        if description.is_some_and(|consumer| !consumer.latest_per_key) {
             let store = self.store();
             let queue = Queue::named(store, store.service.qualify(consumer));
             queue::cancelled::remove(&queue, &queued).await?;

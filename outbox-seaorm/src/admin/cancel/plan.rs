@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::admin::{
     error::AdminError,
     handle::Admin,
-    matcher::Matcher,
+    matcher::{Matcher, tenant_of},
     message_state::MessageState,
     messages::SEARCHED,
     pending::PendingMessage,
@@ -98,6 +98,8 @@ struct CancelSearch {
     consumers: BTreeMap<String, ConsumerDescription>,
     /// The service has never run, so its consumers are unknown.
     is_new_service: bool,
+    /// The operator has named the messages, and no filter.
+    is_by_ids: bool,
     /// The messages that the heartbeats list as running, whether they are wanted or not.
     running: HashSet<MessageRef>,
     found: HashMap<MessageRef, DatedMessage>,
@@ -141,11 +143,22 @@ impl CancelSearch {
             }
             _ => MessageLocation::InConsumer,
         };
+        // The plan lists one message per id, so an id must not also hit the message of another tenant.
+        let tenant = head.filter(|_| self.is_by_ids).and_then(|head| {
+            tenant_of(
+                &self.consumers,
+                Some(name),
+                &message.event_type,
+                &head.subject,
+                &head.headers,
+            )
+        });
         let dated = DatedMessage {
             since: message.since,
             position: self.found.len(),
             message: PlannedMessage {
                 location,
+                only_tenant: tenant.as_deref().map(outbox_core::tenant::id),
                 ..PlannedMessage::of_pending(message)
             },
         };
@@ -250,6 +263,7 @@ impl Admin {
             .await?;
         let mut search = CancelSearch {
             consumers: self.latest_descriptions().await?,
+            is_by_ids: wanted.filter().is_none(),
             is_new_service: self.own_processes().await?.is_empty(),
             running: running.iter().map(|message| message.id.clone()).collect(),
             found: HashMap::new(),
@@ -380,6 +394,10 @@ impl Admin {
         if needs_only_ids {
             return Ok(());
         }
+        let located = match wanted {
+            WantedMessages::Ids(ids) => self.locate_in_streams(ids.iter().copied()).await?,
+            WantedMessages::Matching(_) => None,
+        };
         let visit = |message: PendingMessage, place| {
             if listed_ids.contains(&message.id) || narrow_state.is_none() && wanted.takes(&message)
             {
@@ -387,7 +405,7 @@ impl Admin {
             }
         };
         let gaps = self
-            .visit_backlog(wanted.consumer(), MAX_READ, visit)
+            .visit_backlog_with(wanted.consumer(), MAX_READ, located, visit)
             .await?;
         if wanted.filter().is_some() && narrow_state.is_none() {
             search.add_gaps(gaps);

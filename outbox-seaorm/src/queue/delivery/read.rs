@@ -13,6 +13,7 @@ use crate::{
         page::{self, PAGE_BYTES, message_size},
     },
     queue::{
+        cancelled,
         consumer_queue::{MessageSize, Queue},
         message, replays,
     },
@@ -75,6 +76,9 @@ pub(super) async fn read_page(
     }
     if !others.is_empty() {
         delete_orphaned_claims(queue, &others).await?;
+        if messages.is_empty() {
+            cancelled::skip_removed(queue).await?;
+        }
     }
     replays::identify(store, &mut messages).await?;
     Ok(ClaimedPage { messages, unread })
