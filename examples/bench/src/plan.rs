@@ -12,14 +12,14 @@ outbox-bench [SCENARIO..] [--peers PROGRAM] [--only WORDS] [--workers N] [--seco
 Scenarios of a complete run, which is the default:
     jetstream publish drain consume latency statements costs processes steady backlog
 On request:
-    river kept limits replies sagas hour
+    river kept limits operations replies sagas hour
 
 --peers    the program that examples/bench/peers builds. Without it, only outbox is measured
 --only     measures only the cases whose names contain all these words, such as 'outbox nearby' or 'JetStream ordered'
 --workers  the workers of each library (default: its best of 16, 100, 500 and 2000)
 --seconds  the length of steady traffic (default: 30), which its rounds share. The lengths of `processes`, `costs`, `kept`, `limits` and `hour` change with it
 --rounds   how often a speed is measured (default: 5 for `jetstream`, `steady`, `drain`, `kept` and `limits`, otherwise 2)
---write    writes the tables and the plot into the docs, after a complete run, `jetstream`, `steady backlog`, `river`, `kept`, `limits`, `replies`, `sagas` or `hour`";
+--write    writes the tables and the plot into the docs, after a complete run, `jetstream`, `steady backlog`, `river`, `kept`, `limits`, `operations`, `replies`, `sagas` or `hour`";
 
 const SCENARIOS: [&str; 10] = [
     "jetstream",
@@ -83,7 +83,7 @@ impl Plan {
         let is_publishable = match Vec::from_iter(scenarios.iter().map(String::as_str))[..] {
             [] => peers.is_some() && cfg!(feature = "rabbitmq"),
             ["steady", "backlog"] | ["river"] => peers.is_some(),
-            ["jetstream" | "kept" | "limits" | "replies" | "sagas" | "hour"] => true,
+            ["jetstream" | "kept" | "limits" | "operations" | "replies" | "sagas" | "hour"] => true,
             _ => false,
         };
         let default = Self {
@@ -91,7 +91,7 @@ impl Plan {
             ..default
         };
         if write && (plan != default || !is_publishable) {
-            return Err("`--write` needs the default lengths and rounds, and `--peers` unless it follows `jetstream`, `kept`, `limits`, `replies`, `sagas` or `hour`. A complete run needs `--features rabbitmq`".into());
+            return Err("`--write` needs the default lengths and rounds, and `--peers` unless it follows `jetstream`, `kept`, `limits`, `operations`, `replies`, `sagas` or `hour`. A complete run needs `--features rabbitmq`".into());
         }
         if scenarios.is_empty() {
             scenarios = SCENARIOS.map(String::from).into();

@@ -12,7 +12,10 @@ use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement};
 
 use crate::{
     event::publish_many,
-    traffic::driver::{Load, Outcome, Run},
+    traffic::{
+        driver::{Load, Outcome, Run},
+        service::DEFAULT_CONNECTIONS,
+    },
 };
 
 /// The stream.
@@ -205,12 +208,13 @@ impl World {
         }
     }
 
-    /// A run in this database, with as many workers as a consumer has by default.
+    /// A run in this database, with the workers and connections that outbox has by default.
     pub(crate) fn run(&self, load: Load, period: Duration) -> Run {
         Run {
             setup_url: self.url.clone(),
             url: self.url.clone(),
             workers: 10,
+            connections: DEFAULT_CONNECTIONS,
             load,
             period,
         }

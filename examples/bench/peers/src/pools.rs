@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sqlx::{PgPool, Postgres, Transaction, postgres::PgPoolOptions};
 
-use crate::driver::{ANALYZE, CONNECTIONS, ORDER, Outcome, Run, WRITERS};
+use crate::driver::{ANALYZE, ORDER, Outcome, Run, WRITERS};
 
 /// How often a library polls the database. With their defaults, some would idle while the writers wait for them.
 pub(crate) const POLL: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ impl Pools {
         Ok(Self {
             setup: pool(&run.setup_url, 4)?,
             writers: pool(&run.url, WRITERS)?,
-            workers: pool(&run.url, CONNECTIONS)?,
+            workers: pool(&run.url, run.connections)?,
         })
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sqlx_awa::postgres::{PgPool, PgPoolOptions};
 
 use crate::driver::{
-    ANALYZE, BODY, CONNECTIONS, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
+    ANALYZE, BODY, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
 };
 use crate::pools::POLL;
 
@@ -106,7 +106,7 @@ impl Library for Awa {
     }
 
     async fn start(&self, run: &Run) -> Outcome {
-        let client = client(pool(&run.url, CONNECTIONS)?, "default", run.workers)?;
+        let client = client(pool(&run.url, run.connections)?, "default", run.workers)?;
         Ok(self.client.get_or_init(|| client).start().await?)
     }
 }

@@ -18,6 +18,8 @@ use crate::{
 };
 
 const WORKERS: [u32; 4] = [16, 100, 500, 2_000];
+/// The connections of each library, including those of its handlers.
+const CONNECTIONS: u32 = 36;
 /// The length of a run that only chooses the number of workers.
 const SHORT_RUN: Duration = Duration::from_secs(2);
 /// Orders per second while latency is measured. Each library must keep up with them.
@@ -26,14 +28,14 @@ const FIXED_RATE: u32 = 100;
 const DELAY: Duration = Duration::from_micros(400);
 
 #[derive(Clone, Copy)]
-pub(super) enum Program {
+enum Program {
     Outbox(Mode),
     /// The library's name in the program of the peers.
     Peer(&'static str),
 }
 
 /// A promise, with the names and programs of the libraries that make it.
-pub(super) type Promise = (&'static str, &'static [(&'static str, Program)]);
+type Promise = (&'static str, &'static [(&'static str, Program)]);
 
 /// outbox is the first library of each promise.
 const PROMISES: [Promise; 2] = [
@@ -57,14 +59,14 @@ const PROMISES: [Promise; 2] = [
 ];
 
 #[derive(Clone, Copy)]
-pub(super) struct Network {
-    pub(super) name: &'static str,
+struct Network {
+    name: &'static str,
     has_delay: bool,
     /// The messages of a backlog.
     backlog: usize,
 }
 
-pub(super) const NETWORKS: [Network; 2] = [
+const NETWORKS: [Network; 2] = [
     Network {
         name: "nearby",
         has_delay: false,
@@ -78,14 +80,14 @@ pub(super) const NETWORKS: [Network; 2] = [
 ];
 
 /// A library on one network.
-pub(super) struct Contender {
-    pub(super) name: &'static str,
+struct Contender {
+    name: &'static str,
     promise: &'static str,
     program: Program,
     network: Network,
-    pub(super) workers: u32,
+    workers: u32,
     /// Messages per second in each round.
-    pub(super) rates: Vec<f64>,
+    rates: Vec<f64>,
 }
 
 pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
@@ -134,7 +136,7 @@ pub(crate) async fn backlog(plan: &Plan, report: &mut Report) -> Outcome {
 }
 
 /// Measures the speed of each library, with its best number of workers.
-pub(super) async fn compare(
+async fn compare(
     plan: &Plan,
     promises: &[Promise],
     network: Network,
@@ -185,7 +187,7 @@ pub(super) async fn compare(
 }
 
 impl Contender {
-    pub(super) async fn latency(&self, plan: &Plan) -> Outcome<Sample> {
+    async fn latency(&self, plan: &Plan) -> Outcome<Sample> {
         self.run(plan, Load::Fixed(FIXED_RATE), plan.length / 3)
             .await
     }
@@ -228,6 +230,7 @@ impl Contender {
         let run = Run {
             url,
             workers: self.workers,
+            connections: CONNECTIONS,
             ..world.run(load, period)
         };
         let mut process = match self.program {
@@ -235,7 +238,7 @@ impl Contender {
                 Process::of_outbox(
                     &Service {
                         mode,
-                        large_pool: true,
+
                         ..Service::default()
                     },
                     &run,
@@ -291,7 +294,7 @@ impl Contender {
     }
 }
 
-async fn delaying(world: &World) -> Proxy {
+pub(super) async fn delaying(world: &World) -> Proxy {
     let proxy = Proxy::start(&world.url).await;
     proxy.delay(DELAY);
     proxy

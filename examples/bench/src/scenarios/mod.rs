@@ -9,6 +9,7 @@ pub(crate) mod kept;
 pub(crate) mod latency;
 pub(crate) mod libraries;
 pub(crate) mod limits;
+pub(crate) mod operations;
 pub(crate) mod processes;
 pub(crate) mod publish;
 pub(crate) mod replies;

@@ -1,56 +1,68 @@
-//! Each kind of outbox's transactions against `riverqueue`, in steady traffic with exactly-once effects.
-//!
-//! Single runs have shown leads that did not reproduce. So this scenario has three runs, and each chooses its workers anew.
+//! The broker in the database with its default settings, beside `riverqueue` with its best ones. All effects happen exactly once.
 
-use outbox_tests::Database;
+use std::time::Duration;
 
-use super::libraries::{
-    NETWORKS,
-    Program::{Outbox, Peer},
-    Promise, compare, round_trip,
-};
+use outbox_tests::{Database, Proxy};
+
+use super::libraries::{delaying, round_trip};
 use crate::{
     plan::Plan,
-    report::{Report, median, number, ratios},
+    report::Report,
     traffic::{
         driver::{Load, Outcome},
-        process::Sample,
-        service::Mode,
+        process::Process,
+        service::{DEFAULT_CONNECTIONS, Mode, Service},
+        turns::{self, RUNS, TurnRates, TurnTaker},
     },
     world::World,
 };
 
-const RUNS: usize = 3;
-const ROUNDS_PER_RUN: usize = 3;
-/// A smaller difference is within the noise of a run.
-const NOISE: f64 = 0.05;
+const WORKERS: [u32; 3] = [16, 100, 500];
+/// The turns that only choose the settings of `riverqueue`.
+const TRIAL_TURNS: usize = 3;
 
-/// The others are compared with the first.
-const CONTENDERS: Promise = (
-    "exactly once",
-    &[
-        ("riverqueue", Peer("riverqueue-tx")),
-        ("outbox, sqlx's transaction", Outbox(Mode::Sqlx)),
-        ("outbox, SeaORM's transaction", Outbox(Mode::Inbox)),
-        ("outbox, 32 messages per transaction", Outbox(Mode::Shared)),
-    ],
-);
+const MODES: [(&str, Mode); 4] = [
+    ("outbox, `&AnyTransaction`", Mode::AnyTransaction),
+    ("outbox, `&DatabaseTransaction`", Mode::Inbox),
+    ("outbox, sqlx's transaction", Mode::Sqlx),
+    ("outbox, 32 messages per transaction", Mode::Shared),
+];
 
-/// One contender on one network, in one run.
-struct Measurement {
-    network: &'static str,
+struct Distance {
     name: &'static str,
-    workers: u32,
-    rate: f64,
-    /// The median of the rounds' ratios to `riverqueue`.
-    ratio: f64,
-    latency: Sample,
+    has_delay: bool,
+    /// The connections from which `riverqueue` gets its best number.
+    connections: &'static [u32],
+    turns_per_round: usize,
+}
+
+/// Behind the delay, more connections make each library faster, so all have the same number.
+const DISTANCES: [Distance; 2] = [
+    Distance {
+        name: "nearby",
+        has_delay: false,
+        connections: &[8, DEFAULT_CONNECTIONS, 36],
+        turns_per_round: 2,
+    },
+    Distance {
+        name: "behind the delay",
+        has_delay: true,
+        connections: &[DEFAULT_CONNECTIONS],
+        turns_per_round: 1,
+    },
+];
+
+#[derive(Clone, Copy)]
+enum Entrant {
+    River { workers: u32, connections: u32 },
+    Outbox(Mode),
 }
 
 pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
-    plan.peers.as_ref().ok_or("`river` needs `--peers`")?;
     let world = World::start(Database::Postgres).await?;
-    report.servers.extend(world.versions().await?);
+    report
+        .servers
+        .extend(world.versions().await?.into_iter().take(1));
     let delayed = format!(
         "Behind the delay, a round trip takes {:.1?}.\n",
         round_trip(world).await?
@@ -59,82 +71,102 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
         .blocks
         .insert("delay beside River".to_owned(), delayed);
 
-    let mut plan = plan.clone();
-    plan.length /= u32::try_from(RUNS)?;
-    plan.close_rounds = plan.close_rounds.min(ROUNDS_PER_RUN);
-    let mut runs = Vec::new();
-    for _ in 0..RUNS {
-        runs.push(run(&plan).await?);
-    }
-    for row in 0..runs[0].len() {
-        report.row(
-            "beside River",
-            &cells(&Vec::from_iter(runs.iter().map(|run| &run[row]))),
+    for distance in DISTANCES
+        .iter()
+        .filter(|distance| plan.includes(distance.name))
+    {
+        let river = best_river(plan, distance).await?;
+        let entrants = Vec::from_iter(
+            [river]
+                .into_iter()
+                .chain(MODES.map(|(_, mode)| Entrant::Outbox(mode))),
         );
+        let mut runs = Vec::new();
+        for _ in 0..RUNS {
+            runs.push(
+                run(
+                    plan,
+                    distance,
+                    &entrants,
+                    distance.turns_per_round * plan.close_rounds,
+                )
+                .await?,
+            );
+        }
+        for (index, entrant) in entrants.into_iter().enumerate() {
+            let library = match entrant {
+                Entrant::River {
+                    workers,
+                    connections,
+                } => format!("riverqueue, {workers} workers, {connections} connections"),
+                Entrant::Outbox(_) => MODES[index - 1].0.to_owned(),
+            };
+            let [rate, relative] = turns::cells(&runs, index);
+            report.row(
+                "beside River",
+                &[
+                    ("database", distance.name.to_owned()),
+                    ("library", library),
+                    rate,
+                    relative,
+                ],
+            );
+        }
     }
     Ok(())
 }
 
-async fn run(plan: &Plan) -> Outcome<Vec<Measurement>> {
-    let mut measurements = Vec::new();
-    for network in NETWORKS {
-        // The table of workers belongs to the comparison with all libraries.
-        let all = compare(
-            plan,
-            &[CONTENDERS],
-            network,
-            Load::Highest,
-            &mut Report::default(),
-        )
-        .await?;
-        for contender in &all {
-            let ratio = median(&ratios(&contender.rates, &all[0].rates));
-            println!("{}, {}: {ratio:.2}", contender.name, network.name);
-            measurements.push(Measurement {
-                network: network.name,
-                name: contender.name,
-                workers: contender.workers,
-                rate: median(&contender.rates),
-                ratio,
-                latency: contender.latency(plan).await?,
-            });
+async fn best_river(plan: &Plan, distance: &Distance) -> Outcome<Entrant> {
+    let with_each_workers = |&connections| {
+        WORKERS.map(|workers| Entrant::River {
+            workers,
+            connections,
+        })
+    };
+    let entrants = Vec::from_iter(distance.connections.iter().flat_map(with_each_workers));
+    let rates = run(plan, distance, &entrants, TRIAL_TURNS).await?;
+    let best =
+        (0..entrants.len()).max_by(|&one, &other| rates.ratio(one).total_cmp(&rates.ratio(other)));
+    Ok(entrants[best.unwrap_or_default()])
+}
+
+async fn run(
+    plan: &Plan,
+    distance: &Distance,
+    entrants: &[Entrant],
+    turns: usize,
+) -> Outcome<TurnRates> {
+    let peers = plan.peers.as_ref().ok_or("`river` needs `--peers`")?;
+    let mut proxies: Vec<Proxy> = Vec::new();
+    let mut contenders = Vec::new();
+    for &entrant in entrants {
+        let world = World::start(Database::Postgres).await?;
+        let mut run = world.run(Load::Turns, Duration::ZERO);
+        if distance.has_delay {
+            let proxy = delaying(&world).await;
+            run.url = proxy.through(&world.url);
+            proxies.push(proxy);
         }
+        let process = match entrant {
+            Entrant::River {
+                workers,
+                connections,
+            } => {
+                (run.workers, run.connections) = (workers, connections);
+                Process::start(peers, &["riverqueue-tx"], &run).await?
+            }
+            Entrant::Outbox(mode) => {
+                Process::of_outbox(
+                    &Service {
+                        mode,
+                        ..Service::default()
+                    },
+                    &run,
+                )
+                .await?
+            }
+        };
+        contenders.push(TurnTaker { process, world });
     }
-    Ok(measurements)
-}
-
-fn cells(runs: &[&Measurement]) -> Vec<(&'static str, String)> {
-    let middle = |value: fn(&Measurement) -> f64| {
-        number(median(&Vec::from_iter(runs.iter().copied().map(value))))
-    };
-    let each = |text: fn(&Measurement) -> String| {
-        Vec::from_iter(runs.iter().copied().map(text)).join(", ")
-    };
-    let comparison = match runs[0].name {
-        "riverqueue" => String::new(),
-        _ => format!(
-            "**{}**: {}",
-            verdict(runs),
-            each(|run| format!("{:.2}", run.ratio))
-        ),
-    };
-    vec![
-        ("database", runs[0].network.to_owned()),
-        ("library", runs[0].name.to_owned()),
-        ("workers", each(|run| run.workers.to_string())),
-        ("messages per second", middle(|run| run.rate)),
-        ("relative to riverqueue", comparison),
-        ("median latency", middle(|run| run.latency.median) + " ms"),
-        ("99th percentile", middle(|run| run.latency.p99) + " ms"),
-    ]
-}
-
-fn verdict(runs: &[&Measurement]) -> &'static str {
-    if runs.iter().all(|run| run.ratio > 1.0 + NOISE) {
-        "ahead"
-    } else if runs.iter().all(|run| run.ratio < 1.0 - NOISE) {
-        "behind"
-    } else {
-        "level"
-    }
+    TurnRates::measure(&mut contenders, turns).await
 }

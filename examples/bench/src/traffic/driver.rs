@@ -30,8 +30,6 @@ pub(crate) const ANALYZE: &str = "DO $$ DECLARE t regclass; BEGIN \
 pub(crate) const BODY: usize = 226;
 /// The connections that place orders.
 pub(crate) const WRITERS: u32 = 32;
-/// The connections of a library, including those of its handlers.
-pub(crate) const CONNECTIONS: u32 = 36;
 
 /// The orders of one of the [`Load::Turns`].
 const TURN: usize = 2000;
@@ -53,6 +51,8 @@ pub(crate) struct Run {
     pub(crate) url: String,
     /// How many handlers run at once.
     pub(crate) workers: u32,
+    /// The connections of the library, including those of its handlers.
+    pub(crate) connections: u32,
     pub(crate) load: Load,
     pub(crate) period: Duration,
 }

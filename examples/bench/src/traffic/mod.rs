@@ -3,4 +3,5 @@
 pub(crate) mod driver;
 pub(crate) mod process;
 pub(crate) mod service;
+pub(crate) mod turns;
 pub(crate) mod without_library;

@@ -9,9 +9,7 @@ use outbox::{
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, sqlx};
 use serde::{Deserialize, Serialize};
 
-use super::driver::{
-    self, ANALYZE, CONNECTIONS, EFFECT, Library, ORDER, Outcome, Run, WRITERS, handled,
-};
+use super::driver::{self, ANALYZE, EFFECT, Library, ORDER, Outcome, Run, WRITERS, handled};
 use crate::{
     event::{Placed, publish_many},
     world::execute,
@@ -21,6 +19,8 @@ use crate::{
 pub(crate) const SERVE: &str = "--serve";
 /// The connections that outbox does not use for handlers.
 const SYSTEM_CONNECTIONS: u32 = 4;
+/// The connections that outbox has without a setting.
+pub(crate) const DEFAULT_CONNECTIONS: u32 = 14;
 const SHARED: u32 = 32;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -29,8 +29,7 @@ pub(crate) struct Service {
     /// The URL of NATS or RabbitMQ.
     pub(crate) broker: Option<String>,
     pub(crate) ordered: bool,
-    /// As many connections as the peers have, in place of the default.
-    pub(crate) large_pool: bool,
+
     /// Of the inbox, and of the broker in the database.
     pub(crate) retention: Option<Duration>,
     pub(crate) keep_confirmed: Option<Duration>,
@@ -94,8 +93,8 @@ struct Outbox {
 
 pub(crate) async fn serve(service: Service, run: Run) -> Outcome {
     let mut store = SeaOrm::builder(pool(&run.url, WRITERS).await?);
-    if service.large_pool {
-        store = store.max_connections(CONNECTIONS);
+    if run.connections != DEFAULT_CONNECTIONS {
+        store = store.max_connections(run.connections);
     }
     if let Some(retention) = service.retention {
         store = store.message_retention(retention);
@@ -149,7 +148,8 @@ impl Library for Outbox {
             Mode::Shared => handlers![insert].messages_per_transaction(SHARED),
             Mode::Slow => handlers![slow],
             Mode::WithoutInbox => {
-                runtime = runtime.state(pool(&run.url, CONNECTIONS - SYSTEM_CONNECTIONS).await?);
+                runtime =
+                    runtime.state(pool(&run.url, run.connections - SYSTEM_CONNECTIONS).await?);
                 handlers![autocommit].without_inbox()
             }
         };
