@@ -20,6 +20,8 @@ use crate::{
 /// The first pause between two reads, after this process has written an event whose commit will not wake the relay. The
 /// pause doubles after each read, up to the idle interval.
 const SHORTEST_GAP: Duration = Duration::from_millis(2);
+/// The least time between the starts of two reads while each read finds several rows. A read costs as much as some rows.
+const BUSY_GAP: Duration = Duration::from_millis(5);
 /// How long the notification of a commit may arrive after a read has already found the commit's events. Within this
 /// time, a notification shows that the writing process does notify, so the relay need not poll for its events.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(250);
@@ -31,6 +33,10 @@ pub(super) struct PollTimer {
     /// The pause that will follow the next read that returns all waiting rows.
     gap: Duration,
     next_read_at: Instant,
+    /// The start of the last read, if that read has found several rows.
+    busy_read_at: Option<Instant>,
+    /// No signal brings the next read before this time.
+    not_before: Instant,
     /// The counters of the [`WakeSignal`] as this timer has last seen them.
     counts: SignalCounts,
     /// The signal's counters when the last read began.
@@ -64,6 +70,8 @@ impl PollTimer {
             idle_interval,
             gap: idle_interval,
             next_read_at: now,
+            busy_read_at: None,
+            not_before: now,
             counts,
             counts_at_read: counts,
             cause: ReadCause::Timer,
@@ -75,8 +83,8 @@ impl PollTimer {
         now >= self.next_read_at
     }
 
-    pub(super) const fn next_read_at(&self) -> Instant {
-        self.next_read_at
+    pub(super) fn next_read_at(&self) -> Instant {
+        self.next_read_at.max(self.not_before)
     }
 
     pub(super) const fn read_at_once(&mut self, now: Instant) {
@@ -160,7 +168,11 @@ impl PollTimer {
 
     /// Schedules the next read after a read that has returned all waiting rows. If a signal has already scheduled a read since
     /// `read_began`, that earlier time stays.
-    pub(super) fn on_caught_up(&mut self, read_began: Instant, now: Instant) {
+    pub(super) fn on_caught_up(&mut self, rows: usize, read_began: Instant, now: Instant) {
+        let earlier = std::mem::replace(&mut self.busy_read_at, (rows > 1).then_some(read_began));
+        if rows > 1 && earlier.is_some_and(|earlier| read_began < earlier + 2 * BUSY_GAP) {
+            self.not_before = read_began + BUSY_GAP;
+        }
         if self.next_read_at <= read_began {
             self.next_read_at = now + self.gap;
             self.gap = (self.gap * 2).min(self.idle_interval);
@@ -225,9 +237,28 @@ mod tests {
         };
         poll.on_read_started(signal.counts(), now);
         poll.on_rows_found(&Vec::from_iter(found.iter().map(row)), &signal, now);
-        poll.on_caught_up(now, now);
+        poll.on_caught_up(found.len(), now, now);
         poll.follow_silent_writer(|| FLOWING, now);
         poll.next_read_at() - now
+    }
+
+    #[test]
+    fn only_a_busy_relay_pauses_after_a_notification() {
+        let pause_after = |reads: &[usize]| {
+            let signal = WakeSignal::default();
+            let now = Instant::now();
+            let mut poll = PollTimer::new(IDLE, signal.counts(), now);
+            for rows in reads {
+                poll.on_caught_up(*rows, now, now);
+            }
+            signal.wake();
+            poll.on_signal(signal.counts(), now);
+            poll.next_read_at() - now
+        };
+        assert_eq!(pause_after(&[3, 2]), BUSY_GAP);
+        for reads in [[0, 9], [1, 1], [9, 1]] {
+            assert_eq!(pause_after(&reads), Duration::ZERO);
+        }
     }
 
     #[test]

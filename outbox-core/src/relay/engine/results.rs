@@ -85,7 +85,7 @@ impl<S: RelayStore> Engine<S> {
         if self.may_have_reached_limit(rows) {
             self.poll_timer.read_at_once(now);
         } else {
-            self.poll_timer.on_caught_up(read_began, now);
+            self.poll_timer.on_caught_up(rows.len(), read_began, now);
         }
         let interval = || self.parts.store.poll_interval(&self.lease.target);
         self.poll_timer.follow_silent_writer(interval, now);
