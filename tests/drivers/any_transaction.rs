@@ -1,8 +1,12 @@
 //! A handler runs SeaORM's entities in `&AnyTransaction`.
 
-use outbox::{AnyTransaction, Context, HandlerError, handler, handlers};
+use std::assert_matches;
+
+use outbox::{AnyTransaction, Context, HandlerError, OpenTx, SeaOrm, handler, handlers};
 use outbox_tests::{Database, test_on};
-use sea_orm::{ActiveModelTrait, ConnectionTrait, EntityTrait, Set};
+use sea_orm::{
+    ActiveModelTrait, ConnectionTrait, DbErr, EntityTrait, Set, Statement, TransactionTrait,
+};
 
 use super::support::{Placed, Shipped, assert_dead, effects, open, place, shipped, start};
 
@@ -25,6 +29,15 @@ mod effect {
 const FAILS: i64 = 2;
 const ROLLS_BACK: i64 = 3;
 
+/// Has the bound that the guide recommends for repository code.
+async fn announce(
+    cx: &Context,
+    tx: &(impl ConnectionTrait + OpenTx<SeaOrm>),
+    number: i64,
+) -> Result<(), HandlerError> {
+    Ok(cx.publish(tx, &Shipped(number)).await.map(drop)?)
+}
+
 #[handler(consumer = "shipping", max_attempts = 1)]
 async fn ship(order: Placed, tx: &AnyTransaction, cx: Context) -> Result<(), HandlerError> {
     let number = Set(order.number);
@@ -33,7 +46,7 @@ async fn ship(order: Placed, tx: &AnyTransaction, cx: Context) -> Result<(), Han
         effect::Entity::find_by_id(order.number).one(tx).await?,
         Some(saved)
     );
-    cx.publish(tx, &Shipped(order.number)).await?;
+    announce(&cx, tx, order.number).await?;
     match order.number {
         FAILS => Err(HandlerError::retry("no carrier")),
         ROLLS_BACK => Ok(tx.execute_unprepared("ROLLBACK").await.map(drop)?),
@@ -59,3 +72,26 @@ async fn entities_and_events_commit_together(kind: Database) {
 }
 
 test_on!(entities_and_events_commit_together: postgres, mariadb, mysql, sqlite);
+
+async fn fail_a_query(tx: &impl ConnectionTrait) {
+    let query = Statement::from_string(tx.get_database_backend(), "SELECT * FROM missing");
+    assert_matches!(tx.query_one_raw(query).await, Err(DbErr::Query(_)));
+}
+
+#[handler(consumer = "shipping", max_attempts = 1)]
+async fn query_badly(_: Placed, tx: &AnyTransaction) -> Result<(), HandlerError> {
+    fail_a_query(tx).await;
+    Err(HandlerError::reject("the variant is right"))
+}
+
+#[tokio::test]
+async fn a_failed_query_has_the_variant_of_sea_orm() {
+    let db = Database::Sqlite.fresh().await;
+    fail_a_query(&db.connection.begin().await.unwrap()).await;
+    let test = open(&db).await;
+    let running = start(&test, [handlers![query_badly]]).await;
+    place(test.bus(), [1]).await;
+    test.settle().await.unwrap();
+    assert_dead(&test, "the variant is right").await;
+    running.stop().await.unwrap();
+}

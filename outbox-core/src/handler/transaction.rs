@@ -94,7 +94,7 @@ impl TransactionCell {
         match self.missed.get() {
             None => Ok(()),
             Some(wanted) => Err(HandlerError::retry(format!(
-                "a layer asks for the transaction as a `{wanted}`, and the handler has one of another library: in the \
+                "a layer asks for the transaction as a `{wanted}`, and the handler has one of another type: in the \
                  layer, write `delivery.tx::<AnyTransaction>()`"
             ))),
         }
@@ -117,8 +117,8 @@ impl TransactionCell {
         self.get().ok_or_else(|| {
             cannot_begin(
                 "the handler already has a transaction of another library: use `cx.begin` with SeaORM, and \
-                 `cx.begin_sqlx` with sqlx. A handler with a saga takes sqlx's transaction as an argument. One with \
-                 `tx: &AnyTransaction` uses that `tx`",
+                 `cx.begin_sqlx` with sqlx. A handler with a saga takes sqlx's transaction as an argument. In a layer, and with \
+                 `tx: &AnyTransaction`, write `begin_as::<AnyTransaction>()`",
             )
         })
     }

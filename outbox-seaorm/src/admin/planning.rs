@@ -651,7 +651,7 @@ fn warn_of_undropped(plan: &mut Plan) {
     let count = cancelled.map(|cause| cause.count).sum();
     if count > 0 && matches!(plan.action, Action::Restore(_)) {
         plan.warnings.push(format!(
-            "An operator has cancelled {} in a backlog. If the consumer has not dropped such a message yet, it handles \
+            "An operator has cancelled {} in a backlog. If its broker still has such a message, the consumer handles \
              the message without a replay. A replay then only removes the dead letter.",
             counted(count, "message")
         ));

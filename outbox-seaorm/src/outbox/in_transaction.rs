@@ -8,7 +8,8 @@ use crate::{SeaOrm, outbox::transaction::Transaction};
 /// An open transaction: that of `bus.begin()`, that of a handler, or one of SeaORM.
 ///
 /// Use it instead of `ConnectionTrait` in generic code that publishes. SeaORM's entities and queries accept it, and so does
-/// `publish`. A `DatabaseConnection` does not implement it.
+/// `publish`. A `DatabaseConnection` does not implement it. Neither does [`AnyTransaction`](crate::AnyTransaction), which has no nested
+/// transactions: the bound `ConnectionTrait + OpenTx<SeaOrm>` accepts that type, too.
 ///
 /// ```
 /// # use outbox_core::IntegrationEvent;
@@ -25,6 +26,7 @@ use crate::{SeaOrm, outbox::transaction::Transaction};
     message = "this needs an open transaction of SeaORM, but `{Self}` is not one",
     label = "expected a `DatabaseTransaction`, or the result of `bus.begin()`",
     note = "a transaction of sqlx cannot run the queries of SeaORM; let your function take `&mut sqlx::Transaction<'_, _>`, and call `bus.publish(&mut *tx, &event)`",
+    note = "`AnyTransaction` has no nested transactions; let your function take `&(impl ConnectionTrait + OpenTx<SeaOrm>)`",
     note = "pass the `tx` of a handler, or begin one: `let tx = bus.begin().await?;`"
 )]
 pub trait InTransaction:

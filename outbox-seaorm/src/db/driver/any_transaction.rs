@@ -28,6 +28,7 @@ use crate::db::{
 ///
 /// A handler that takes `tx: &AnyTransaction` needs three round trips to PostgreSQL, where `&DatabaseTransaction` needs five.
 /// sqlx runs its statements, so it has no nested transactions and no streams, and SeaORM's metric callback does not see them.
+/// `ActiveModel::builder()` and `cascade_delete` begin a nested transaction, and so need `&DatabaseTransaction`.
 ///
 /// A layer gets it from `delivery.tx::<AnyTransaction>()`, for each kind of handler. A unit test creates it from a `DatabaseTransaction`.
 pub struct AnyTransaction {

@@ -53,9 +53,9 @@ impl<D: SqlxDatabase, C: DerefMut<Target = D::Connection> + Send> ConnectionTrai
 
     async fn query_all_raw(&self, statement: Statement) -> Result<Vec<QueryResult>, DbErr> {
         let mut connection = self.cell.lock().await;
-        D::query_all(&mut connection, statement)
-            .await
-            .map_err(db_error)
+        // SeaORM has this variant for statements with rows, and a handler can match on it.
+        let rows = D::query_all(&mut connection, statement).await;
+        rows.map_err(|error| DbErr::Query(RuntimeErr::SqlxError(error.into())))
     }
 }
 
