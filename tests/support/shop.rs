@@ -90,6 +90,13 @@ impl Script {
         (self.plan)(number, *before - 1)
     }
 
+    /// Counts a start, and waits if the plan says [`Act::AwaitRelease`].
+    pub(crate) async fn await_turn(&self, number: i64) {
+        if self.start(number) == Act::AwaitRelease {
+            self.released.cancelled().await;
+        }
+    }
+
     /// Notified each time a handler begins to hang.
     pub(crate) fn hangs(&self) -> Arc<Notify> {
         Arc::clone(&self.hangs)

@@ -175,7 +175,10 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
         Some(D::Store(_)) if !started => F::NotStarted,
         _ if refused && !started => F::NotStarted,
         Some(D::Store(
-            StoreErrorKind::Unavailable | StoreErrorKind::Busy | StoreErrorKind::CommitUnknown,
+            StoreErrorKind::Unavailable
+            | StoreErrorKind::Busy
+            | StoreErrorKind::CommitUnknown
+            | StoreErrorKind::ServerChanged,
         )) => F::Busy,
         _ if refused || find::<Contended>(error).is_some() => F::Busy,
         _ if database == Some(StoreErrorKind::Busy) => F::Busy,

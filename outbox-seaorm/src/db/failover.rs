@@ -62,6 +62,6 @@ impl Db {
 }
 
 pub(crate) fn server_changed(operation: &'static str) -> StoreError {
-    let message = "the database has restarted or failed over since the message was fetched";
-    refused(StoreErrorKind::Unavailable, operation, message)
+    let message = "the message was fetched before that, and is delivered again";
+    refused(StoreErrorKind::ServerChanged, operation, message)
 }

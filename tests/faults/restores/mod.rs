@@ -4,6 +4,7 @@ mod broker;
 mod database;
 mod durables;
 mod large_events;
+mod late_transactions;
 mod streams;
 mod support;
 mod upgrade;

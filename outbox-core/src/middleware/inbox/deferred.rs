@@ -158,9 +158,17 @@ async fn begin_for_handler<S: InboxStore>(
         .map_err(|why| cannot_begin(format!("the handler asks for another database, and {why}")))?;
     session.writer().set_borrowed(Some(borrowed));
     let previous_phase = session.call_state.enter_phase(Phase::Beginning);
-    let InboxTransaction { tx, recorded } =
-        until_done(&session, || begin(&session, &delivery)).await;
+    let begun = until_done(&session, || async {
+        match begin(&session, &delivery).await {
+            // The earlier server does not return, so further tries would block the message's key forever.
+            Err(error) if error.kind() == StoreErrorKind::ServerChanged => Ok(Err(error)),
+            begun => begun.map(Ok),
+        }
+    });
+    let begun = begun.await;
     session.call_state.enter_phase(previous_phase);
+    let InboxTransaction { tx, recorded } =
+        begun.map_err(|error| StoreError::new(StoreErrorKind::Busy, RECORD, error))?;
     delivery
         .check_not_cancelled(&recorded)
         .map_err(|error| StoreError::new(StoreErrorKind::Busy, RECORD, error))?;
@@ -199,6 +207,8 @@ async fn record<S: InboxStore>(
     if session.store().try_record(delivery.inbox(), &keys).await {
         return Ok(());
     }
+    // The handler has already had its effect, so a check of the server could only repeat it.
+    let session = &session.on_any_server();
     let tx = begin(session, delivery).await?.tx;
     tx.end(|tx| session.store().commit_recorded(tx, session.writer()))
         .await
