@@ -5,6 +5,7 @@ mod combined;
 mod in_step;
 mod kit;
 mod poolers;
+mod sessions;
 mod sqlx_handlers;
 mod sqlx_mistakes;
 mod sqlx_sagas;

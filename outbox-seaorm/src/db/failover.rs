@@ -35,9 +35,7 @@ impl Db {
     pub(crate) fn is_on_server(&self, expected: Option<ServerMark>) -> String {
         match self.dialect().server_mark().zip(expected) {
             Some((mark, ServerMark(expected))) => {
-                format!(
-                    "(SELECT 1 UNION ALL SELECT 2 FROM (SELECT 1) AS one WHERE {mark} <> {expected}) = 1"
-                )
+                self.dialect().or_fail(&format!("{mark} = {expected}"))
             }
             None => "1 = 1".to_owned(),
         }
@@ -49,11 +47,11 @@ impl Db {
         expected: Option<ServerMark>,
         error: &StoreError,
     ) -> bool {
-        /// The codes of PostgreSQL and MySQL for a subquery with several rows.
-        const SEVERAL_ROWS: [&str; 2] = ["21000", "1242"];
+        /// PostgreSQL's code for a division by zero, and MySQL's codes for a subquery with several rows.
+        const FAILED_CHECK: [&str; 3] = ["22012", "21000", "1242"];
         let code = super::error::cause(error).and_then(|cause| cause.code());
         expected.is_some()
-            && code.is_some_and(|code| SEVERAL_ROWS.contains(&code))
+            && code.is_some_and(|code| FAILED_CHECK.contains(&code))
             && self
                 .note_server()
                 .await

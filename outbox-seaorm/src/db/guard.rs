@@ -28,12 +28,13 @@ use outbox_core::{
     failpoint::Failpoint,
 };
 use sea_orm::{
-    ConnectionTrait, DatabaseTransaction, DbErr, IsolationLevel, RuntimeErr, TransactionTrait,
+    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, IsolationLevel, RuntimeErr,
+    TransactionTrait,
 };
 
 use crate::db::{
     auto_rollback,
-    dialect::{self, TransactionSession, read_identity},
+    dialect::{self, Task, TransactionSession, read_identity},
     driver::{AnyTransaction, Nesting, SqlLibrary},
     echo,
     error::{Code, DatabaseError, NESTED_BEGIN, code, failed, is_out_of_step, kind, was_answered},
@@ -116,26 +117,25 @@ pub(crate) async fn begin_unguarded(
     driver: SqlLibrary,
     isolation: Option<IsolationLevel>,
 ) -> Result<BegunTransaction, StoreError> {
-    let begun = begin_on_live_connection(pools, PoolRole::Handlers, driver, isolation)
+    let begin = |db| AnyTransaction::begin(db, driver, isolation).boxed();
+    let begun = begin_on_live_connection(&pools, PoolRole::Handlers, &begin)
         .await
         .map_err(|error| failed(BEGIN, &error))?;
     Failpoint::after(|| format!("{BEGIN}: BEGIN")).passed();
     Ok(begun)
 }
 
-/// Begins a transaction on the pool of `role`. If a connection proves dead, tries the next one. After a restart of the
-/// server, all connections of the pool are dead.
+/// Calls `begin` with a connection of the pool of `role`. If a connection proves dead, tries the next one. After a restart of
+/// the server, all connections of the pool are dead.
 async fn begin_on_live_connection(
-    pools: Arc<Pools>,
+    pools: &Arc<Pools>,
     role: PoolRole,
-    driver: SqlLibrary,
-    isolation: Option<IsolationLevel>,
+    begin: &(dyn Fn(DatabaseConnection) -> Task<'static, AnyTransaction> + Sync),
 ) -> Result<BegunTransaction, DbErr> {
     let mut dead_connections = 0;
     loop {
         let acquired = pools.acquire_with_session(role).await?;
-        let begin = AnyTransaction::begin(acquired.db, driver, isolation);
-        match uncancelled(pools.bounded_detached(None, begin)).await {
+        match uncancelled(pools.bounded_detached(None, begin(acquired.db))).await {
             Ok(tx) => {
                 // Only the transaction now keeps the connection from returning to the pool. This
                 // relies on undocumented behaviour of SeaORM, which `check` verifies.
@@ -168,31 +168,37 @@ pub(crate) fn lost_its_connection(error: &DbErr) -> bool {
 }
 
 /// Begins a transaction on the system's pool at READ COMMITTED, and runs `settings` in it. The transaction needs no guard,
-/// because no code of the user runs in it.
+/// because no code of the user runs in it. With sqlx, the settings travel with the BEGIN.
 pub(crate) async fn begin_plain(
     pools: Arc<Pools>,
+    library: SqlLibrary,
     settings: Option<String>,
-) -> Result<DatabaseTransaction, DbErr> {
+) -> Result<AnyTransaction, DbErr> {
     let dialect = pools.dialect();
-    let begin = begin_on_live_connection(
-        Arc::clone(&pools),
-        PoolRole::System,
-        SqlLibrary::SeaOrm,
-        dialect.system_isolation(),
-    );
-    let tx = begin.await?.tx.into_sea_orm()?;
-    let Some(settings) = settings else {
-        return Ok(tx);
+    let isolation = (!dialect.has_single_writer()).then_some(IsolationLevel::ReadCommitted);
+    let begin = |db| {
+        let settings = settings.clone();
+        let pools = Arc::clone(&pools);
+        let beginning = async move {
+            // The pool knows of a pooler only when it has a connection.
+            match settings.map(|settings| pools.lock_timeout().unwrap_or_default() + &settings) {
+                Some(settings) if library == SqlLibrary::Sqlx => {
+                    let text = format!("{}; {settings}", dialect.begin(isolation));
+                    AnyTransaction::begin_sqlx(db, text).await
+                }
+                settings => {
+                    let tx = AnyTransaction::begin(db, library, isolation).await?;
+                    if let Some(settings) = settings {
+                        tx.execute_unprepared(&settings).await?;
+                    }
+                    Ok(tx)
+                }
+            }
+        };
+        beginning.boxed()
     };
-    let sql = pools.lock_timeout().unwrap_or_default() + &settings;
-    let rows = tx.execute_unprepared(&sql).await?.rows_affected();
-    // On PostgreSQL, the statement `settings` returns no row if the transaction has not begun at READ COMMITTED.
-    if rows == 0
-        && let Some(restart) = dialect.restart_at_read_committed()
-    {
-        tx.execute_unprepared(&format!("{restart}; {sql}")).await?;
-    }
-    Ok(tx)
+    let begun = begin_on_live_connection(&pools, PoolRole::System, &begin).await;
+    Ok(begun?.tx)
 }
 
 /// Runs `work` to completion, even if the caller is cancelled. A panic of the driver becomes an error.
@@ -314,11 +320,12 @@ fn guard_failed(error: &DbErr, rollback: &Result<StateAtRollback, DbErr>) -> Sto
     }
 }
 
-/// Converts the error of the check that precedes a COMMIT, such as the release of the guard. A broken connection stays
-/// `Unavailable`. Any other error means that the transaction cannot be committed, and becomes `TransactionLost`.
+/// Converts the error of the statements that precede a COMMIT. A broken connection stays `Unavailable`, and the error of a
+/// deferred trigger stays what it would be at the COMMIT. Any other error becomes `TransactionLost`.
 pub(super) fn not_released(error: &DbErr) -> StoreError {
-    match kind(error) {
-        Some(StoreErrorKind::Unavailable) => failed(COMMIT, error),
+    match (kind(error), code(error)) {
+        (Some(StoreErrorKind::Unavailable), _) => failed(COMMIT, error),
+        (_, Some(code @ Code::Postgres(_))) if !code.is_failure_of_guard() => failed(COMMIT, error),
         _ => StoreError::new(
             StoreErrorKind::TransactionLost,
             COMMIT,

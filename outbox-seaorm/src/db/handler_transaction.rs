@@ -21,7 +21,7 @@ use super::{
     pools::Pools,
     rollback,
 };
-use crate::db::dialect::ConnectionOwner;
+use crate::db::dialect::{ConnectionOwner, SessionKeeper, SessionStart};
 
 /// A transaction that has not reached its handler yet. Dropping it rolls it back. On MySQL, the rollback also
 /// reads the answers of a cancelled statement, and removes the idle time-out from a connection of the user's pool.
@@ -114,6 +114,19 @@ impl Db {
         )
     }
 
+    /// Returns the keeper of a transaction on the application's pool, if a handler has begun that transaction.
+    fn application_keeper(&self, options: BeginOptions) -> Option<SessionKeeper> {
+        let keeper = self.dialect().session_keeper(SessionStart::Unknown);
+        keeper.filter(|_| options.is_in_handler)
+    }
+
+    /// Returns the keeper for a connection that the handlers' pool has just given out.
+    pub(crate) fn handling_keeper(&self) -> Option<SessionKeeper> {
+        let defaults = self.connections.session_defaults();
+        let start = defaults.map_or(SessionStart::Unknown, |defaults| defaults.start);
+        self.dialect().session_keeper(start)
+    }
+
     /// Remembers the search path and the role, if a handler has begun `tx` on the application's pool.
     pub(crate) async fn save_session(
         &self,
@@ -121,11 +134,10 @@ impl Db {
         options: BeginOptions,
     ) -> Result<AnyTransaction, StoreError> {
         match self
-            .dialect()
-            .session_keeper()
-            .filter(|_| options.is_in_handler)
+            .application_keeper(options)
+            .and_then(|keeper| keeper.save)
         {
-            Some(keeper) => guard::set(tx, keeper.save).await,
+            Some(save) => guard::set(tx, save).await,
             None => Ok(tx),
         }
     }
@@ -136,12 +148,8 @@ impl Db {
         statements: LastStatements,
         options: BeginOptions,
     ) -> LastStatements {
-        match self
-            .dialect()
-            .session_keeper()
-            .filter(|_| options.is_in_handler)
-        {
-            Some(keeper) => statements.after(keeper.restore_at_commit),
+        match self.application_keeper(options) {
+            Some(keeper) => statements.after(keeper.restore_at_commit()),
             None => statements,
         }
     }

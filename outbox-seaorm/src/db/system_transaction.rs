@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use outbox_core::{error::StoreError, failpoint::Failpoint};
-use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DbErr, Statement};
 use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
 use super::{
     auto_rollback,
-    driver::AnyTransaction,
+    driver::{AnyTransaction, SqlLibrary},
     echo,
     rows::{SqlRow, read_all},
 };
@@ -64,8 +64,13 @@ impl<'a> SystemTransaction<'a> {
         let pools = Arc::clone(connections);
         let dialect = db.dialect();
         let begin = async move {
+            let library = match dialect.combines_boundaries() {
+                true => SqlLibrary::Sqlx,
+                false => SqlLibrary::SeaOrm,
+            };
             let tx = guard::begin_plain(
                 Arc::clone(&pools),
+                library,
                 dialect.transaction_settings(idle, durability),
             )
             .await?;
@@ -118,9 +123,9 @@ impl<'a> SystemTransaction<'a> {
         self.db.bounded(self.operation, run).await
     }
 
-    /// Returns SeaORM's transaction, for code that also runs in the application's transactions. Statements on the result
+    /// Returns the transaction, for code that also runs in the application's transactions. Statements on the result
     /// have no time-out, so the caller must limit its wait.
-    pub(crate) fn connection(&self) -> Result<&DatabaseTransaction, StoreError> {
+    pub(crate) fn connection(&self) -> Result<&AnyTransaction, StoreError> {
         let tx = self.inner.tx();
         tx.map_err(|error| failed(self.operation, &error))
     }
@@ -146,14 +151,14 @@ impl<'a> SystemTransaction<'a> {
 /// the user's pool, where an idle limit would end the application's session.
 struct ResettingTransaction {
     /// This is `None` once the commit or rollback has taken the transaction.
-    tx: Option<DatabaseTransaction>,
+    tx: Option<AnyTransaction>,
     pools: Arc<Pools>,
     /// The statement that removes the settings, if they would outlast the transaction.
     reset: Option<&'static str>,
 }
 
 impl ResettingTransaction {
-    fn tx(&self) -> Result<&DatabaseTransaction, DbErr> {
+    fn tx(&self) -> Result<&AnyTransaction, DbErr> {
         self.tx.as_ref().ok_or_else(ended)
     }
 
@@ -166,17 +171,17 @@ impl ResettingTransaction {
                 .execute_unprepared(&format!("{reset}; COMMIT"))
                 .await?;
         }
-        auto_rollback::commit(self.tx.take().ok_or_else(ended)?.into()).await
+        auto_rollback::commit(self.tx.take().ok_or_else(ended)?).await
     }
 
     async fn rollback(mut self) -> Result<(), DbErr> {
-        rollback(self.tx.take().ok_or_else(ended)?.into(), self.reset).await
+        rollback(self.tx.take().ok_or_else(ended)?, self.reset).await
     }
 }
 
 impl Drop for ResettingTransaction {
     fn drop(&mut self) {
-        // SeaORM rolls a dropped transaction back. That is not enough on MySQL, which has settings to reset and may
+        // The driver rolls a dropped transaction back. That is not enough on MySQL, which has settings to reset and may
         // have unread answers, or if SQLite may already have rolled the transaction back.
         if let Some(tx) = self.tx.take()
             && let Ok(runtime) = Handle::try_current()
@@ -184,7 +189,6 @@ impl Drop for ResettingTransaction {
         {
             let reset = self.reset;
             let rollback = self.pools.bounded_detached(Some(IDLE_LIMIT), async move {
-                let tx = AnyTransaction::from(tx);
                 echo::catch_up(&tx).await?;
                 rollback(tx, reset).await
             });

@@ -14,7 +14,10 @@ use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::{dialect::literal, guard::RELEASE},
+    db::{
+        dialect::{SessionKeeper, literal},
+        guard::RELEASE,
+    },
 };
 
 /// The most ids in one UPDATE. With a very long list, MySQL would scan the index.
@@ -28,12 +31,17 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
 /// Returns the first statements of an inbox transaction. They check the [server](crate::db::failover), limit how long the
 /// transaction may be idle, remember the search path and the role, make a handler's own COMMIT fail where that is
 /// possible, and set the [guard savepoint](crate::db::guard).
-pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
+pub(crate) fn after_begin(
+    store: &SeaOrm,
+    writer: &InboxWriter,
+    keeper: Option<SessionKeeper>,
+) -> String {
     // If the writer's previous transaction has failed, the writer still lists that transaction's unfinished rows. This
     // call empties the list.
     writer.take_unfinished();
     let dialect = store.dialect();
-    let session_limit = store.connections.session_idle_limit();
+    let defaults = store.connections.session_defaults();
+    let session_limit = defaults.map(|defaults| defaults.idle_limit);
     let limit_idle = writer
         .idle_limit()
         .and_then(|idle| dialect.limit_idle(idle, session_limit));
@@ -46,21 +54,25 @@ pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     let mut statements = Vec::new();
     statements.extend(check_server.as_deref());
     statements.extend(limit_idle.as_deref());
-    statements.extend(dialect.session_keeper().map(|keeper| keeper.save));
+    statements.extend(keeper.and_then(|keeper| keeper.save));
     statements.extend(dialect.commit_blocker().map(|blocker| blocker.block));
     statements.push(store.handling_guard());
     statements.join("; ")
 }
 
 /// Returns the last statements of an inbox transaction. The first of them fails if the transaction has ended.
-pub(crate) fn before_commit(store: &SeaOrm, writer: &InboxWriter) -> String {
+pub(crate) fn before_commit(
+    store: &SeaOrm,
+    writer: &InboxWriter,
+    keeper: Option<SessionKeeper>,
+) -> String {
     let dialect = store.dialect();
     let mut statements = match dialect.commit_blocker() {
         Some(blocker) => format!("{RELEASE}; {}", blocker.unblock),
         None => format!("{RELEASE}{}", finish_rows(store, writer)),
     };
-    if let Some(keeper) = dialect.session_keeper() {
-        statements.extend(["; ", keeper.restore_at_commit]);
+    if let Some(keeper) = keeper {
+        statements.extend(["; ", &keeper.restore_at_commit()]);
     }
     statements
 }

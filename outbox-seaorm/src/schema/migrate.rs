@@ -22,6 +22,7 @@ use crate::{
     SeaOrm, SeaOrmBuilder,
     db::{
         dialect::{self, Dialect, Durability, StepSql},
+        driver::{AnyTransaction, SqlLibrary},
         error::{failed, refused},
         guard, pooler,
         pools::PoolRole,
@@ -151,8 +152,9 @@ impl SeaOrm {
         // The server ends this transaction when it has been idle for half of `TIMEOUT`. So a frozen process loses the
         // lock of migrations before the waiting processes give up.
         let settings = dialect.transaction_settings(TIMEOUT / 2, Durability::Durable);
-        let tx = guard::begin_plain(Arc::clone(pools), settings)
+        let tx = guard::begin_plain(Arc::clone(pools), SqlLibrary::SeaOrm, settings)
             .await
+            .and_then(AnyTransaction::into_sea_orm)
             .map_err(|error| failed(MIGRATE, &error))?;
         let migration = async {
             dialect.lock_migrations(&tx, tables).await?;

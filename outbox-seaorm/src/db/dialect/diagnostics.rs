@@ -24,6 +24,12 @@ pub(crate) trait DiagnosticSql {
         None
     }
 
+    /// Returns a condition that is true if `condition` is, and otherwise fails its statement. The error is that of a subquery with
+    /// several rows, or of a division by zero.
+    fn or_fail(&self, condition: &str) -> String {
+        format!("(SELECT 1 UNION ALL SELECT 2 FROM (SELECT 1) AS one WHERE NOT ({condition})) = 1")
+    }
+
     /// Returns the checks for settings with which a crash of the server loses commits.
     fn durability_checks(&self) -> &'static [SettingCheck];
 

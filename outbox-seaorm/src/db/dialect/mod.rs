@@ -44,11 +44,13 @@ pub(crate) use outbox::{
 pub(crate) use outbox_macros::sql;
 pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padded};
 pub(crate) use planner::SESSION_FITS;
-pub(crate) use query::Query;
+pub(crate) use query::{Query, Task};
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify, read_identity};
 pub(crate) use statement::{portable, together};
-pub(crate) use transactions::{ConnectionOwner, Durability, Echo, ProbeQueries};
+pub(crate) use transactions::{
+    ConnectionOwner, Durability, Echo, ProbeQueries, SessionKeeper, SessionStart,
+};
 pub(crate) use types::Types;
 
 /// Returns the dialect of `backend`, if its feature is enabled.

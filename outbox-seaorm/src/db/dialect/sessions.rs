@@ -65,8 +65,8 @@ pub(crate) trait SessionSql: Sync {
     }
 
     /// Returns the query for the time after which the server ends an idle transaction of this session, as the column
-    /// `micros`. Zero means no limit.
-    fn idle_limit_query(&self) -> Option<&'static str> {
+    /// `micros`. Zero means no limit. The column `is_unchanged` is 1 if the session has no role, and its first search path.
+    fn defaults_query(&self) -> Option<&'static str> {
         None
     }
 

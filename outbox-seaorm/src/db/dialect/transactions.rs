@@ -25,20 +25,6 @@ pub(crate) trait TransactionSql {
         None
     }
 
-    /// Returns the isolation level that outbox's own transactions request when they begin. They need READ COMMITTED.
-    /// `None` if that level is the database's usual default, or the database has no such level.
-    fn system_isolation(&self) -> Option<IsolationLevel> {
-        None
-    }
-
-    /// Returns the statements that roll back one of outbox's own transactions, and begin it again at READ COMMITTED.
-    ///
-    /// They run if the server is configured with another default isolation level. The caller detects that right after
-    /// `BEGIN`: the statement from [`transaction_settings`](Self::transaction_settings) then returns no row.
-    fn restart_at_read_committed(&self) -> Option<&'static str> {
-        None
-    }
-
     /// Returns the queries for two assumptions on which outbox relies only on some databases. The number of rows of
     /// several statements shows whether an inbox row is new, and a late error makes the transaction fail.
     fn probe_queries(&self) -> Option<ProbeQueries> {
@@ -79,8 +65,6 @@ pub(crate) trait TransactionSql {
     /// Returns the statement that configures one of outbox's own transactions, right after `BEGIN`. The server then
     /// ends the transaction if its client sends nothing for as long as `idle`, so that a frozen process loses its
     /// locks.
-    ///
-    /// On PostgreSQL, the statement sets nothing and returns no row unless the isolation level is READ COMMITTED.
     fn transaction_settings(&self, idle: Duration, durability: Durability) -> Option<String>;
 
     /// Returns the statement after which the server ends a handler's transaction if its client sends nothing for as long
@@ -93,7 +77,7 @@ pub(crate) trait TransactionSql {
     }
 
     /// Returns the statements that keep a handler's `SET` of the search path or the role from outlasting its message.
-    fn session_keeper(&self) -> Option<SessionKeeper> {
+    fn session_keeper(&self, _start: SessionStart) -> Option<SessionKeeper> {
         None
     }
 
@@ -104,15 +88,31 @@ pub(crate) trait TransactionSql {
     }
 }
 
+/// What outbox knows of a session's search path and role when a transaction begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionStart {
+    /// The session has the values with which it was opened.
+    Defaults,
+    /// A hook of the user's pool, or another client of a pooler, can have set other values.
+    Unknown,
+}
+
 /// Statements that return no row, so that each can share a round trip.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SessionKeeper {
     /// Remembers the settings until the transaction ends.
-    pub(crate) save: &'static str,
-    /// Returns to the remembered settings at once.
+    pub(crate) save: Option<&'static str>,
+    /// Returns to the settings of the transaction's beginning.
     pub(crate) restore: &'static str,
-    /// Returns to them when the transaction commits. Deferred triggers still see the handler's settings.
-    pub(crate) restore_at_commit: &'static str,
+    /// Runs the deferred triggers now.
+    pub(crate) run_deferred: &'static str,
+}
+
+impl SessionKeeper {
+    /// Returns the statements that restore the settings before a commit. Deferred triggers still see the handler's settings.
+    pub(crate) fn restore_at_commit(self) -> String {
+        format!("{}; {}", self.run_deferred, self.restore)
+    }
 }
 
 /// The way in which a server returns a value that outbox has chosen. The value has no quote and no backslash.

@@ -12,11 +12,11 @@
 
 mod demand;
 mod hung_session;
-mod idle_limit;
 mod monitor;
 mod pool;
 mod server_limits;
 mod session;
+mod session_defaults;
 mod settings;
 #[cfg(feature = "testing")]
 pub(crate) mod temporary;
@@ -48,6 +48,7 @@ use self::{
     monitor::Monitor,
     pool::{AcquiredConnection, ConnectionPool},
     server_limits::is_server_full,
+    session_defaults::SessionDefaults,
     watchdog::{WatchOnDrop, Watchdog},
 };
 pub(crate) use super::pool_role::PoolRole;
@@ -221,12 +222,12 @@ impl Pools {
         !self.is_embedded() && (self.limits.shared || self.is_pooled())
     }
 
-    /// Returns the [limit for idle transactions](idle_limit) of the handlers' sessions, or `None` if it is unknown.
-    pub(crate) fn session_idle_limit(&self) -> Option<Duration> {
+    /// Returns the settings of the handlers' sessions, or `None` if they are unknown.
+    pub(crate) fn session_defaults(&self) -> Option<SessionDefaults> {
         if self.shares_sessions() {
             return None;
         }
-        self.pool(PoolRole::Handlers)?.session_idle_limit()
+        self.pool(PoolRole::Handlers)?.session_defaults()
     }
 
     /// Returns the statement with which a transaction limits its own waits for locks. `None` unless outbox's sessions

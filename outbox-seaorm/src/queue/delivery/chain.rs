@@ -290,7 +290,11 @@ pub(super) async fn evaluate(
             ("from_seq", Items::Numbers(chain_watermarks)),
         ],
     );
-    let sql = sql!("SELECT wanted.chain, {value} AS result FROM {wanted}");
+    let mut sql = sql!("SELECT wanted.chain, {value} AS result FROM {wanted}");
+    if store.dialect().has_short_path() {
+        // PostgreSQL would plan each run anew, while the next message of a key waits.
+        sql = sql.with_hidden_values();
+    }
     let rows = tx.fetch(watermark::query(queue, sql), |row| {
         let chain: i64 = row.get("chain")?;
         let result: Option<i64> = row.get("result")?;

@@ -18,10 +18,6 @@ impl TransactionSql for MySql {
         }
     }
 
-    fn system_isolation(&self) -> Option<IsolationLevel> {
-        Some(IsolationLevel::ReadCommitted)
-    }
-
     fn begin_read_only(&self) -> &'static str {
         "START TRANSACTION READ ONLY"
     }

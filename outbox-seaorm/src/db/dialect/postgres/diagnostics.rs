@@ -35,6 +35,11 @@ impl DiagnosticSql for Postgres {
         Some("CAST(date_part('epoch', pg_postmaster_start_time()) * 1000 AS bigint)")
     }
 
+    /// The server plans a division much faster than a union.
+    fn or_fail(&self, condition: &str) -> String {
+        format!("1 / CAST({condition} AS integer) = 1")
+    }
+
     fn version_query(&self) -> &'static str {
         "SELECT 'PostgreSQL ' || current_setting('server_version') AS value"
     }

@@ -126,10 +126,11 @@ impl SessionSql for PostgresSessions {
         Some(planner::SET)
     }
 
-    fn idle_limit_query(&self) -> Option<&'static str> {
+    fn defaults_query(&self) -> Option<&'static str> {
         Some(
             "SELECT (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000000)::bigint \
-             AS micros",
+             AS micros, (setting = reset_val AND current_setting('role') = 'none')::integer AS is_unchanged \
+             FROM pg_settings WHERE name = 'search_path'",
         )
     }
 

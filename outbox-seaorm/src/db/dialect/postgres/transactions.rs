@@ -5,7 +5,9 @@ use std::time::Duration;
 use sea_orm::IsolationLevel;
 
 use super::{
-    super::transactions::{Durability, Echo, ProbeQueries, SessionKeeper, TransactionSql},
+    super::transactions::{
+        Durability, Echo, ProbeQueries, SessionKeeper, SessionStart, TransactionSql,
+    },
     Postgres,
 };
 
@@ -21,12 +23,6 @@ impl TransactionSql for Postgres {
         true
     }
 
-    /// READ COMMITTED is PostgreSQL's usual default, so outbox's own transactions do not spend a round trip to request
-    /// it. They begin again with these statements if the server turns out to have another default.
-    fn restart_at_read_committed(&self) -> Option<&'static str> {
-        Some("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED")
-    }
-
     fn probe_queries(&self) -> Option<ProbeQueries> {
         Some(ProbeQueries {
             two_rows: "SELECT 1; SELECT 1 WHERE false; SELECT 1",
@@ -39,21 +35,26 @@ impl TransactionSql for Postgres {
         "BEGIN READ ONLY"
     }
 
-    /// `RESET` would not do, because the user's pool can have set other values than the server's defaults. A rollback undoes a
+    /// The server plans each query of a text anew, so the two plain commands are several times cheaper. A rollback undoes a
     /// `SET` anyway. The remembered role is empty only after a `RESET ALL`.
-    fn session_keeper(&self) -> Option<SessionKeeper> {
-        Some(SessionKeeper {
-            save: "SELECT WHERE set_config('outbox.search_path', current_setting('search_path'), true) = \
-                   set_config('outbox.role', current_setting('role'), true) IS NULL",
-            restore: "SELECT WHERE CASE WHEN current_setting('outbox.role') <> '' THEN \
-                      set_config('search_path', current_setting('outbox.search_path'), false) = \
-                      set_config('role', current_setting('outbox.role'), false) IS NULL END",
-            // A local value hides the session's value until the commit.
-            restore_at_commit: "SELECT WHERE CASE WHEN current_setting('outbox.role') <> '' THEN \
-                set_config('search_path', (ARRAY[current_setting('search_path'), \
-                set_config('search_path', current_setting('outbox.search_path'), false)])[1], true) = \
-                set_config('role', (ARRAY[current_setting('role'), \
-                set_config('role', current_setting('outbox.role'), false)])[1], true) IS NULL END",
+    fn session_keeper(&self, start: SessionStart) -> Option<SessionKeeper> {
+        let run_deferred = "SET CONSTRAINTS ALL IMMEDIATE";
+        Some(match start {
+            SessionStart::Defaults => SessionKeeper {
+                save: None,
+                restore: "RESET search_path; SET ROLE NONE",
+                run_deferred,
+            },
+            SessionStart::Unknown => SessionKeeper {
+                save: Some(
+                    "SELECT WHERE set_config('outbox.search_path', current_setting('search_path'), true) = \
+                     set_config('outbox.role', current_setting('role'), true) IS NULL",
+                ),
+                restore: "SELECT WHERE CASE WHEN current_setting('outbox.role') <> '' THEN \
+                          set_config('search_path', current_setting('outbox.search_path'), false) = \
+                          set_config('role', current_setting('outbox.role'), false) IS NULL END",
+                run_deferred,
+            },
         })
     }
 
@@ -69,14 +70,12 @@ impl TransactionSql for Postgres {
     fn transaction_settings(&self, idle: Duration, durability: Durability) -> Option<String> {
         let flush = match durability {
             Durability::Durable => "",
-            Durability::Volatile => ", set_config('synchronous_commit', 'off', true)",
+            Durability::Volatile => "; SET LOCAL synchronous_commit = off",
         };
         // Sequential scans are off, because a plan that was made while a table was nearly empty would later read the
         // whole table.
         Some(format!(
-            "SELECT set_config('enable_seqscan', 'off', true), set_config('idle_in_transaction_session_timeout', \
-             '{}', true){flush} \
-             WHERE current_setting('transaction_isolation') = 'read committed'",
+            "SET LOCAL enable_seqscan = off; SET LOCAL idle_in_transaction_session_timeout = {}{flush}",
             idle.as_millis()
         ))
     }

@@ -20,8 +20,8 @@ use super::{
 use crate::db::{
     pool_role::PoolRole,
     pools::{
-        idle_limit, monitor::POOLER_WAIT, server_limits::is_server_full, session::SessionFilter,
-        watchdog::MIN_CHECK_PAUSE,
+        monitor::POOLER_WAIT, server_limits::is_server_full, session::SessionFilter,
+        session_defaults::SessionDefaults, watchdog::MIN_CHECK_PAUSE,
     },
     upstream::{Attachment, sqlx_pool},
 };
@@ -183,9 +183,11 @@ impl ConnectionPool {
                 }
             }
             PoolRole::Handlers => {
-                if let Some(query) = sql.idle_limit_query() {
-                    let limit = idle_limit::read(db, query).await?;
-                    self.state.lock().session_idle_limit = limit;
+                if let Some(query) = sql.defaults_query() {
+                    let found = SessionDefaults::read(db, query).await?;
+                    let mut state = self.state.lock();
+                    state.session_defaults =
+                        found.map(|found| found.beside(state.session_defaults));
                 }
             }
         }

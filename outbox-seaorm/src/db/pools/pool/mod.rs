@@ -36,8 +36,8 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    demand::ConnectionDemand, monitor::Monitor, session::SessionFilter, settings::PoolLimits,
-    watchdog::Watchdog,
+    demand::ConnectionDemand, monitor::Monitor, session::SessionFilter,
+    session_defaults::SessionDefaults, settings::PoolLimits, watchdog::Watchdog,
 };
 use crate::db::{
     pool_role::PoolRole,
@@ -93,8 +93,7 @@ struct PoolState {
     /// The start of the latest work that has timed out. A connection that was taken before this time is not used again,
     /// because it may still be inside that work's transaction.
     timed_out_work_began: Option<Instant>,
-    /// The limit for idle transactions that the newest session had when it was opened.
-    session_idle_limit: Option<Duration>,
+    session_defaults: Option<SessionDefaults>,
 }
 
 /// An attempt to connect that has ended with an error other than a time-out.
@@ -257,8 +256,8 @@ impl ConnectionPool {
         size.max(1)
     }
 
-    pub(super) fn session_idle_limit(&self) -> Option<Duration> {
-        self.state.lock().session_idle_limit
+    pub(super) fn session_defaults(&self) -> Option<SessionDefaults> {
+        self.state.lock().session_defaults
     }
 
     /// Marks all present connections as outdated, so that later callers get new ones.
