@@ -37,6 +37,7 @@ pub mod saga;
 mod schema;
 mod state;
 mod store;
+mod task;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod testing;

@@ -190,7 +190,7 @@ impl SeaOrm {
     /// and the error says that its outcome is unknown.
     pub(crate) async fn committed(
         &self,
-        commit: impl Future<Output = Result<(), StoreError>>,
+        commit: impl Future<Output = Result<(), StoreError>> + Send,
     ) -> Result<(), StoreError> {
         #[cfg(feature = "testing")]
         if self.inner.faults.fails_commit() {

@@ -8,6 +8,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use crate::task::spawn;
+
 struct BatchRequest<T, R> {
     item: T,
     reply: oneshot::Sender<R>,
@@ -69,7 +71,7 @@ impl<T: Send + 'static, R: Send + 'static> Batches<T, R> {
         F: Future<Output = Vec<R>> + Send,
     {
         let (sender, mut requests) = mpsc::unbounded_channel::<BatchRequest<T, R>>();
-        tokio::spawn(async move {
+        spawn(async move {
             let mut batch = Vec::new();
             while requests.recv_many(&mut batch, limit).await > 0 {
                 let (items, replies): (Vec<_>, Vec<_>) = batch

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use outbox_core::{
     error::{StoreError, StoreErrorKind},
     failpoint::Failpoint,
@@ -21,13 +21,17 @@ use super::{
     guard,
     pools::Pools,
     retry::retried,
-    rows::{SqlRow, read_all},
+    rows::{ReadRow, SqlRow, read_all},
     service::ServiceScope,
     single_flight::SingleFlight,
     tables::{Table, Tables},
     text::ascii,
     upstream::probe::Assumptions,
 };
+
+/// The future of a statement. It is boxed, because the compiler would otherwise copy the code for the connection and the
+/// time-out into each caller.
+pub(crate) type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// A database, as one service sees it. Clones share their connections.
 #[derive(Clone)]
@@ -158,15 +162,13 @@ impl Db {
     }
 
     /// Runs a statement outside any transaction, on the system pool, and [`with_ascii_fallback`].
-    pub(crate) async fn execute(
+    pub(crate) fn execute(
         &self,
         operation: &'static str,
         statement: Statement,
-    ) -> Result<ExecResult, StoreError> {
-        with_ascii_fallback(statement, |statement| {
-            self.execute_exactly(operation, statement)
-        })
-        .await
+    ) -> StoreFuture<'_, ExecResult> {
+        let run = move |statement| self.execute_exactly(operation, statement);
+        with_ascii_fallback(statement, run).boxed()
     }
 
     async fn execute_exactly(
@@ -181,47 +183,47 @@ impl Db {
             let statement = self.connections.tagged(statement.clone());
             async move { db.execute_raw(statement).await }
         });
-        // The box keeps the deep types of the driver out of each caller's future, which shortens the build.
-        let done = self.bounded(operation, run.boxed()).await?;
+        let done = self.bounded(operation, run).await?;
         point.passed();
         Ok(done)
     }
 
     /// Runs a query outside any transaction, on the system pool.
-    pub(crate) async fn query(
+    pub(crate) fn query(
         &self,
         operation: &'static str,
         statement: Statement,
-    ) -> Result<Vec<QueryResult>, StoreError> {
-        let point = Failpoint::after(|| step(operation, &statement));
-        let run = retried(&self.connections, |db| {
-            let statement = self.connections.tagged(statement.clone());
-            async move { db.query_all_raw(statement).await }
-        });
-        let rows = self.bounded(operation, run.boxed()).await?;
-        point.passed();
-        Ok(rows)
+    ) -> StoreFuture<'_, Vec<QueryResult>> {
+        Box::pin(async move {
+            let point = Failpoint::after(|| step(operation, &statement));
+            let run = retried(&self.connections, |db| {
+                let statement = self.connections.tagged(statement.clone());
+                async move { db.query_all_raw(statement).await }
+            });
+            let rows = self.bounded(operation, run).await?;
+            point.passed();
+            Ok(rows)
+        })
     }
 
     /// Runs a query as [`query`](Self::query) does, and converts each row with `read`.
-    pub(crate) async fn fetch<T>(
-        &self,
+    pub(crate) fn fetch<'a, T: Send + 'a>(
+        &'a self,
         operation: &'static str,
         statement: Statement,
-        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
-    ) -> Result<Vec<T>, StoreError> {
-        let rows = self.query(operation, statement).await?;
-        read_all(&rows, read).map_err(|error| failed(operation, &error))
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr> + Send + 'a,
+    ) -> StoreFuture<'a, Vec<T>> {
+        read_result(operation, self.query(operation, statement), Box::new(read))
     }
 
     /// Runs a query that returns at most one row, and converts the row with `read`.
-    pub(crate) async fn fetch_one<T>(
-        &self,
+    pub(crate) fn fetch_one<'a, T: Send + 'a>(
+        &'a self,
         operation: &'static str,
         statement: Statement,
-        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
-    ) -> Result<Option<T>, StoreError> {
-        Ok(self.fetch(operation, statement, read).await?.pop())
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr> + Send + 'a,
+    ) -> StoreFuture<'a, Option<T>> {
+        last_row(self.fetch(operation, statement, read))
     }
 
     /// Runs the query `sql`, or reuses a run of it, and reads the row whose column `name` equals `name`. All callers
@@ -351,7 +353,7 @@ impl Db {
     pub(crate) async fn within_timeout<T>(
         &self,
         operation: &'static str,
-        work: impl Future<Output = Result<T, StoreError>>,
+        work: impl Future<Output = Result<T, StoreError>> + Send,
     ) -> Result<T, StoreError> {
         let done = self.connections.bounded(Duration::ZERO, work).await;
         done.unwrap_or_else(|| Err(overdue(operation)))
@@ -361,7 +363,7 @@ impl Db {
     pub(crate) async fn bounded<T>(
         &self,
         operation: &'static str,
-        work: impl Future<Output = Result<T, DbErr>>,
+        work: impl Future<Output = Result<T, DbErr>> + Send,
     ) -> Result<T, StoreError> {
         match self.connections.bounded(Duration::ZERO, work).await {
             Some(result) => result.map_err(|error| {
@@ -371,6 +373,21 @@ impl Db {
             None => Err(overdue(operation)),
         }
     }
+}
+
+/// Converts each row of `query` with `read`.
+pub(super) fn read_result<'a, T: Send + 'a>(
+    operation: &'static str,
+    query: StoreFuture<'a, Vec<QueryResult>>,
+    read: Box<ReadRow<'a, T>>,
+) -> StoreFuture<'a, Vec<T>> {
+    Box::pin(
+        async move { read_all(&query.await?, read).map_err(|error| failed(operation, &error)) },
+    )
+}
+
+fn last_row<'a, T: Send + 'a>(rows: StoreFuture<'a, Vec<T>>) -> StoreFuture<'a, Option<T>> {
+    Box::pin(async move { Ok(rows.await?.pop()) })
 }
 
 /// Calls `run` with `statement`. If the database's encoding lacks a character of a text parameter, calls `run` again with

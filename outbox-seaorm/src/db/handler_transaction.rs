@@ -21,7 +21,10 @@ use super::{
     pools::Pools,
     rollback,
 };
-use crate::db::dialect::{ConnectionOwner, SessionKeeper, SessionStart};
+use crate::{
+    db::dialect::{ConnectionOwner, SessionKeeper, SessionStart},
+    task::{detach, spawn},
+};
 
 /// A transaction that has not reached its handler yet. Dropping it rolls it back. On MySQL, the rollback also
 /// reads the answers of a cancelled statement, and removes the idle time-out from a connection of the user's pool.
@@ -59,7 +62,7 @@ impl Drop for ResetOnDrop<'_> {
             && echo::can_hang(&tx)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(rollback::end(tx, reset));
+            detach(&runtime, rollback::end(tx, reset));
         }
     }
 }
@@ -168,7 +171,7 @@ impl Db {
         }
         // The wait runs in a separate task. Otherwise a caller that stops polling would keep the lock, and block the
         // relay's writes.
-        let waiting = tokio::spawn(queue_and_begin(Arc::clone(&self.connections), begin));
+        let waiting = spawn(queue_and_begin(Arc::clone(&self.connections), begin));
         waiting.await.unwrap_or_else(|_| {
             let message = "the tokio runtime has ended, or the database driver panicked";
             Err(refused(StoreErrorKind::Unavailable, guard::BEGIN, message))

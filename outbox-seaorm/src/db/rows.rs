@@ -19,12 +19,20 @@ impl SqlRow<'_> {
     }
 }
 
+/// A function that converts a row.
+pub(crate) type ReadRow<'a, T> = dyn FnMut(SqlRow<'_>) -> Result<T, DbErr> + Send + 'a;
+
 /// Converts each row with `read`.
 pub(crate) fn read_all<T>(
     rows: &[QueryResult],
-    read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
+    mut read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
 ) -> Result<Vec<T>, DbErr> {
-    rows.iter().map(SqlRow).map(read).collect()
+    // `collect` would compile a dozen functions per row type.
+    let mut values = Vec::with_capacity(rows.len());
+    for row in rows {
+        values.push(read(SqlRow(row))?);
+    }
+    Ok(values)
 }
 
 /// A type that can be read from a column, although the column's SQL type differs by database.

@@ -12,6 +12,7 @@ use sea_orm::QueryResult;
 use tokio::time::Instant;
 
 use super::error::{DatabaseError, cause};
+use crate::task::spawn;
 
 /// The rows of a query, by their column `name`.
 pub(crate) type NamedRows = HashMap<String, QueryResult>;
@@ -114,7 +115,7 @@ impl QueryRun {
         let task_failed =
             || DatabaseError::text("the tokio runtime has ended, or the database driver panicked");
         let began = Instant::now();
-        let result = tokio::spawn(query).map(move |joined| match joined {
+        let result = spawn(query).map(move |joined| match joined {
             Ok(Ok(rows)) => Ok(Arc::new(rows)),
             Ok(Err(error)) => Err(SharedFailure {
                 kind: error.kind(),

@@ -2,23 +2,28 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use outbox_core::{error::StoreError, failpoint::Failpoint};
-use sea_orm::{ConnectionTrait, DbErr, Statement};
+use sea_orm::{ConnectionTrait, DbErr, QueryResult, Statement};
 use tokio::{runtime::Handle, sync::MutexGuard, time::timeout};
 
 use super::{
     auto_rollback,
     driver::{AnyTransaction, SqlLibrary},
     echo,
-    rows::{SqlRow, read_all},
+    handle::{StoreFuture, read_result},
+    rows::SqlRow,
 };
-use crate::db::{
-    Db,
-    dialect::{Durability, together},
-    error::failed,
-    guard,
-    pools::Pools,
-    step,
+use crate::{
+    db::{
+        Db,
+        dialect::{Durability, together},
+        error::failed,
+        guard,
+        pools::Pools,
+        step,
+    },
+    task::detach,
 };
 
 /// The server ends a transaction whose process sends nothing for this time.
@@ -38,66 +43,67 @@ pub(crate) struct SystemTransaction<'a> {
 }
 
 impl<'a> SystemTransaction<'a> {
-    pub(crate) async fn begin(db: &'a Db, operation: &'static str) -> Result<Self, StoreError> {
-        Self::begin_with(db, operation, IDLE_LIMIT, Durability::Durable).await
+    pub(crate) fn begin(db: &'a Db, operation: &'static str) -> StoreFuture<'a, Self> {
+        Self::begin_with(db, operation, IDLE_LIMIT, Durability::Durable)
     }
 
     /// Begins a transaction whose commit may return before it is on the disk, on databases that can do so for a single
     /// transaction. Use it only for changes that may be lost in a crash of the database.
-    pub(crate) async fn begin_volatile(
-        db: &'a Db,
-        operation: &'static str,
-    ) -> Result<Self, StoreError> {
-        Self::begin_with(db, operation, IDLE_LIMIT, Durability::Volatile).await
+    pub(crate) fn begin_volatile(db: &'a Db, operation: &'static str) -> StoreFuture<'a, Self> {
+        Self::begin_with(db, operation, IDLE_LIMIT, Durability::Volatile)
     }
 
     /// Begins a transaction that the server ends if this process sends nothing for as long as `idle`. Without that limit, a
     /// frozen process would keep all others waiting for its locks.
-    pub(crate) async fn begin_with(
+    pub(crate) fn begin_with(
         db: &'a Db,
         operation: &'static str,
         idle: Duration,
         durability: Durability,
-    ) -> Result<Self, StoreError> {
-        let connections = &db.connections;
-        let writer = connections.writer().await;
-        let pools = Arc::clone(connections);
-        let dialect = db.dialect();
-        let begin = async move {
-            let library = match dialect.combines_boundaries() {
-                true => SqlLibrary::Sqlx,
-                false => SqlLibrary::SeaOrm,
+    ) -> StoreFuture<'a, Self> {
+        Box::pin(async move {
+            let connections = &db.connections;
+            let writer = connections.writer().await;
+            let pools = Arc::clone(connections);
+            let dialect = db.dialect();
+            let begin = async move {
+                let library = match dialect.combines_boundaries() {
+                    true => SqlLibrary::Sqlx,
+                    false => SqlLibrary::SeaOrm,
+                };
+                let tx = guard::begin_plain(
+                    Arc::clone(&pools),
+                    library,
+                    dialect.transaction_settings(idle, durability),
+                )
+                .await?;
+                Ok(ResettingTransaction {
+                    tx: Some(tx),
+                    pools,
+                    reset: dialect.reset_settings(),
+                })
             };
-            let tx = guard::begin_plain(
-                Arc::clone(&pools),
-                library,
-                dialect.transaction_settings(idle, durability),
-            )
-            .await?;
-            Ok(ResettingTransaction {
-                tx: Some(tx),
-                pools,
-                reset: dialect.reset_settings(),
+            Ok(Self {
+                db,
+                inner: db.uncancelled(operation, begin).await?,
+                operation,
+                _writer: writer,
             })
-        };
-        Ok(Self {
-            db,
-            inner: db.uncancelled(operation, begin).await?,
-            operation,
-            _writer: writer,
         })
     }
 
     /// Runs a statement, and returns the number of rows that it has affected.
-    pub(crate) async fn execute(&self, statement: Statement) -> Result<u64, StoreError> {
-        let point = Failpoint::after(|| step(self.operation, &statement));
-        let run = async {
-            let tagged = self.db.connections.tagged(statement);
-            self.inner.tx()?.execute_raw(tagged).await
-        };
-        let done = self.db.bounded(self.operation, run).await?;
-        point.passed();
-        Ok(done.rows_affected())
+    pub(crate) fn execute(&self, statement: Statement) -> StoreFuture<'_, u64> {
+        Box::pin(async move {
+            let point = Failpoint::after(|| step(self.operation, &statement));
+            let run = async {
+                let tagged = self.db.connections.tagged(statement);
+                self.inner.tx()?.execute_raw(tagged).await
+            };
+            let done = self.db.bounded(self.operation, run).await?;
+            point.passed();
+            Ok(done.rows_affected())
+        })
     }
 
     /// Runs statements that must not depend on each other's changes. On PostgreSQL, they become one statement, which saves
@@ -110,17 +116,20 @@ impl<'a> SystemTransaction<'a> {
     }
 
     /// Runs a query, and converts each row with `read`.
-    pub(crate) async fn fetch<T>(
-        &self,
+    pub(crate) fn fetch<'b, T: Send + 'b>(
+        &'b self,
         statement: Statement,
-        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
-    ) -> Result<Vec<T>, StoreError> {
-        let run = async {
+        read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr> + Send + 'b,
+    ) -> StoreFuture<'b, Vec<T>> {
+        read_result(self.operation, self.query(statement), Box::new(read))
+    }
+
+    fn query(&self, statement: Statement) -> StoreFuture<'_, Vec<QueryResult>> {
+        let run = async move {
             let tagged = self.db.connections.tagged(statement);
-            let rows = self.inner.tx()?.query_all_raw(tagged).await?;
-            read_all(&rows, read)
+            self.inner.tx()?.query_all_raw(tagged).await
         };
-        self.db.bounded(self.operation, run).await
+        Box::pin(self.db.bounded(self.operation, run))
     }
 
     /// Returns the transaction, for code that also runs in the application's transactions. Statements on the result
@@ -130,20 +139,33 @@ impl<'a> SystemTransaction<'a> {
         tx.map_err(|error| failed(self.operation, &error))
     }
 
-    pub(crate) async fn commit(self) -> Result<(), StoreError> {
-        self.db
-            .uncancelled(self.operation, self.inner.commit())
-            .await?;
-        Failpoint::after(|| format!("{}: COMMIT", self.operation)).passed();
-        Ok(())
+    pub(crate) fn commit(self) -> StoreFuture<'a, ()> {
+        let Self {
+            db,
+            inner,
+            operation,
+            _writer: writer,
+        } = self;
+        Box::pin(async move {
+            let _writer = writer;
+            db.uncancelled(operation, inner.commit()).await?;
+            Failpoint::after(|| format!("{operation}: COMMIT")).passed();
+            Ok(())
+        })
     }
 
     /// Rolls back. An error is ignored, because the database then rolls back when the connection closes.
-    pub(crate) async fn rollback(self) {
-        let _ = self
-            .db
-            .uncancelled(self.operation, self.inner.rollback())
-            .await;
+    pub(crate) fn rollback(self) -> BoxFuture<'a, ()> {
+        let Self {
+            db,
+            inner,
+            operation,
+            _writer: writer,
+        } = self;
+        Box::pin(async move {
+            let _writer = writer;
+            let _ = db.uncancelled(operation, inner.rollback()).await;
+        })
     }
 }
 
@@ -192,7 +214,7 @@ impl Drop for ResettingTransaction {
                 echo::catch_up(&tx).await?;
                 rollback(tx, reset).await
             });
-            runtime.spawn(timeout(RESET_TIMEOUT, rollback));
+            detach(&runtime, timeout(RESET_TIMEOUT, rollback));
         }
     }
 }

@@ -11,6 +11,8 @@ use std::{
 use futures_util::{FutureExt, future::CatchUnwind};
 use tokio::runtime::Handle;
 
+use crate::task::detach;
+
 /// Runs `work` in the caller's task, which is faster than a separate task. If the caller is dropped after the work has
 /// begun, the work continues in a separate task, until it ends or the tokio runtime does.
 pub(crate) fn run_to_completion<F>(work: F) -> RunToCompletion<F>
@@ -52,7 +54,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for RunToCompletion<F> {
 impl<F: Future<Output: Send> + Send + 'static> Drop for RunToCompletion<F> {
     fn drop(&mut self) {
         if let (Some(work), Some(runtime)) = (self.work.take(), &self.runtime) {
-            runtime.spawn(work);
+            detach(runtime, work);
         }
     }
 }

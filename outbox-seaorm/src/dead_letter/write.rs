@@ -245,7 +245,7 @@ impl LetterRow<'_> {
     }
 
     /// Reads `column` of the letter with this fingerprint.
-    async fn find<T>(
+    async fn find<T: Send>(
         &self,
         fingerprint: Uuid,
         column: &str,

@@ -35,6 +35,7 @@ use crate::{
     outbox::lease,
     queue::{self, TransferredPage},
     store::Renewal,
+    task::{detach, spawn},
 };
 
 const LEASE_LENGTH: Duration = Duration::from_secs(10);
@@ -101,7 +102,7 @@ impl Transfer {
         loop {
             if let Some(worker) = self.idle.take() {
                 self.stop = CancellationToken::new();
-                let running = tokio::spawn(worker.run(self.stop.clone()));
+                let running = spawn(worker.run(self.stop.clone()));
                 self.task = Some(AbortOnDropHandle::new(running));
             }
             let Some(task) = &mut self.task else {
@@ -144,7 +145,7 @@ impl Drop for Transfer {
             && let Ok(runtime) = Handle::try_current()
         {
             let ending = async { timeout(LEASE_LENGTH, task).await.is_ok() };
-            runtime.spawn(self.store.inner.background.track(ending));
+            detach(&runtime, self.store.inner.background.track(ending));
         }
     }
 }

@@ -17,7 +17,11 @@ use tokio::{runtime::Handle, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use crate::state::notifier::{ListenerTask, Notification};
-use crate::{SeaOrm, db::dialect::NotificationMethod};
+use crate::{
+    SeaOrm,
+    db::dialect::NotificationMethod,
+    task::{detach, spawn},
+};
 
 /// The least time between two notifications of one kind. All commits in between share the next notification.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
@@ -62,7 +66,7 @@ impl SeaOrm {
             return;
         };
         let store = self.clone();
-        runtime.spawn(self.inner.background.track(async move {
+        detach(&runtime, self.inner.background.track(async move {
             let outgoing = store.inner.notifier.outgoing(notification);
             let _in_flight = outgoing.in_flight.lock().await;
             // A commit after this point may be too late for this notification. Releasing the permit lets that commit
@@ -115,7 +119,7 @@ impl SeaOrm {
         let mut slot = self.inner.notifier.listener.lock();
         let listener = slot
             .upgrade()
-            .unwrap_or_else(|| Arc::new(AbortOnDropHandle::new(tokio::spawn(listening))));
+            .unwrap_or_else(|| Arc::new(AbortOnDropHandle::new(spawn(listening))));
         *slot = Arc::downgrade(&listener);
         Some(listener)
     }

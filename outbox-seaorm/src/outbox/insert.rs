@@ -290,7 +290,7 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7]
 }
 
 /// Inserts `rows` with as few statements as the database's limits allow. Returns the result of the last statement.
-async fn write<'r, T, F: Future<Output = Result<T, DbErr>>>(
+async fn write<'r, T, F: Future<Output = Result<T, DbErr>> + Send>(
     store: &SeaOrm,
     tx: &dyn Query,
     mut rows: &'r [&'r OutboxRecord],

@@ -16,6 +16,7 @@ use crate::{
         feed::{Feed, FeedStatus, Snapshot},
         stream::{self, ReplicatedOutbox},
     },
+    task::spawn,
 };
 
 const PREPARE: &str = "prepare logical replication";
@@ -171,7 +172,7 @@ impl SeaOrm {
         let feeds = Arc::clone(&replication.feeds);
         let wake = self.inner.notifier.waker();
         // The task is spawned even after a failure, because the pause before the next attempt counts from the task's start.
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             if !outboxes.is_empty() {
                 stream::follow(&source, &outboxes, &feeds, &wake).await;
             }

@@ -36,6 +36,7 @@ use crate::{
         last_statements::LastStatements,
         unguarded::TransactionHistory,
     },
+    task::detach,
 };
 
 /// An open transaction, from `bus.begin()`.
@@ -265,7 +266,7 @@ pub(super) fn spawn_rollback(
     runtime: &Handle,
     rollback: impl Future<Output = Result<(), StoreError>> + Send + 'static,
 ) {
-    runtime.spawn(async move {
+    detach(runtime, async move {
         if let Err(error) = rollback.await {
             tracing::debug!(%error, "a dropped transaction could not be rolled back; \
                 the database rolls it back when the connection closes");

@@ -26,6 +26,7 @@ use crate::{
         dialect::{Fragment, sql},
     },
     state::{broadcast::BroadcastBuffer, poll_rate::Poller, stored::StoredMessage},
+    task::spawn,
 };
 
 const READ: &str = "read the stream for this instance";
@@ -67,7 +68,7 @@ impl BroadcastSubscription {
         };
         let buffer = Arc::new(BroadcastBuffer::new(start_seq, store.clock.clone()));
         store.inner.subscriptions.add_broadcast(&buffer);
-        let reading = tokio::spawn(follow_stream(
+        let reading = spawn(follow_stream(
             store.clone(),
             spec.clone(),
             Arc::clone(&buffer),

@@ -73,7 +73,8 @@ impl<S: RelayStore> Engine<S> {
         statement: impl Future<Output = StatementOutcome> + Send + 'static,
     ) {
         self.running.insert(kind);
-        self.tasks.spawn(statement);
+        // With one type of future, tokio compiles its code for a task once.
+        self.tasks.spawn(futures_util::FutureExt::boxed(statement));
     }
 
     fn start_renewal(&mut self, now: Instant) {

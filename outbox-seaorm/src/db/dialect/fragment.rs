@@ -74,10 +74,13 @@ impl Fragment {
         }
     }
 
+    /// This method and [`bind`](Self::bind) have thousands of callers. Inlining them would only slow the build down.
+    #[inline(never)]
     pub(crate) fn push(&mut self, piece: &(impl SqlPiece + ?Sized)) {
         piece.append_to(self);
     }
 
+    #[inline(never)]
     pub(crate) fn bind(&mut self, value: &(impl Parameter + ?Sized)) {
         self.sql.push('?');
         self.values.push(value.to_value());

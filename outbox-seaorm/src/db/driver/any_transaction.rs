@@ -7,7 +7,6 @@ use std::{
 };
 
 use async_trait::async_trait;
-use futures_util::future::BoxFuture;
 use outbox_core::{Requirements, internal::SqlxCell};
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, DbErr, ExecResult,
@@ -19,7 +18,7 @@ use super::{
     sqlx_transaction::{ErasedTransaction, OwnedTransaction},
 };
 use crate::db::{
-    dialect::{self, Query, SessionKeeper, backend_of_driver},
+    dialect::{self, Query, SessionKeeper, Task, backend_of_driver},
     keyed_events::KeyedEvents,
     pools::HangWatch,
 };
@@ -114,19 +113,20 @@ impl AnyTransaction {
     }
 
     /// Begins a transaction of sqlx with the statements of `text`.
-    pub(crate) async fn begin_sqlx(db: DatabaseConnection, text: String) -> Result<Self, DbErr> {
+    pub(crate) fn begin_sqlx(db: DatabaseConnection, text: String) -> Task<'static, Self> {
         macro_rules! begin {
             ($database:ident, $($other:ident),*) => {
                 if let Some(pool) = sqlx::$database::pool(&db).cloned() {
-                    let begin: BoxFuture<'_, _> = Box::pin(OwnedTransaction::begin(db, pool, text));
-                    return Ok(Self::new(Inner::Sqlx(Box::new(begin.await?))));
+                    return Box::pin(async move {
+                        let tx = OwnedTransaction::begin(db, pool, text).await?;
+                        Ok(Self::new(Inner::Sqlx(Box::new(tx))))
+                    });
                 }
             };
         }
         for_each_database!(begin);
-        Err(DbErr::Custom(
-            "the connection has no pool of sqlx".to_owned(),
-        ))
+        let error = DbErr::Custom("the connection has no pool of sqlx".to_owned());
+        Box::pin(std::future::ready(Err(error)))
     }
 
     /// Takes over a transaction on the application's pool.

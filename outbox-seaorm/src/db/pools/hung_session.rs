@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{monitor::Monitor, session::SessionFilter, watchdog};
-use crate::db::opaque::Opaque;
+use crate::{db::opaque::Opaque, task::spawn};
 
 /// The pause before each check. One check is not enough, because a statement or its answer can be on its way.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -31,7 +31,7 @@ impl HangWatch {
         // The checks have their own task. A caller that pauses or drops this future would block or break the monitor's
         // connection.
         let answered = CancellationToken::new();
-        tokio::spawn(self.clone().end_if_idle(answered.clone()));
+        spawn(self.clone().end_if_idle(answered.clone()));
         let _answered = answered.drop_guard();
         statement.await
     }

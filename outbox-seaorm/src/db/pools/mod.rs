@@ -25,7 +25,7 @@ mod watchdog;
 use std::{
     error::Error,
     io,
-    pin::pin,
+    pin::{Pin, pin},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -33,7 +33,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use sea_orm::{DatabaseConnection, DbErr, RuntimeErr, Statement};
 use tokio::{
@@ -59,6 +59,7 @@ use super::{
     opaque::Opaque,
     upstream::sqlx_pool,
 };
+use crate::task::spawn;
 
 /// The user's connections, the monitor, and one pool per [`PoolRole`].
 pub(crate) struct Pools {
@@ -104,7 +105,7 @@ impl SqlitePool {
         let db = sqlx_pool::derive(user, limits.size(role), role.name(), limits.acquire_timeout);
         let to_close = db.clone();
         let user_closed = sqlx_pool::closed(user);
-        let closer = tokio::spawn(async move {
+        let closer = spawn(async move {
             user_closed.await;
             sqlx_pool::close(&to_close).await;
         });
@@ -386,11 +387,8 @@ impl Pools {
     pub(crate) async fn bounded<T>(
         &self,
         extra_time: Duration,
-        work: impl Future<Output = T>,
+        work: impl Future<Output = T> + Send,
     ) -> Option<T> {
-        if self.is_embedded() {
-            return Some(work.await);
-        }
         let limit = self.limits.statement_timeout.saturating_add(extra_time);
         self.within(limit, pin!(work)).await
     }
@@ -400,7 +398,7 @@ impl Pools {
     ///
     /// After that time the work is dropped, which lets the pool end its statement. The pools for SQLite and the user's pool
     /// cannot end a statement, so there the work has no limit.
-    pub(super) fn bounded_detached<T, F>(
+    pub(super) fn bounded_detached<T: 'static, F>(
         self: &Arc<Self>,
         limit: Option<Duration>,
         work: F,
@@ -408,14 +406,14 @@ impl Pools {
     where
         F: Future<Output = Result<T, DbErr>> + Send + 'static,
     {
-        let work = Box::pin(work);
+        let mut work = work.boxed();
         if self.limits.shared || self.is_embedded() {
             return work;
         }
         let pools = Arc::clone(self);
         let limit = limit.unwrap_or(self.limits.statement_timeout);
         Box::pin(async move {
-            let done = pools.within(limit, work).await;
+            let done = pools.within(limit, work.as_mut()).await;
             done.unwrap_or_else(|| Err(statement_timed_out()))
         })
     }
@@ -442,8 +440,11 @@ impl Pools {
     async fn within<T>(
         &self,
         limit: Duration,
-        mut work: impl Future<Output = T> + Unpin,
+        mut work: Pin<&mut (dyn Future<Output = T> + Send)>,
     ) -> Option<T> {
+        if self.is_embedded() {
+            return Some(work.await);
+        }
         let began = Instant::now();
         let mut on_cancel = self.watch_on_drop();
         let answer = timeout(limit, &mut work).await.ok();

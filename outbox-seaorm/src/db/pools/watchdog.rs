@@ -18,7 +18,10 @@ use tokio::{
 };
 
 use super::{monitor::Monitor, session::SessionFilter};
-use crate::db::{error::DatabaseError, opaque::Opaque, pool_role::PoolRole};
+use crate::{
+    db::{error::DatabaseError, opaque::Opaque, pool_role::PoolRole},
+    task::detach,
+};
 
 /// The shortest pause between two checks of an abandoned statement.
 pub(super) const MIN_CHECK_PAUSE: Duration = Duration::from_secs(2);
@@ -52,7 +55,7 @@ impl Watchdog {
         let previous_report = self.abandoned_at.lock().replace(Instant::now());
         if previous_report.is_none() {
             let pause = (self.statement_timeout / 6).clamp(MIN_CHECK_PAUSE, MAX_CHECK_PAUSE);
-            runtime.spawn(patrol(Arc::downgrade(self), pause));
+            detach(&runtime, patrol(Arc::downgrade(self), pause));
         }
     }
 

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     SeaOrm, db::clock::Clock, notify::ListenerTask, queue::broker_error,
-    state::prefetch::PrefetchBuffer,
+    state::prefetch::PrefetchBuffer, task::spawn,
 };
 
 /// The result of one poll for due letters.
@@ -119,7 +119,7 @@ impl ReplaySubscription {
             changed_at: self.changed_at,
             repairs,
         };
-        self.polling = Some(tokio::spawn(poll.run()));
+        self.polling = Some(spawn(poll.run()));
     }
 }
 

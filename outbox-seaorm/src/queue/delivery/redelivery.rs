@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_core::error::StoreError;
 
-use crate::{db::dialect::sql, queue::consumer_queue::Queue};
+use crate::{db::dialect::sql, queue::consumer_queue::Queue, task::spawn};
 
 const SET_DUE: &str = "change when a message is delivered again";
 
@@ -35,7 +35,7 @@ impl Queue {
         }
         let queue = self.clone();
         let in_flight = self.store.inner.in_flight.clone();
-        tokio::spawn(self.store.inner.background.track(async move {
+        spawn(self.store.inner.background.track(async move {
             let _in_flight = in_flight;
             match queue.unclaim(&seqs).await {
                 Ok(()) => queue.notify(),

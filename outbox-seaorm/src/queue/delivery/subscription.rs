@@ -39,6 +39,7 @@ use crate::{
         prefetch::{ClaimedFor, PrefetchBuffer},
         stored::ClaimedMessage,
     },
+    task::spawn,
 };
 
 /// The time between two checks for buffered messages that the consumer does not pull.
@@ -202,8 +203,8 @@ impl QueueSubscription {
         let subscriptions = &store.inner.subscriptions;
         let buffer = subscriptions.add(&queue.name, queue.ack_wait, queue.mode);
         let deletions = queue.start_deletions();
-        let unclaiming = tokio::spawn(unclaim_stale_messages(queue.clone(), Arc::clone(&buffer)));
-        let repairing = tokio::spawn(repair::run(queue.clone()));
+        let unclaiming = spawn(unclaim_stale_messages(queue.clone(), Arc::clone(&buffer)));
+        let repairing = spawn(repair::run(queue.clone()));
         Self {
             deletions,
             _unclaiming: AbortOnDropHandle::new(unclaiming),
@@ -307,9 +308,7 @@ impl QueueSubscription {
             changed_at,
             wakes: self.wakes.clone(),
         };
-        self.fetching = Some(tokio::spawn(
-            self.queue.store.inner.background.track(task.run()),
-        ));
+        self.fetching = Some(spawn(self.queue.store.inner.background.track(task.run())));
     }
 
     fn adopt(&mut self, plan: FetchPlan) {
@@ -345,7 +344,7 @@ impl QueueSubscription {
             for ClaimedMessage { seq, in_flight, .. } in first_deliveries {
                 let queue = self.queue.clone();
                 let delay = faults.reorder_delay();
-                tokio::spawn(async move {
+                spawn(async move {
                     let _in_flight = in_flight;
                     queue.redeliver_after(&[seq], delay).await
                 });

@@ -25,6 +25,7 @@ use crate::{
     },
     saga::row::{FAILED, REPLIED, REQUESTED},
     state::reply_waiters::{RequestState, StoredReply},
+    task::spawn,
 };
 
 const READ: &str = "read the replies";
@@ -68,7 +69,7 @@ fn join(store: &SeaOrm, row_id: Uuid) -> watch::Receiver<Arc<RequestState>> {
             store: store.clone(),
             has_ended: false,
         };
-        tokio::spawn(reply_loop.run());
+        spawn(reply_loop.run());
     }
     receiver
 }

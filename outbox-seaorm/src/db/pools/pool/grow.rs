@@ -17,13 +17,16 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     ConnectFailure, ConnectionPool, PoolState, PooledConnection, SPARE_AFTER, TICK, TIMED_OUT,
 };
-use crate::db::{
-    pool_role::PoolRole,
-    pools::{
-        monitor::POOLER_WAIT, server_limits::is_server_full, session::SessionFilter,
-        session_defaults::SessionDefaults, watchdog::MIN_CHECK_PAUSE,
+use crate::{
+    db::{
+        pool_role::PoolRole,
+        pools::{
+            monitor::POOLER_WAIT, server_limits::is_server_full, session::SessionFilter,
+            session_defaults::SessionDefaults, watchdog::MIN_CHECK_PAUSE,
+        },
+        upstream::{Attachment, sqlx_pool},
     },
-    upstream::{Attachment, sqlx_pool},
+    task::spawn,
 };
 
 /// The pause before the next attempt to connect, after an attempt that has failed or has not ended.
@@ -72,7 +75,7 @@ impl ConnectionPool {
             // The lock is released first, because the guard takes it if the runtime drops the task at once.
             drop(state);
             let attempt = ConnectAttempt(Arc::clone(self));
-            tokio::spawn(async move { attempt.0.connect(capacity).await });
+            spawn(async move { attempt.0.connect(capacity).await });
         }
         Ok(())
     }
@@ -207,7 +210,7 @@ impl ConnectionPool {
             .as_ref()
             .is_none_or(AbortOnDropHandle::is_finished)
         {
-            let task = tokio::spawn(Self::make_room(Arc::downgrade(self)));
+            let task = spawn(Self::make_room(Arc::downgrade(self)));
             state.make_room_task = Some(AbortOnDropHandle::new(task));
         }
         drop(state);

@@ -39,9 +39,12 @@ use super::{
     demand::ConnectionDemand, monitor::Monitor, session::SessionFilter,
     session_defaults::SessionDefaults, settings::PoolLimits, watchdog::Watchdog,
 };
-use crate::db::{
-    pool_role::PoolRole,
-    upstream::{Attachment, sqlx_pool},
+use crate::{
+    db::{
+        pool_role::PoolRole,
+        upstream::{Attachment, sqlx_pool},
+    },
+    task::{detach, spawn},
 };
 
 /// The interval at which a waiting caller checks whether the pool should grow.
@@ -166,7 +169,7 @@ impl Drop for Checkout {
         if let Some(connection) = self.connection.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(Arc::clone(&self.pool).reclaim(connection));
+            detach(&runtime, Arc::clone(&self.pool).reclaim(connection));
         }
     }
 }
@@ -198,7 +201,7 @@ impl ConnectionPool {
             waiters: WaitingCallers::default(),
             state: Mutex::default(),
         });
-        tokio::spawn(Self::maintain(
+        spawn(Self::maintain(
             Arc::downgrade(&pool),
             idle_timeout,
             user_closed,
@@ -277,7 +280,7 @@ impl ConnectionPool {
             && let Some(connection) = state.idle.pop()
         {
             permit.forget();
-            tokio::spawn(Arc::clone(self).add_after(connection, "SELECT 1".to_owned()));
+            spawn(Arc::clone(self).add_after(connection, "SELECT 1".to_owned()));
         }
     }
 
@@ -296,7 +299,7 @@ impl ConnectionPool {
             if !self.is_outdated(&connection, since) {
                 return Ok(self.check_out(connection));
             }
-            tokio::spawn(connection.close());
+            spawn(connection.close());
         }
     }
 

@@ -5,7 +5,10 @@ use std::{sync::Weak, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{ConnectionPool, PoolState, SPARE_AFTER, TICK};
-use crate::db::{pool_role::PoolRole, pools::server_limits::is_nearly_full};
+use crate::{
+    db::{pool_role::PoolRole, pools::server_limits::is_nearly_full},
+    task::spawn,
+};
 
 impl ConnectionPool {
     /// Closes spare connections early while the server is nearly full, because other processes may be waiting for a
@@ -54,7 +57,7 @@ impl ConnectionPool {
             && let Ok(permit) = self.available.try_acquire()
         {
             permit.forget();
-            tokio::spawn(state.idle.remove(0).close());
+            spawn(state.idle.remove(0).close());
         }
     }
 }
