@@ -6,35 +6,15 @@ use std::{
 };
 
 use outbox::{
-    Bus, Context, Envelope, HandlerError, InboxRow, PublishOptions, SeaOrm, SqlStatement, SqlValue,
-    State, handler, handlers, testing::Test,
+    Bus, Context, Envelope, HandlerError, InboxRow, PublishOptions, SeaOrm, SqlStatement, State,
+    handler, handlers, testing::Test,
 };
 use outbox_tests::{Database, TestDatabase, chain, on_databases, on_every_database};
-use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement, TransactionTrait, Value};
+use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, TransactionTrait};
 use uuid::Uuid;
 
 use super::support::{Placed, Shipped, effect, effects, open, place, shipped};
-use crate::support::shop::numbers;
-
-async fn run(
-    tx: &impl ConnectionTrait,
-    statements: impl IntoIterator<Item = SqlStatement>,
-) -> Result<(), DbErr> {
-    for SqlStatement { sql, values } in statements {
-        let values = values.into_iter().map(|value| match value {
-            SqlValue::BigInt(number) => Value::from(number),
-            SqlValue::Text(text) => text.into(),
-            SqlValue::Bytes(bytes) => bytes.into(),
-        });
-        tx.execute_raw(Statement::from_sql_and_values(
-            tx.get_database_backend(),
-            sql,
-            values,
-        ))
-        .await?;
-    }
-    Ok(())
-}
+use crate::support::{shop::numbers, statements::run_statements as run};
 
 const FAILS_ONCE_BEFORE_ITS_COMMIT: i64 = 2;
 const FAILS_AFTER_ITS_COMMIT: i64 = 3;

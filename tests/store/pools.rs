@@ -366,7 +366,11 @@ async fn a_row_that_overflows_to_the_handlers_pool_is_committed(kind: outbox_tes
     run(&lock, "UPDATE outbox_attempt SET attempts = 1").await;
     let recording = async {
         until_waiting(&db, "UPDATE").await;
-        assert!(store.try_record("a", &[key(&second)]).await);
+        assert!(
+            store
+                .try_record(&outbox_core::store::InboxWriter::new("a"), &[key(&second)])
+                .await
+        );
         assert_eq!(
             number(&db.connection, "SELECT COUNT(*) FROM outbox_inbox").await,
             2

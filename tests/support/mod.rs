@@ -5,3 +5,5 @@ pub(crate) mod quotes;
 pub(crate) mod recorder;
 pub(crate) mod server;
 pub(crate) mod shop;
+#[cfg(feature = "all")]
+pub(crate) mod statements;

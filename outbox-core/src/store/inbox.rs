@@ -109,7 +109,7 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     async fn record_statement(
         &self,
-        consumer: &str,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<super::SqlStatement, StoreError>;
 
@@ -189,7 +189,7 @@ pub trait InboxStore: Store {
     /// Returns `true` if all messages were new and are recorded. After `false`, some messages may be recorded, and the
     /// caller uses [`begin_recorded`](Self::begin_recorded).
     #[doc(hidden)]
-    async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool;
+    async fn try_record(&self, writer: &InboxWriter, messages: &[MessageKey]) -> bool;
 
     /// The maximum number of connections for handlers.
     #[doc(hidden)]

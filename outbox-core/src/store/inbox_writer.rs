@@ -52,15 +52,6 @@ impl InboxWriter {
         self
     }
 
-    /// Returns a new writer with the same settings, except for [`only_on`](Self::only_on).
-    pub(crate) fn on_any_server(&self) -> Self {
-        Self {
-            idle_limit: self.idle_limit,
-            isolation: self.isolation,
-            ..Self::new(Arc::clone(&self.consumer))
-        }
-    }
-
     /// Lets the transaction begin at this isolation level.
     #[must_use]
     pub const fn with_isolation(mut self, level: Option<Isolation>) -> Self {

@@ -9,10 +9,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use outbox_core::error::StoreError;
+use outbox_core::{broker::ServerMark, error::StoreError};
 use sea_orm::{ConnectionTrait, ExecResult, Statement};
 use uuid::Uuid;
 
+use super::handler_commit::finished_on;
 use crate::{
     db::{
         batches::Batches,
@@ -43,8 +44,8 @@ pub(crate) enum CoalescedStep {
     CheckIsNew,
     /// Checks only the cancellation. A handler with a transaction needs this step, and none of the others.
     CheckHasNoMark,
-    /// Inserts the message's inbox row.
-    Record,
+    /// Inserts the message's inbox row. Fails on another [server](crate::db::failover) than the given one.
+    Record(Option<ServerMark>),
     /// Deletes the message's row from the attempt log.
     ClearAttempts,
 }
@@ -112,7 +113,10 @@ async fn run(
     consumer: &str,
     mut rows: &[CoalescedRow],
 ) -> Result<u64, StoreError> {
-    let is_insert = matches!(step, CoalescedStep::OpenAttempt(_) | CoalescedStep::Record);
+    let is_insert = matches!(
+        step,
+        CoalescedStep::OpenAttempt(_) | CoalescedStep::Record(_)
+    );
     let mut succeeded = 0;
     while !rows.is_empty() {
         let size = if is_insert && rows.len() > MAX_UNSPLIT_ROWS {
@@ -208,8 +212,9 @@ fn statement(
             count_unmarked(store, consumer, ids, &sql!(" AND ({inbox_row}) IS NULL"))
         }
         CoalescedStep::CheckHasNoMark => count_unmarked(store, consumer, ids, &sql!("")),
-        CoalescedStep::Record => {
+        CoalescedStep::Record(server) => {
             let mut columns = vec![
+                finished_on(store, server),
                 Column::new("fingerprint", Items::Ids(tokens)),
                 Column::constant("processed_at", store.now()),
             ];

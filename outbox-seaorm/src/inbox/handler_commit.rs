@@ -9,13 +9,13 @@
 //! The statements of this module have no parameters, so they can share the round trips that set and release the
 //! [guard](crate::db::guard).
 
-use outbox_core::store::InboxWriter;
+use outbox_core::{broker::ServerMark, store::InboxWriter};
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     db::{
-        dialect::{SessionKeeper, literal},
+        dialect::{Column, SessionKeeper, literal},
         guard::RELEASE,
     },
 };
@@ -26,6 +26,15 @@ const ROWS_PER_UPDATE: usize = 100;
 /// Returns whether the database refuses a handler's own COMMIT. If not, new inbox rows begin as unfinished.
 pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
     store.dialect().commit_blocker().is_some()
+}
+
+/// Returns the column `unfinished` for a row that is finished at once. Its INSERT fails on another [server](crate::db::failover).
+pub(super) fn finished_on(store: &SeaOrm, server: Option<ServerMark>) -> Column {
+    let value = match server {
+        Some(_) => format!("CASE WHEN {} THEN 0 END", store.is_on_server(server)),
+        None => "0".to_owned(),
+    };
+    Column::constant("unfinished", value)
 }
 
 /// Returns the first statements of an inbox transaction. They check the [server](crate::db::failover), limit how long the

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use outbox_core::{SqlStatement, error::StoreError, store::MessageKey};
+use outbox_core::{
+    SqlStatement,
+    error::StoreError,
+    store::{InboxWriter, MessageKey},
+};
 
 use super::{
     discard::can_yield,
+    handler_commit::finished_on,
     record::{RECORD, by_id, retention_extension},
 };
 use crate::{
@@ -19,9 +24,10 @@ use crate::{
 
 pub(super) async fn build(
     store: &SeaOrm,
-    consumer: &str,
+    writer: &InboxWriter,
     messages: &[MessageKey],
 ) -> Result<SqlStatement, StoreError> {
+    let consumer = writer.consumer();
     let existing = match store.existing_rows_query(consumer, messages.iter().map(MessageKey::id)) {
         Some(query) => store.query(RECORD, query).await?,
         None => Vec::new(),
@@ -62,7 +68,7 @@ pub(super) async fn build(
         Column::new("message_id", Items::Ids(ids)),
         Column::new("fingerprint", Items::Ids(fingerprints)),
         Column::new("consumer", Items::Texts(consumers)),
-        Column::constant("unfinished", "0"),
+        finished_on(store, writer.server()),
         Column::constant("processed_at", store.now()),
     ];
     let backend = store.dialect().backend();

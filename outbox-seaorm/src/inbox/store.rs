@@ -70,10 +70,10 @@ impl InboxStore for SeaOrm {
 
     async fn record_statement(
         &self,
-        consumer: &str,
+        writer: &InboxWriter,
         messages: &[MessageKey],
     ) -> Result<SqlStatement, StoreError> {
-        statement::build(self, consumer, messages).await
+        statement::build(self, writer, messages).await
     }
 
     async fn begin_recorded(
@@ -179,11 +179,11 @@ impl InboxStore for SeaOrm {
         is::<DatabaseConnection>(state)
     }
 
-    async fn try_record(&self, consumer: &str, messages: &[MessageKey]) -> bool {
+    async fn try_record(&self, writer: &InboxWriter, messages: &[MessageKey]) -> bool {
         self.coalesced(
             RECORD_AFTER,
-            CoalescedStep::Record,
-            consumer,
+            CoalescedStep::Record(writer.server()),
+            writer.consumer(),
             coalesced_rows(messages),
         )
         .await

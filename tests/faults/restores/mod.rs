@@ -5,6 +5,7 @@ mod database;
 mod durables;
 mod large_events;
 mod late_transactions;
+mod own_transactions;
 mod streams;
 mod support;
 mod upgrade;

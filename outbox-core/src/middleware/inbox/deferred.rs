@@ -60,7 +60,7 @@ pub(super) async fn handle<S: InboxStore>(
     session.call_state.release_fetch_permit();
     match tx {
         Some(tx) => session.commit(tx, &new.messages).await?,
-        None => until_done(&session, || record(&session, &new)).await,
+        None => record(&session, &new).await?,
     }
     Ok(DeliveryOutcome::of(&recorded))
 }
@@ -92,23 +92,25 @@ async fn call_with_own_transaction<S: InboxStore>(
 ) -> Result<(), BoxError> {
     let store = session.store();
     let keys = delivery.keys();
-    let statement = store.record_statement(delivery.inbox(), &keys).await;
+    let statement = store.record_statement(session.writer(), &keys).await;
     let row = OfferedRow::new(statement.map_err(DeliveryError::from)?);
     let cell = TransactionCell::offering(&row);
     let result = session.call(inner, delivery.clone(), cell).await.map(drop);
     session.call_state.release_fetch_permit();
     if !row.is_taken() {
         result?;
-        until_done(session, || record(session, delivery)).await;
+        record(session, delivery).await?;
         session.notify_relay();
         return Ok(());
     }
     session.notify_relay();
     let recorded = until_done(session, || store.look_up(delivery.inbox(), &keys)).await;
     if recorded
+        .map_err(DeliveryError::from)?
         .iter()
         .any(|recorded| *recorded != Recorded::Duplicate)
     {
+        check_server(session, delivery).await?;
         result?;
         return Err(DeliveryError::from(HandlerError::retry(NOT_COMMITTED)).into());
     }
@@ -147,6 +149,23 @@ async fn check_unlocked<S: InboxStore>(
     Ok(())
 }
 
+/// Fails if the database has another server than the one that has delivered an ordered message. The statement of an
+/// `InboxRow` fails then, which must not use an attempt.
+async fn check_server<S: InboxStore>(
+    session: &InboxSession<S>,
+    delivery: &Delivery,
+) -> Result<(), DeliveryError> {
+    if session.writer().server().is_none() {
+        return Ok(());
+    }
+    match begin(session, delivery).await {
+        Ok(probe) => roll_back(probe.tx).await,
+        Err(error) if error.kind() == StoreErrorKind::ServerChanged => return Err(error.into()),
+        Err(_) => {}
+    }
+    Ok(())
+}
+
 /// Begins the transaction that the handler asks for with `Context::begin`, and borrows as the type `borrowed`.
 async fn begin_for_handler<S: InboxStore>(
     session: InboxSession<S>,
@@ -158,14 +177,7 @@ async fn begin_for_handler<S: InboxStore>(
         .map_err(|why| cannot_begin(format!("the handler asks for another database, and {why}")))?;
     session.writer().set_borrowed(Some(borrowed));
     let previous_phase = session.call_state.enter_phase(Phase::Beginning);
-    let begun = until_done(&session, || async {
-        match begin(&session, &delivery).await {
-            // The earlier server does not return, so further tries would block the message's key forever.
-            Err(error) if error.kind() == StoreErrorKind::ServerChanged => Ok(Err(error)),
-            begun => begun.map(Ok),
-        }
-    });
-    let begun = begun.await;
+    let begun = until_done(&session, || begin(&session, &delivery)).await;
     session.call_state.enter_phase(previous_phase);
     let InboxTransaction { tx, recorded } =
         begun.map_err(|error| StoreError::new(StoreErrorKind::Busy, RECORD, error))?;
@@ -199,37 +211,49 @@ async fn begin<S: InboxStore>(
 }
 
 /// Writes the inbox rows of a handler that has begun no transaction.
+///
+/// After a failover, an ordered message gets no row. The earlier messages of its key can run again, and it must follow them.
 async fn record<S: InboxStore>(
     session: &InboxSession<S>,
     delivery: &Delivery,
-) -> Result<(), StoreError> {
+) -> Result<(), DeliveryError> {
     let keys = delivery.keys();
-    if session.store().try_record(delivery.inbox(), &keys).await {
-        return Ok(());
-    }
-    // The handler has already had its effect, so a check of the server could only repeat it.
-    let session = &session.on_any_server();
-    let tx = begin(session, delivery).await?.tx;
-    tx.end(|tx| session.store().commit_recorded(tx, session.writer()))
-        .await
+    let write = || async {
+        if session.store().try_record(session.writer(), &keys).await {
+            return Ok(());
+        }
+        let tx = begin(session, delivery).await?.tx;
+        tx.end(|tx| session.store().commit_recorded(tx, session.writer()))
+            .await
+    };
+    Ok(until_done(session, write).await?)
 }
 
-/// Repeats a write until it succeeds, while the handler's time-out is paused.
+/// Repeats a write until it succeeds or the database's server has changed, while the handler's time-out is paused.
 ///
 /// The handler may already have had an effect outside the database. If the error were returned, the handler would run
 /// again and repeat that effect.
-async fn until_done<S: InboxStore, T, F>(session: &InboxSession<S>, write: impl Fn() -> F) -> T
+async fn until_done<S: InboxStore, T, F>(
+    session: &InboxSession<S>,
+    write: impl Fn() -> F,
+) -> Result<T, StoreError>
 where
     F: Future<Output = Result<T, StoreError>>,
 {
     let _paused = session.call_state.timer.pause();
     let mut failures = 0;
     loop {
-        let result = write().await;
-        let error = result.as_ref().err().map(|error| Chain(error).to_string());
-        session.call_state.set_store_error(error);
-        if let Ok(value) = result {
-            return value;
+        match write().await {
+            // The earlier server does not return, so further tries would block the message's key forever.
+            Err(error) if error.kind() != StoreErrorKind::ServerChanged => {
+                session
+                    .call_state
+                    .set_store_error(Some(Chain(&error).to_string()));
+            }
+            result => {
+                session.call_state.set_store_error(None);
+                return result;
+            }
         }
         failures += 1;
         sleep(RETRY.delay(failures)).await;

@@ -69,14 +69,6 @@ impl<S: InboxStore> InboxSession<S> {
         }
     }
 
-    /// Returns a session whose transactions also begin after a restart or a failover of the database.
-    pub(super) fn on_any_server(&self) -> Self {
-        Self {
-            writer: Arc::new(self.writer.on_any_server()),
-            ..self.clone()
-        }
-    }
-
     pub(super) fn store(&self) -> &S {
         self.bus.store()
     }
