@@ -12,13 +12,13 @@ use std::{
 use fastrand::Rng;
 use futures_util::{StreamExt, future::LocalBoxFuture};
 use outbox::{
-    BoxError, Bus, Consumer, Context, HandlerError, State,
+    AnyTransaction, BoxError, Bus, Consumer, Context, HandlerError, State,
     error::{StoreError, StoreErrorKind},
     handler, handlers,
     testing::Test,
 };
 use outbox_tests::{
-    Database, TestDatabase, chain, eventually, of_database, on_every_database, rotation,
+    Database, PgBouncer, TestDatabase, chain, eventually, of_database, on_every_database, rotation,
 };
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement, TransactionTrait,
@@ -110,28 +110,32 @@ async fn copy(connection: &mut PgConnection, mut rng: Rng) -> Result<(), BoxErro
     Ok(())
 }
 
-async fn sea_orm_operation(
-    tx: &(impl ConnectionTrait + TransactionTrait<Transaction = DatabaseTransaction>),
-    mut rng: Rng,
-) -> Result<(), BoxError> {
+async fn statement_operation(tx: &impl ConnectionTrait, mut rng: Rng) -> Result<(), BoxError> {
     let statement = |sql| Statement::from_sql_and_values(tx.get_database_backend(), sql, []);
-    match rng.u8(..5) {
+    match rng.u8(..4) {
         0 => drop(tx.query_all_raw(statement(unprepared(&mut rng))).await?),
         1 => drop(tx.query_one_raw(statement(ROWS.to_owned())).await?),
         2 => tx
             .execute_unprepared("SELECT * FROM missing")
             .await
             .map(drop)?,
-        3 => tx.execute_unprepared(ROWS).await.map(drop)?,
-        _ => {
-            let nested = tx.begin().await?;
-            nested
-                .query_all_raw(statement(unprepared(&mut rng)))
-                .await?;
-            if rng.bool() {
-                nested.commit().await?;
-            }
-        }
+        _ => tx.execute_unprepared(ROWS).await.map(drop)?,
+    }
+    Ok(())
+}
+
+async fn sea_orm_operation(
+    tx: &(impl ConnectionTrait + TransactionTrait<Transaction = DatabaseTransaction>),
+    mut rng: Rng,
+) -> Result<(), BoxError> {
+    if rng.u8(..5) > 0 {
+        return statement_operation(tx, rng).await;
+    }
+    let nested = tx.begin().await?;
+    let query = Statement::from_sql_and_values(tx.get_database_backend(), unprepared(&mut rng), []);
+    nested.query_all_raw(query).await?;
+    if rng.bool() {
+        nested.commit().await?;
     }
     Ok(())
 }
@@ -139,12 +143,15 @@ async fn sea_orm_operation(
 /// The numbers of the messages whose handler got another statement's answer.
 type Misread = Arc<Mutex<Vec<i64>>>;
 
-/// Returns the script of a handler. Only the first delivery has one, so that the message is handled in the end.
-fn script_of(order: &Placed, seen: &Mutex<Vec<i64>>) -> Option<Script> {
+/// Returns the script of a handler. Only that of the first delivery has operations, so that the message is handled in the end.
+fn script_of(order: &Placed, seen: &Mutex<Vec<i64>>) -> Script {
     let mut seen = seen.lock().unwrap();
-    let is_first = !seen.contains(&order.number);
+    let mut script = Script::new(order.number);
+    if seen.contains(&order.number) {
+        script.operations_left = 0;
+    }
     seen.push(order.number);
-    is_first.then(|| Script::new(order.number))
+    script
 }
 
 #[derive(Clone, Default)]
@@ -153,21 +160,41 @@ struct Calls {
     misread: Misread,
 }
 
+/// Writes the effect of `order`, and returns the script of this delivery.
+async fn write_effect(
+    order: &Placed,
+    tx: &impl ConnectionTrait,
+    calls: &Calls,
+) -> Result<Script, BoxError> {
+    let done = tx.execute_unprepared(&effect(order.number).0).await?;
+    if done.rows_affected() != 1 {
+        calls.misread.lock().unwrap().push(order.number);
+    }
+    Ok(script_of(order, &calls.seen))
+}
+
 #[handler(consumer = "sea-orm")]
 async fn with_sea_orm(
     order: Placed,
     tx: &DatabaseTransaction,
     calls: State<Calls>,
 ) -> Result<(), BoxError> {
-    let done = tx.execute_unprepared(&effect(order.number).0).await?;
-    if done.rows_affected() != 1 {
-        calls.misread.lock().unwrap().push(order.number);
-    }
-    let Some(mut script) = script_of(&order, &calls.seen) else {
-        return Ok(());
-    };
+    let mut script = write_effect(&order, tx, &calls).await?;
     while let Some(rng) = script.next_operation() {
         script.run(sea_orm_operation(tx, rng)).await?;
+    }
+    Ok(())
+}
+
+#[handler(consumer = "any-transaction")]
+async fn with_any_transaction(
+    order: Placed,
+    tx: &AnyTransaction,
+    calls: State<Calls>,
+) -> Result<(), BoxError> {
+    let mut script = write_effect(&order, tx, &calls).await?;
+    while let Some(rng) = script.next_operation() {
+        script.run(statement_operation(tx, rng)).await?;
     }
     Ok(())
 }
@@ -239,10 +266,7 @@ mod of_sqlx {
                 calls.misread.lock().unwrap().push(order.number);
             }
             connection.execute(effect(order.number)).await?;
-            match script_of(&order, &calls.seen) {
-                Some(script) => run(connection, script).await,
-                None => Ok(()),
-            }
+            run(connection, script_of(&order, &calls.seen)).await
         }
 
         pub(crate) fn consumer() -> Consumer {
@@ -345,6 +369,10 @@ on_every_database! {
         assert_handlers_have_their_effects(&db, handlers![with_sea_orm]).await;
     }
 
+    async fn handlers_with_any_transaction_that_end_at_a_random_await_have_one_effect(db: TestDatabase) {
+        assert_handlers_have_their_effects(&db, handlers![with_any_transaction]).await;
+    }
+
     async fn writers_of_sqlx_that_end_at_a_random_await_spoil_no_connection(db: TestDatabase) {
         assert_commits_tell_the_truth(&db, of_database!(db.kind, of_sqlx, writer())).await;
     }
@@ -368,6 +396,15 @@ on_every_database! {
         assert!(chain(&tx.commit().await.unwrap_err()).contains("of a nested transaction"));
         assert_eq!(effects(&db.connection).await, [0; 0]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handlers_behind_pgbouncer_that_end_at_a_random_await_have_one_effect() {
+    let server = outbox_tests::Postgres::start().await;
+    let pooler = PgBouncer::start(server.port()).await;
+    let url = pooler.server().create_database().await;
+    let db = TestDatabase::on(Database::Postgres, url).await;
+    assert_handlers_have_their_effects(&db, handlers![with_any_transaction]).await;
 }
 
 const IMPORT: i64 = 0;

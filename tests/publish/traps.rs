@@ -1,12 +1,17 @@
 //! The ways in which SeaORM's own commit reports success and saves nothing, against each transaction that outbox begins.
 
-use std::{error::Error, time::Duration};
+use std::{any::TypeId, error::Error, time::Duration};
 
 use futures_util::FutureExt;
 use outbox::{Bus, InTransaction, SeaOrm};
-use outbox_core::store::{InboxStore, InboxWriter};
+use outbox_core::{
+    internal::SqlxCell,
+    store::{InboxStore, InboxWriter},
+};
 use outbox_tests::{Database, PgBouncer, Postgres, TestDatabase, on_every_database};
-use sea_orm::{DatabaseConnection, DatabaseTransaction, Statement, TransactionTrait};
+use sea_orm::{
+    ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbErr, Statement, TransactionTrait,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -57,6 +62,8 @@ enum Way {
     /// As a `&DatabaseTransaction`.
     Deref,
     Handler,
+    /// As the `&AnyTransaction` of a handler, which has no nested transactions.
+    FastHandler,
 }
 
 impl Trap {
@@ -73,30 +80,35 @@ impl Trap {
         }
     }
 
+    const fn is_nested(self) -> bool {
+        matches!(
+            self,
+            Self::NestedCommitted
+                | Self::NestedRolledBack
+                | Self::NestedDropped
+                | Self::NestedAlive
+                | Self::NestedAliveWithoutAWrite
+                | Self::NestedAliveAfterARollback
+        )
+    }
+
     /// Returns a nested transaction that outlives the commit.
     async fn spring(
         self,
         tx: &impl InTransaction,
         db: &TestDatabase,
     ) -> Option<DatabaseTransaction> {
-        let insert = async |number: i64| {
-            let sql = format!("INSERT INTO things VALUES ({number})");
-            tx.execute_raw(Statement::from_string(tx.get_database_backend(), sql))
-                .await
-        };
-        let unprepared = async |sql: &'static str| tx.execute_unprepared(sql).await.map(drop);
         let nested_write = async || {
             let nested = tx.begin().await.unwrap();
             run(&nested, "INSERT INTO things VALUES (2)").await;
             nested
         };
-        insert(1).await.unwrap();
+        self.spring_without_nesting(tx, db).await;
         match self {
-            Self::Nothing => {}
             Self::NestedCommitted => nested_write().await.commit().await.unwrap(),
             Self::NestedRolledBack => {
                 nested_write().await.rollback().await.unwrap();
-                insert(3).await.unwrap();
+                insert(tx, 3).await.unwrap();
             }
             Self::NestedDropped => drop(nested_write().await),
             Self::NestedAlive => return Some(nested_write().await),
@@ -105,11 +117,22 @@ impl Trap {
                 nested_write().await.rollback().await.unwrap();
                 return Some(nested_write().await);
             }
-            Self::SwallowedError => drop(insert(1).await.unwrap_err()),
+            _ => {}
+        }
+        None
+    }
+
+    async fn spring_without_nesting(self, tx: &impl ConnectionTrait, db: &TestDatabase) {
+        let unprepared = async |sql: &'static str| tx.execute_unprepared(sql).await.map(drop);
+        insert(tx, 1).await.unwrap();
+        match self {
+            Self::SwallowedError => drop(insert(tx, 1).await.unwrap_err()),
             Self::SwallowedUnpreparedError => {
-                tx.execute_unprepared("INSERT INTO things VALUES (1)")
-                    .await
-                    .unwrap_err();
+                drop(
+                    unprepared("INSERT INTO things VALUES (1)")
+                        .await
+                        .unwrap_err(),
+                );
             }
             Self::CancelledFailingStatement => cancel_a_failing_statement(unprepared, db).await,
             Self::Rollback => run(tx, "ROLLBACK").await,
@@ -117,9 +140,15 @@ impl Trap {
             Self::SwallowedDeadlock => lose_a_deadlock(unprepared, db).await,
             // PostgreSQL refuses the COMMIT of a handler.
             Self::Commit => drop(tx.execute_unprepared("COMMIT").await),
+            _ => {}
         }
-        None
     }
+}
+
+async fn insert(tx: &impl ConnectionTrait, number: i64) -> Result<(), DbErr> {
+    let sql = format!("INSERT INTO things VALUES ({number})");
+    let statement = Statement::from_string(tx.get_database_backend(), sql);
+    tx.execute_raw(statement).await.map(drop)
 }
 
 pub(super) async fn cancel_a_failing_statement<E: Error>(
@@ -194,10 +223,13 @@ async fn try_each_trap(db: TestDatabase) {
     )
     .await;
     let only_connection = db.connect(1).await;
-    for way in [Way::Direct, Way::Deref, Way::Handler] {
+    for way in [Way::Direct, Way::Deref, Way::Handler, Way::FastHandler] {
         for trap in TRAPS {
             // The documented limit.
             if way == Way::Deref && trap == Trap::RollbackAndBegin && db.kind != Database::Sqlite {
+                continue;
+            }
+            if way == Way::FastHandler && trap.is_nested() {
                 continue;
             }
             let store = SeaOrm::new(only_connection.clone());
@@ -240,7 +272,24 @@ pub(super) async fn check_commit(
     assert_eq!(things(db).await, [0; 0], "{case}");
 }
 
+/// Returns a type that makes sqlx begin the handler's transaction, as the argument `&AnyTransaction` does.
+fn lent_by_sqlx(kind: Database) -> TypeId {
+    match kind {
+        Database::Postgres => TypeId::of::<SqlxCell<sqlx::Postgres>>(),
+        Database::MariaDb | Database::MySql => TypeId::of::<SqlxCell<sqlx::MySql>>(),
+        Database::Sqlite => TypeId::of::<SqlxCell<sqlx::Sqlite>>(),
+    }
+}
+
 async fn commit(store: &SeaOrm, way: Way, trap: Trap, db: &TestDatabase) -> bool {
+    if way == Way::FastHandler {
+        let writer = InboxWriter::new("traps");
+        writer.set_borrowed(Some(lent_by_sqlx(db.kind)));
+        let id = Uuid::now_v7();
+        let (tx, _) = store.begin_recorded(&writer, &[key(&id)]).await.unwrap();
+        trap.spring_without_nesting(&tx, db).await;
+        return store.commit_recorded(tx, &writer).await.is_ok();
+    }
     if way == Way::Handler {
         let writer = InboxWriter::new("traps");
         let id = Uuid::now_v7();
