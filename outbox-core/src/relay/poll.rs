@@ -22,6 +22,8 @@ use crate::{
 const SHORTEST_GAP: Duration = Duration::from_millis(2);
 /// The least time between the starts of two reads while each read finds several rows. A read costs as much as some rows.
 const BUSY_GAP: Duration = Duration::from_millis(5);
+/// Above 1,000 events per second, that time grows to this one.
+const BUSIEST_GAP: Duration = Duration::from_millis(10);
 /// How long the notification of a commit may arrive after a read has already found the commit's events. Within this
 /// time, a notification shows that the writing process does notify, so the relay need not poll for its events.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(250);
@@ -170,8 +172,9 @@ impl PollTimer {
     /// `read_began`, that earlier time stays.
     pub(super) fn on_caught_up(&mut self, rows: usize, read_began: Instant, now: Instant) {
         let earlier = std::mem::replace(&mut self.busy_read_at, (rows > 1).then_some(read_began));
-        if rows > 1 && earlier.is_some_and(|earlier| read_began < earlier + 2 * BUSY_GAP) {
-            self.not_before = read_began + BUSY_GAP;
+        let gap = Duration::from_millis(rows as u64).clamp(BUSY_GAP, BUSIEST_GAP);
+        if rows > 1 && earlier.is_some_and(|earlier| read_began < earlier + 2 * gap) {
+            self.not_before = read_began + gap;
         }
         if self.next_read_at <= read_began {
             self.next_read_at = now + self.gap;
