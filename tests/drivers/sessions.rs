@@ -3,6 +3,7 @@
 use outbox::{AnyTransaction, Consumer, handler, handlers, testing::Test};
 use outbox_tests::Database;
 use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseTransaction, DbErr};
+use sqlx::{Connection, Executor};
 
 use super::support::{Placed, place, start};
 use crate::support::shop::numbers;
@@ -40,13 +41,41 @@ async fn note_with_sea_orm(order: Placed, tx: &DatabaseTransaction) -> Result<()
     note(order, tx).await
 }
 
-async fn assert_notes_in_their_schemas(hook: Option<&'static str>, consumer: Consumer) {
-    let db = Database::Postgres.fresh().await;
-    let usual = hook.unwrap_or("public");
-    let mut options = ConnectOptions::new(&db.url);
-    if let Some(schema) = hook {
-        options.set_schema_search_path(schema);
+#[derive(Clone, Copy)]
+enum Hook {
+    None,
+    SetsPath,
+    DiscardsSession,
+}
+
+impl Hook {
+    /// Returns the schema that the pool's connections have first in their search path.
+    fn install(self, options: &mut ConnectOptions) -> &'static str {
+        match self {
+            Self::None => {}
+            Self::SetsPath => {
+                options.set_schema_search_path("app");
+                return "app";
+            }
+            Self::DiscardsSession => {
+                options.map_sqlx_postgres_pool_opts(|pool| {
+                    pool.after_release(|connection, _| {
+                        Box::pin(async {
+                            connection.clear_cached_statements().await?;
+                            connection.execute("DISCARD ALL").await.map(|_| true)
+                        })
+                    })
+                });
+            }
+        }
+        "public"
     }
+}
+
+async fn assert_notes_in_their_schemas(hook: Hook, consumer: Consumer) {
+    let db = Database::Postgres.fresh().await;
+    let mut options = ConnectOptions::new(&db.url);
+    let usual = hook.install(&mut options);
     for schema in ["acme", usual] {
         let create = tables_of(schema);
         db.connection.execute_unprepared(&create).await.unwrap();
@@ -66,7 +95,7 @@ async fn assert_notes_in_their_schemas(hook: Option<&'static str>, consumer: Con
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_path_lasts_for_the_deferred_triggers_of_one_message() {
-    for hook in [None, Some("app")] {
+    for hook in [Hook::None, Hook::SetsPath, Hook::DiscardsSession] {
         let shared = handlers![note_quickly].messages_per_transaction(8);
         for consumer in [
             handlers![note_quickly],

@@ -34,9 +34,10 @@ impl Db {
     /// Returns an SQL condition that is true on the server `expected`, and fails on each other one.
     pub(crate) fn is_on_server(&self, expected: Option<ServerMark>) -> String {
         match self.dialect().server_mark().zip(expected) {
-            Some((mark, ServerMark(expected))) => {
-                self.dialect().or_fail(&format!("{mark} = {expected}"))
-            }
+            Some((mark, ServerMark(expected))) => self.dialect().or_fail(
+                &format!("{mark} = {expected}"),
+                "the database has restarted or failed over",
+            ),
             None => "1 = 1".to_owned(),
         }
     }
@@ -47,8 +48,8 @@ impl Db {
         expected: Option<ServerMark>,
         error: &StoreError,
     ) -> bool {
-        /// PostgreSQL's code for a division by zero, and MySQL's codes for a subquery with several rows.
-        const FAILED_CHECK: [&str; 3] = ["22012", "21000", "1242"];
+        /// PostgreSQL's code for a missing setting, and MySQL's codes for a subquery with several rows.
+        const FAILED_CHECK: [&str; 3] = ["42704", "21000", "1242"];
         let code = super::error::cause(error).and_then(|cause| cause.code());
         expected.is_some()
             && code.is_some_and(|code| FAILED_CHECK.contains(&code))

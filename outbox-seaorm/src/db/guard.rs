@@ -320,12 +320,11 @@ fn guard_failed(error: &DbErr, rollback: &Result<StateAtRollback, DbErr>) -> Sto
     }
 }
 
-/// Converts the error of the statements that precede a COMMIT. A broken connection stays `Unavailable`, and the error of a
-/// deferred trigger stays what it would be at the COMMIT. Any other error becomes `TransactionLost`.
+/// Converts the error of the check that precedes a COMMIT, such as the release of the guard. A broken connection stays
+/// `Unavailable`. Any other error means that the transaction cannot be committed, and becomes `TransactionLost`.
 pub(super) fn not_released(error: &DbErr) -> StoreError {
-    match (kind(error), code(error)) {
-        (Some(StoreErrorKind::Unavailable), _) => failed(COMMIT, error),
-        (_, Some(code @ Code::Postgres(_))) if !code.is_failure_of_guard() => failed(COMMIT, error),
+    match kind(error) {
+        Some(StoreErrorKind::Unavailable) => failed(COMMIT, error),
         _ => StoreError::new(
             StoreErrorKind::TransactionLost,
             COMMIT,

@@ -22,7 +22,7 @@ use super::{
     rollback,
 };
 use crate::{
-    db::dialect::{ConnectionOwner, SessionKeeper, SessionStart},
+    db::dialect::{ConnectionOwner, KeeperForm, SessionKeeper},
     task::{detach, spawn},
 };
 
@@ -119,15 +119,15 @@ impl Db {
 
     /// Returns the keeper of a transaction on the application's pool, if a handler has begun that transaction.
     fn application_keeper(&self, options: BeginOptions) -> Option<SessionKeeper> {
-        let keeper = self.dialect().session_keeper(SessionStart::Unknown);
+        let keeper = self.dialect().session_keeper(KeeperForm::Text);
         keeper.filter(|_| options.is_in_handler)
     }
 
-    /// Returns the keeper for a connection that the handlers' pool has just given out.
+    /// Returns the keeper of a transaction on the handlers' pool.
     pub(crate) fn handling_keeper(&self) -> Option<SessionKeeper> {
         let defaults = self.connections.session_defaults();
-        let start = defaults.map_or(SessionStart::Unknown, |defaults| defaults.start);
-        self.dialect().session_keeper(start)
+        let form = defaults.map_or(KeeperForm::Text, |defaults| defaults.keeper);
+        self.dialect().session_keeper(form)
     }
 
     /// Remembers the search path and the role, if a handler has begun `tx` on the application's pool.
@@ -136,11 +136,8 @@ impl Db {
         tx: AnyTransaction,
         options: BeginOptions,
     ) -> Result<AnyTransaction, StoreError> {
-        match self
-            .application_keeper(options)
-            .and_then(|keeper| keeper.save)
-        {
-            Some(save) => guard::set(tx, save).await,
+        match self.application_keeper(options) {
+            Some(keeper) => guard::set(tx, keeper.save).await,
             None => Ok(tx),
         }
     }
@@ -152,7 +149,7 @@ impl Db {
         options: BeginOptions,
     ) -> LastStatements {
         match self.application_keeper(options) {
-            Some(keeper) => statements.after(keeper.restore_at_commit()),
+            Some(keeper) => statements.after(keeper.restore_at_commit),
             None => statements,
         }
     }

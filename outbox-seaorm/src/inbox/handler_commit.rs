@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Column, SessionKeeper, literal},
+        dialect::{Column, literal},
         guard::RELEASE,
     },
 };
@@ -40,11 +40,7 @@ pub(super) fn finished_on(store: &SeaOrm, server: Option<ServerMark>) -> Column 
 /// Returns the first statements of an inbox transaction. They check the [server](crate::db::failover), limit how long the
 /// transaction may be idle, remember the search path and the role, make a handler's own COMMIT fail where that is
 /// possible, and set the [guard savepoint](crate::db::guard).
-pub(crate) fn after_begin(
-    store: &SeaOrm,
-    writer: &InboxWriter,
-    keeper: Option<SessionKeeper>,
-) -> String {
+pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
     // If the writer's previous transaction has failed, the writer still lists that transaction's unfinished rows. This
     // call empties the list.
     writer.take_unfinished();
@@ -63,25 +59,21 @@ pub(crate) fn after_begin(
     let mut statements = Vec::new();
     statements.extend(check_server.as_deref());
     statements.extend(limit_idle.as_deref());
-    statements.extend(keeper.and_then(|keeper| keeper.save));
+    statements.extend(store.handling_keeper().map(|keeper| keeper.save));
     statements.extend(dialect.commit_blocker().map(|blocker| blocker.block));
     statements.push(store.handling_guard());
     statements.join("; ")
 }
 
 /// Returns the last statements of an inbox transaction. The first of them fails if the transaction has ended.
-pub(crate) fn before_commit(
-    store: &SeaOrm,
-    writer: &InboxWriter,
-    keeper: Option<SessionKeeper>,
-) -> String {
+pub(crate) fn before_commit(store: &SeaOrm, writer: &InboxWriter) -> String {
     let dialect = store.dialect();
     let mut statements = match dialect.commit_blocker() {
         Some(blocker) => format!("{RELEASE}; {}", blocker.unblock),
         None => format!("{RELEASE}{}", finish_rows(store, writer)),
     };
-    if let Some(keeper) = keeper {
-        statements.extend(["; ", &keeper.restore_at_commit()]);
+    if let Some(keeper) = store.handling_keeper() {
+        statements.extend(["; ", keeper.restore_at_commit]);
     }
     statements
 }

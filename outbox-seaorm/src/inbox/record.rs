@@ -222,10 +222,9 @@ async fn begin_and_record<'a>(
         });
     }
     let beginning = store.begin_handling(driver.unwrap_or(SqlLibrary::SeaOrm), isolation);
-    let BegunTransaction { mut tx, session } = beginning.await?;
-    tx.session_keeper = store.handling_keeper();
-    let opening = handler_commit::after_begin(store, writer, tx.session_keeper);
+    let BegunTransaction { tx, session } = beginning.await?;
     let tx = ResetOnDrop::new(store, tx);
+    let opening = handler_commit::after_begin(store, writer);
     let recording: BoxFuture<'_, _> = if store.connections.shares_sessions() {
         Box::pin(record_in_shared_session(
             store,
@@ -266,9 +265,8 @@ async fn begin_with_row(
     message: MessageKey,
 ) -> Result<Option<AnyTransaction>, StoreError> {
     let connection = combined_begin::acquire(store).await?;
-    // The statements depend on what the pool has learned from its connections.
-    let keeper = store.handling_keeper();
-    let opening = handler_commit::after_begin(store, writer, keeper);
+    // The statements depend on what the pool has learned from its first connection.
+    let opening = handler_commit::after_begin(store, writer);
     // sqlx's `begin_with` returns no number of rows, so a copy must cause an error.
     let insert = literal_insert(store, writer, NewInboxRow::of(message));
     let statements = format!("{opening}; {insert}");
@@ -278,8 +276,7 @@ async fn begin_with_row(
             Ok(None)
         }
         begun => {
-            let BegunTransaction { mut tx, session } = finish_recording(store, begun)?;
-            tx.session_keeper = keeper;
+            let BegunTransaction { tx, session } = finish_recording(store, begun)?;
             writer.set_session(session.map(|session| session.0));
             Ok(Some(tx))
         }

@@ -66,7 +66,7 @@ pub(super) async fn checkpoint(
         sql.extend(["; ", check]);
     }
     sql.push_str(&finish_rows);
-    if let Some(keeper) = tx.session_keeper {
+    if let Some(keeper) = store.handling_keeper() {
         sql.extend(["; ", keeper.restore]);
     }
     if let Some(lock_timeout) =

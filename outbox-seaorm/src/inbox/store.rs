@@ -95,7 +95,7 @@ impl InboxStore for SeaOrm {
             events.note_statement();
             LastStatements::renumbering(events)
         });
-        let check = handler_commit::before_commit(self, writer, tx.session_keeper);
+        let check = handler_commit::before_commit(self, writer);
         let last_statements = renumbering.unwrap_or_default().after(check);
         let commit = guard::commit(
             &self.connections,

@@ -24,9 +24,9 @@ pub(crate) trait DiagnosticSql {
         None
     }
 
-    /// Returns a condition that is true if `condition` is, and otherwise fails its statement. The error is that of a subquery with
-    /// several rows, or of a division by zero.
-    fn or_fail(&self, condition: &str) -> String {
+    /// Returns a condition that is true if `condition` is, and otherwise fails its statement. The error contains
+    /// `why` if the database allows that.
+    fn or_fail(&self, condition: &str, _why: &str) -> String {
         format!("(SELECT 1 UNION ALL SELECT 2 FROM (SELECT 1) AS one WHERE NOT ({condition})) = 1")
     }
 

@@ -49,7 +49,7 @@ pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify, read_identity};
 pub(crate) use statement::{portable, together};
 pub(crate) use transactions::{
-    ConnectionOwner, Durability, Echo, ProbeQueries, SessionKeeper, SessionStart,
+    ConnectionOwner, Durability, Echo, KeeperForm, ProbeQueries, SessionKeeper,
 };
 pub(crate) use types::Types;
 

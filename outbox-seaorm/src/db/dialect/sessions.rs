@@ -59,13 +59,18 @@ pub(crate) trait SessionSql: Sync {
         None
     }
 
+    /// Returns the statements that prepare what handlers' transactions run in a session that serves only outbox.
+    fn prepare(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the statement that configures a new session of the system's pool, which runs outbox's own statements.
     fn system_settings(&self) -> Option<&'static str> {
         None
     }
 
     /// Returns the query for the time after which the server ends an idle transaction of this session, as the column
-    /// `micros`. Zero means no limit. The column `is_unchanged` is 1 if the session has no role, and its first search path.
+    /// `micros`. Zero means no limit. The column `is_prepared` is 1 if the statements of [`prepare`](Self::prepare) still exist.
     fn defaults_query(&self) -> Option<&'static str> {
         None
     }

@@ -77,7 +77,7 @@ pub(crate) trait TransactionSql {
     }
 
     /// Returns the statements that keep a handler's `SET` of the search path or the role from outlasting its message.
-    fn session_keeper(&self, _start: SessionStart) -> Option<SessionKeeper> {
+    fn session_keeper(&self, _form: KeeperForm) -> Option<SessionKeeper> {
         None
     }
 
@@ -88,31 +88,24 @@ pub(crate) trait TransactionSql {
     }
 }
 
-/// What outbox knows of a session's search path and role when a transaction begins.
+/// How the statements of a [`SessionKeeper`] reach the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SessionStart {
-    /// The session has the values with which it was opened.
-    Defaults,
-    /// A hook of the user's pool, or another client of a pooler, can have set other values.
-    Unknown,
+pub(crate) enum KeeperForm {
+    /// Each session understands the statements.
+    Text,
+    /// The session has prepared the statements.
+    Prepared,
 }
 
 /// Statements that return no row, so that each can share a round trip.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SessionKeeper {
     /// Remembers the settings until the transaction ends.
-    pub(crate) save: Option<&'static str>,
-    /// Returns to the settings of the transaction's beginning.
+    pub(crate) save: &'static str,
+    /// Returns to the remembered settings at once.
     pub(crate) restore: &'static str,
-    /// Runs the deferred triggers now.
-    pub(crate) run_deferred: &'static str,
-}
-
-impl SessionKeeper {
-    /// Returns the statements that restore the settings before a commit. Deferred triggers still see the handler's settings.
-    pub(crate) fn restore_at_commit(self) -> String {
-        format!("{}; {}", self.run_deferred, self.restore)
-    }
+    /// Returns to them when the transaction commits. Deferred triggers still see the handler's settings.
+    pub(crate) restore_at_commit: &'static str,
 }
 
 /// The way in which a server returns a value that outbox has chosen. The value has no quote and no backslash.

@@ -18,7 +18,7 @@ use super::{
     sqlx_transaction::{ErasedTransaction, OwnedTransaction},
 };
 use crate::db::{
-    dialect::{self, Query, SessionKeeper, Task, backend_of_driver},
+    dialect::{self, Query, Task, backend_of_driver},
     keyed_events::KeyedEvents,
     pools::HangWatch,
 };
@@ -36,8 +36,6 @@ pub struct AnyTransaction {
     pub(crate) keyed_events: Option<Arc<KeyedEvents>>,
     /// This is `None` if the driver cannot hang, or if the session is unknown.
     pub(crate) hang_watch: Option<HangWatch>,
-    /// The statements that restore the session's settings. `None` unless the transaction is a handler's.
-    pub(crate) session_keeper: Option<SessionKeeper>,
 }
 
 enum Inner {
@@ -84,7 +82,6 @@ impl AnyTransaction {
             inner,
             keyed_events: None,
             hang_watch: None,
-            session_keeper: None,
         }
     }
 

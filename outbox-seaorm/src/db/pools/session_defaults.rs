@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use sea_orm::{ConnectionTrait, DatabaseConnection, DbErr, Statement};
 
-use crate::db::{dialect::SessionStart, rows::read_all};
+use crate::db::{dialect::KeeperForm, rows::read_all};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SessionDefaults {
     /// The time after which the server ends an idle transaction, or [`Duration::MAX`]. A handler's transaction keeps this limit
     /// if its own is longer.
     pub(crate) idle_limit: Duration,
-    pub(crate) start: SessionStart,
+    /// A hook of the user's pool can discard prepared statements.
+    pub(crate) keeper: KeeperForm,
 }
 
 impl SessionDefaults {
@@ -28,9 +29,9 @@ impl SessionDefaults {
                     Duration::ZERO => Duration::MAX,
                     limit => limit,
                 },
-                start: match row.get("is_unchanged")? {
-                    true => SessionStart::Defaults,
-                    false => SessionStart::Unknown,
+                keeper: match row.get("is_prepared")? {
+                    true => KeeperForm::Prepared,
+                    false => KeeperForm::Text,
                 },
             })
         })?;
@@ -39,8 +40,8 @@ impl SessionDefaults {
 
     /// Returns what holds for a pool that has this new session, and the sessions of `earlier`.
     pub(super) fn beside(self, earlier: Option<Self>) -> Self {
-        match earlier.map(|earlier| earlier.start) {
-            Some(start @ SessionStart::Unknown) => Self { start, ..self },
+        match earlier.map(|earlier| earlier.keeper) {
+            Some(keeper @ KeeperForm::Text) => Self { keeper, ..self },
             _ => self,
         }
     }

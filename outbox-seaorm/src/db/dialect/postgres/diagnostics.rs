@@ -35,9 +35,9 @@ impl DiagnosticSql for Postgres {
         Some("CAST(date_part('epoch', pg_postmaster_start_time()) * 1000 AS bigint)")
     }
 
-    /// The server plans a division much faster than a union.
-    fn or_fail(&self, condition: &str) -> String {
-        format!("1 / CAST({condition} AS integer) = 1")
+    /// The server plans this much faster than a union. The error quotes the name of the missing setting.
+    fn or_fail(&self, condition: &str, why: &str) -> String {
+        format!("CASE WHEN {condition} THEN true ELSE current_setting('outbox: {why}') = '' END")
     }
 
     fn version_query(&self) -> &'static str {

@@ -6,6 +6,7 @@ mod array;
 mod connections;
 mod diagnostics;
 mod inbox;
+mod keeper;
 mod outbox;
 mod queues;
 mod read;

@@ -122,6 +122,10 @@ impl SessionSql for PostgresSessions {
         ))
     }
 
+    fn prepare(&self) -> Option<String> {
+        Some(super::keeper::prepare())
+    }
+
     fn system_settings(&self) -> Option<&'static str> {
         Some(planner::SET)
     }
@@ -129,8 +133,7 @@ impl SessionSql for PostgresSessions {
     fn defaults_query(&self) -> Option<&'static str> {
         Some(
             "SELECT (extract(epoch FROM current_setting('idle_in_transaction_session_timeout')::interval) * 1000000)::bigint \
-             AS micros, (setting = reset_val AND current_setting('role') = 'none')::integer AS is_unchanged \
-             FROM pg_settings WHERE name = 'search_path'",
+             AS micros, count(*) AS is_prepared FROM pg_prepared_statements WHERE name = 'outbox_save'",
         )
     }
 

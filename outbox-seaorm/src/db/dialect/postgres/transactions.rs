@@ -6,9 +6,9 @@ use sea_orm::IsolationLevel;
 
 use super::{
     super::transactions::{
-        Durability, Echo, ProbeQueries, SessionKeeper, SessionStart, TransactionSql,
+        Durability, Echo, KeeperForm, ProbeQueries, SessionKeeper, TransactionSql,
     },
-    Postgres,
+    Postgres, keeper,
 };
 
 impl TransactionSql for Postgres {
@@ -35,26 +35,10 @@ impl TransactionSql for Postgres {
         "BEGIN READ ONLY"
     }
 
-    /// The server plans each query of a text anew, so the two plain commands are several times cheaper. A rollback undoes a
-    /// `SET` anyway. The remembered role is empty only after a `RESET ALL`.
-    fn session_keeper(&self, start: SessionStart) -> Option<SessionKeeper> {
-        let run_deferred = "SET CONSTRAINTS ALL IMMEDIATE";
-        Some(match start {
-            SessionStart::Defaults => SessionKeeper {
-                save: None,
-                restore: "RESET search_path; SET ROLE NONE",
-                run_deferred,
-            },
-            SessionStart::Unknown => SessionKeeper {
-                save: Some(
-                    "SELECT WHERE set_config('outbox.search_path', current_setting('search_path'), true) = \
-                     set_config('outbox.role', current_setting('role'), true) IS NULL",
-                ),
-                restore: "SELECT WHERE CASE WHEN current_setting('outbox.role') <> '' THEN \
-                          set_config('search_path', current_setting('outbox.search_path'), false) = \
-                          set_config('role', current_setting('outbox.role'), false) IS NULL END",
-                run_deferred,
-            },
+    fn session_keeper(&self, form: KeeperForm) -> Option<SessionKeeper> {
+        Some(match form {
+            KeeperForm::Text => keeper::TEXT,
+            KeeperForm::Prepared => keeper::PREPARED,
         })
     }
 

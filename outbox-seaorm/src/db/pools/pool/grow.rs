@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     db::{
+        error::was_answered,
         pool_role::PoolRole,
         pools::{
             monitor::POOLER_WAIT, server_limits::is_server_full, session::SessionFilter,
@@ -179,6 +180,14 @@ impl ConnectionPool {
             return Ok(None);
         };
         let sql = self.monitor().session_sql()?;
+        // A connection of the system's pool can move to the handlers' pool.
+        // After a refusal, the session's defaults show that nothing is prepared.
+        if let Some(statements) = sql.prepare()
+            && let Err(error) = db.execute_unprepared(&statements).await
+            && !was_answered(&error)
+        {
+            return Err(error);
+        }
         match self.role {
             PoolRole::System => {
                 if let Some(settings) = sql.system_settings() {
