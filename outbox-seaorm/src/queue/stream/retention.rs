@@ -82,8 +82,10 @@ async fn delete_until(store: &SeaOrm, last: i64) -> Result<i64, StoreError> {
 /// Deletes the messages that have outlived the retention as unread events, and are released now.
 pub(crate) async fn delete_released(store: &SeaOrm) -> Result<(), StoreError> {
     let tables = store.tables();
+    // By the primary key, MariaDB would pass all deleted rows that an old snapshot keeps.
+    let by_unread = store.dialect().by_index(&tables.stream_message, "unread");
     let select = sql!(
-        "SELECT MAX(seq) AS page_end FROM (SELECT seq FROM {tables.stream_message} WHERE is_unread = 0 \
+        "SELECT MAX(seq) AS page_end FROM (SELECT seq FROM {tables.stream_message}{by_unread} WHERE is_unread = 0 \
          AND seq <= (SELECT pruned_seq FROM {tables.stream} WHERE singleton = 1) ORDER BY seq LIMIT {PAGE}) AS released"
     );
     loop {
