@@ -13,6 +13,7 @@ use outbox_core::{
 use super::{
     AuditState,
     action::Action,
+    erasure::Original,
     error::AdminError,
     handle::{Admin, current},
     plan::{ChangeResult, MessageLocation, Outcome, Plan, PlannedMessage},
@@ -29,6 +30,10 @@ use crate::{
 
 /// The number of a plan's messages that are added to the audit log together, before they are changed.
 const PAGE: usize = 500;
+
+/// The number of messages that are changed one by one and then recorded together. A kill leaves at most these
+/// changed but recorded as planned.
+const RECORDED_TOGETHER: usize = 20;
 
 impl Admin {
     /// Changes the messages of a plan, and no others. The audit log records `operator`, `reason` and the result.
@@ -209,29 +214,26 @@ impl Admin {
                 one.is_cancelled_in_consumer() == other.is_cancelled_in_consumer()
                     && one.only_tenant == other.only_tenant
             };
-            for run in page.chunk_by(is_same_kind) {
+            let runs = page.chunk_by(is_same_kind).flat_map(|run| {
+                match run.iter().any(PlannedMessage::is_cancelled_in_consumer) {
+                    true => run.chunks(PAGE),
+                    false => run.chunks(RECORDED_TOGETHER),
+                }
+            });
+            for run in runs.collect::<Vec<_>>() {
+                let mut changes = Vec::new();
+                let mut failure = Ok(());
                 if run.iter().any(PlannedMessage::is_cancelled_in_consumer) {
-                    self.cancel_together(run, key, outcome).await?;
-                    key.position += run.len() as i64;
-                    progress(key.position as usize - 1);
-                    continue;
+                    changes = self.cancel_in_consumers(run, entry).await?;
+                } else {
+                    failure = self
+                        .change_each(plan, run, entry, &mut originals, &mut changes)
+                        .await;
                 }
-                for message in run {
-                    let is_changed = match &plan.action {
-                        Action::Erase(_) => self.erase(message, &mut originals).await?,
-                        action => self.change_message(action, message, entry).await?,
-                    };
-                    let change = if is_changed {
-                        ChangeResult::Changed
-                    } else {
-                        ChangeResult::Skipped
-                    };
-                    store
-                        .set_change_state(key, outcome.record(message, change))
-                        .await?;
-                    progress(key.position as usize);
-                    key.position += 1;
-                }
+                let recorded = self.record_changes(run, changes, key, outcome).await;
+                failure.and(recorded)?;
+                key.position += run.len() as i64;
+                progress(key.position as usize - 1);
             }
         }
         match &plan.action {
@@ -255,14 +257,36 @@ impl Admin {
         Ok(summarize(plan, outcome) + copies + &self.erase_originals(&originals).await?)
     }
 
-    /// Cancels messages in their consumers, and records the results. `first` is the first message's place in the audit log.
-    async fn cancel_together(
+    /// Changes `messages` one after the other, and adds each result to `changes`. Ends at the first error.
+    async fn change_each(
+        &self,
+        plan: &Plan,
+        messages: &[PlannedMessage],
+        entry: i64,
+        originals: &mut Vec<Original>,
+        changes: &mut Vec<ChangeResult>,
+    ) -> Result<(), AdminError> {
+        for message in messages {
+            let is_changed = match &plan.action {
+                Action::Erase(_) => self.erase(message, originals).await?,
+                action => self.change_message(action, message, entry).await?,
+            };
+            changes.push(match is_changed {
+                true => ChangeResult::Changed,
+                false => ChangeResult::Skipped,
+            });
+        }
+        Ok(())
+    }
+
+    /// Records the results of the first of `messages`. `first` is the first message's place in the audit log.
+    async fn record_changes(
         &self,
         messages: &[PlannedMessage],
+        changes: Vec<ChangeResult>,
         first: AuditKey,
         outcome: &mut Outcome,
     ) -> Result<(), AdminError> {
-        let changes = self.cancel_in_consumers(messages, first.entry).await?;
         let mut positions: HashMap<_, Vec<_>> = HashMap::new();
         for ((message, change), position) in messages.iter().zip(changes).zip(first.position..) {
             let state = outcome.record(message, change);

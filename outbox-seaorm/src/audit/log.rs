@@ -206,17 +206,7 @@ impl SeaOrm {
         Ok(found.await?.flatten())
     }
 
-    /// Records whether a message was changed.
-    pub(crate) async fn set_change_state(
-        &self,
-        key: AuditKey,
-        state: ChangeState,
-    ) -> Result<(), StoreError> {
-        self.set_change_states(key.entry, &[key.position], state)
-            .await
-    }
-
-    /// Records the same result for the messages at these `positions` of an entry.
+    /// Records whether the messages at these `positions` of an entry were changed.
     pub(crate) async fn set_change_states(
         &self,
         entry: i64,
