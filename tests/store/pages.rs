@@ -2,6 +2,7 @@
 //!
 //! SQLite is not tested: its driver has no page counters, and its snapshots keep no deleted rows in the tables.
 
+mod blocked;
 mod large_tables;
 
 use std::time::Duration;

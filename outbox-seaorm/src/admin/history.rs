@@ -22,6 +22,7 @@ use super::{
     sql::{self, trace::MessageTrace},
     summary::DeadLetterSummary,
 };
+use crate::queue::blocked::ListScope;
 
 /// The history of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -200,7 +201,9 @@ impl Admin {
         id: Uuid,
         state: MessageState,
     ) -> Result<Vec<PendingMessage>, AdminError> {
-        let mut messages = self.consumer_messages(state, None, SEARCHED).await?;
+        let mut messages = self
+            .consumer_messages(state, ListScope::Message(id), SEARCHED)
+            .await?;
         messages.retain(|message| message.message_id == id);
         Ok(messages)
     }

@@ -16,7 +16,11 @@ use super::{
     selection::MessageFilter,
     sql::{self, retrying::RetryingMessage},
 };
-use crate::{job::progress, outbox::passing, queue::blocked};
+use crate::{
+    job::progress,
+    outbox::passing,
+    queue::blocked::{self, ListScope},
+};
 
 /// The most messages of consumers that one search reads before it applies its filter.
 pub(super) const SEARCHED: u32 = 100_000;
@@ -96,7 +100,10 @@ impl Admin {
             u32::try_from(most).unwrap_or(SEARCHED)
         };
         let mut found = match filter.after {
-            None => self.consumer_messages(state, consumer, searched).await?,
+            None => {
+                self.consumer_messages(state, consumer.into(), searched)
+                    .await?
+            }
             Some(_) => Vec::new(),
         };
         let mut result = SearchResult::default();
@@ -173,11 +180,11 @@ impl Admin {
         Ok(messages)
     }
 
-    /// Lists the messages in `state` of one consumer, or of all consumers. Reads at most `most` rows.
+    /// Lists the messages of consumers in `state`. Reads at most `most` rows.
     pub(super) async fn consumer_messages(
         &self,
         state: MessageState,
-        consumer: Option<&str>,
+        scope: ListScope<'_>,
         most: u32,
     ) -> Result<Vec<PendingMessage>, AdminError> {
         let processes = self.own_processes().await?;
@@ -185,14 +192,14 @@ impl Admin {
             MessageState::Scheduled | MessageState::Waiting => Vec::new(),
             MessageState::Running => running(&processes),
             MessageState::Blocked => {
-                let blocked = blocked::list(self.store(), consumer, most).await?;
+                let blocked = blocked::list(self.store(), scope, most).await?;
                 blocked
                     .iter()
                     .filter_map(PendingMessage::of_blocked)
                     .collect()
             }
             MessageState::Retrying => {
-                let mut retrying = sql::retrying::list(self.store(), consumer, most).await?;
+                let mut retrying = sql::retrying::list(self.store(), scope, most).await?;
                 if !retrying.is_empty() && self.compare_broker(&processes).is_ok() {
                     let progress = self
                         .store()

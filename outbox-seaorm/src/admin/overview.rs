@@ -22,6 +22,7 @@ use super::{
     messages::drop_stale,
     sql::{self, obstacles::DatabaseObstacles, retrying::RetryingMessage},
 };
+use crate::queue::blocked::ListScope;
 
 /// The number of retrying messages that an overview reads. It reads the messages with the most recent failures.
 const RETRYING: u32 = 1000;
@@ -317,7 +318,7 @@ impl Admin {
         }
         overview.add_consumers(&processes, pauses);
         overview.processes = processes;
-        sql::retrying::list(store, None, RETRYING).await
+        sql::retrying::list(store, ListScope::All, RETRYING).await
     }
 
     /// Adds the backlog of each consumer to `overview`, adds new losses to `losses`, and removes the messages that the

@@ -30,6 +30,7 @@ use super::{
     sql::{self, replays::ReplayState},
     summary::DeadLetterSummary,
 };
+use crate::queue::blocked::ListScope;
 
 /// The messages that a selection has matched so far.
 #[derive(Default)]
@@ -511,7 +512,9 @@ impl Admin {
                 found.messages
             }
             Selection::Ids(ids) => {
-                let mut messages = self.consumer_messages(state, None, SEARCHED).await?;
+                let mut messages = self
+                    .consumer_messages(state, ListScope::All, SEARCHED)
+                    .await?;
                 let wanted: HashSet<_> = ids.iter().collect();
                 messages.retain(|message| {
                     wanted.contains(&message.id)

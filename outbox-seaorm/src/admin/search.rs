@@ -15,7 +15,7 @@ use super::{
     messages::SEARCHED,
     sql,
 };
-use crate::{dead_letter::read, queue::stream};
+use crate::{dead_letter::read, queue::blocked::ListScope, queue::stream};
 
 impl Admin {
     /// Searches for messages with an ordering key: in the outbox, among the held events, among the waiting and the
@@ -85,11 +85,15 @@ impl Admin {
         if waiting.is_empty() {
             return Ok(());
         }
+        let scope = match Vec::from_iter(waiting.keys())[..] {
+            [only] => ListScope::Message(*only),
+            _ => ListScope::All,
+        };
         for (listed, state) in [
             (MessageState::Running, LocatedState::Running),
             (MessageState::Retrying, LocatedState::Retrying),
         ] {
-            for started in self.consumer_messages(listed, None, SEARCHED).await? {
+            for started in self.consumer_messages(listed, scope, SEARCHED).await? {
                 // The attempt log has the time of a next attempt only while no attempt runs.
                 let is_current =
                     listed == MessageState::Running || started.next_attempt_at.is_some();

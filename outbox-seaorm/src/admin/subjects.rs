@@ -228,7 +228,14 @@ impl Admin {
                 });
             }
         };
-        sql::queued::visit(self.store(), Some(consumer), MAX_QUEUED, visit).await?;
+        sql::queued::visit(
+            self.store(),
+            Some(consumer),
+            MAX_QUEUED,
+            &crate::queue::prefilter::all(),
+            visit,
+        )
+        .await?;
 
         // A dead letter that blocks its key is still in the queue.
         let ids = Vec::from_iter(messages.iter().filter_map(|message| message.message_id));

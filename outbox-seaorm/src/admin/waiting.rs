@@ -7,6 +7,7 @@ use outbox_core::{
     broker::{FoundMessage, MessageQuery, SearchResult, StreamPosition},
     foreign,
 };
+use uuid::Uuid;
 
 use super::{
     error::AdminError,
@@ -16,7 +17,7 @@ use super::{
     selection::{MessageFilter, MessageRef},
     sql::{self, queued::QueuedMessage, settled::Settlements},
 };
-use crate::state::stored::StoredMessage;
+use crate::{queue::prefilter, state::stored::StoredMessage};
 
 /// The most messages that a listing reads per queue or durable. JetStream needs one request per message.
 const MAX_READ: usize = 10_000;
@@ -107,19 +108,15 @@ impl Admin {
 
     /// Finds a few messages in the broker's streams by their ids, once per consumer that may still get them. Returns `None` if
     /// the backlog has to be read instead.
-    pub(super) async fn locate_in_streams(
+    async fn locate_in_streams(
         &self,
-        wanted: impl ExactSizeIterator<Item = &MessageRef>,
+        ids: &[Uuid],
     ) -> Result<Option<Vec<FoundMessage>>, AdminError> {
-        self.check_broker().await?;
-        let Some(direct) = self.direct().await?.filter(|_| wanted.len() <= MAX_LOCATED) else {
+        let Some(direct) = self.direct().await? else {
             return Ok(None);
         };
         let mut located = Vec::new();
-        for wanted in wanted {
-            let MessageRef::Message { id, .. } = wanted else {
-                continue;
-            };
+        for id in ids {
             let query = MessageQuery::Id(*id);
             if query.created_at().is_none() {
                 return Ok(None);
@@ -140,15 +137,20 @@ impl Admin {
         Ok(Some(located))
     }
 
-    /// Works like [`visit_backlog`](Self::visit_backlog). With `located`, it visits these messages in place of the broker's backlog.
+    /// Works like [`visit_backlog`](Self::visit_backlog). With `ids`, it can leave out the messages with other ids.
     pub(super) async fn visit_backlog_with(
         &self,
         consumer: Option<&str>,
         limit: usize,
-        located: Option<Vec<FoundMessage>>,
+        ids: Option<Vec<Uuid>>,
         mut visit: impl FnMut(PendingMessage, BacklogPlace) + Send,
     ) -> Result<Vec<String>, AdminError> {
         self.check_broker().await?;
+        let ids = ids.filter(|ids| (1..=MAX_LOCATED).contains(&ids.len()));
+        let located = match &ids {
+            Some(ids) => self.locate_in_streams(ids).await?,
+            None => None,
+        };
         let mut visit_found = |mut found: FoundMessage, place| {
             if let Some(consumer) = found.waits_for.pop() {
                 visit(PendingMessage::of_waiting(&consumer, found), place);
@@ -175,7 +177,8 @@ impl Admin {
         }
         let in_queue =
             |QueuedMessage { seq, message }| visit_found(message, BacklogPlace::Queue(seq));
-        gaps.extend(sql::queued::visit(self.store(), consumer, limit, in_queue).await?);
+        let wanted = ids.map_or_else(prefilter::all, |ids| prefilter::with_ids(&ids));
+        gaps.extend(sql::queued::visit(self.store(), consumer, limit, &wanted, in_queue).await?);
         gaps.extend(self.source_gap().await?);
         Ok(gaps)
     }

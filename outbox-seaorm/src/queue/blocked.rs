@@ -3,16 +3,32 @@
 use std::time::SystemTime;
 
 use outbox_core::{broker::WireMessage, error::StoreError};
+use uuid::Uuid;
 
-use super::message::headers;
+use super::{message::headers, prefilter};
 use crate::{SeaOrm, db::dialect::sql};
 
 const LIST: &str = "list blocked messages";
 
-/// Lists up to `limit` blocked messages of one consumer or of all, each with the message that it waits for.
+/// The messages that a list of the consumers' messages needs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ListScope<'a> {
+    All,
+    Consumer(&'a str),
+    /// The list can have further messages.
+    Message(Uuid),
+}
+
+impl<'a> From<Option<&'a str>> for ListScope<'a> {
+    fn from(consumer: Option<&'a str>) -> Self {
+        consumer.map_or(Self::All, Self::Consumer)
+    }
+}
+
+/// Lists up to `limit` blocked messages, each with the message that it waits for.
 pub(crate) async fn list(
     store: &SeaOrm,
-    consumer: Option<&str>,
+    scope: ListScope<'_>,
     limit: u32,
 ) -> Result<Vec<BlockedMessage>, StoreError> {
     let tables = store.tables();
@@ -20,19 +36,29 @@ pub(crate) async fn list(
     let messages = &tables.queue_message;
     let stored_micros = store.micros("message.stored_at");
     let is_own = store.service.owns("queues.service");
-    let of_consumer = consumer.map(|consumer| sql!(" AND queues.consumer = ${consumer}"));
+    let in_scope = match scope {
+        ListScope::All => sql!(""),
+        ListScope::Consumer(consumer) => sql!(" AND queues.consumer = ${consumer}"),
+        ListScope::Message(id) => sql!(
+            " AND (SELECT 1 FROM {messages} WHERE queue = claim.queue AND seq = claim.seq AND {prefilter::with_ids(&[id])}) = 1"
+        ),
+    };
+    let by_chain = store.dialect().by_index(claims, "chain");
+    // The search runs only for the listed claims. By the primary key, MySQL would read the whole queue for each.
+    let first_seq = sql!(
+        "(SELECT peer.seq FROM {claims} AS peer{by_chain} \
+         WHERE peer.chain = page.chain AND peer.seq >= page.low_seq ORDER BY peer.chain, peer.seq LIMIT 1)"
+    );
     let sql = sql!(
         "SELECT blocked.consumer, message.message_id, message.subject, message.headers, {stored_micros} AS stored_micros, \
            head.message_id AS first_id, head.subject AS first_subject, head.headers AS first_headers, letter.number \
-         FROM (\
-           SELECT queues.consumer, claim.queue, claim.seq, claim.chain, (\
-             SELECT MIN(peer.seq) FROM {claims} AS peer WHERE peer.chain = claim.chain AND peer.queue = claim.queue\
-           ) AS first_seq \
+         FROM (SELECT page.*, {first_seq} AS first_seq FROM (\
+           SELECT queues.consumer, queues.low_seq, claim.queue, claim.seq, claim.chain \
            FROM {tables.queue} AS queues \
            JOIN {claims} AS claim ON claim.queue = queues.name AND claim.seq >= queues.low_seq \
-           WHERE {is_own}{of_consumer.unwrap_or_default()} AND claim.state = 'blocked' \
+           WHERE {is_own}{in_scope} AND claim.state = 'blocked' \
            ORDER BY claim.queue, claim.seq LIMIT ${i64::from(limit)}\
-         ) AS blocked \
+         ) AS page LIMIT ${i64::from(limit)}) AS blocked \
          JOIN {messages} AS message ON message.queue = blocked.queue AND message.seq = blocked.seq \
          JOIN {messages} AS head ON head.queue = blocked.queue AND head.seq = blocked.first_seq \
          LEFT JOIN {tables.dead_letter} AS letter \

@@ -1,8 +1,10 @@
 //! Translates an operator's query into a condition for the tables that store messages.
 
 use outbox_core::broker::MessageQuery;
+use uuid::Uuid;
 
-use crate::db::dialect::{Fragment, sql};
+use super::message::STREAM;
+use crate::db::dialect::{Fragment, padded, sql};
 
 /// Returns a condition on the columns `message_id` and `headers`. It can admit rows that do not match the query.
 pub(crate) fn of(wanted: &MessageQuery) -> Fragment {
@@ -20,6 +22,12 @@ pub(crate) fn of(wanted: &MessageQuery) -> Fragment {
         " OR ",
     );
     sql!("({any_header})")
+}
+
+/// Returns a condition that admits the messages of a queue with these `ids`. It also admits each message from another broker,
+/// whose column `message_id` can have the result of an `id` function.
+pub(crate) fn with_ids(ids: &[Uuid]) -> Fragment {
+    sql!("(origin_stream <> '{STREAM}' OR message_id IN ({Fragment::list(padded(ids))}))")
 }
 
 /// Returns the condition that admits all rows.

@@ -12,19 +12,22 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use crate::admin::{
-    error::AdminError,
-    handle::Admin,
-    matcher::{Matcher, tenant_of},
-    message_state::MessageState,
-    messages::SEARCHED,
-    pending::PendingMessage,
-    plan::{MessageLocation, PlannedMessage},
-    selection::{MessageFilter, MessageRef, Selection},
-    sql::{self, settled::Settlements, unpublished::Publishers},
-    waiting::BacklogPlace,
-};
 use crate::dead_letter::read;
+use crate::{
+    admin::{
+        error::AdminError,
+        handle::Admin,
+        matcher::{Matcher, tenant_of},
+        message_state::MessageState,
+        messages::SEARCHED,
+        pending::PendingMessage,
+        plan::{MessageLocation, PlannedMessage},
+        selection::{MessageFilter, MessageRef, Selection},
+        sql::{self, settled::Settlements, unpublished::Publishers},
+        waiting::BacklogPlace,
+    },
+    queue::blocked::ListScope,
+};
 
 /// The most messages that a plan reads per queue or durable, and from the outbox.
 const MAX_READ: usize = 1_000_000;
@@ -65,6 +68,23 @@ impl WantedMessages<'_> {
 
     fn consumer(&self) -> Option<&str> {
         self.filter()?.consumer.as_deref()
+    }
+
+    /// Returns the messages' own ids, or `None` for a filter.
+    fn ids(&self) -> Option<Vec<Uuid>> {
+        let Self::Ids(ids) = self else { return None };
+        let own_id = |id: &&MessageRef| match id {
+            MessageRef::Message { id, .. } => Some(*id),
+            MessageRef::Stored(_) => None,
+        };
+        Some(ids.iter().filter_map(own_id).collect())
+    }
+
+    fn scope(&self) -> ListScope<'_> {
+        match self.ids().as_deref() {
+            Some([only]) => ListScope::Message(*only),
+            _ => self.consumer().into(),
+        }
     }
 
     /// Returns the filter's state, unless that is `Waiting`, which includes the other states of consumers.
@@ -259,7 +279,7 @@ impl Admin {
             Selection::Matching(filter) => WantedMessages::Matching(self.matcher(filter).await?),
         };
         let running = self
-            .consumer_messages(MessageState::Running, None, SEARCHED)
+            .consumer_messages(MessageState::Running, ListScope::All, SEARCHED)
             .await?;
         let mut search = CancelSearch {
             consumers: self.latest_descriptions().await?,
@@ -377,7 +397,7 @@ impl Admin {
             listed.retain(|message| message.consumer.is_some());
         } else {
             listed.extend(
-                self.consumer_messages(MessageState::Retrying, wanted.consumer(), SEARCHED)
+                self.consumer_messages(MessageState::Retrying, wanted.scope(), SEARCHED)
                     .await?,
             );
             listed.retain(|message| wanted.takes(message));
@@ -394,10 +414,6 @@ impl Admin {
         if needs_only_ids {
             return Ok(());
         }
-        let located = match wanted {
-            WantedMessages::Ids(ids) => self.locate_in_streams(ids.iter().copied()).await?,
-            WantedMessages::Matching(_) => None,
-        };
         let visit = |message: PendingMessage, place| {
             if listed_ids.contains(&message.id) || narrow_state.is_none() && wanted.takes(&message)
             {
@@ -405,7 +421,7 @@ impl Admin {
             }
         };
         let gaps = self
-            .visit_backlog_with(wanted.consumer(), MAX_READ, located, visit)
+            .visit_backlog_with(wanted.consumer(), MAX_READ, wanted.ids(), visit)
             .await?;
         if wanted.filter().is_some() && narrow_state.is_none() {
             search.add_gaps(gaps);

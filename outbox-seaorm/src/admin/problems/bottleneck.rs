@@ -70,7 +70,12 @@ impl Admin {
         &self,
         consumer: &ConsumerDescription,
     ) -> Result<Option<String>, StoreError> {
-        let sample = blocked::list(self.store(), Some(&consumer.name), SAMPLE).await?;
+        let sample = blocked::list(
+            self.store(),
+            blocked::ListScope::Consumer(&consumer.name),
+            SAMPLE,
+        )
+        .await?;
         if sample.len() < SAMPLE as usize {
             return Ok(None);
         }

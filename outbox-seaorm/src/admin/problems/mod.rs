@@ -109,7 +109,7 @@ impl Admin {
             let consumer = Some(&*progress.name);
             let keys = progress.blocked_keys;
             if keys > 0 {
-                let blocked = blocked::list(self.store(), consumer, 100).await?;
+                let blocked = blocked::list(self.store(), consumer.into(), 100).await?;
                 let number = blocked.iter().find_map(|message| message.dead_letter);
                 let letter = number.map(DeadLetterId::Consumer);
                 problems.push(Problem::blocked_keys(consumer, keys, letter));

@@ -48,9 +48,8 @@ pub(crate) async fn find(
     };
     let mut result = SearchResult::default();
     for queue in filled_queues(store).await? {
-        let rows = queue
-            .read(store, queue.row.low_seq, SEARCHED, &prefilter)
-            .await?;
+        let oldest = queue.messages_from(store, queue.row.low_seq);
+        let rows = queue.read(store, &oldest, SEARCHED, &prefilter).await?;
         let found = rows.into_iter().filter_map(|row| row.found);
         result
             .messages
@@ -60,11 +59,13 @@ pub(crate) async fn find(
     Ok(result)
 }
 
-/// Calls `visit` with the oldest `limit` messages per queue, of one consumer or of all. Returns the gaps of that search.
+/// Calls `visit` with the oldest `limit` messages per queue that meet `wanted`, of one consumer or of all. Returns the gaps of
+/// that search.
 pub(crate) async fn visit(
     store: &SeaOrm,
     only: Option<&str>,
     limit: usize,
+    wanted: &Fragment,
     mut visit: impl FnMut(QueuedMessage) + Send,
 ) -> Result<Vec<String>, StoreError> {
     let mut gaps = Vec::new();
@@ -76,7 +77,8 @@ pub(crate) async fn visit(
         let mut left = limit;
         while left > 0 {
             let size = left.min(PAGE);
-            let page = queue.read(store, from_seq, size, &prefilter::all()).await?;
+            let rest = sql!("{queue.messages_from(store, from_seq)} AND {wanted}");
+            let page = queue.read(store, &rest, size, &prefilter::all()).await?;
             left = if page.len() < size { 0 } else { left - size };
             from_seq = page.last().map_or(from_seq, |last| last.seq + 1);
             page.into_iter()
@@ -159,17 +161,17 @@ impl ConsumerQueue {
         sql!("{store.tables().queue_message} WHERE queue = ${self.row.name} AND seq >= ${seq}")
     }
 
-    /// Reads those of the first `limit` messages from `seq` on that pass `prefilter`.
+    /// Reads those of the first `limit` of `messages` that pass `prefilter`. `messages` is the SQL after `FROM`.
     async fn read(
         &self,
         store: &SeaOrm,
-        seq: i64,
+        messages: &Fragment,
         limit: usize,
         prefilter: &Fragment,
     ) -> Result<Vec<QueueMessageRow>, StoreError> {
         let columns = message::without_payload(&message::columns(store));
         let select = sql!(
-            "SELECT * FROM (SELECT seq, {columns} FROM {self.messages_from(store, seq)} ORDER BY seq LIMIT {limit}) AS w \
+            "SELECT * FROM (SELECT seq, {columns} FROM {messages} ORDER BY seq LIMIT {limit}) AS w \
              WHERE {prefilter} ORDER BY seq"
         );
         let rows = store.fetch(READ, store.statement(select), |row| {

@@ -6,30 +6,31 @@ use outbox_core::{error::StoreError, store::OperatorRequest};
 use sea_orm::Value;
 use uuid::Uuid;
 
-use crate::SeaOrm;
+use crate::{SeaOrm, db::dialect::sql, queue::blocked::ListScope};
 
 const LIST: &str = "list the messages that wait for a retry";
 const REQUEST: &str = "request the next delivery of a message";
 
-/// Lists the retrying messages of one consumer or of the whole service, the latest failure first.
+/// Lists the service's retrying messages, the latest failure first.
 pub(crate) async fn list(
     store: &SeaOrm,
-    consumer: Option<&str>,
+    scope: ListScope<'_>,
     limit: u32,
 ) -> Result<Vec<RetryingMessage>, StoreError> {
     let prefix = store.service.qualify("");
-    let (condition, name) = match consumer {
-        Some(name) => ("consumer = ?".to_owned(), store.service.qualify(name)),
-        None => (format!("SUBSTR(consumer, 1, {}) = ?", prefix.len()), prefix),
+    let is_own = sql!("SUBSTR(consumer, 1, {prefix.len()}) = ${prefix}");
+    let in_scope = match scope {
+        ListScope::All => is_own,
+        ListScope::Consumer(name) => sql!("consumer = ${store.service.qualify(name)}"),
+        ListScope::Message(id) => sql!("event_id = ${id} AND {is_own}"),
     };
-    let sql = format!(
+    let failing_for = store.age("COALESCE(first_failed_at, changed_at)");
+    let since_due = store.age("next_attempt_at");
+    let statement = store.statement(sql!(
         "SELECT consumer, message_id, event_id, event_type, ordering_key, attempts, COALESCE(waits, 0) AS waits, last_error, \
-         {} AS failing_for, -{} AS due_in FROM {} WHERE event_id IS NOT NULL AND {condition} ORDER BY changed_at DESC LIMIT ?",
-        store.age("COALESCE(first_failed_at, changed_at)"),
-        store.age("next_attempt_at"),
-        store.tables().attempt
-    );
-    let statement = store.sql(&sql, vec![name.into(), i64::from(limit).into()]);
+         {failing_for} AS failing_for, -{since_due} AS due_in FROM {store.tables().attempt} \
+         WHERE event_id IS NOT NULL AND {in_scope} ORDER BY changed_at DESC LIMIT ${limit}"
+    ));
     store
         .fetch(LIST, statement, |row| {
             let consumer: String = row.get("consumer")?;
