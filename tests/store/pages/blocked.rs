@@ -1,33 +1,50 @@
 //! The list of blocked messages does not search the queue once per message.
 
 use outbox::{
-    Bus, SeaOrm,
+    Bus, HandlerError, IntegrationEvent,
     admin::{MessageFilter, MessageState},
+    handler, handlers,
 };
-use outbox_core::store::RuntimeStore;
-use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, test_on};
+use outbox_tests::{Database, MySql, MySqlConfig, TestDatabase, eventually, test_on};
+use serde::{Deserialize, Serialize};
 
-use super::{fill, pages_read};
-use crate::{
-    nats::spec,
-    store::support::{migrated, run},
-};
+use super::pages_read;
+use crate::{store::support::number, support::shop::DEADLINE};
 
-/// The pages that the list reads if ten keys have `messages` together.
-async fn pages_to_list(db: &TestDatabase, messages: u32) -> i64 {
-    let store = SeaOrm::builder(db.connection.clone()).build();
-    let bus = Bus::new("shop", migrated(store.expect("a store")).await);
-    let (store, spec) = (bus.store(), spec("c", &["shop.a"]));
-    let subscription = store.subscribe(&store.broker(), &spec).await;
-    drop(subscription.expect("subscribe"));
-    fill(db, messages).await;
-    let block = "UPDATE outbox_queue_claim SET state = 'blocked', chain = 1 + chain % 10 WHERE chain > 10";
-    run(&db.connection, block).await;
+const KEYS: i64 = 10;
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.posted", key = account)]
+struct Posted {
+    account: i64,
+}
+
+#[handler(consumer = "ledger")]
+async fn refuse(_: Posted) -> Result<(), HandlerError> {
+    Err(HandlerError::reject("the account is closed"))
+}
+
+/// The pages that the list reads if each key's first message is dead, and `blocked` messages wait.
+async fn pages_to_list(db: &TestDatabase, blocked: i64) -> i64 {
+    let bus = Bus::new("shop", db.connection.clone());
+    bus.migrate().await.unwrap();
+    let consumer = handlers![refuse].ordered().tolerate_failures();
+    let running = bus.runtime().consumer(consumer).start().await.unwrap();
+    let events = Vec::from_iter((0..KEYS + blocked).map(|n| Posted { account: n % KEYS }));
+    let tx = bus.begin().await.unwrap();
+    bus.publish_all(&tx, &events).await.unwrap();
+    tx.commit().await.unwrap();
+    let count = "SELECT COUNT(*) FROM outbox_queue_claim WHERE state = 'blocked'";
+    eventually("the blocked messages", DEADLINE, async || {
+        (number(&db.connection, count).await >= blocked).then_some(())
+    })
+    .await;
+    running.stop().await.unwrap();
 
     let before = pages_read(db.kind, &db.connection).await;
     let (admin, filter) = (bus.admin(), MessageFilter::default());
     let listed = admin.messages(MessageState::Blocked, &filter).await;
-    assert!(!listed.expect("the list").is_empty());
+    assert_eq!(listed.unwrap().len(), 100);
     pages_read(db.kind, &db.connection).await - before
 }
 
