@@ -7,7 +7,6 @@ mod event;
 mod handling;
 mod page;
 mod plan;
-mod plot;
 mod report;
 mod scenarios;
 mod traffic;
@@ -22,8 +21,8 @@ use self::{
     plan::{HELP, Plan},
     report::Report,
     scenarios::{
-        consume, costs, drain, hour, jetstream, kept, latency, libraries, limits, operations,
-        processes, publish, replies, river, sagas, statements,
+        busy_key, consume, costs, drain, hour, jetstream, kept, latency, libraries, limits,
+        operations, processes, publish, replies, sagas, statements,
     },
     traffic::{driver::Outcome, service, without_library},
     world::World,
@@ -74,7 +73,8 @@ async fn main() -> Outcome {
     // Each page has a line for the run that has measured its figures.
     for (scenario, name) in [
         ("publish", "run"),
-        ("steady", "run of the comparison"),
+        ("busy-key", "run of the busy key"),
+        ("libraries", "run of the other libraries"),
         ("hour", "run of the hour"),
         ("jetstream", "run through JetStream"),
         ("kept", "run of the kept events"),
@@ -108,8 +108,8 @@ fn on_disk() -> Outcome {
 
 async fn measure(scenario: &str, plan: &Plan, report: &mut Report) -> Outcome {
     match scenario {
-        "steady" => libraries::steady(plan, report).await,
-        "backlog" => libraries::backlog(plan, report).await,
+        "libraries" => libraries::others(plan, report).await,
+        "busy-key" => busy_key::measure(plan, report).await,
         "processes" => processes::measure(plan, report).await,
         "costs" => costs::measure(plan, report).await,
         "publish" => on_each_database(publish::measure, plan, report).await,
@@ -122,7 +122,7 @@ async fn measure(scenario: &str, plan: &Plan, report: &mut Report) -> Outcome {
         "limits" => limits::measure(plan, report).await,
         "operations" => operations::measure(plan, report).await,
         "replies" => replies::measure(report).await,
-        "river" => river::measure(plan, report).await,
+        "river" => libraries::river(plan, report).await,
         "sagas" => sagas::measure(plan, report).await,
         "hour" => hour::measure(plan, report).await,
         _ => Err(format!("there is no scenario `{scenario}`: see `--help`").into()),

@@ -4,31 +4,28 @@
 
 use std::{fs, process::Command};
 
-use crate::{plot, report::Report, traffic::driver::Outcome};
+use crate::{report::Report, traffic::driver::Outcome};
 
-const PAGES: [&str; 6] = [
+const PAGES: [&str; 5] = [
     "docs/evaluate/benchmarks.md",
-    "docs/evaluate/river.md",
     "docs/evaluate/scale.md",
     "docs/guide/requests.md",
     "docs/production/scaling.md",
     "examples/bench/README.md",
 ];
-const PLOT: &str = "docs/pictures/benchmarks.svg";
 const END: &str = "<!-- end -->";
 
 /// Returns the name of the current commit, with `-dirty` if a file has changed.
 ///
-/// The pages and the plot do not count, because an earlier run of the same code writes them.
+/// The pages do not count, because an earlier run of the same code writes them.
 pub(crate) fn commit() -> Outcome<String> {
     let name = Command::new("git")
         .args(["rev-parse", "--short", "HEAD"])
         .output()?;
     let name = String::from_utf8(name.stdout)?;
-    let written = PAGES.iter().chain([&PLOT]);
     let changes = Command::new("git")
         .args(["diff", "--name-only", "HEAD", "--"])
-        .args(written.map(|path| format!(":(top,exclude){path}")))
+        .args(PAGES.map(|path| format!(":(top,exclude){path}")))
         .output()?;
     let is_clean = changes.stdout.is_empty();
     let suffix = if is_clean { "" } else { "-dirty" };
@@ -48,9 +45,6 @@ pub(crate) fn write(report: &Report) -> Outcome {
             }
         }
         fs::write(path, page)?;
-    }
-    if !report.bars.is_empty() {
-        fs::write(PLOT, plot::draw(&report.bars))?;
     }
     Ok(())
 }

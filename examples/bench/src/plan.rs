@@ -7,21 +7,20 @@ use lexopt::{Arg, ValueExt};
 use crate::traffic::driver::Outcome;
 
 pub(crate) const HELP: &str = "\
-outbox-bench [SCENARIO..] [--peers PROGRAM] [--only WORDS] [--workers N] [--seconds N] [--rounds N] [--write]
+outbox-bench [SCENARIO..] [--peers PROGRAM] [--only WORDS] [--seconds N] [--rounds N] [--write]
 
 Scenarios of a complete run, which is the default:
-    jetstream publish drain consume latency statements costs processes steady backlog
+    jetstream publish drain consume latency statements costs processes
 On request:
-    river kept limits operations replies sagas hour
+    river libraries busy-key kept limits operations replies sagas hour
 
---peers    the program that examples/bench/peers builds. Without it, only outbox is measured
---only     measures only the cases whose names contain all these words, such as 'outbox nearby' or 'JetStream ordered'
---workers  the workers of each library (default: its best of 16, 100, 500 and 2000)
---seconds  the length of steady traffic (default: 30), which its rounds share. The lengths of `processes`, `costs`, `kept`, `limits` and `hour` change with it
---rounds   how often a speed is measured (default: 5 for `jetstream`, `steady`, `drain`, `kept` and `limits`, otherwise 2)
---write    writes the tables and the plot into the docs, after a complete run, `jetstream`, `steady backlog`, `river`, `kept`, `limits`, `operations`, `replies`, `sagas` or `hour`";
+--peers    the program that examples/bench/peers builds. `river` and `libraries` need it
+--only     measures only the cases whose names contain all these words, such as 'steady nearby' or 'JetStream ordered'
+--seconds  scales the lengths of `processes`, `costs`, `kept`, `limits`, `operations` and `hour` (default: 30)
+--rounds   how often a speed is measured (default: 5 for `jetstream`, `river`, `busy-key`, `drain`, `kept` and `limits`, otherwise 2)
+--write    writes the tables into the docs, after a complete run, `jetstream`, or scenarios on request";
 
-const SCENARIOS: [&str; 10] = [
+const SCENARIOS: [&str; 8] = [
     "jetstream",
     "publish",
     "drain",
@@ -30,8 +29,6 @@ const SCENARIOS: [&str; 10] = [
     "statements",
     "costs",
     "processes",
-    "steady",
-    "backlog",
 ];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -39,7 +36,6 @@ pub(crate) struct Plan {
     pub(crate) scenarios: Vec<String>,
     pub(crate) peers: Option<PathBuf>,
     only: String,
-    pub(crate) workers: Option<u32>,
     pub(crate) length: Duration,
     pub(crate) rounds: usize,
     /// The rounds of the scenarios whose ratios lie close to 1.
@@ -54,7 +50,6 @@ impl Plan {
             scenarios: Vec::new(),
             peers: None,
             only: String::new(),
-            workers: None,
             length: Duration::from_secs(30),
             rounds: 2,
             close_rounds: 5,
@@ -67,7 +62,6 @@ impl Plan {
                 Arg::Long("help") | Arg::Short('h') => return Ok(None),
                 Arg::Long("peers") => peers = Some(arguments.value()?.into()),
                 Arg::Long("only") => plan.only = arguments.value()?.string()?,
-                Arg::Long("workers") => plan.workers = Some(arguments.value()?.parse()?),
                 Arg::Long("seconds") => {
                     plan.length = Duration::from_secs(arguments.value()?.parse()?)
                 }
@@ -80,18 +74,15 @@ impl Plan {
                 other => return Err(format!("{}: see `--help`", other.unexpected()).into()),
             }
         }
-        let is_publishable = match Vec::from_iter(scenarios.iter().map(String::as_str))[..] {
-            [] => peers.is_some() && cfg!(feature = "rabbitmq"),
-            ["steady", "backlog"] | ["river"] => peers.is_some(),
-            ["jetstream" | "kept" | "limits" | "operations" | "replies" | "sagas" | "hour"] => true,
-            _ => false,
-        };
-        let default = Self {
-            workers: plan.workers,
-            ..default
+        // The tables of a complete run share the line that names their commit.
+        let is_publishable = match &scenarios[..] {
+            [] => cfg!(feature = "rabbitmq"),
+            named => named
+                .iter()
+                .all(|name| !SCENARIOS[1..].contains(&name.as_str())),
         };
         if write && (plan != default || !is_publishable) {
-            return Err("`--write` needs the default lengths and rounds, and `--peers` unless it follows `jetstream`, `kept`, `limits`, `operations`, `replies`, `sagas` or `hour`. A complete run needs `--features rabbitmq`".into());
+            return Err("`--write` needs the default lengths and rounds, and the scenarios that `--help` names. A complete run needs `--features rabbitmq`".into());
         }
         if scenarios.is_empty() {
             scenarios = SCENARIOS.map(String::from).into();

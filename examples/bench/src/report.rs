@@ -10,15 +10,6 @@ pub(crate) struct Report {
     pub(crate) servers: BTreeSet<String>,
     /// The text for each marker in the pages.
     pub(crate) blocks: BTreeMap<String, String>,
-    pub(crate) bars: Vec<Bar>,
-}
-
-/// The speed of outbox, relative to another library.
-#[derive(Debug)]
-pub(crate) struct Bar {
-    pub(crate) group: String,
-    pub(crate) peer: String,
-    pub(crate) ratio: f64,
 }
 
 impl Report {

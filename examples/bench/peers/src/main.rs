@@ -19,8 +19,7 @@ async fn main() -> Outcome {
     match library.as_str() {
         "apalis" => drive(with_apalis::open(run).await?, run).await,
         "awa" => drive(with_awa::open(run).await?, run).await,
-        "riverqueue" => drive(with_river::open(run, false).await?, run).await,
-        "riverqueue-tx" => drive(with_river::open(run, true).await?, run).await,
+        "riverqueue-tx" => drive(with_river::open(run).await?, run).await,
         "ruststream-sqlx" => drive(with_ruststream::open(run).await?, run).await,
         other => Err(format!("`{other}` is not known").into()),
     }

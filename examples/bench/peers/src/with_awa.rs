@@ -8,9 +8,7 @@ use awa::{
 use serde::{Deserialize, Serialize};
 use sqlx_awa::postgres::{PgPool, PgPoolOptions};
 
-use crate::driver::{
-    ANALYZE, BODY, EFFECT, Library, Load, ORDER, Outcome, Run, WRITERS, handled,
-};
+use crate::driver::{ANALYZE, BODY, EFFECT, Library, ORDER, Outcome, Run, WRITERS, handled};
 use crate::pools::POLL;
 
 /// With one shard, each writer waits for the commit of the previous one.
@@ -69,13 +67,9 @@ pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
     let first = client(setup.clone(), "other", 1)?;
     first.start().await?;
     first.shutdown(Duration::from_secs(1)).await;
-    // One shard has the lower latency.
-    if matches!(run.load, Load::Highest) {
-        let insert = format!(
-            "INSERT INTO awa.queue_meta (queue, enqueue_shards) VALUES ('default', {SHARDS})"
-        );
-        sqlx_awa::query(&insert).execute(&setup).await?;
-    }
+    let insert =
+        format!("INSERT INTO awa.queue_meta (queue, enqueue_shards) VALUES ('default', {SHARDS})");
+    sqlx_awa::query(&insert).execute(&setup).await?;
     Ok(Awa {
         setup,
         writers: pool(&run.url, WRITERS)?,

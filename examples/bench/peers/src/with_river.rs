@@ -3,14 +3,14 @@
 //! Its documentation says that the fetch cooldown limits the throughput. So the cooldown is the shortest, and not the default of 100 ms.
 
 use riverqueue::{
-    BoxError, Client, FETCH_COOLDOWN_DEFAULT, FETCH_COOLDOWN_MIN, Job, JobArgs, QueueConfig,
-    WorkContext, WorkOutcome, Workers, database::begin_postgres, migrate::PostgresMigrator,
+    BoxError, Client, FETCH_COOLDOWN_MIN, Job, JobArgs, QueueConfig, WorkContext, WorkOutcome,
+    Workers, database::begin_postgres, migrate::PostgresMigrator,
 };
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 
 use crate::{
-    driver::{BODY, EFFECT, Library, Load, Outcome, Run, handled},
+    driver::{BODY, EFFECT, Library, Outcome, Run, handled},
     pools::{POLL, Pools},
 };
 
@@ -28,22 +28,12 @@ fn placed(planned: u64) -> Placed {
     }
 }
 
-async fn insert(
-    context: WorkContext,
-    planned: u64,
-    pool: PgPool,
-    in_transaction: bool,
-) -> Result<WorkOutcome, BoxError> {
-    if in_transaction {
-        let mut tx = begin_postgres(&pool).await?;
-        sqlx::query(EFFECT).execute(&mut *tx).await?;
-        handled(planned);
-        context.job_complete_tx(&mut tx).await?;
-        tx.commit().await?;
-    } else {
-        sqlx::query(EFFECT).execute(&pool).await?;
-        handled(planned);
-    }
+async fn insert(context: WorkContext, planned: u64, pool: PgPool) -> Result<WorkOutcome, BoxError> {
+    let mut tx = begin_postgres(&pool).await?;
+    sqlx::query(EFFECT).execute(&mut *tx).await?;
+    handled(planned);
+    context.job_complete_tx(&mut tx).await?;
+    tx.commit().await?;
     Ok(WorkOutcome::Complete)
 }
 
@@ -52,24 +42,18 @@ struct River {
     client: Client,
 }
 
-pub(crate) async fn open(run: &Run, in_transaction: bool) -> Outcome<impl Library> {
+pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
     let pools = Pools::new(run)?;
     PostgresMigrator::new(pools.setup.clone())
         .migrate_up()
         .await?;
     let (mut workers, pool) = (Workers::new(), pools.workers.clone());
-    workers.add_fn(move |context, job: Job<Placed>| {
-        insert(context, job.args.planned, pool.clone(), in_transaction)
-    })?;
-    // The client's cooldown limits its notifications. Many of them slow the writers down, and few of them raise the latency.
-    let notifications = match run.load {
-        Load::Fixed(_) => FETCH_COOLDOWN_MIN,
-        _ => FETCH_COOLDOWN_DEFAULT,
-    };
+    workers
+        .add_fn(move |context, job: Job<Placed>| insert(context, job.args.planned, pool.clone()))?;
     let queue = QueueConfig::new(run.workers as usize)
         .with_fetch_cooldown(FETCH_COOLDOWN_MIN)
         .with_fetch_poll_interval(POLL);
-    let builder = Client::builder(pools.workers.clone()).fetch_cooldown(notifications);
+    let builder = Client::builder(pools.workers.clone());
     let client = builder.workers(workers).queue("default", queue).build()?;
     Ok(River { pools, client })
 }

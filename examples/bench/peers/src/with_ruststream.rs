@@ -1,6 +1,6 @@
 //! `ruststream-sqlx`: its row lock form in transactional mode.
 //!
-//! The application inserts the row of a message. A `pg_notify` beside it gives the lowest latency, and polling gives the highest rate.
+//! The application inserts the row of a message. Polling gives a higher rate than a `pg_notify` beside it.
 
 use std::num::NonZeroUsize;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sqlx::Postgres;
 
 use crate::{
-    driver::{self, BODY, EFFECT, Library, Load, Outcome, Run, handled},
+    driver::{self, BODY, EFFECT, Library, Outcome, Run, handled},
     pools::{POLL, Pools},
 };
 
@@ -48,7 +48,6 @@ async fn insert(placed: &Placed, Ctx(mut tx): Ctx<keys::Tx<Postgres>>) -> Handle
 
 struct Service {
     pools: Pools,
-    notifies: bool,
 }
 
 pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
@@ -56,10 +55,7 @@ pub(crate) async fn open(run: &Run) -> Outcome<impl Library> {
     sqlx::query("CREATE TABLE effect_jobs (id BIGSERIAL PRIMARY KEY, payload BYTEA NOT NULL)")
         .execute(&pools.setup)
         .await?;
-    Ok(Service {
-        pools,
-        notifies: matches!(run.load, Load::Fixed(_)),
-    })
+    Ok(Service { pools })
 }
 
 impl Library for Service {
@@ -73,14 +69,8 @@ impl Library for Service {
     }
 
     async fn place(&self, planned: u64) -> Outcome {
-        let sql = match self.notifies {
-            true => {
-                "INSERT INTO effect_jobs (payload) VALUES ($1) RETURNING pg_notify('effect_jobs', '')"
-            }
-            false => "INSERT INTO effect_jobs (payload) VALUES ($1)",
-        };
         let mut tx = self.pools.begin_order().await?;
-        sqlx::query(sql)
+        sqlx::query("INSERT INTO effect_jobs (payload) VALUES ($1)")
             .bind(serde_json::to_vec(&placed(planned))?)
             .execute(&mut *tx)
             .await?;
@@ -89,11 +79,6 @@ impl Library for Service {
 
     async fn start(&self, run: &Run) -> Outcome {
         let broker = SqlxBroker::new(self.pools.workers.clone()).poll_interval(POLL);
-        let broker = if self.notifies {
-            broker.listen_notify()
-        } else {
-            broker
-        };
         let workers = NonZeroUsize::new(run.workers as usize).ok_or("no workers")?;
         let app = RustStream::new(AppInfo::new("effects", "0.1.0")).with_broker(broker, |broker| {
             broker.include(insert.transactional().workers(workers));

@@ -64,6 +64,7 @@ async fn run(plan: &Plan, report: &mut Report) -> Outcome<TurnRates> {
         report.servers.extend(world.versions().await?);
         contenders.push(TurnTaker {
             process: start(path, &world).await?,
+            _proxy: None,
             world,
         });
     }

@@ -1,306 +1,258 @@
-//! The broker in the database against other libraries with queues in PostgreSQL, nearby and behind a network delay.
+//! The broker in the database with its default settings, beside other libraries with their best ones.
 
 use std::time::{Duration, Instant};
 
-use outbox_tests::{Database, Proxy, connect, eventually};
+use outbox_tests::{Database, Proxy, connect};
 use sea_orm::{ConnectionTrait, TransactionTrait};
 
-use self::Program::{Outbox, Peer};
 use crate::{
     plan::Plan,
-    report::{Bar, Report, median, number, ratios, spread},
+    report::Report,
     traffic::{
-        driver::{Load, Outcome, Run},
-        process::{Process, Sample},
-        service::{Mode, Service},
+        driver::{Load, Outcome},
+        process::Process,
+        service::{DEFAULT_CONNECTIONS, Mode, Service},
+        turns::{self, RUNS, TurnRates, TurnTaker},
     },
     world::World,
 };
 
-const WORKERS: [u32; 4] = [16, 100, 500, 2_000];
-/// The connections of each library, including those of its handlers.
-const CONNECTIONS: u32 = 36;
-/// The length of a run that only chooses the number of workers.
-const SHORT_RUN: Duration = Duration::from_secs(2);
-/// Orders per second while latency is measured. Each library must keep up with them.
-const FIXED_RATE: u32 = 100;
+const WORKERS: [u32; 3] = [16, 100, 500];
 /// Per direction. Timers round it up to a millisecond or more, so the round trip is measured.
 const DELAY: Duration = Duration::from_micros(400);
+const BACKLOG: usize = 8_000;
 
 #[derive(Clone, Copy)]
-enum Program {
-    Outbox(Mode),
+struct Peer {
+    name: &'static str,
     /// The library's name in the program of the peers.
-    Peer(&'static str),
+    program: &'static str,
 }
 
-/// A promise, with the names and programs of the libraries that make it.
-type Promise = (&'static str, &'static [(&'static str, Program)]);
-
-/// outbox is the first library of each promise.
-const PROMISES: [Promise; 2] = [
-    (
-        "exactly once",
-        &[
-            ("outbox", Outbox(Mode::Inbox)),
-            ("riverqueue", Peer("riverqueue-tx")),
-            ("ruststream-sqlx", Peer("ruststream-sqlx")),
-        ],
-    ),
-    (
-        "at least once",
-        &[
-            ("outbox", Outbox(Mode::WithoutInbox)),
-            ("riverqueue", Peer("riverqueue")),
-            ("apalis", Peer("apalis")),
-            ("awa", Peer("awa")),
-        ],
-    ),
+const RIVER: Peer = Peer {
+    name: "riverqueue",
+    program: "riverqueue-tx",
+};
+const OTHERS: [Peer; 3] = [
+    Peer {
+        name: "ruststream-sqlx, exactly once",
+        program: "ruststream-sqlx",
+    },
+    Peer {
+        name: "apalis, at least once",
+        program: "apalis",
+    },
+    Peer {
+        name: "awa, at least once",
+        program: "awa",
+    },
 ];
 
 #[derive(Clone, Copy)]
-struct Network {
-    name: &'static str,
-    has_delay: bool,
-    /// The messages of a backlog.
-    backlog: usize,
+enum Entrant {
+    Peer {
+        peer: Peer,
+        workers: u32,
+        connections: u32,
+    },
+    Outbox(&'static str, Mode),
 }
 
-const NETWORKS: [Network; 2] = [
-    Network {
-        name: "nearby",
-        has_delay: false,
-        backlog: 8_000,
-    },
-    Network {
-        name: "behind the delay",
-        has_delay: true,
-        backlog: 4_000,
-    },
+const FAST: Entrant = Entrant::Outbox("outbox, `&AnyTransaction`", Mode::AnyTransaction);
+const BESIDE_RIVER: [Entrant; 3] = [
+    FAST,
+    Entrant::Outbox("outbox, `&DatabaseTransaction`", Mode::Inbox),
+    Entrant::Outbox("outbox, 32 messages per transaction", Mode::Shared),
 ];
 
-/// A library on one network.
-struct Contender {
-    name: &'static str,
-    promise: &'static str,
-    program: Program,
-    network: Network,
-    workers: u32,
-    /// Messages per second in each round.
-    rates: Vec<f64>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Traffic {
+    Steady,
+    BehindDelay,
+    Backlog,
 }
 
-pub(crate) async fn steady(plan: &Plan, report: &mut Report) -> Outcome {
+impl Traffic {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Steady => "steady, nearby",
+            Self::BehindDelay => "steady, behind the delay",
+            Self::Backlog => "backlog, nearby",
+        }
+    }
+
+    /// The connections from which a peer gets its best number. Behind the delay, more connections make each library
+    /// faster, so all have the same number.
+    const fn connections(self) -> &'static [u32] {
+        match self {
+            Self::Steady => &[8, DEFAULT_CONNECTIONS, 36],
+            Self::BehindDelay => &[DEFAULT_CONNECTIONS],
+            Self::Backlog => &[DEFAULT_CONNECTIONS, 36],
+        }
+    }
+
+    /// The turns of one run.
+    const fn turns(self, plan: &Plan) -> usize {
+        match self {
+            Self::Steady => 2 * plan.close_rounds,
+            Self::BehindDelay | Self::Backlog => plan.rounds,
+        }
+    }
+}
+
+/// Measures outbox beside `riverqueue`. All effects happen exactly once.
+pub(crate) async fn river(plan: &Plan, report: &mut Report) -> Outcome {
     let world = World::start(Database::Postgres).await?;
-    report.servers.extend(world.versions().await?);
-    report.blocks.insert(
-        "delay".to_owned(),
-        format!(
-            "Behind the delay, a round trip to the database takes {:.1?}.\n",
-            round_trip(world).await?
-        ),
+    report
+        .servers
+        .extend(world.versions().await?.into_iter().take(1));
+    let delayed = format!(
+        "Behind the delay, a round trip takes {:.1?}.\n",
+        round_trip(world).await?
     );
-    for network in NETWORKS {
-        let table = format!("steady traffic, {}", network.name);
-        let all = compare(plan, &PROMISES, network, Load::Highest, report).await?;
-        for contender in &all {
-            let latency = contender.latency(plan).await?;
-            let mut cells = contender.cells(&all, &table, report);
-            cells.extend([
-                ("median latency", format!("{} ms", number(latency.median))),
-                ("99th percentile", format!("{} ms", number(latency.p99))),
-            ]);
-            report.row(&table, &cells);
+    report.blocks.insert("delay".to_owned(), delayed);
+    for traffic in [Traffic::Steady, Traffic::BehindDelay, Traffic::Backlog] {
+        if plan.includes(traffic.name()) {
+            let river = best(plan, traffic, RIVER, traffic.connections()).await?;
+            let entrants = [&[river][..], &BESIDE_RIVER].concat();
+            let rows = compare(plan, traffic, &entrants, traffic.turns(plan)).await?;
+            for cells in rows {
+                let first = [("traffic", traffic.name().to_owned())];
+                report.row("beside River", &[&first[..], &cells].concat());
+            }
         }
     }
     Ok(())
 }
 
-pub(crate) async fn backlog(plan: &Plan, report: &mut Report) -> Outcome {
-    for network in NETWORKS {
-        let all = compare(
-            plan,
-            &PROMISES,
-            network,
-            Load::Backlog(network.backlog),
-            report,
-        )
-        .await?;
-        for contender in &all {
-            let mut cells = vec![("database", network.name.to_owned())];
-            cells.extend(contender.cells(&all, &format!("backlog, {}", network.name), report));
-            report.row("backlog", &cells);
-        }
+/// Measures the other libraries beside outbox, in steady traffic.
+pub(crate) async fn others(plan: &Plan, report: &mut Report) -> Outcome {
+    let versions = World::start(Database::Postgres).await?.versions().await?;
+    report.servers.extend(versions.into_iter().take(1));
+    let mut entrants = vec![FAST];
+    for peer in OTHERS.into_iter().filter(|peer| plan.includes(peer.name)) {
+        entrants.push(best(plan, Traffic::Steady, peer, &[DEFAULT_CONNECTIONS]).await?);
+    }
+    for cells in compare(plan, Traffic::Steady, &entrants, plan.rounds).await? {
+        report.row("other libraries", &cells);
     }
     Ok(())
 }
 
-/// Measures the speed of each library, with its best number of workers.
+/// Returns the cells of each entrant's row. The others are compared with the first.
 async fn compare(
     plan: &Plan,
-    promises: &[Promise],
-    network: Network,
-    load: Load,
-    report: &mut Report,
-) -> Outcome<Vec<Contender>> {
-    let (rounds, period) = match load {
-        Load::Highest => (
-            plan.close_rounds,
-            plan.length / u32::try_from(plan.close_rounds)?,
-        ),
-        _ => (plan.rounds, plan.length),
-    };
-    let mut all = Vec::new();
-    for &(promise, libraries) in promises {
-        let mut group = Vec::new();
-        for &(name, program) in libraries {
-            if plan.includes(&format!("{name} {promise} {}", network.name))
-                && (plan.peers.is_some() || matches!(program, Outbox(_)))
-            {
-                let mut contender = Contender {
-                    name,
-                    promise,
-                    program,
-                    network,
-                    workers: 0,
-                    rates: Vec::new(),
-                };
-                contender.workers = match plan.workers {
-                    Some(workers) => workers,
-                    None => contender.best_workers(plan, load, report).await?,
-                };
-                group.push(contender);
-            }
-        }
-        let mut order = Vec::from_iter(&mut group);
-        for _ in 0..rounds {
-            for contender in &mut order {
-                let sample = contender.run(plan, load, period).await?;
-                contender.rates.push(sample.rate);
-            }
-            // A drift in the machine's speed must not favour one library.
-            order.reverse();
-        }
-        all.extend(group);
+    traffic: Traffic,
+    entrants: &[Entrant],
+    turns: usize,
+) -> Outcome<Vec<[(&'static str, String); 3]>> {
+    let mut runs = Vec::new();
+    for _ in 0..RUNS {
+        runs.push(run(plan, traffic, entrants, turns).await?);
     }
-    Ok(all)
-}
-
-impl Contender {
-    async fn latency(&self, plan: &Plan) -> Outcome<Sample> {
-        self.run(plan, Load::Fixed(FIXED_RATE), plan.length / 3)
-            .await
-    }
-
-    async fn best_workers(&mut self, plan: &Plan, load: Load, report: &mut Report) -> Outcome<u32> {
-        let kind = if matches!(load, Load::Highest) {
-            "steady traffic"
-        } else {
-            "backlog"
-        };
-        let mut cells = vec![
-            ("load", format!("{kind}, {}", self.network.name)),
-            ("library", format!("{}, {}", self.name, self.promise)),
-        ];
-        let (headings, mut best) = (
-            WORKERS.map(|workers| format!("{workers} workers")),
-            (0.0, WORKERS[0]),
-        );
-        for (workers, heading) in WORKERS.into_iter().zip(&headings) {
-            self.workers = workers;
-            let rate = self.run(plan, load, SHORT_RUN).await?.rate;
-            cells.push((heading, number(rate)));
-            if rate > best.0 {
-                best = (rate, workers);
-            }
-        }
-        report.row("workers", &cells);
-        Ok(best.1)
-    }
-
-    /// Each run has a new server, so that no library pays for the vacuum of another one.
-    async fn run(&self, plan: &Plan, load: Load, period: Duration) -> Outcome<Sample> {
-        let world = World::start(Database::Postgres).await?;
-        let proxy = delaying(&world).await;
-        let url = if self.network.has_delay {
-            proxy.through(&world.url)
-        } else {
-            world.url.clone()
-        };
-        let run = Run {
-            url,
-            workers: self.workers,
-            connections: CONNECTIONS,
-            ..world.run(load, period)
-        };
-        let mut process = match self.program {
-            Outbox(mode) => {
-                Process::of_outbox(
-                    &Service {
-                        mode,
-
-                        ..Service::default()
-                    },
-                    &run,
-                )
-                .await?
-            }
-            Peer(name) => {
-                Process::start(
-                    plan.peers.as_ref().ok_or("`--peers` is missing")?,
-                    &[name],
-                    &run,
-                )
-                .await?
-            }
-        };
-        let sample = process.sample().await?;
-        let committed = async || {
-            world
-                .count("effects")
-                .await
-                .is_ok_and(|effects| effects as f64 >= sample.handled)
-        };
-        eventually(
-            "an effect for each handled message",
-            Duration::from_secs(10),
-            committed,
-        )
-        .await;
-        Ok(sample)
-    }
-
-    /// The first cells of its row. Also adds its bar to the plot.
-    fn cells(&self, all: &[Self], group: &str, report: &mut Report) -> Vec<(&'static str, String)> {
-        let ours = all.iter().find(|it| {
-            it.promise == self.promise && matches!((it.program, self.program), (Outbox(_), Peer(_)))
-        });
-        let lead = ours.map(|ours| ratios(&ours.rates, &self.rates));
-        report.bars.extend(lead.iter().map(|lead| Bar {
-            group: group.to_owned(),
-            peer: format!("{}, {}", self.name, self.promise),
-            ratio: median(lead),
-        }));
-        vec![
-            ("effect", self.promise.to_owned()),
-            ("library", self.name.to_owned()),
-            ("workers", self.workers.to_string()),
-            ("messages per second", number(median(&self.rates))),
-            (
-                "relative speed of outbox",
-                lead.as_deref().map(spread).unwrap_or_default(),
+    let row = |(index, entrant): (usize, &Entrant)| {
+        let library = match entrant {
+            Entrant::Peer {
+                peer,
+                workers,
+                connections,
+            } => format!(
+                "{}, {workers} workers, {connections} connections",
+                peer.name
             ),
-        ]
-    }
+            Entrant::Outbox(name, _) => (*name).to_owned(),
+        };
+        let [rate, relative] = turns::cells(&runs, index);
+        [("library", library), rate, relative]
+    };
+    Ok(entrants.iter().enumerate().map(row).collect())
 }
 
-pub(super) async fn delaying(world: &World) -> Proxy {
+/// Returns `peer` with the settings that are fastest in a short trial.
+async fn best(plan: &Plan, traffic: Traffic, peer: Peer, connections: &[u32]) -> Outcome<Entrant> {
+    let with_each_workers = |&connections| {
+        WORKERS.map(|workers| Entrant::Peer {
+            peer,
+            workers,
+            connections,
+        })
+    };
+    let entrants = Vec::from_iter(connections.iter().flat_map(with_each_workers));
+    let turns = match traffic {
+        Traffic::Steady => plan.rounds,
+        Traffic::BehindDelay | Traffic::Backlog => 1,
+    };
+    let rates = run(plan, traffic, &entrants, turns).await?;
+    let best =
+        (0..entrants.len()).max_by(|&one, &other| rates.ratio(one).total_cmp(&rates.ratio(other)));
+    Ok(entrants[best.unwrap_or_default()])
+}
+
+async fn run(
+    plan: &Plan,
+    traffic: Traffic,
+    entrants: &[Entrant],
+    turns: usize,
+) -> Outcome<TurnRates> {
+    if traffic == Traffic::Backlog {
+        // A backlog must be committed before its handlers start, so each turn has a new process.
+        let drain = async |index: usize| {
+            let mut contender = start(plan, traffic, entrants[index]).await?;
+            let sample = contender.process.sample().await?;
+            contender.checked_rate(sample).await
+        };
+        return TurnRates::of(entrants.len(), turns, drain).await;
+    }
+    let mut contenders = Vec::new();
+    for &entrant in entrants {
+        contenders.push(start(plan, traffic, entrant).await?);
+    }
+    TurnRates::measure(&mut contenders, turns).await
+}
+
+async fn start(plan: &Plan, traffic: Traffic, entrant: Entrant) -> Outcome<TurnTaker> {
+    let world = World::start(Database::Postgres).await?;
+    let mut run = match traffic {
+        Traffic::Backlog => world.run(Load::Backlog(BACKLOG), plan.length),
+        Traffic::Steady | Traffic::BehindDelay => world.run(Load::Turns, Duration::ZERO),
+    };
+    let mut proxy = None;
+    if traffic == Traffic::BehindDelay {
+        run.url = proxy.insert(delaying(&world).await).through(&world.url);
+    }
+    let process = match entrant {
+        Entrant::Peer {
+            peer,
+            workers,
+            connections,
+        } => {
+            run.workers = workers;
+            run.connections = connections;
+            let peers = plan.peers.as_ref().ok_or("`--peers` is missing")?;
+            Process::start(peers, &[peer.program], &run).await?
+        }
+        Entrant::Outbox(_, mode) => {
+            let service = Service {
+                mode,
+                ..Service::default()
+            };
+            Process::of_outbox(&service, &run).await?
+        }
+    };
+    Ok(TurnTaker {
+        process,
+        _proxy: proxy,
+        world,
+    })
+}
+
+async fn delaying(world: &World) -> Proxy {
     let proxy = Proxy::start(&world.url).await;
     proxy.delay(DELAY);
     proxy
 }
 
-pub(super) async fn round_trip(world: World) -> Outcome<Duration> {
+async fn round_trip(world: World) -> Outcome<Duration> {
     const STATEMENTS: u32 = 50;
     let proxy = delaying(&world).await;
     let tx = connect(&proxy.through(&world.url), 1)

@@ -1,5 +1,6 @@
 //! The measurements.
 
+pub(crate) mod busy_key;
 pub(crate) mod consume;
 pub(crate) mod costs;
 pub(crate) mod drain;
@@ -13,6 +14,5 @@ pub(crate) mod operations;
 pub(crate) mod processes;
 pub(crate) mod publish;
 pub(crate) mod replies;
-pub(crate) mod river;
 pub(crate) mod sagas;
 pub(crate) mod statements;

@@ -1,9 +1,6 @@
-//! An operator's actions on many messages, and one busy key. Each is compared with plain handling in the same run.
+//! An operator's actions on many messages. Each is compared with plain handling in the same run.
 
-use std::{
-    convert::identity,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use outbox::{
     Broker, Consumer, HandlerError, State,
@@ -27,19 +24,6 @@ const MESSAGES_PER_30_SECONDS: u64 = 100_000;
 const SMALL: usize = 100;
 const TIMEOUT: Duration = Duration::from_mins(10);
 
-/// A name, and the function that sets the consumer's option.
-type KeyVariant = (&'static str, fn(Consumer) -> Consumer);
-
-const BUSY_KEY: [KeyVariant; 3] = [
-    ("one key, `ordered()`", Consumer::ordered),
-    ("one key, `global_concurrency(1)`", |consumer| {
-        consumer.global_concurrency(1)
-    }),
-    ("one key, `concurrency_per_key(1)`", |consumer| {
-        consumer.concurrency_per_key(1)
-    }),
-];
-
 #[handler(consumer = "work")]
 async fn insert(
     _: Placed,
@@ -61,27 +45,18 @@ async fn reject(_: Placed, handled: State<Handled>) -> Result<(), HandlerError> 
 struct Prepared {
     world: World,
     broker: Broker,
-    messages: usize,
 }
 
 impl Prepared {
-    async fn open(
-        broker: fn(&World) -> Broker,
-        set_option: fn(Consumer) -> Consumer,
-        messages: usize,
-        keys: usize,
-    ) -> Outcome<Self> {
+    async fn open(broker: fn(&World) -> Broker, messages: usize) -> Outcome<Self> {
         let world = World::start(Database::Postgres).await?;
         world.purge().await?;
         let prepared = Self {
             broker: broker(&world),
             world,
-            messages,
         };
-        prepared
-            .run(set_option(handlers![insert]), 0, async || Ok(()))
-            .await?;
-        publish_many(&prepared.world.bus, messages, keys).await?;
+        prepared.run(handlers![insert], 0, async || Ok(())).await?;
+        publish_many(&prepared.world.bus, messages, 0).await?;
         relay_all(&prepared.world, prepared.broker.clone()).await?;
         execute(&prepared.world.db, "ANALYZE").await?;
         Ok(prepared)
@@ -112,10 +87,6 @@ impl Prepared {
         let time = began.elapsed();
         running.stop().await?;
         Ok(time)
-    }
-
-    async fn handle(&self, consumer: Consumer) -> Outcome<Duration> {
-        self.run(consumer, self.messages, async || Ok(())).await
     }
 
     async fn apply(&self, action: Action, expected: usize) -> Outcome {
@@ -149,12 +120,14 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
             ];
             report.row("operations", &cells);
         };
-    let plain = async |set_option: fn(Consumer) -> Consumer, messages, keys| {
-        let prepared = Prepared::open(in_database, set_option, messages, keys).await?;
-        prepared.handle(set_option(handlers![insert])).await
+    let plain = async |messages| {
+        let prepared = Prepared::open(in_database, messages).await?;
+        prepared
+            .run(handlers![insert], messages, async || Ok(()))
+            .await
     };
     if plan.includes("cancel all") {
-        let handling = plain(identity, many, 0).await?;
+        let handling = plain(many).await?;
         row(
             "cancel all, and drop them",
             many,
@@ -163,7 +136,7 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
         );
     }
     if plan.includes("replay") {
-        let handling = plain(identity, many / 10, 0).await?;
+        let handling = plain(many / 10).await?;
         row(
             "replay without a rate",
             many / 10,
@@ -180,26 +153,12 @@ pub(crate) async fn measure(plan: &Plan, report: &mut Report) -> Outcome {
             small,
         );
     }
-    if plan.includes("one key") {
-        let alone = (
-            "`concurrency(1)`",
-            plain(|it| it.concurrency(1), many / 50, 1).await?,
-        );
-        for (case, set_option) in BUSY_KEY {
-            row(
-                case,
-                many / 50,
-                plain(set_option, many / 50, 1).await?,
-                alone,
-            );
-        }
-    }
     Ok(())
 }
 
 /// The time ends when the consumer has handled a message that was published after the cancelled ones.
 async fn cancel_all(messages: usize) -> Outcome<Duration> {
-    let prepared = Prepared::open(in_database, identity, messages, 0).await?;
+    let prepared = Prepared::open(in_database, messages).await?;
     let began = Instant::now();
     prepared
         .apply(Action::Cancel(MessageFilter::default().into()), messages)
@@ -210,7 +169,7 @@ async fn cancel_all(messages: usize) -> Outcome<Duration> {
 }
 
 async fn replay(messages: usize) -> Outcome<Duration> {
-    let prepared = Prepared::open(in_database, identity, messages, 0).await?;
+    let prepared = Prepared::open(in_database, messages).await?;
     let all_dead = async || {
         let count = async || {
             prepared
@@ -234,7 +193,7 @@ async fn replay(messages: usize) -> Outcome<Duration> {
 
 /// Returns the median time for five messages, which are spread over the backlog.
 async fn cancel_one(messages: usize) -> Outcome<Duration> {
-    let prepared = Prepared::open(in_jetstream, identity, messages, 0).await?;
+    let prepared = Prepared::open(in_jetstream, messages).await?;
     let stream = prepared
         .world
         .jetstream()

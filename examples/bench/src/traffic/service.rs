@@ -3,10 +3,9 @@
 use std::{sync::OnceLock, time::Duration};
 
 use outbox::{
-    AnyTransaction, Bus, HandlerError, JetStream, RelayOptions, Running, SeaOrm, State, handler,
-    handlers,
+    AnyTransaction, Bus, HandlerError, JetStream, RelayOptions, Running, SeaOrm, handler, handlers,
 };
-use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction, sqlx};
+use sea_orm::{ConnectOptions, ConnectionTrait, DatabaseConnection, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::driver::{self, ANALYZE, EFFECT, Library, ORDER, Outcome, Run, WRITERS, handled};
@@ -17,8 +16,6 @@ use crate::{
 
 /// The first argument of the process. A [`Service`] and a [`Run`] follow.
 pub(crate) const SERVE: &str = "--serve";
-/// The connections that outbox does not use for handlers.
-const SYSTEM_CONNECTIONS: u32 = 4;
 /// The connections that outbox has without a setting.
 pub(crate) const DEFAULT_CONNECTIONS: u32 = 14;
 const SHARED: u32 = 32;
@@ -41,11 +38,8 @@ pub(crate) enum Mode {
     Inbox,
     /// The handler runs SeaORM's statement in an `AnyTransaction`.
     AnyTransaction,
-    /// Writers and handlers have sqlx's transaction.
-    Sqlx,
-    /// The handlers of up to [`SHARED`] messages have one transaction.
+    /// The handlers of up to [`SHARED`] messages have one `AnyTransaction`.
     Shared,
-    WithoutInbox,
     /// The handler waits for 50 ms in its transaction.
     Slow,
 }
@@ -65,20 +59,6 @@ async fn insert_in_any(placed: Placed, tx: &AnyTransaction) -> Result<(), Handle
 }
 
 #[handler(consumer = "effects")]
-async fn insert_with_sqlx(placed: Placed, connection: &mut sqlx::PgConnection) -> sqlx::Result<()> {
-    sqlx::query(EFFECT).execute(connection).await?;
-    handled(placed.number);
-    Ok(())
-}
-
-#[handler(consumer = "effects")]
-async fn autocommit(placed: Placed, db: State<DatabaseConnection>) -> Result<(), HandlerError> {
-    execute(&*db, EFFECT).await?;
-    handled(placed.number);
-    Ok(())
-}
-
-#[handler(consumer = "effects")]
 async fn slow(_: Placed, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
     tokio::time::sleep(Duration::from_millis(50)).await;
     Ok(execute(tx, EFFECT).await?)
@@ -93,9 +73,6 @@ struct Outbox {
 
 pub(crate) async fn serve(service: Service, run: Run) -> Outcome {
     let mut store = SeaOrm::builder(pool(&run.url, WRITERS).await?);
-    if run.connections != DEFAULT_CONNECTIONS {
-        store = store.max_connections(run.connections);
-    }
     if let Some(retention) = service.retention {
         store = store.message_retention(retention);
     }
@@ -127,12 +104,6 @@ impl Library for Outbox {
     }
 
     async fn place(&self, planned: u64) -> Outcome {
-        if matches!(self.service.mode, Mode::Sqlx) {
-            let mut tx = self.bus.begin_sqlx::<sqlx::Postgres>().await?;
-            sqlx::query(ORDER).execute(&mut **tx).await?;
-            self.bus.publish(&mut tx, &Placed::new(planned, 0)).await?;
-            return Ok(tx.commit().await?);
-        }
         let tx = self.bus.begin().await?;
         execute(&tx, ORDER).await?;
         self.bus.publish(&tx, &Placed::new(planned, 0)).await?;
@@ -144,14 +115,8 @@ impl Library for Outbox {
         let mut consumer = match self.service.mode {
             Mode::Inbox => handlers![insert],
             Mode::AnyTransaction => handlers![insert_in_any],
-            Mode::Sqlx => handlers![insert_with_sqlx],
-            Mode::Shared => handlers![insert].messages_per_transaction(SHARED),
+            Mode::Shared => handlers![insert_in_any].messages_per_transaction(SHARED),
             Mode::Slow => handlers![slow],
-            Mode::WithoutInbox => {
-                runtime =
-                    runtime.state(pool(&run.url, run.connections - SYSTEM_CONNECTIONS).await?);
-                handlers![autocommit].without_inbox()
-            }
         };
         if self.service.ordered {
             consumer = consumer.ordered();
