@@ -48,14 +48,14 @@ async fn pages_to_list(db: &TestDatabase, blocked: i64) -> i64 {
     pages_read(db.kind, &db.connection).await - before
 }
 
-async fn four_times_the_blocked_messages_cost_about_four_times_the_pages(kind: Database) {
+async fn a_blocked_message_costs_its_list_a_few_pages(kind: Database) {
     // InnoDB would count the pages of other tests on the shared server.
     let mysql = MySql::start_with(kind, MySqlConfig::default()).await;
-    let small = TestDatabase::on(kind, mysql.server().create_database().await).await;
-    let large = TestDatabase::on(kind, mysql.server().create_database().await).await;
-    let few = pages_to_list(&small, 500).await;
-    let many = pages_to_list(&large, 2000).await;
-    assert!(many < 6 * few, "{few} pages, then {many}");
+    let db = TestDatabase::on(kind, mysql.server().create_database().await).await;
+    let blocked = 2000;
+    let pages = pages_to_list(&db, blocked).await;
+    // Background work adds some pages. A search of its key's 200 messages for each would add hundreds.
+    assert!(pages < 20 * blocked, "{pages} pages");
 }
 
-test_on!(four_times_the_blocked_messages_cost_about_four_times_the_pages: mariadb, mysql);
+test_on!(a_blocked_message_costs_its_list_a_few_pages: mariadb, mysql);
