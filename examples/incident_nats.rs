@@ -194,10 +194,10 @@ async fn place(bus: &Bus, orders: std::ops::Range<usize>) -> Result<(), BoxError
     .await
 }
 
-/// No relay can publish this message again.
+/// No relay can publish this message again. It has the consumer's subject, because only then is its loss certain to count.
 fn publish_without_outbox(port: u16) -> Result<(), BoxError> {
     let mut nats = TcpStream::connect(("127.0.0.1", port))?;
-    nats.write_all(b"CONNECT {}\r\nPUB shop.orders.imported 2\r\n{}\r\nPING\r\n")?;
+    nats.write_all(b"CONNECT {}\r\nPUB shop.orders.placed 2\r\n{}\r\nPING\r\n")?;
     let mut answers = BufReader::new(nats).lines().map_while(Result::ok);
     Ok(answers
         .find(|line| line == "PONG")
