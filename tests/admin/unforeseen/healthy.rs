@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{HandlerError, handler, handlers};
+use outbox::{Consumer, HandlerError, StartAt, handler, handlers};
 
 use super::scene::{Broker, Scene, order};
 use crate::support::shop::OrderPlaced;
@@ -27,11 +27,14 @@ pub(super) async fn long_jobs_and_waits_need_nobody(broker: Broker) {
     }
 
     let scene = Scene::open(broker).await;
+    // These consumers take the subject of another program, but none of its handlers.
+    let independent = |consumer: Consumer| consumer.start_at(StartAt::Beginning);
+    let letters = handlers![send].rate_limit(1, Duration::from_secs(3600));
     let runtime = scene
-        .release(handlers![report].concurrency(1))
-        .consumer(handlers![poll]);
-    let _jobs =
-        scene.start(runtime.consumer(handlers![send].rate_limit(1, Duration::from_secs(3600))));
+        .release(independent(handlers![report].concurrency(1)))
+        .consumer(independent(handlers![poll]))
+        .consumer(independent(letters));
+    let _jobs = scene.start(runtime);
     for number in 1..=6 {
         order(&scene.producer, number).await;
     }

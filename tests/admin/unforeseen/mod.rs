@@ -82,7 +82,7 @@ on_both_brokers!(
     operations::a_firewall_drops_the_packets_to_the_broker,
     operations::a_clean_up_deletes_the_subscription,
     transactions::an_ignored_error_aborts_the_transaction,
-    transactions::a_handler_leaves_its_search_path_on_the_connection,
+    transactions::a_handler_leaves_no_search_path_on_the_connection,
     transactions::the_handler_waits_for_its_own_lock,
     transactions::the_handler_takes_a_second_connection,
 );

@@ -108,10 +108,11 @@ pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
     }
 }
 
-/// A migration on such a connection would create a second set of tables.
-pub(super) async fn a_handler_leaves_its_search_path_on_the_connection(broker: Broker) {
+/// Otherwise the next message would not find its tables.
+pub(super) async fn a_handler_leaves_no_search_path_on_the_connection(broker: Broker) {
     #[handler(consumer = "shipping")]
-    async fn ship(_: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+    async fn ship(placed: OrderPlaced, tx: &DatabaseTransaction) -> Result<(), HandlerError> {
+        record_shipment(tx, placed.number).await?;
         tx.execute_unprepared("SET search_path TO acme").await?;
         Ok(())
     }
@@ -119,8 +120,9 @@ pub(super) async fn a_handler_leaves_its_search_path_on_the_connection(broker: B
     let mut scene = Scene::open(broker).await;
     let runtime = scene.release(handlers![ship].concurrency(1));
     scene.deploy(runtime).await;
-    scene.keep_ordering().await;
-    scene.expect(&[&["another `search_path`"]]).await;
-    let printed = scene.cli.run("check").await.stdout;
-    assert!(!printed.contains("run the migration"), "{printed}");
+    for number in 1..=5 {
+        order(&scene.producer, number).await;
+    }
+    scene.await_shipped(6).await;
+    scene.await_well().await;
 }
