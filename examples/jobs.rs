@@ -16,7 +16,7 @@ use std::{
 
 use outbox::{
     BoxError, Bus, Context, HandlerError, IntegrationEvent, Replace, Runtime, State, handler,
-    handlers, job::JobState,
+    handlers, job::MessageState,
 };
 use sea_orm::{Database, prelude::Uuid};
 use serde::{Deserialize, Serialize};
@@ -163,7 +163,7 @@ async fn main() -> Result<(), BoxError> {
     drop(first_process);
     println!("   the process is killed");
     let second_process = importer(&bus).start().await?;
-    while bus.status(id).await?.of("imports").state != JobState::Done {
+    while bus.status(id).await?.of("imports").state != MessageState::Handled {
         sleep(Duration::from_millis(10)).await;
     }
 

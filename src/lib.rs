@@ -73,7 +73,7 @@ pub mod admin;
 
 /// The status of a message, as [`Bus::status`] returns it.
 pub mod job {
-    pub use outbox_seaorm::job::{JobState, JobStatus, MessageStatus};
+    pub use outbox_seaorm::job::{JobStatus, MessageState, MessageStatus};
 }
 
 #[cfg(feature = "kafka")]

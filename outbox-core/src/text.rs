@@ -10,14 +10,24 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{plural}")
 }
 
-/// Returns the duration in one unit, rounded down, such as "12 s", "3 min", "2 h" or "5 days".
+/// Returns the duration, rounded down, such as "12 s", "3 min", "2 h 59 min" or "5 days".
 #[must_use]
 pub fn rough(duration: Duration) -> String {
+    let with_rest = |first: String, rest: u64, unit: &str| match rest {
+        0 => first,
+        rest => format!("{first} {rest} {unit}"),
+    };
     match duration.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
+        seconds @ ..172_800 => {
+            with_rest(format!("{} h", seconds / 3600), seconds % 3600 / 60, "min")
+        }
+        seconds => with_rest(
+            format!("{} days", seconds / 86_400),
+            seconds % 86_400 / 3600,
+            "h",
+        ),
     }
 }
 

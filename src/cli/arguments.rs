@@ -424,11 +424,11 @@ impl PauseTarget {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum StateArgument {
-    /// They are published, and a consumer has yet to handle them
+    /// They wait in the outbox, in a backlog or for a replay, and are in no other state
     Waiting,
     /// A handler has failed, or the broker has refused the event
     Retrying,
-    /// A handler has been running for more than five seconds
+    /// A handler runs them. One with a transaction shows after five to ten seconds
     Running,
     /// They wait for an earlier message of their key, or for their stream
     Blocked,

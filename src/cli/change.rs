@@ -90,16 +90,28 @@ fn show(plan: &Plan, most: usize, out: &Output) {
     let rows = messages.iter().take(most).map(|message| {
         [
             plain(&message.id),
+            plain(message.state),
             optional(message.consumer.as_ref()),
             optional(message.event_type.as_ref()),
             optional(message.key.as_ref()),
         ]
     });
-    out.table(["ID", "CONSUMER", "TYPE", "KEY"], rows);
+    out.table(["ID", "STATE", "CONSUMER", "TYPE", "KEY"], rows);
     if messages.len() > most {
         let more = format::count((messages.len() - most) as u64, "more message");
         out.line(dim(format!("and {more}: `--dry-run` lists all")));
     }
+    if let Some(filter) = plan.filter() {
+        out.line(dim("filter: ") + plain(filter));
+    }
+    let counts = plan.counts().into_iter().map(|count| {
+        [
+            plain(count.state),
+            optional(count.tenant),
+            plain(count.count),
+        ]
+    });
+    out.table(["STATE", "TENANT", "MESSAGES"], counts);
     dead::show_causes(plan.causes(), out);
     for text in plan.warnings() {
         out.line(warning("warning") + plain(format!(": {text}")));

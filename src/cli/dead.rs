@@ -71,6 +71,7 @@ pub(crate) async fn discarded(
     limit.show(&messages, "discarded messages", |messages| {
         let header = [
             "ID",
+            "STATE",
             "CONSUMER",
             "TYPE",
             "OPERATOR",
@@ -82,6 +83,7 @@ pub(crate) async fn discarded(
             let letter = &message.dead_letter;
             [
                 plain(letter.id),
+                plain(message.state),
                 optional(letter.consumer.as_ref()),
                 optional(letter.event_type.as_ref()),
                 plain(&message.operator),

@@ -45,18 +45,23 @@ pub(crate) async fn follow(
     }
     let replay = await_end(session, id).await?;
     out.json(&replay);
-    out.line(format!(
-        "{} of {} replayed",
-        replay.replayed, replay.planned
-    ));
+    out.line(replay.describe());
     if replay.state == ReplayState::Running {
         note(dim(format!(
-            "The replay waits for a consumer or relay that is busy, paused or stopped. \
+            "The replay waits for a consumer or relay that is busy, paused or stopped, or for retries. \
              `{program} replays list` shows its progress"
         )));
     }
     let ReplayState::Stopped(reason) = &replay.state else {
-        return Ok(());
+        if replay.failed == 0 {
+            return Ok(());
+        }
+        let message = format!(
+            "{} of replay {id} failed again",
+            format::count(replay.failed, "message")
+        );
+        return Err(CommandError::new("replay-failed", message)
+            .suggest(format!("{program} dead causes --replay {id}")));
     };
     let message =
         format!("replay {id} has stopped, and the other dead letters are unchanged: {reason}");
@@ -75,7 +80,7 @@ async fn await_end(session: &CommandSession<'_>, id: i64) -> Result<Replay, Comm
             let replay = replays.into_iter().find(|replay| replay.id == id);
             let replay =
                 replay.ok_or_else(|| CommandError::not_found(format!("replay {id} is gone")))?;
-            let done = replay.position();
+            let done = replay.position().saturating_sub(replay.unfinished);
             if done != last_position {
                 last_position = done;
                 moved_at = Instant::now();
@@ -94,7 +99,7 @@ async fn await_end(session: &CommandSession<'_>, id: i64) -> Result<Replay, Comm
 pub(crate) async fn list(session: &CommandSession<'_>, limit: &Limit) -> Result<(), CommandError> {
     limit.show(&session.admin.replays().await?, "replays", |replays| {
         let header = [
-            "REPLAY", "STARTED", "OPERATOR", "SUBJECT", "REPLAYED", "STATE",
+            "REPLAY", "STARTED", "OPERATOR", "SUBJECT", "REPLAYED", "FAILED", "DEAD", "STATE",
         ];
         session.out.list(replays, header, |replay| {
             [
@@ -103,8 +108,14 @@ pub(crate) async fn list(session: &CommandSession<'_>, limit: &Limit) -> Result<
                 plain(&replay.operator),
                 plain(&replay.subject),
                 plain(format!("{} of {}", replay.replayed, replay.planned)),
+                plain(replay.failed),
+                plain(replay.dead),
                 match &replay.state {
+                    ReplayState::Done if replay.failed > 0 => plain("ended with failures"),
                     ReplayState::Done => good("done"),
+                    ReplayState::Stopped(reason) if replay.dead == 0 => {
+                        plain(format!("stopped: {reason}"))
+                    }
                     ReplayState::Stopped(reason) => bad("stopped") + plain(format!(": {reason}")),
                     _ => plain("running"),
                 },

@@ -13,7 +13,7 @@ use super::{
     session::{CommandSession, operator},
     show::Detail,
 };
-use crate::admin::{SagaDetails, SagaRef, SagaSummary};
+use crate::admin::{MessageState, SagaDetails, SagaRef, SagaSummary};
 
 pub(crate) async fn count(session: &CommandSession<'_>) -> Result<(), CommandError> {
     let counts = session.admin.saga_counts().await?;
@@ -117,17 +117,24 @@ fn print_details(details: &SagaDetails, out: &Output) {
         let text = format!(
             "{} {}, message {}",
             deadline.event_type,
-            format::relative(deadline.due_at),
+            match deadline.state {
+                Some(state) if state != MessageState::Scheduled => format!("is {state}"),
+                _ => format::relative(deadline.due_at),
+            },
             deadline.message_id
         );
         ("deadline", plain(text))
     });
     let steps = details.waits_for.iter().map(|steps| {
         let text = format!(
-            "{} {}, the first sent {}",
+            "{} {}, the first sent {}{}",
             format::count(steps.count, "step"),
             steps.event_type,
-            format::relative(steps.since)
+            format::relative(steps.since),
+            steps
+                .oldest
+                .map(|id| format!(" as message {id}"))
+                .unwrap_or_default()
         );
         ("waits for", plain(text))
     });

@@ -14,9 +14,10 @@ use outbox_seaorm::admin::{MessageFilter, MessageRef, Selection};
 use super::input::parse_duration;
 use super::output::{note, text::dim};
 
-const CONDITIONS: [&str; 8] = [
+const CONDITIONS: [&str; 9] = [
     "consumer",
     "cause",
+    "replay",
     "event_type",
     "key",
     "subject",
@@ -33,6 +34,9 @@ pub(crate) struct FilterFlags {
     /// Only dead letters with this cause, as `dead causes` shows it
     #[arg(long)]
     cause: Option<String>,
+    /// Only dead letters that this replay has planned, to resume it
+    #[arg(long, value_name = "REPLAY")]
+    replay: Option<i64>,
     /// Only events with this stable name
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
@@ -58,6 +62,7 @@ impl FilterFlags {
         let mut filter = MessageFilter::default();
         filter.consumer = self.consumer.clone();
         filter.cause = self.cause.clone();
+        filter.replay = self.replay;
         filter.event_type = self.event_type.clone();
         filter.key = self.key.clone();
         filter.subject = self.subject.clone();

@@ -14,6 +14,7 @@ use super::{
         text::{Text, dim, plain},
     },
     session::{CommandSession, operator},
+    trace,
 };
 
 /// The amount of a message or a saga that a command prints.
@@ -31,24 +32,31 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let out = session.out;
     let history = find(session, id).await?;
-    let has_details = !(history.dead_letters.is_empty()
-        && history.discarded.is_empty()
-        && history.pending.is_empty());
-    if !has_details && detail == Detail::Summary {
-        let message = format!(
-            "{id} is not dead, discarded, retrying, running, blocked or scheduled. `--payload` also shows a waiting or \
-             handled message"
-        );
-        return Err(
-            CommandError::not_found(message).suggest(format!("{} trace {id}", session.program))
-        );
+    if history.states.is_empty() && detail == Detail::Summary {
+        let error = CommandError::not_found(format!("the state of {id} is unknown"));
+        return Err(error.suggest(format!("{} trace {id}", session.program)));
     }
+    if history.dead_letters.is_empty() && history.discarded.is_empty() && history.pending.is_empty()
+    {
+        let fields = [
+            ("message", history.message_id.map(plain)),
+            (
+                "state",
+                Some(plain(trace::describe_states(&history.states))),
+            ),
+            ("type", history.event_type.as_ref().map(plain)),
+            ("key", history.key.as_ref().map(plain)),
+        ];
+        show_known(fields, out);
+    }
+
     for letter in &history.dead_letters {
         show_dead_letter(letter, "dead", out);
     }
     for message in &history.discarded {
         let state = format!(
-            "discarded by {}, restorable until {}",
+            "{} by {}, restorable until {}",
+            message.state,
             message.operator,
             format::time(message.expires_at)
         );
@@ -58,6 +66,7 @@ pub(crate) async fn run(
         show_pending(message, out);
     }
     let object = json!({
+        "states": history.states,
         "dead_letters": history.dead_letters.iter().map(dead::to_json).collect::<Vec<_>>(),
         "discarded": history.discarded,
         "pending": history.pending,
@@ -84,6 +93,15 @@ async fn find(
         MessageRef::Message { consumer: only, .. } => only.is_none() || only == consumer,
         _ => own == *id,
     };
+    if let MessageRef::Message {
+        consumer: only @ Some(_),
+        ..
+    } = id
+    {
+        history
+            .states
+            .retain(|placed| placed.consumer.is_none() || placed.consumer == *only);
+    }
     history
         .dead_letters
         .retain(|letter| is_meant(letter.id.into(), &letter.consumer));

@@ -8,7 +8,8 @@
 use clap::Args;
 use outbox_core::subject;
 use outbox_seaorm::admin::{
-    EntryKind, Lineage, LocatedMessage, LocatedState, MessageHistory, MessageRef, SubjectCount,
+    EntryKind, Lineage, LocatedMessage, MessageHistory, MessageRef, MessageState, PlacedState,
+    SubjectCount,
 };
 use serde_json::json;
 
@@ -29,10 +30,10 @@ pub(crate) struct SearchFlags {
     subject: Option<String>,
     /// With `--key`: list only messages in this state, as the counts name it
     #[arg(long, conflicts_with = "id", value_parser = parse_state)]
-    state: Option<LocatedState>,
+    state: Option<MessageState>,
 }
 
-fn parse_state(name: &str) -> Result<LocatedState, serde_json::Error> {
+fn parse_state(name: &str) -> Result<MessageState, serde_json::Error> {
     serde_json::from_value(json!(name))
 }
 
@@ -50,7 +51,7 @@ pub(crate) async fn by_id(
 ) -> Result<(), CommandError> {
     let CommandSession { admin, out, .. } = session;
     let history = admin.history(id).await?;
-    if !history.entries.is_empty() {
+    if !history.is_empty() {
         let lineage = match history.message_id {
             Some(id) if history.search_error.is_none() => Some(admin.lineage(id).await?),
             _ => None,
@@ -75,11 +76,18 @@ pub(crate) async fn by_id(
             "unknown",
             format!("the streams cannot be searched, so the history is incomplete: {error}"),
         )),
-        None if history.entries.is_empty() => Err(CommandError::not_found(format!(
+        None if history.is_empty() => Err(CommandError::not_found(format!(
             "message {id} was not found: {}. It can be older than the inbox's retention, or belong to another service",
             extent(&history.gaps)
         ))),
         None => Ok(()),
+    }
+}
+
+pub(super) fn describe_states(states: &[PlacedState]) -> String {
+    match states {
+        [] => MessageState::Unknown.to_string(),
+        states => PlacedState::describe(states),
     }
 }
 
@@ -89,6 +97,7 @@ fn show_history(session: &CommandSession<'_>, history: &MessageHistory) {
         ("message", history.message_id.map(plain)),
         ("type", history.event_type.as_ref().map(plain)),
         ("key", history.key.as_ref().map(plain)),
+        ("state", Some(plain(describe_states(&history.states)))),
     ];
     out.fields(
         fields
@@ -99,7 +108,7 @@ fn show_history(session: &CommandSession<'_>, history: &MessageHistory) {
         let text = match entry.kind {
             EntryKind::Handled | EntryKind::Replaced | EntryKind::Cancelled => good(&entry.text),
             EntryKind::Dead => bad(&entry.text),
-            EntryKind::Stuck => warning(&entry.text),
+            EntryKind::Stuck | EntryKind::Failed => warning(&entry.text),
             _ => plain(&entry.text),
         };
         out.line(dim(format::time(entry.at)) + plain("  ") + text);
@@ -119,7 +128,7 @@ fn show_lineage(lineage: &Lineage, out: &Output) {
         out.line("");
     }
     out.table(
-        ["CAUSE", "TIME", "TYPE", "LOCATION"],
+        ["CAUSE", "TIME", "TYPE", "STATE"],
         lineage.causes.iter().map(row),
     );
     if let Some(id) = lineage.earlier_cause {
@@ -133,7 +142,7 @@ fn show_lineage(lineage: &Lineage, out: &Output) {
         let [id, time, kind, location] = row(&effect.message);
         [id, time, kind, plain(effect.caused_by), location]
     });
-    out.table(["EFFECT", "TIME", "TYPE", "CAUSED BY", "LOCATION"], effects);
+    out.table(["EFFECT", "TIME", "TYPE", "CAUSED BY", "STATE"], effects);
 }
 
 pub(crate) async fn by_key(
@@ -155,7 +164,7 @@ pub(crate) async fn by_key(
     limit.show(&found.messages, "messages", |messages| {
         session
             .out
-            .list(messages, ["ID", "TIME", "TYPE", "LOCATION"], row);
+            .list(messages, ["ID", "TIME", "TYPE", "STATE"], row);
     });
     note(dim(extent));
     Ok(())

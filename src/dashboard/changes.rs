@@ -4,38 +4,119 @@
 //! 2. The operator confirms the question, whose form posts the planned action and the plan's digest to `/apply`.
 //! 3. The server plans the action again. It applies the plan if the digest is unchanged, and otherwise asks again.
 //!
-//! The server stores no plan between the steps, so any process can answer each request.
+//! The server stores no plan between the steps, so any process can answer each request. Each question has a random id, which the
+//! audit log takes only once. So a repeated confirmation changes nothing, and shows the result of the first one.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-use maud::html;
+use maud::{Markup, html};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::{
     auth::{Role, VerifiedForm},
-    frame::{Frame, Page, Section},
-    pages::question::{Asking, question},
+    components::buttons::plan_form,
+    frame::{Frame, Page, Section, status_of},
+    pages::{
+        editor,
+        question::{Asking, question},
+    },
     state::{App, AppState},
     text::capitalized,
 };
-use crate::admin::{Action, Admin, AdminError, Outcome, Plan, Selection};
+use crate::{
+    admin::{Action, Admin, AdminError, AuditState, MessageRef, Outcome, Plan, Selection},
+    causes::with_causes,
+};
 
 const NOT_CHANGED: &str = "Nothing was changed";
+/// How long a repeated confirmation waits for the result of the first one. The next page shows a later result.
+const RESULT_WAIT: Duration = Duration::from_secs(10);
 
 /// Shows what an action would change.
 pub(super) async fn plan(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Admin) {
         return response;
     }
-    let plan = async { app.admin.plan(requested_action(&form)?).await };
-    let page = match plan.await {
-        Ok(plan) => question(&form, &plan, Asking::FirstTime),
-        Err(error) => Page::error(NOT_CHANGED, &error),
-    };
+    let page = app.promptly(ask(&app.admin, &form)).await;
+    let page = page.unwrap_or_else(|error| failure(&form, NOT_CHANGED, &error));
     Frame::load(&app, form.user).await.render(&page.snapshot())
+}
+
+async fn ask(admin: &Admin, form: &VerifiedForm) -> Result<Page, AdminError> {
+    let action = requested_action(form)?;
+    if let Action::Edit(id, _) = &action
+        && let Some(editor) = editor_again(admin, form, id).await?
+    {
+        return Ok(editor);
+    }
+    Ok(question(
+        form,
+        &admin.plan(action).await?,
+        Asking::FirstTime,
+    ))
+}
+
+/// Returns the editor if the operator wants to go back to it, or if the letter is no longer the one that was opened.
+async fn editor_again(
+    admin: &Admin,
+    form: &VerifiedForm,
+    id: &MessageRef,
+) -> Result<Option<Page>, AdminError> {
+    if form.get("revise").is_some() {
+        return Ok(Some(editor::again(form, id, None, &html! {})));
+    }
+    let Some(letter) = admin.dead_letters_of(id).await?.pop() else {
+        return Err(AdminError::Refused(
+            "the message is no longer a dead letter: somebody has replayed, edited or discarded it"
+                .to_owned(),
+        ));
+    };
+    let version = editor::version(&letter);
+    if form.get("version") == Some(&version) {
+        return Ok(None);
+    }
+    let current = admin.open(id, &form.user.operator.name).await?;
+    let notice = html! {
+        p.need role="alert" {
+            b { "Nothing was changed, because somebody has edited or replayed this dead letter since you opened it." }
+            " Compare your text with its payload and its error:"
+        }
+        @if let Some(content) = current { pre.error { (String::from_utf8_lossy(&content.payload)) } }
+        pre.error { (letter.error) }
+    };
+    Ok(Some(
+        editor::again(form, id, Some(&version), &notice).status(StatusCode::CONFLICT),
+    ))
+}
+
+/// Shows an error with a form that has all that the operator has chosen and typed.
+fn failure(form: &VerifiedForm, title: &str, error: &AdminError) -> Page {
+    if let Ok(Action::Edit(id, _)) = action_field(form) {
+        let notice =
+            html! { p.need role="alert" { b { (title) "." } } pre.error { (with_causes(error)) } };
+        return editor::again(form, &id, None, &notice).status(status_of(error));
+    }
+    let fields = html! {
+        @for name in ["action", "id", "canary", "per_second"] {
+            @for value in form.all(name) { input type="hidden" name=(name) value=(value); }
+        }
+        @if let Some(reason) = form.get("reason") { label { "Reason, for the audit log" input name="reason" value=(reason); } }
+        div.acts.bulk { button { "Try again…" } (go_back(form)) }
+    };
+    Page::error(title, error).and(&plan_form(
+        &form.user,
+        form.get("back").unwrap_or("/"),
+        &fields,
+    ))
+}
+
+fn go_back(form: &VerifiedForm) -> Markup {
+    html! { a href=(form.user.urls.to_untrusted(form.get("back").unwrap_or("/"))) { "Go back" } }
 }
 
 /// Applies the plan that the operator has seen, or asks again.
@@ -43,34 +124,80 @@ pub(super) async fn apply(app: App, form: VerifiedForm) -> Response {
     if let Some(response) = form.forbidden(Role::Admin) {
         return response;
     }
-    let page = match check_plan(&app.admin, &form).await {
-        Ok(PlanCheck::Confirmed(plan)) => {
-            let next_page = match plan.action() {
-                // The page of a removed consumer no longer exists.
-                Action::RemoveConsumer(_) => "/consumers",
-                _ => form.get("back").unwrap_or("/"),
-            };
-            match apply_in_task(Arc::clone(&app), plan, &form).await {
-                Ok(outcome) => match outcome.entry {
-                    Some(entry) => return redirect_with_outcome(&form, next_page, entry),
-                    None => unchanged(&form, &outcome),
-                },
-                Err(error) => Page::error(
-                    "The change has failed. The audit log says how far it got",
-                    &error,
-                ),
-            }
-        }
-        Ok(PlanCheck::Changed(plan)) => {
-            question(&form, &plan, Asking::AfterPlanChanged).status(StatusCode::CONFLICT)
-        }
-        Err(error) => Page::error(NOT_CHANGED, &error),
+    let page = match confirm(&app, &form).await {
+        Ok(Confirmation::Recorded(entry)) => return redirect_with_outcome(&form, entry),
+        Ok(Confirmation::Answered(page)) => page,
+        Err(error) => failure(&form, NOT_CHANGED, &error),
     };
     Frame::load(&app, form.user).await.render(&page.snapshot())
 }
 
-/// Redirects to `page`, which then shows the audit log's `entry` as the outcome of the change.
-fn redirect_with_outcome(form: &VerifiedForm, page: &str, entry: i64) -> Response {
+/// The result of a confirmation.
+enum Confirmation {
+    /// This entry of the audit log has the result.
+    Recorded(i64),
+    Answered(Page),
+}
+
+async fn confirm(app: &Arc<AppState>, form: &VerifiedForm) -> Result<Confirmation, AdminError> {
+    let admin = &app.admin;
+    let id = form.get("confirmation").and_then(|id| id.parse().ok());
+    let id = id.ok_or_else(|| AdminError::Refused("the form has no id: try again".to_owned()))?;
+    let first_result = async || {
+        let entry = app.promptly(admin.entry_of_confirmation(id)).await?;
+        if let Some(entry) = entry {
+            let _ = timeout(RESULT_WAIT, until_ended(admin, entry)).await;
+        }
+        Ok::<_, AdminError>(entry.map(Confirmation::Recorded))
+    };
+    if let Some(recorded) = first_result().await? {
+        return Ok(recorded);
+    }
+
+    let page = match app.promptly(check_plan(admin, form)).await {
+        Ok(PlanCheck::Confirmed(plan)) => {
+            match apply_in_task(Arc::clone(app), plan, id, form).await {
+                Ok(Some(Outcome {
+                    entry: Some(entry), ..
+                })) => return Ok(Confirmation::Recorded(entry)),
+                Ok(outcome) => unchanged(form, &outcome.unwrap_or_default()),
+                Err(error) => {
+                    let title = "The change has failed. The audit log says how far it got";
+                    return Ok(Confirmation::Answered(failure(form, title, &error)));
+                }
+            }
+        }
+        Ok(PlanCheck::Changed(plan)) => match plan.action() {
+            Action::Edit(..) => ask(admin, form)
+                .await
+                .unwrap_or_else(|error| failure(form, NOT_CHANGED, &error)),
+            _ => question(form, &plan, Asking::AfterPlanChanged).status(StatusCode::CONFLICT),
+        },
+        Err(error) => failure(form, NOT_CHANGED, &error),
+    };
+    // The first click of a double click can have changed the messages in the meantime.
+    Ok(first_result()
+        .await?
+        .unwrap_or(Confirmation::Answered(page)))
+}
+
+async fn until_ended(admin: &Admin, entry: i64) {
+    while let Ok(entries) = admin.audit_log(entry.checked_add(1), 1).await
+        && entries
+            .iter()
+            .any(|found| found.id == entry && found.state == AuditState::Started)
+    {
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Redirects to the page of the pressed button, which then shows the audit log's `entry` as the outcome of the change.
+fn redirect_with_outcome(form: &VerifiedForm, entry: i64) -> Response {
+    let page = match action_field(form) {
+        // The page of a removed consumer no longer exists.
+        Ok(Action::RemoveConsumer(_)) => "/consumers",
+        _ => form.get("back").unwrap_or("/"),
+    };
     let address = form.user.urls.to_untrusted(page);
     let separator = if address.contains('?') { '&' } else { '?' };
     Redirect::to(&format!("{address}{separator}done={entry}")).into_response()
@@ -87,14 +214,7 @@ fn action_field(form: &VerifiedForm) -> Result<Action, AdminError> {
 fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
     let mut action = action_field(form)?;
     match &mut action {
-        Action::Edit(_, payload) => {
-            // Browsers send each line break of a text area as CR LF, which would change lines that were not edited.
-            *payload = form
-                .get("payload")
-                .unwrap_or_default()
-                .replace("\r\n", "\n")
-                .into_bytes();
-        }
+        Action::Edit(_, payload) => *payload = form.get("payload").unwrap_or_default().into(),
         Action::Replay(Selection::Ids(ids))
         | Action::Discard(Selection::Ids(ids))
         | Action::Restore(Selection::Ids(ids))
@@ -112,7 +232,7 @@ fn requested_action(form: &VerifiedForm) -> Result<Action, AdminError> {
         }
         _ => {}
     }
-    Ok(action)
+    Ok(with_chosen_pace(action, form))
 }
 
 /// The result of planning an action again, after the operator has confirmed the question.
@@ -158,21 +278,25 @@ fn with_chosen_pace(mut action: Action, form: &VerifiedForm) -> Action {
 async fn apply_in_task(
     app: Arc<AppState>,
     plan: Plan,
+    confirmation: Uuid,
     form: &VerifiedForm,
-) -> Result<Outcome, AdminError> {
+) -> Result<Option<Outcome>, AdminError> {
     let operator = form.user.operator.name.clone();
     let reason = form.get("reason").unwrap_or_default().trim().to_owned();
-    let task = tokio::spawn(async move { app.admin.apply(&plan, &operator, &reason).await });
+    let task = tokio::spawn(async move {
+        app.admin
+            .apply_once(&plan, confirmation, &operator, &reason)
+            .await
+    });
     let interrupted = |_| Err(AdminError::Refused("the change was interrupted".to_owned()));
     task.await.unwrap_or_else(interrupted)
 }
 
 fn unchanged(form: &VerifiedForm, outcome: &Outcome) -> Page {
-    let back = form.user.urls.to_untrusted(form.get("back").unwrap_or("/"));
     let main = html! {
         section.verdict {
             h1 { (NOT_CHANGED) }
-            p { (capitalized(&outcome.summary)) ". " a href=(back) { "Go back" } }
+            p { (capitalized(&outcome.summary)) ". " (go_back(form)) }
         }
     };
     Page::new(Section::Other, NOT_CHANGED, main)

@@ -3,7 +3,8 @@
 use std::{fmt::Write as _, time::SystemTime};
 
 use axum::{
-    http::StatusCode,
+    body::to_bytes,
+    http::{StatusCode, header::CONTENT_TYPE},
     response::{Html, IntoResponse, Response},
 };
 use maud::{DOCTYPE, Markup, html};
@@ -57,8 +58,43 @@ pub(super) fn simple_page(urls: &Urls, title: &str, content: &Markup) -> Html<St
 
 /// Returns a page that explains why a request was refused.
 pub(super) fn refusal(urls: &Urls, status: StatusCode, text: &str) -> Response {
-    let page = simple_page(urls, "Refused", &html! { p { (prose(text)) } });
+    refusal_with(urls, status, text, &html! {})
+}
+
+/// Works like [`refusal`], with `more` below the text.
+pub(super) fn refusal_with(urls: &Urls, status: StatusCode, text: &str, more: &Markup) -> Response {
+    let page = simple_page(urls, "Refused", &html! { p { (prose(text)) } (more) });
     (status, page).into_response()
+}
+
+/// Replaces axum's plain answer to a wrong address or form with a page.
+pub(super) async fn explain_rejection(urls: &Urls, response: Response) -> Response {
+    let status = response.status();
+    let content_type = response.headers().get(CONTENT_TYPE);
+    if !status.is_client_error()
+        || content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/html"))
+    {
+        return response;
+    }
+    let details = to_bytes(response.into_body(), 1000)
+        .await
+        .unwrap_or_default();
+    let details = String::from_utf8_lossy(&details);
+    let text = match status {
+        StatusCode::NOT_FOUND => "The dashboard has no page with this address.",
+        StatusCode::METHOD_NOT_ALLOWED => {
+            "This address answers only a button of the dashboard. Nothing was changed."
+        }
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            "This form is too large. Nothing was changed. Use the command instead."
+        }
+        _ => "A part of this address or form is missing, or is not valid. Nothing was changed.",
+    };
+    let content = html! {
+        p { (text) " " a href=(urls.to("/")) { "Go to the overview" } }
+        @if let Some((_, cause)) = details.split_once(": ") { pre.error { (cause) } }
+    };
+    (status, simple_page(urls, "There is no such page", &content)).into_response()
 }
 
 /// Escapes control characters, and characters that reorder or hide text. The escapes use JSON's notation `\u0000`, so

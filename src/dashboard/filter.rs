@@ -1,15 +1,15 @@
 //! Reads the filter of a listing from the query string, and renders the form that changes the filter.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    str::FromStr,
+    time::{Duration, SystemTime},
+};
 
 use maud::{Markup, html};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error};
 
-use super::urls::Urls;
-use crate::admin::{MessageFilter, Overview};
-
-/// The number of rows on one page of a listing.
-pub(super) const PAGE_SIZE: u32 = 100;
+use super::{paging::PAGE_SIZE, urls::Urls};
+use crate::admin::{DeadLetterId, MessageFilter, Overview};
 
 /// The value of the field "Tenant" that lets an action select a key in all tenants.
 const ALL_TENANTS: &str = "*";
@@ -31,10 +31,22 @@ pub(super) struct Filter {
     pub(super) tenant: String,
     pub(super) consumer: String,
     pub(super) event: String,
+    #[serde(deserialize_with = "empty_or::<u16, _>")]
     pub(super) minutes: String,
     pub(super) cause: String,
     /// The id of the last message on the previous page.
+    #[serde(deserialize_with = "empty_or::<DeadLetterId, _>")]
     pub(super) after: String,
+}
+
+/// Refuses a text that is no `T`. A condition that is left out would widen the actions for all matches.
+fn empty_or<'de, T: FromStr, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    let text = String::deserialize(from)?;
+    if text.is_empty() || text.parse::<T>().is_ok() {
+        Ok(text)
+    } else {
+        Err(D::Error::custom("this value is not valid"))
+    }
 }
 
 /// A query parameter that the filter's form sends again unchanged, in a hidden field.
@@ -60,6 +72,13 @@ impl Filter {
         filter.since = period.and_then(|period| SystemTime::now().checked_sub(period));
         filter.after = self.after.parse().ok();
         filter.limit = PAGE_SIZE;
+        filter
+    }
+
+    /// Returns the filter of an action for all matches, on any page.
+    pub(super) fn for_all_pages(&self) -> MessageFilter {
+        let mut filter = self.to_admin();
+        filter.after = None;
         filter
     }
 
@@ -109,8 +128,9 @@ impl Filter {
             .filter_map(|handler| handler.event_type.as_deref());
         html! {
             form.filter role="search" aria-label="Filter the messages" {
+                @if !self.cause.is_empty() { input type="hidden" name="cause" value=(self.cause); }
                 @if let Some(field) = hidden { input type="hidden" name=(field.name) value=(field.value); }
-                label.long { "Part of the error or key" input name="text" type="search" value=(self.text); }
+                label.long { "Part of the error, key or name" input name="text" type="search" value=(self.text); }
                 label { "Exact key" input name="key" type="search" value=(self.key); }
                 label { "Tenant" input name="tenant" type="search" placeholder={ (ALL_TENANTS) " for all" } value=(self.tenant); }
                 label { "Subject" input name="subject" type="search" value=(self.subject); }
@@ -120,6 +140,9 @@ impl Filter {
                     "When"
                     select name="minutes" {
                         option value="" { "any time" }
+                        @if !self.minutes.is_empty() && PERIODS.iter().all(|(minutes, _)| self.minutes != *minutes) {
+                            option value=(self.minutes) selected { "in the last " (self.minutes) " minutes" }
+                        }
                         @for (minutes, name) in PERIODS {
                             option value=(minutes) selected[self.minutes == minutes] { (name) }
                         }

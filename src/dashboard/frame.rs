@@ -84,12 +84,15 @@ impl Page {
     }
 
     pub(super) fn error(title: &str, error: &AdminError) -> Self {
-        let status = match error {
-            AdminError::UnknownName { .. } => StatusCode::NOT_FOUND,
-            AdminError::Refused(_) => StatusCode::CONFLICT,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        Self::failure(title, &with_causes(error)).status(status)
+        Self::failure(title, &with_causes(error)).status(status_of(error))
+    }
+
+    /// Adds `more` below the page's content.
+    pub(super) fn and(self, more: &Markup) -> Self {
+        Self {
+            main: html! { (self.main) (more) },
+            ..self
+        }
     }
 
     pub(super) fn failure(title: &str, error: &str) -> Self {
@@ -100,6 +103,14 @@ impl Page {
             }
         };
         Self::new(Section::Other, title, main).status(StatusCode::BAD_REQUEST)
+    }
+}
+
+pub(super) const fn status_of(error: &AdminError) -> StatusCode {
+    match error {
+        AdminError::UnknownName { .. } => StatusCode::NOT_FOUND,
+        AdminError::Refused(_) => StatusCode::CONFLICT,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 
@@ -143,7 +154,16 @@ impl FromRequestParts<Arc<AppState>> for Frame {
 
 impl Frame {
     pub(super) async fn load(app: &AppState, user: Authenticated) -> Self {
-        let overview = app.admin.overview().await;
+        let overview = tokio::select! {
+            biased;
+            overview = app.admin.overview() => overview,
+            problem = app.admin.until_unreachable() => {
+                let mut overview = Overview::default();
+                app.admin.bus().service().clone_into(&mut overview.service);
+                overview.problems.push(problem);
+                overview
+            }
+        };
         Self {
             user,
             overview,
@@ -249,7 +269,7 @@ impl Frame {
                         }
                     }
                     form.find role="search" action=(urls.to("/message")) {
-                        label.unseen for="find" { "Find messages by an id or an ordering key" }
+                        label.unseen for="find" { "Find messages by an id, an ordering key or the name of a timer" }
                         input #find name="id" type="search" placeholder="Message id or key" required;
                         button { "Find" }
                     }

@@ -25,6 +25,7 @@ mod document;
 mod filter;
 mod frame;
 mod pages;
+mod paging;
 mod state;
 mod text;
 mod urls;
@@ -118,7 +119,7 @@ fn router(admin: Admin, auth: Authenticator) -> Router {
             file("image/svg+xml", include_str!("outbox.svg")),
         )
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
-        .route_layer(middleware::from_fn_with_state(
+        .layer(middleware::from_fn_with_state(
             Arc::clone(&auth),
             auth::protect,
         ))

@@ -8,6 +8,9 @@ use uuid::Uuid;
 
 use crate::admin::Backlog;
 
+/// The script `live.js` updates such texts, and must round alike.
+pub(super) use outbox_core::internal::rough;
+
 /// The number of characters at the beginning of a UUID that [`short_id`] hides. The last eight digits remain.
 const HIDDEN_ID_LENGTH: usize = 28;
 
@@ -37,16 +40,6 @@ pub(super) fn capped(value: Option<u64>) -> String {
 pub(super) fn counted(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", number(count))
-}
-
-/// Formats a duration in one unit, such as "5 min". The script `live.js` updates such texts, and must round alike.
-pub(super) fn rough(duration: Duration) -> String {
-    match duration.as_secs() {
-        seconds @ ..90 => format!("{seconds} s"),
-        seconds @ ..5400 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }
 
 pub(super) fn rfc3339(at: SystemTime) -> String {

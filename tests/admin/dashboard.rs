@@ -1,216 +1,26 @@
 //! The dashboard over HTTP: authentication, roles, and changes.
 
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use axum::{
-    Router,
-    body::{Body, to_bytes},
-    extract::ConnectInfo,
-    http::{HeaderMap, Request, StatusCode, header},
-};
+use axum::http::{HeaderMap, StatusCode, header};
 use futures_util::future::join_all;
 use outbox::{
-    Backoff, Bus, DeadKeyPolicy, HandlerError, PublishOptions, State, TraceContext,
+    Backoff, DeadKeyPolicy, HandlerError, PublishOptions, State, TraceContext,
     admin::{Action, Component},
     dashboard::{Access, Operator, Role, dashboard, local},
     handler, handlers,
 };
 use outbox_tests::{Database, Log, TestDatabase, eventually, on_every_database};
 use sea_orm::ConnectionTrait;
-use tower::ServiceExt;
+
 use tracing_subscriber::filter::LevelFilter;
-use url::form_urlencoded;
 
-use super::{command_line::Cli, search::invalidate};
+use super::{
+    client::{Client, PREFIX, TOKEN, empty_service},
+    command_line::Cli,
+    search::invalidate,
+};
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, OrderShipped, Script, Shop, shipping};
-
-pub(super) const TOKEN: &str = "9f1c47be02d86a35c7e4b09d5a1f8263";
-const PREFIX: &str = "/admin/outbox";
-const ORIGIN: &str = "https://ops.test";
-
-type Fields = Vec<(String, String)>;
-
-/// Sends the requests that a browser would send.
-#[derive(Clone)]
-struct Client {
-    app: Router,
-    cookie: String,
-    origin: &'static str,
-    address: [u8; 4],
-}
-
-struct Answer {
-    status: StatusCode,
-    headers: HeaderMap,
-    html: String,
-}
-
-impl Answer {
-    #[track_caller]
-    fn has(&self, text: &str) -> &Self {
-        assert!(self.html.contains(text), "no {text:?} in {}", self.html);
-        self
-    }
-
-    fn location(&self) -> &str {
-        assert_eq!(self.status, StatusCode::SEE_OTHER, "{}", self.html);
-        self.headers[header::LOCATION].to_str().unwrap()
-    }
-
-    /// The path and the fields that a click on a button sends.
-    fn form(&self, label: &str) -> (String, Fields) {
-        let attribute = |tag: &str, name: &str| {
-            let (_, value) = tag.split_once(&format!(" {name}=\""))?;
-            let value = value.split('"').next()?;
-            let value = value.replace("&lt;", "<").replace("&gt;", ">");
-            Some(value.replace("&quot;", "\"").replace("&amp;", "&"))
-        };
-        let is_button = |tag: &str| tag.starts_with("button") && tag.contains(&format!(">{label}"));
-        let forms = self.html.split("<form").skip(1);
-        let mut forms = forms.filter_map(|form| form.split("</form>").next());
-        let form = forms.find(|form| form.split('<').any(is_button));
-        let form = form.unwrap_or_else(|| panic!("no button {label:?} in {}", self.html));
-        let tags = form
-            .split('<')
-            .filter(|tag| tag.contains("type=\"hidden\"") || is_button(tag));
-        let fields =
-            tags.filter_map(|tag| Some((attribute(tag, "name")?, attribute(tag, "value")?)));
-        (attribute(form, "action").unwrap(), fields.collect())
-    }
-}
-
-impl Client {
-    fn of(app: Router) -> Self {
-        Self {
-            app,
-            cookie: String::new(),
-            origin: ORIGIN,
-            address: [10, 0, 0, 1],
-        }
-    }
-
-    /// The dashboard below a prefix, as in a user's service.
-    fn new(pages: Router) -> Self {
-        Self::of(Router::new().nest_service(PREFIX, pages))
-    }
-
-    async fn signed_in(shop: &Shop) -> Self {
-        let admin = shop.bus.admin().broker(shop.broker.clone());
-        let mut client = Self::new(dashboard(
-            admin,
-            Access::token("ann", TOKEN, Role::Admin).unwrap(),
-        ));
-        client.sign_in(TOKEN, "/").await.location();
-        client
-    }
-
-    async fn send(&mut self, request: axum::http::request::Builder, body: String) -> Answer {
-        let request = request
-            .header(header::HOST, "ops.test")
-            .header(header::COOKIE, &self.cookie)
-            .extension(ConnectInfo(SocketAddr::from((self.address, 1))));
-        let response = self
-            .app
-            .clone()
-            .oneshot(request.body(Body::from(body)).unwrap());
-        let (head, body) = response.await.unwrap().into_parts();
-        if let Some(cookie) = head.headers.get(header::SET_COOKIE) {
-            self.cookie = cookie
-                .to_str()
-                .unwrap()
-                .split(';')
-                .next()
-                .unwrap()
-                .to_owned();
-        }
-        let html = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().to_vec()).unwrap();
-        if !html.is_empty() {
-            let policy = head.headers[header::CONTENT_SECURITY_POLICY]
-                .to_str()
-                .unwrap();
-            assert!(
-                policy.starts_with("default-src 'none'") && !policy.contains("unsafe"),
-                "{policy}"
-            );
-        }
-        assert!(
-            !html.contains("<script>alert") && !html.contains('\u{202e}'),
-            "{html}"
-        );
-        Answer {
-            status: head.status,
-            headers: head.headers,
-            html,
-        }
-    }
-
-    async fn follow(&mut self, address: &str) -> Answer {
-        self.send(Request::get(address), String::new()).await
-    }
-
-    async fn get(&mut self, page: &str) -> Answer {
-        self.follow(&format!("{PREFIX}{page}")).await
-    }
-
-    async fn sees(&self, page: &str, text: &str) -> Answer {
-        eventually(text, DEADLINE, async || {
-            let answer = self.clone().get(page).await;
-            if answer.html.contains(text) {
-                Ok(answer)
-            } else {
-                Err(answer.html)
-            }
-        })
-        .await
-    }
-
-    /// Sends a form. `typed` replaces or adds fields.
-    async fn submit(
-        &mut self,
-        (path, mut fields): (String, Fields),
-        typed: &[(&str, &str)],
-    ) -> Answer {
-        fields.retain(|(name, _)| typed.iter().all(|(other, _)| other != name));
-        let body = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(fields)
-            .extend_pairs(typed)
-            .finish();
-        let request = Request::post(path)
-            .header(header::ORIGIN, self.origin)
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        self.send(request, body).await
-    }
-
-    async fn sign_in(&mut self, token: &str, next: &str) -> Answer {
-        let form = (format!("{PREFIX}/sign-in"), Vec::new());
-        self.submit(form, &[("token", token), ("next", next)]).await
-    }
-
-    /// Clicks a button, confirms `question`, and returns the next page.
-    async fn change(
-        &mut self,
-        page: &Answer,
-        button: &str,
-        typed: &[(&str, &str)],
-        question: &str,
-    ) -> Answer {
-        let asked = self.submit(page.form(button), typed).await;
-        let applied = self
-            .submit(asked.form(question), &[("reason", "a test")])
-            .await;
-        self.follow(applied.location()).await
-    }
-}
-
-async fn empty_service() -> (Bus, TestDatabase) {
-    let db = Database::Sqlite.fresh().await;
-    let bus = Bus::new("shop", db.connection.clone());
-    bus.migrate().await.unwrap();
-    (bus, db)
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_inspector_opens_the_state_of_a_saga_and_only_an_admin_erases_it() {
@@ -520,7 +330,6 @@ async fn strangers_and_hostile_messages_do_no_harm() {
         "/consumer?name=shipping",
         "/processes",
         "/audit-log",
-        "/replay?id=1",
         &message,
     ];
     for page in pages {
@@ -715,7 +524,7 @@ async fn messages_are_shown_and_changed_before_they_die() {
         "Retry 1 message",
     )
     .await;
-    ann.sees(&format!("/message?id={}", ids[0]), "was handled")
+    ann.sees(&format!("/message?id={}", ids[0]), "is handled in billing")
         .await;
     ann.change(
         &retrying,
@@ -735,13 +544,13 @@ async fn messages_are_shown_and_changed_before_they_die() {
     let page = format!("/message?id={scheduled}");
     let waiting = ann.get(&page).await;
     ann.change(
-        waiting.has("waits in the outbox"),
+        waiting.has("is scheduled in the outbox"),
         "Publish now",
         &[],
-        "Reschedule 1 scheduled event",
+        "Publish 1 scheduled event now",
     )
     .await;
-    ann.sees(&page, "was handled").await;
+    ann.sees(&page, "is handled in billing").await;
 
     consumer.stop().await;
     let page = ann.sees("/consumer?name=billing", "Remove billing").await;
@@ -889,10 +698,14 @@ async fn a_replay_is_stopped_and_continued() {
     let stopped = ann.change(&page, "Stop the replay", &[], "Stop").await;
     stopped.has("Stopped: ");
     assert!(!shop.dead_letters().await.is_empty());
-    let causes = ann.get("/dead-letters").await;
-    let rest = ann.submit(causes.form("Replay"), &[]).await.form("Replay");
-    ann.submit(rest, &[]).await.location();
+    let overview = ann.get("/").await;
+    let rest = ann
+        .submit(overview.has("It has left").form("Resume the replay"), &[])
+        .await;
+    let rest = rest.has("dead letters of replay 1").form("Replay");
+    ann.submit(rest, &[("per_second", "100")]).await.location();
     shop.await_effects(0..LETTERS).await;
+    ann.sees("/", "All is well").await.lacks("Stopped");
     relay.stop().await;
     consumer.stop().await;
 }
@@ -984,7 +797,7 @@ async fn the_orders_of_a_customer_are_counted_opened_and_cancelled() {
             .contains(&handled.to_string())
     );
     let done = ann
-        .change(&page, "Cancel all unfinished", &[], "Cancel 3 messages")
+        .change(&page, "Cancel all waiting", &[], "Cancel 3 messages")
         .await;
     done.has("3 messages cancelled");
     ann.get("/messages?state=waiting&key=7")

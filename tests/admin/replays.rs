@@ -14,6 +14,7 @@ use outbox::{
 };
 use outbox_tests::{Database, Operate, TestDatabase, eventually, on_every_database, sentences};
 
+use super::{client::Client, command_line::Cli};
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, relay, shipping};
 
 const ORDERS: i64 = 40;
@@ -132,17 +133,23 @@ on_every_database! {
         assert!(results.iter().all(|it| it.outcome == ReplayOutcome::Done), "{results:?}");
     }
 
-    async fn replays_for_a_removed_consumer_are_not_forgotten(db: TestDatabase) {
+    async fn a_replay_to_a_removed_consumer_is_refused(db: TestDatabase) {
         let (shop, consumer, _) = incident(db).await;
         let admin = shop.bus.admin().broker(shop.broker.clone());
         consumer.stop().await;
+        let earlier = admin.plan(Action::Replay(MessageFilter::default().into())).await.unwrap();
         start_replay(&admin, 1000, "ann").await;
         admin.run(Action::RemoveConsumer("shipping".to_owned()), "ann", "").await.unwrap();
         assert_eq!(shop.dead_letters().await.len(), ORDERS as usize);
 
-        assert!(admin.replay(MessageFilter::default()).await.unwrap());
-        let problems = admin.overview().await.problems;
-        assert!(problems.iter().any(|it| it.code() == "no-process"), "{problems:?}");
+        let cli = Cli::new(&shop.db.url);
+        cli.says("dead replay --all --no-canary --detach --yes", 1, "consumer `shipping` was removed").await;
+        let first = shop.dead_letters().await.remove(0).id;
+        assert!(admin.plan(Action::Edit(first.into(), b"{}".into())).await.is_err());
+        // This plan was made before the removal.
+        assert!(admin.apply(&earlier, "ann", "").await.is_err());
+        assert_eq!(shop.dead_letters().await.len(), ORDERS as usize);
+        cli.says("check", 3, "could not be handled").await;
     }
 
     async fn an_outage_is_one_problem_and_precedes_old_letters(db: TestDatabase) {
@@ -170,13 +177,12 @@ on_every_database! {
     }
 
     /// The relay's process runs, so the service as a whole has no outage.
-    async fn replays_for_a_removed_consumer_fail_the_check(db: TestDatabase) {
+    async fn replays_for_a_stopped_consumer_fail_the_check(db: TestDatabase) {
         outbox_tests::set_periods(|periods| periods.late = Duration::from_secs(1));
         let (shop, consumer, _) = incident(db).await;
         let admin = shop.bus.admin().broker(shop.broker.clone());
         consumer.stop().await;
         let relay = shop.relay();
-        admin.run(Action::RemoveConsumer("shipping".to_owned()), "ann", "").await.unwrap();
         assert!(admin.replay(MessageFilter::default()).await.unwrap());
         eventually("the problem", DEADLINE, async || {
             let problems = admin.overview().await.problems;
@@ -187,6 +193,34 @@ on_every_database! {
         })
         .await;
         relay.stop().await;
+    }
+
+    /// Four letters succeed, and the others fail again.
+    async fn a_replay_counts_its_failures_and_ends_with_its_letters(db: TestDatabase) {
+        let (shop, consumer, _) = incident(db).await;
+        consumer.stop().await;
+        let letters = shop.dead_letters().await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let mut ann = Client::signed_in(&shop).await;
+        let id = start_replay(&admin, 1000, "ann").await;
+
+        let script = Script::new(|number, before| if number <= 4 || before > 0 { Act::Ship } else { Act::Reject });
+        let consumer = shop.consumer(&script, shipping());
+        let replay = await_replay(&admin, "the end", |replay| replay.state == ReplayState::Done).await;
+        let dead = shop.await_dead_letters(ORDERS as usize - 4).await.len() as u64;
+        assert_eq!((replay.failed, replay.dead), (dead, dead));
+        let page = ann.get("/").await;
+        page.has("40 of 40 replayed, 36 failed again.").lacks("Done.");
+
+        // The history of a success keeps its failures.
+        ann.change(&page, "Replay them again", &[], "Replay ").await;
+        let last = letters[ORDERS as usize - 1].message_id.unwrap();
+        ann.sees(&format!("/message?id={last}"), "had failed 1 time").await.has("is handled in shipping");
+        eventually("no letter of the first replay", DEADLINE, async || {
+            admin.replays().await.unwrap().iter().any(|replay| replay.id == id && replay.dead == 0)
+        })
+        .await;
+        consumer.stop().await;
     }
 
     /// Two people start the same replay.
@@ -311,7 +345,7 @@ on_every_database! {
         relay.stop().await;
         let id = shop.order_for(1, Some("ann")).await;
         let keyed = admin.with_key("ann").await.unwrap().messages;
-        assert_eq!((keyed[0].id, keyed[0].location.as_str()), (id, "waits in the outbox"));
+        assert_eq!((keyed[0].id, keyed[0].location.as_str()), (id, "waiting in the outbox"));
         let relay = shop.relay();
         shop.await_published([0, 1]).await;
         let story = admin.history(&id.into()).await.unwrap().entries;
@@ -320,7 +354,7 @@ on_every_database! {
         assert!(texts.contains(&"published, and waits for consumer `shipping`; no process runs the consumer"), "{texts:?}");
         let keyed = admin.with_key("ann").await.unwrap().messages;
         let last = keyed.last().unwrap();
-        assert_eq!((last.id, last.location.as_str()), (id, "waits for shipping"));
+        assert_eq!((last.id, last.location.as_str()), (id, "waiting in shipping"));
         let consumer = shop.consumer(&Script::always_ship(), shipping());
         shop.await_effects([0, 1]).await;
         relay.stop().await;

@@ -76,12 +76,12 @@ async fn follow_three_orders(shop: &Shop, admin: &Admin, runtime: impl Fn() -> R
             .consumer(handlers![ship])
             .consumer(handlers![ask_later]),
     );
-    let first = shop.order_for(1, Some("ann")).await;
+    shop.order_for(1, Some("ann")).await;
     let second = shop.order_for(2, Some("ann")).await;
     let effects = eventually("two effects", DEADLINE, async || {
         let effects = admin.lineage(second).await.unwrap().effects;
         let found = places(effects.iter().map(|effect| &effect.message));
-        match found == ["was handled by reviews", "is held in the outbox: scheduled"] {
+        match found == ["handled in reviews", "scheduled in the outbox"] {
             true => Ok(effects),
             false => Err(format!("{effects:?}")),
         }
@@ -110,14 +110,14 @@ async fn follow_three_orders(shop: &Shop, admin: &Admin, runtime: impl Fn() -> R
     assert_eq!(
         places(&found.messages),
         [
-            "waits for shipping",
-            "was handled by shipping",
-            "waits for shipping"
+            "retrying in shipping",
+            "handled in shipping",
+            "waiting in shipping"
         ]
     );
     assert!(found.gaps.is_empty(), "{found:?}");
     let mut filter = MessageFilter::for_consumer("shipping");
-    for (limit, expected) in [(100, &[first, third][..]), (1, &[first])] {
+    for (limit, expected) in [(100, [third]), (1, [third])] {
         filter.limit = limit;
         let waiting = admin
             .messages(MessageState::Waiting, &filter)
@@ -194,7 +194,7 @@ on_every_database! {
             SELECT 200000, subject, '', payload, stored_at FROM outbox_stream_message ORDER BY seq DESC LIMIT 1";
         shop.db.connection.execute_unprepared(far_ahead).await.unwrap();
         let found = admin.with_key("ann").await.unwrap();
-        assert_eq!(places(&found.messages), ["waits for shipping"; 2]);
+        assert_eq!(places(&found.messages), ["retrying in shipping", "waiting in shipping"]);
         assert_eq!(found.gaps, ["stream `database` keeps the messages 1 to 200000, and only 100001 to 200000 were searched"]);
         assert_eq!(admin.lineage(second).await.unwrap().effects.len(), 2);
     }
@@ -237,7 +237,7 @@ async fn a_search_of_a_long_stream_says_how_far_it_has_looked() {
         join_all((0..100).map(publish)).await;
     }
     let found = admin.with_key("ann").await.unwrap();
-    assert_eq!(places(&found.messages), ["waits for shipping"]);
+    assert_eq!(places(&found.messages), ["waiting in shipping"]);
 
     let consumer = shop.consumer(&script, shipping());
     shop.await_effects([0, 1]).await;

@@ -2,7 +2,7 @@
 
 use outbox::{
     Cancellation,
-    job::{JobState, JobStatus},
+    job::{JobStatus, MessageState},
 };
 use outbox_tests::eventually;
 use serde::Serialize;
@@ -26,7 +26,11 @@ impl World {
     }
 
     /// Waits for a state, and does not move the clock.
-    pub(super) async fn await_state(&self, event: &impl Serialize, state: JobState) -> JobStatus {
+    pub(super) async fn await_state(
+        &self,
+        event: &impl Serialize,
+        state: MessageState,
+    ) -> JobStatus {
         eventually(
             &format!("the state {state:?}"),
             DEADLINE,

@@ -19,6 +19,25 @@ use crate::{
     text::one_line,
 };
 
+/// The failures of a message before its success.
+struct PastFailures {
+    inbox: std::sync::Arc<str>,
+    message: crate::store::MessageKey,
+    attempts: u32,
+    error: String,
+}
+
+impl PastFailures {
+    fn of(attempt: Attempt<'_>) -> Option<Self> {
+        Some(Self {
+            error: attempt.log.last_error?,
+            attempts: attempt.log.attempts,
+            message: attempt.message.key,
+            inbox: attempt.message.inbox,
+        })
+    }
+}
+
 impl<S: RuntimeStore> RunningConsumer<S> {
     /// Settles a message whose handler has not run, or has failed.
     pub(super) async fn settle(&self, attempt: &Attempt<'_>, settlement: Settlement) {
@@ -75,7 +94,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 Some(MessageOutcome::Skipped) | None => skipped.push(attempt),
                 Some(outcome) => {
                     self.report_success(&attempt, *outcome);
-                    handled.push(attempt.in_flight);
+                    handled.push(attempt);
                 }
             }
         }
@@ -87,8 +106,31 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let finish = |in_flight: &'a InFlightDelivery| {
             join(self.ack(in_flight), self.clear_attempt(in_flight))
         };
+        let failed = handled
+            .into_iter()
+            .map(|attempt| (attempt.in_flight, PastFailures::of(attempt)));
+        let (handled, failures): (Vec<_>, Vec<_>) = failed.unzip();
         join_all(handled.into_iter().map(finish)).await;
+        for failures in failures.into_iter().flatten() {
+            Box::pin(self.note_failures(failures)).await;
+        }
         skipped
+    }
+
+    /// Keeps the failures of a handled message for its history, because its row of the attempt log is deleted.
+    async fn note_failures(
+        &self,
+        PastFailures {
+            inbox,
+            message,
+            attempts,
+            error,
+        }: PastFailures,
+    ) {
+        let noted = self.store.note_failures(&inbox, message, attempts, &error);
+        if let Some(Err(error)) = self.abandon.run_until_cancelled(noted).await {
+            tracing::debug!(%inbox, error = %Chain(&error), "the history of a handled message lacks its failures");
+        }
     }
 
     /// Acknowledges a message that has its inbox row, and leaves no retry behind. The message can have failed before.

@@ -489,6 +489,20 @@ pub trait InboxStore: Store {
         note: &RetryNote,
     ) -> Result<(), StoreError>;
 
+    /// Notes in the inbox row of a handled message how often it had failed, and its last error.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the database is unavailable, or refuses a statement.
+    #[doc(hidden)]
+    async fn note_failures(
+        &self,
+        inbox: &str,
+        message: MessageKey,
+        attempts: u32,
+        error: &str,
+    ) -> Result<(), StoreError>;
+
     /// Removes a message from the attempt log, after a success, a duplicate or a dead letter, or before a replay. `own`
     /// is the id of the caller's attempt. The message stays in the log while the `exclusive_for` of another attempt
     /// lasts, because that attempt's handler may still run.

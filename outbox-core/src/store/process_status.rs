@@ -77,6 +77,10 @@ pub struct RunningMessage {
     pub event_type: String,
     /// The ordering key.
     pub key: Option<String>,
+    /// The hash of the message's tenant.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Uuid>,
     /// The number of this attempt, from 1.
     pub attempt: u32,
     /// When the attempt began, by the process's clock.

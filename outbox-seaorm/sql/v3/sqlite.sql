@@ -1,3 +1,11 @@
+ALTER TABLE "outbox_held" ADD COLUMN scheduled_for INTEGER;
+
+INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_held', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_held' AND version = 3);
+
+ALTER TABLE "outbox_inbox" ADD COLUMN failed_attempts INTEGER;
+
+ALTER TABLE "outbox_inbox" ADD COLUMN last_failure TEXT;
+
 ALTER TABLE "outbox_inbox" ADD COLUMN inbox_tenant BLOB;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_inbox', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_inbox' AND version = 3);
@@ -8,8 +16,6 @@ ALTER TABLE "outbox_attempt" ADD COLUMN missing_messages INTEGER;
 
 ALTER TABLE "outbox_attempt" ADD COLUMN attempt_of BLOB;
 
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 3);
-
 ALTER TABLE "outbox_attempt" ADD COLUMN attempt_tenant BLOB;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_attempt', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_attempt' AND version = 3);
@@ -17,8 +23,6 @@ INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_
 ALTER TABLE "outbox_entity_version" ADD COLUMN entity_kind TEXT;
 
 ALTER TABLE "outbox_entity_version" ADD COLUMN kind_version INTEGER;
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_entity_version', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_entity_version' AND version = 3);
 
 ALTER TABLE "outbox_entity_version" ADD COLUMN entity_tenant BLOB;
 
@@ -55,8 +59,6 @@ INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_
 ALTER TABLE "outbox_job" ADD COLUMN progress_number INTEGER;
 
 ALTER TABLE "outbox_job" ADD COLUMN checkpoint_of BLOB;
-
-INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_job', 3, CAST(unixepoch('subsec') * 1000000 AS INTEGER) WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_job' AND version = 3);
 
 ALTER TABLE "outbox_job" ADD COLUMN job_tenant BLOB;
 

@@ -21,7 +21,7 @@ pub enum Action {
     /// Ends a pause.
     Resume(Component),
     /// Publishes dead events again, and delivers dead messages again to the consumer that could not handle them. The
-    /// attempts start from zero.
+    /// attempts start from zero. A replay to a removed consumer is refused.
     Replay(Selection),
     /// Replays dead letters at a limited rate, after a canary: a few dead letters that are replayed first, as a test.
     /// [`Admin::apply`](super::Admin::apply) waits for the canary, and gives the other dead letters due times. So the
@@ -32,7 +32,10 @@ pub enum Action {
     /// Discards dead letters, which can be restored for [seven days](super::RESTORABLE_FOR). If the broker delivers
     /// such a message again, it has no effect. Later messages of its key continue.
     Discard(Selection),
-    /// Makes discarded messages dead letters again. They no longer block their keys.
+    /// Undoes a discard or a cancellation. A discarded message becomes a dead letter again, which no longer blocks its key. A
+    /// cancelled timer gets its name and its due time back, and another cancelled message waits for its consumer again.
+    ///
+    /// A cancelled message that cannot continue becomes a dead letter. The plan's warnings say why.
     Restore(Selection),
     /// Deletes discarded messages, the payloads that they had before an edit, and their originals in the stream. This cannot
     /// be undone. Ids can also name dead letters, and messages that were edited or erased before.
@@ -70,7 +73,7 @@ pub enum Action {
     /// Cancels messages that are scheduled, wait, retry or run. A cancelled message commits no further effect.
     ///
     /// A scheduled event is not published. Any other message is cancelled only in the consumers of this service. A message
-    /// that has not started is discarded at once, and can be [restored](Self::Restore) as a dead letter.
+    /// that has not started is discarded at once, and can be [restored](Self::Restore).
     ///
     /// The consumer cancels the others: a running message within ten seconds, unless it finishes earlier, and a request or
     /// an unpublished event when it arrives. [`Outcome::requested`](super::Outcome::requested) lists these messages. The plan's
@@ -162,6 +165,21 @@ impl Action {
             Self::TakeOver => ActionWords::new("take-over", "Take over", "taken over"),
             Self::ForgetService => ActionWords::new("forget", "Forget", "forgotten"),
         }
+    }
+
+    pub(super) const fn is_replay(&self) -> bool {
+        matches!(
+            self,
+            Self::Replay(_) | Self::StartReplay(..) | Self::Edit(..) | Self::EditHeaders(..)
+        )
+    }
+
+    /// Returns whether the action is for messages that move on without an operator.
+    pub(super) const fn is_for_unfinished(&self) -> bool {
+        matches!(
+            self,
+            Self::Cancel(_) | Self::RetryNow(_) | Self::DeadLetterNow(_) | Self::Reschedule(..)
+        )
     }
 
     /// Returns whether no other action can undo this one.

@@ -5,9 +5,9 @@ use serde::Serialize;
 
 use super::{
     action::{Action, SubjectRemoval},
-    message_state::MessageState,
     selection::MessageRef,
 };
+use crate::job::MessageState;
 
 /// The advice on what an operator should do first about a [`Problem`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -24,6 +24,10 @@ pub struct Advice {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would make each caller's pattern harder to write"
+)]
 pub enum Step {
     /// The operator applies this action.
     Apply(Action),

@@ -10,6 +10,8 @@ use outbox_core::{
     store::{HeldReason, OperatorRequest, QueueStore, RuntimeStore},
 };
 
+use uuid::Uuid;
+
 use super::{
     AuditState,
     action::Action,
@@ -22,7 +24,10 @@ use super::{
     summary::LoadedMessage,
 };
 use crate::{
-    audit::entry::{AuditKey, AuditedMessage, ChangeState},
+    audit::{
+        entry::{AuditKey, AuditedMessage, ChangeState},
+        log::StartedEntry,
+    },
     dead_letter::{copies, replay::delivery, resolve},
     outbox::schedules,
     queue::delivery::settle,
@@ -34,6 +39,18 @@ const PAGE: usize = 500;
 /// The number of messages that are changed one by one and then recorded together. A kill leaves at most these
 /// changed but recorded as planned.
 const RECORDED_TOGETHER: usize = 20;
+
+/// An operator's request to apply a plan. The audit log has at most one entry per `id`.
+struct Request<'a> {
+    id: Uuid,
+    operator: &'a str,
+    reason: &'a str,
+}
+
+/// A browser chooses the id of its confirmation. The hash keeps that id apart from those of other entries.
+fn request_id(confirmation: Uuid) -> Uuid {
+    Uuid::new_v5(&confirmation, b"confirmation")
+}
 
 impl Admin {
     /// Changes the messages of a plan, and no others. The audit log records `operator`, `reason` and the result.
@@ -70,6 +87,54 @@ impl Admin {
         reason: &str,
         progress: impl FnMut(usize) + Send,
     ) -> Result<Outcome, AdminError> {
+        let request = Request {
+            id: Uuid::now_v7(),
+            operator,
+            reason,
+        };
+        Ok(self
+            .apply_request(plan, request, progress)
+            .await?
+            .unwrap_or_default())
+    }
+
+    /// Applies a plan for the confirmation with this id. Returns `None`, and changes nothing, if that confirmation has an entry
+    /// in the audit log, which [`entry_of_confirmation`](Self::entry_of_confirmation) finds.
+    #[doc(hidden)]
+    #[must_use = "futures do nothing unless you `.await` them"]
+    pub fn apply_once<'a>(
+        &'a self,
+        plan: &'a Plan,
+        confirmation: Uuid,
+        operator: &'a str,
+        reason: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Outcome>, AdminError>> {
+        let request = Request {
+            id: request_id(confirmation),
+            operator,
+            reason,
+        };
+        Box::pin(self.apply_request(plan, request, |_| {}))
+    }
+
+    #[doc(hidden)]
+    pub async fn entry_of_confirmation(
+        &self,
+        confirmation: Uuid,
+    ) -> Result<Option<i64>, AdminError> {
+        Ok(self.store().entry_of(request_id(confirmation)).await?)
+    }
+
+    async fn apply_request(
+        &self,
+        plan: &Plan,
+        Request {
+            id,
+            operator,
+            reason,
+        }: Request<'_>,
+        progress: impl FnMut(usize) + Send,
+    ) -> Result<Option<Outcome>, AdminError> {
         if plan.service != self.bus.service() {
             let error = format!("this plan was made for service `{}`", plan.service);
             return Err(AdminError::Refused(error));
@@ -80,12 +145,17 @@ impl Admin {
         };
         if plan.is_empty() {
             outcome.summary = summarize(plan, &outcome);
-            return Ok(outcome);
+            return Ok(Some(outcome));
         }
+        // A consumer can have been removed while the operator read the plan.
+        self.check_consumers_exist(plan).await?;
         let store = self.store();
-        let entry = store
-            .start_entry(operator, plan.action.name(), &plan.subject, reason)
+        let StartedEntry { entry, is_new } = store
+            .start_entry_once(id, operator, plan.action.name(), &plan.subject, reason)
             .await?;
+        if !is_new {
+            return Ok(None);
+        }
         outcome.entry = Some(entry);
         // These futures are deeply nested. Without `dyn`, a caller's crate can exceed the compiler's recursion limit.
         let change: BoxFuture<'_, _> = match plan.action.noun() {
@@ -113,7 +183,7 @@ impl Admin {
                 .finish_entry(entry, AuditState::Done, &outcome.summary)
                 .await?;
         }
-        Ok(outcome)
+        Ok(Some(outcome))
     }
 
     /// Applies an action that concerns a consumer, a relay, a replay, a saga or the service. Returns the summary of the
@@ -267,13 +337,18 @@ impl Admin {
         changes: &mut Vec<ChangeResult>,
     ) -> Result<(), AdminError> {
         for message in messages {
-            let is_changed = match &plan.action {
-                Action::Erase(_) => self.erase(message, originals).await?,
-                action => self.change_message(action, message, entry).await?,
-            };
-            changes.push(match is_changed {
-                true => ChangeResult::Changed,
-                false => ChangeResult::Skipped,
+            changes.push(match &plan.action {
+                Action::Erase(_) => self.erase(message, originals).await?.into(),
+                Action::Restore(_) => match self.load_planned(message).await? {
+                    Some(stored) => self.restore(message, &stored, entry).await?,
+                    None => ChangeResult::Skipped,
+                },
+                action => match self.change_message(action, message, entry).await? {
+                    true if message.is_request && matches!(action, Action::Cancel(_)) => {
+                        ChangeResult::Irreversible
+                    }
+                    is_changed => is_changed.into(),
+                },
             });
         }
         Ok(())
@@ -367,14 +442,12 @@ impl Admin {
                 let failure = self.failure_of_letter(letter).await?;
                 resolve::discard(store, *number, letter, entry, failure).await?
             }
-            (Action::Restore(_), Letter(number, letter)) => {
-                resolve::restore(store, *number, letter).await?
-            }
+
             (Action::ReleaseKey(_), Letter(number, letter)) => {
                 resolve::release(store, *number, &letter.consumer).await?
             }
             (Action::Discard(_), Event(row)) => sql::changes::discard(store, row, entry).await?,
-            (Action::Restore(_), Event(row)) => change_held(row.id, HeldChange::Restore).await?,
+
             (Action::ReleaseKey(_), Event(row)) => {
                 row.blocks_key && change_held(row.id, HeldChange::ReleaseKey).await?
             }
@@ -405,7 +478,10 @@ impl Admin {
         let MessageRef::Stored(id) = planned.id else {
             return Ok(None);
         };
-        if planned.location == MessageLocation::Discarded {
+        if matches!(
+            planned.location,
+            MessageLocation::Discarded | MessageLocation::Resumable
+        ) {
             return self.load_discarded(id).await;
         }
         let is_unchanged = |stored: &LoadedMessage| {
@@ -415,10 +491,8 @@ impl Admin {
                     (LoadedMessage::Event(row), MessageLocation::Pending(_)) => {
                         row.reason == HeldReason::Scheduled
                     }
-                    (LoadedMessage::Event(row), _) => row.reason == HeldReason::Dead,
-                    (LoadedMessage::Letter(..), location) => {
-                        *location == MessageLocation::Dead(summary.dead_at)
-                    }
+                    (LoadedMessage::Event(row), _) if row.reason != HeldReason::Dead => false,
+                    (_, location) => *location == MessageLocation::Dead(summary.dead_at),
                 }
         };
         Ok(self.load(id).await?.filter(is_unchanged))
@@ -509,6 +583,9 @@ impl Outcome {
         if change == ChangeResult::Requested {
             self.requested.push(id.clone());
         }
+        if change != ChangeResult::Changed {
+            self.irreversible.push(id.clone());
+        }
         self.changed.push(id);
         ChangeState::Changed
     }
@@ -517,7 +594,18 @@ impl Outcome {
 /// Returns the summary of an outcome, such as `2 dead letters discarded, 1 not found`.
 fn summarize(plan: &Plan, outcome: &Outcome) -> String {
     let noun = plan.noun().unwrap_or_default();
-    let participle = plan.action.words().participle;
+    let participle = match (&plan.action, plan.schedule()) {
+        (Action::Reschedule(_, delay), Some(name))
+            if delay.is_zero() && !outcome.changed.is_empty() =>
+        {
+            return format!("schedule {name} runs now");
+        }
+        (Action::Cancel(_), Some(name)) if !outcome.changed.is_empty() => {
+            return format!("the next period of schedule {name} is cancelled");
+        }
+        (Action::Reschedule(_, delay), _) if delay.is_zero() => "published",
+        (action, _) => action.words().participle,
+    };
     let requested = outcome.requested.len() as u64;
     let mut parts = Vec::new();
     match outcome.changed.len() as u64 - requested {
@@ -538,5 +626,16 @@ fn summarize(plan: &Plan, outcome: &Outcome) -> String {
         };
         parts.push(format!("{} {reason}", outcome.skipped.len()));
     }
-    parts.join(", ")
+    let summary = parts.join(", ");
+    match (outcome.irreversible.len() as u64, &plan.action) {
+        (0, _) => summary,
+        (count, Action::Restore(_)) => format!(
+            "{summary}; {} could not continue, and became dead",
+            counted(count, "cancelled message")
+        ),
+        (count, _) => format!(
+            "{summary}; {} cannot be restored",
+            counted(count, "message")
+        ),
+    }
 }

@@ -27,9 +27,9 @@ const RECENT: Duration = Duration::from_secs(60);
 /// causes.
 const CODE_WORDS: [&str; 5] = ["http", "status", "code", "sqlstate", "errno"];
 
-/// A group of dead letters with the same consumer, event type, reason and error. Errors that differ only in ids,
-/// numbers and quoted values count as one error. Errors with different status codes, such as `HTTP 503` and `HTTP 422`,
-/// do not.
+/// A group of dead letters with the same consumer, event type, reason and error. Errors that differ only in ids, numbers,
+/// mail addresses, paths and quoted values count as one error. Errors with different status codes, such as `HTTP 503` and
+/// `HTTP 422`, do not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct DeadLetterCause {
@@ -227,7 +227,7 @@ impl CauseGroup {
 enum ErrorToken<'a> {
     /// A word or a character that all errors of a cause share.
     Literal(&'a str),
-    /// A quoted text or a word with a digit. Values can differ between the errors of a cause.
+    /// A quoted text, a mail address, a path or a word with a digit. Values can differ between the errors of a cause.
     Value(&'a str),
 }
 
@@ -247,8 +247,7 @@ impl<'a> ErrorToken<'a> {
     }
 }
 
-/// Splits the text of an error into values and literals. A value is a quoted text, or a word with a digit that is no
-/// error code. Everything else is a literal.
+/// Splits the text of an error into values and literals. An error code is no value, although it has digits.
 fn tokens(error: &str) -> Vec<ErrorToken<'_>> {
     use ErrorToken::{Literal, Value};
     let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '-';
@@ -268,9 +267,21 @@ fn tokens(error: &str) -> Vec<ErrorToken<'_>> {
             last_word = "";
             continue;
         }
+        if let Some((address, after)) = split_address(rest) {
+            tokens.push(Value(address));
+            rest = after;
+            last_word = "";
+            follows_word = true;
+            continue;
+        }
         // The next token is a whole word, or one character that belongs to no word.
         let word_len = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
-        let (token, after) = rest.split_at(word_len.max(first.len_utf8()));
+        let other_len = if rest.starts_with("//") {
+            2
+        } else {
+            first.len_utf8()
+        };
+        let (token, after) = rest.split_at(word_len.max(other_len));
         let is_code = token.len() <= 5
             && CODE_WORDS
                 .iter()
@@ -288,6 +299,15 @@ fn tokens(error: &str) -> Vec<ErrorToken<'_>> {
         }
     }
     tokens
+}
+
+/// Splits `text` after the mail address or the path with which it begins. The host of a URL is no part of its path.
+fn split_address(text: &str) -> Option<(&str, &str)> {
+    let end = text.find(|c: char| c.is_whitespace() || ",;:()<>[]{}\"`".contains(c));
+    let run = text[..end.unwrap_or(text.len())].trim_end_matches(['.', '!', '?']);
+    let is_mail = run.starts_with(char::is_alphanumeric) && run.contains('@');
+    let is_path = run.starts_with('/') && !run.starts_with("//");
+    (is_mail || is_path).then(|| text.split_at(run.len()))
 }
 
 #[cfg(test)]
@@ -320,6 +340,24 @@ mod tests {
         assert_eq!(
             causes_of(&errors),
             [(folded.to_owned(), 2), (errors[2].to_owned(), 0)]
+        );
+        let to_people = [
+            "no mailbox ann@a.example.",
+            "no mailbox b.o+x@mail.b.co.uk.",
+            "no mailbox o'brien@c.ie.",
+        ];
+        assert_eq!(causes_of(&to_people), [("no mailbox ….".to_owned(), 3)]);
+        let to_hosts = [
+            "https://a.example/ann/x failed",
+            "https://a.example/bo failed",
+            "https://b.example/bo failed",
+        ];
+        assert_eq!(
+            causes_of(&to_hosts),
+            [
+                ("https://a.example… failed".to_owned(), 2),
+                (to_hosts[2].to_owned(), 0)
+            ]
         );
         assert_eq!(causes_of(&["an open \" quote"])[0].0, "an open \" quote");
     }

@@ -41,7 +41,9 @@ impl Admin {
                     row.reason == HeldReason::Dead && row.blocks_key && row.row.key.is_some()
                 }))
             }
-            DeadLetterId::Consumer(number) => Ok(read::blocks(self.store(), number).await?),
+            DeadLetterId::Consumer(number) => {
+                Ok(read::count_blocking(self.store(), &[number]).await? > 0)
+            }
         }
     }
 
@@ -171,17 +173,36 @@ impl DeadLetterSummary {
     /// Returns `true` if the dead letter meets all conditions of the filter. The filter's `since` and `until` are
     /// compared with `at`, the time at which the message became a dead letter or was discarded.
     pub(super) fn matches(&self, matcher: &Matcher<'_>, at: std::time::SystemTime) -> bool {
+        self.matches_with_text(matcher, at, &self.error)
+    }
+
+    /// Works like [`matches`](Self::matches), and searches `text` in place of the error.
+    pub(super) fn matches_with_text(
+        &self,
+        matcher: &Matcher<'_>,
+        at: std::time::SystemTime,
+        text: &str,
+    ) -> bool {
         let candidate = MatchedFields {
             consumer: self.consumer.as_deref(),
             event_type: self.event_type.as_deref(),
             subject: Some(&self.subject),
             key: self.key.as_deref(),
-            text: Some(&self.error),
+            text: Some(text),
             head: self.head.as_deref(),
             at,
         };
         let MessageFilter { cause, state, .. } = matcher.filter;
+        // An event that fails again gets another row.
+        let own_id = self
+            .message_id
+            .filter(|_| self.consumer.is_none())
+            .map_or(self.id.into(), MessageRef::from);
         state.is_none()
+            && matcher
+                .replayed
+                .as_ref()
+                .is_none_or(|ids| ids.contains(&own_id))
             && matcher.admits(&candidate)
             && cause.as_ref().is_none_or(|cause| self.cause() == *cause)
     }

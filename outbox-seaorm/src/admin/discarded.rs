@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use outbox_core::{broker::DeadLetterId, serde_time};
+use outbox_core::{broker::DeadLetterId, internal::one_line, serde_time};
 use serde::Serialize;
 
 use super::{
@@ -13,16 +13,23 @@ use super::{
     sql::{self, discarded::RetainedRow},
     summary::{DeadLetterSummary, LoadedMessage},
 };
-use crate::dead_letter::read;
+use crate::{dead_letter::read, job::MessageState};
 
 const PAGE: u32 = 128;
 
-/// A discarded message that can be restored.
+/// A discarded or cancelled message that can be restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct DiscardedMessage {
     /// The dead letter that the message was before the discard.
     pub dead_letter: DeadLetterSummary,
+    /// The message's state: `Discarded` or `Cancelled`.
+    pub state: MessageState,
+    /// The name of a cancelled timer.
+    pub name: Option<String>,
+    /// The time at which a cancelled timer was due.
+    #[serde(with = "serde_time")]
+    pub due_at: Option<SystemTime>,
     /// The operator who has discarded the message.
     pub operator: String,
     /// The operator's reason.
@@ -37,7 +44,21 @@ pub struct DiscardedMessage {
 
 impl DiscardedMessage {
     fn of(row: RetainedRow) -> Self {
+        let (is_cancelled, name) = match &row.stored {
+            LoadedMessage::Event(held) => (row.action == "cancel", held.name.as_deref()),
+            // The removal of a subject discards its letters, and cancels its waiting messages.
+            LoadedMessage::Letter(_, letter) => {
+                (row.action != "discard" && letter.deliveries == 0, None)
+            }
+        };
         Self {
+            state: if is_cancelled {
+                MessageState::Cancelled
+            } else {
+                MessageState::Discarded
+            },
+            name: name.map(|name| one_line(name, 255)),
+            due_at: row.scheduled_for,
             dead_letter: row.stored.summary(),
             operator: row.operator,
             reason: row.reason,
@@ -48,14 +69,22 @@ impl DiscardedMessage {
 }
 
 impl Admin {
-    /// Lists the discarded messages that can be restored, the latest dead letter first.
+    /// Lists the discarded and cancelled messages that can be restored, the latest dead letter first.
     pub async fn discarded(
         &self,
         filter: &MessageFilter,
     ) -> Result<Vec<DiscardedMessage>, AdminError> {
         let matcher = self.matcher(filter).await?;
         let matches = |message: &DiscardedMessage| {
-            message.dead_letter.matches(&matcher, message.discarded_at)
+            let DiscardedMessage {
+                dead_letter,
+                discarded_at,
+                ..
+            } = message;
+            dead_letter.matches(&matcher, *discarded_at)
+                || message.name.as_ref().is_some_and(|name| {
+                    dead_letter.matches_with_text(&matcher, *discarded_at, name)
+                })
         };
         self.find_discarded(filter.limit(), matches).await
     }

@@ -21,6 +21,8 @@ use super::{
 };
 use crate::{
     dead_letter::{read, resolve},
+    inbox::failures,
+    job::MessageState,
     queue::{self, consumer_queue::Queue, message::STREAM},
 };
 
@@ -61,6 +63,11 @@ impl Admin {
         id: &MessageRef,
     ) -> Result<Option<PlannedMessage>, AdminError> {
         Ok(self.remains(id).await?.map(|remains| PlannedMessage {
+            state: MessageState::Unknown,
+            tenant: None,
+            name: None,
+            is_request: false,
+
             id: id.clone(),
             message_id: remains.message_id,
             consumer: remains.consumer,
@@ -124,6 +131,9 @@ impl Admin {
             };
             for id in remains.superseded {
                 erasure::delete_superseded(store, id).await?;
+            }
+            if let Some((consumer, id)) = remains.consumer.zip(remains.message_id) {
+                failures::erase(store, &consumer, id).await?;
             }
             originals.extend(remains.originals);
             return Ok(true);

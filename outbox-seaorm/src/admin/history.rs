@@ -6,6 +6,7 @@ use outbox_core::{
     broker::{FoundMessage, MessageQuery, SearchResult},
     internal::{Chain, counted, one_line, rough},
     serde_time,
+    store::in_source,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -15,14 +16,21 @@ use super::{
     discarded::DiscardedMessage,
     error::AdminError,
     handle::{Admin, ConsumerHalt},
-    message_state::MessageState,
     messages::SEARCHED,
     pending::PendingMessage,
     selection::MessageRef,
     sql::{self, trace::MessageTrace},
+    states::PlacedState,
     summary::DeadLetterSummary,
 };
-use crate::queue::blocked::ListScope;
+use crate::job::MessageState;
+use crate::{
+    job::{
+        places::BacklogEntry,
+        status::{self, StatusQuery},
+    },
+    queue::blocked::ListScope,
+};
 
 /// The history of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -34,8 +42,9 @@ pub struct MessageHistory {
     pub event_type: Option<String>,
     /// The ordering key, if it is known.
     pub key: Option<String>,
-    /// What has happened to the message, and what it waits for now, in the order of time. Empty if nothing is known of
-    /// the message.
+    /// The message's state in each consumer that has it, or else in the outbox. The state that needs an operator most comes first.
+    pub states: Vec<PlacedState>,
+    /// What has happened to the message, and what it waits for now, in the order of time.
     pub entries: Vec<HistoryEntry>,
     /// One item for each consumer or outbox in which the message is retrying, running, blocked or scheduled.
     pub pending: Vec<PendingMessage>,
@@ -47,6 +56,31 @@ pub struct MessageHistory {
     pub search_error: Option<String>,
     /// One sentence per place that was not searched completely, and in which the message can still be.
     pub gaps: Vec<String>,
+}
+
+impl MessageHistory {
+    /// Returns the state that needs an operator most.
+    #[must_use]
+    pub fn state(&self) -> MessageState {
+        self.states
+            .first()
+            .map(|placed| placed.state)
+            .unwrap_or_default()
+    }
+
+    /// Returns whether nothing is known of the message.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.states.is_empty() && self.entries.is_empty()
+    }
+
+    fn state_in(&self, consumer: &str) -> MessageState {
+        let own = self
+            .states
+            .iter()
+            .find(|placed| placed.consumer.as_deref() == Some(consumer));
+        own.map(|placed| placed.state).unwrap_or_default()
+    }
 }
 
 /// Something that has happened to a message, or that it waits for.
@@ -77,6 +111,8 @@ pub enum EntryKind {
     Waiting,
     /// The message waits until an operator acts: for a dead letter, a pause, or a consumer without a process.
     Stuck,
+    /// The message had failed in a consumer, before that consumer handled it.
+    Failed,
     /// A consumer has handled the message.
     Handled,
     /// A consumer with `latest_per_key` has dropped the message, and has run a newer one of its key instead.
@@ -115,6 +151,20 @@ impl Admin {
         }
         if let Some(id) = history.message_id {
             self.search(id, &mut history).await?;
+        } else {
+            let dead = history
+                .dead_letters
+                .iter()
+                .map(|letter| (MessageState::Dead, letter));
+            let discarded = history
+                .discarded
+                .iter()
+                .map(|message| (message.state, &message.dead_letter));
+            let states = dead.chain(discarded).map(|(state, letter)| PlacedState {
+                state,
+                consumer: letter.consumer.clone(),
+            });
+            history.states = states.collect();
         }
         history
             .entries
@@ -141,8 +191,7 @@ impl Admin {
                 history.search_error = Some(Chain(&error).to_string());
                 SearchResult::default()
             });
-        let mut published = in_streams.messages;
-        sql::settled::check_waits(self.store(), &mut published).await?;
+        let published = in_streams.messages;
         let trace = sql::trace::trace(self.store(), id).await?;
         history.gaps = sql::trace::gaps(self.store()).await?;
         if published.is_empty() {
@@ -151,12 +200,13 @@ impl Admin {
         }
         history.dead_letters = self.dead_letters_of(&id.into()).await?;
         history.pending = self.with_blockers(&trace.held).await?;
-        history.pending.extend(self.pending_in_consumers(id).await?);
+        let listed = self.listed_in_consumers(id).await?;
+        history.states = self.states(id, &trace, &published, &listed).await?;
         // `discarded_of` reads all discarded events, so it runs only if the audit log shows a discard.
         let was_discarded = trace
             .changes
             .iter()
-            .any(|change| matches!(&*change.action, "discard" | "cancel"));
+            .any(|change| matches!(&*change.action, "discard" | "cancel" | "remove-subject"));
         if was_discarded {
             history.discarded = self.discarded_of(&id.into()).await?;
         }
@@ -171,41 +221,93 @@ impl Admin {
             history.event_type = Some(one_line(event_type, 200));
             history.key = key.as_deref().map(|key| one_line(key, 200));
         }
+        let in_consumers = pending_in_consumers(history, id, &listed);
+        history.pending.extend(in_consumers);
+        self.add_progress(&mut history.pending).await?;
         history.entries = entries(history, &trace, &published);
         self.mark_stuck(&mut history.entries).await
     }
 
-    /// Returns the message `id` for each consumer in which it runs, waits for a retry, or is blocked.
-    async fn pending_in_consumers(&self, id: Uuid) -> Result<Vec<PendingMessage>, AdminError> {
-        let mut pending = self.in_state(id, MessageState::Running).await?;
-        // The attempt log keeps a message while its retry runs, and a heartbeat lists a call for a while after its
-        // failure. The log has the time of a next attempt only while no attempt runs.
-        for retrying in self.in_state(id, MessageState::Retrying).await? {
-            let running = pending.iter_mut().find(|message| {
-                message.state == MessageState::Running && message.consumer == retrying.consumer
-            });
-            match running {
-                Some(running) if retrying.next_attempt_at.is_some() => *running = retrying,
-                Some(running) => running.error = retrying.error,
-                None => pending.push(retrying),
-            }
+    /// Returns the message `id` as the heartbeats, the attempt log and the blocked claims list it. The lists can be out of date.
+    async fn listed_in_consumers(&self, id: Uuid) -> Result<Vec<PendingMessage>, AdminError> {
+        let mut listed = Vec::new();
+        for state in [
+            MessageState::Running,
+            MessageState::Retrying,
+            MessageState::Blocked,
+        ] {
+            listed.extend(
+                self.consumer_messages(state, ListScope::Message(id), SEARCHED)
+                    .await?,
+            );
         }
-        pending.extend(self.in_state(id, MessageState::Blocked).await?);
-        self.add_progress(&mut pending).await?;
-        Ok(pending)
+        listed.retain(|message| message.message_id == id);
+        Ok(listed)
     }
 
-    /// Returns the message `id` for each consumer that lists it in `state`.
-    async fn in_state(
+    /// Reads the status that the application reads, with the backlogs that only this search has reached.
+    async fn states(
         &self,
         id: Uuid,
-        state: MessageState,
-    ) -> Result<Vec<PendingMessage>, AdminError> {
-        let mut messages = self
-            .consumer_messages(state, ListScope::Message(id), SEARCHED)
-            .await?;
-        messages.retain(|message| message.message_id == id);
-        Ok(messages)
+        trace: &MessageTrace,
+        published: &[FoundMessage],
+        listed: &[PendingMessage],
+    ) -> Result<Vec<PlacedState>, AdminError> {
+        let entry = |consumer: &String, state, log_id| BacklogEntry {
+            consumer: consumer.clone(),
+            state,
+            log_id,
+        };
+        let mut backlogs = Vec::from_iter(
+            trace
+                .queued
+                .iter()
+                .map(|queued| entry(&queued.consumer, MessageState::Waiting, None)),
+        );
+        for message in published {
+            let log_id = Some(in_source(&message.source, id));
+            backlogs.extend(
+                message
+                    .waits_for
+                    .iter()
+                    .map(|name| entry(name, MessageState::Waiting, log_id)),
+            );
+        }
+        let blocked = listed
+            .iter()
+            .filter(|message| message.state == MessageState::Blocked);
+        backlogs.extend(
+            blocked
+                .flat_map(|message| &message.consumer)
+                .map(|name| entry(name, MessageState::Blocked, None)),
+        );
+
+        let subject_in_stream = published.first().map(|message| &*message.head.subject);
+        let query = StatusQuery {
+            id,
+            source: self.bus.0.source(),
+            tenant: None,
+            subject_in_stream,
+            backlogs,
+        };
+        let status = status::read(self.store(), query).await?;
+        // This search goes deeper into the outbox.
+        let held = trace
+            .held
+            .iter()
+            .map(|row| MessageState::of_held(row.reason));
+        let in_outbox = held
+            .chain(trace.waiting.as_ref().map(|_| MessageState::Waiting))
+            .min();
+        let outside = status
+            .outside_consumers()
+            .min(in_outbox.unwrap_or_default());
+        Ok(PlacedState::list(
+            outside,
+            status
+                .consumers()
+                .map(|(name, status)| (name, status.state)),
+        ))
     }
 
     /// Changes a `Waiting` entry to `Stuck` if its consumer is paused or has no process. Such a wait does not end
@@ -230,6 +332,42 @@ impl Admin {
         }
         Ok(())
     }
+}
+
+/// Describes the message `id` in each consumer in which it runs, waits for a retry, or is blocked.
+fn pending_in_consumers(
+    history: &MessageHistory,
+    id: Uuid,
+    listed: &[PendingMessage],
+) -> Vec<PendingMessage> {
+    let describe = |PlacedState { state, consumer }: &PlacedState| {
+        let is_listed = matches!(
+            state,
+            MessageState::Running | MessageState::Retrying | MessageState::Blocked
+        );
+        let name = consumer.as_deref().filter(|_| is_listed)?;
+        let own = listed
+            .iter()
+            .filter(|message| message.consumer == *consumer);
+        let mut message = own
+            .clone()
+            .find(|message| message.state == *state)
+            .cloned()
+            .unwrap_or_else(|| {
+                let event_type = history.event_type.as_deref().unwrap_or_default();
+                PendingMessage::new(
+                    *state,
+                    name,
+                    id,
+                    event_type,
+                    history.key.as_deref(),
+                    SystemTime::now(),
+                )
+            });
+        message.error = own.into_iter().find_map(|message| message.error.clone());
+        Some(message)
+    };
+    history.states.iter().filter_map(describe).collect()
 }
 
 fn entry(at: SystemTime, kind: EntryKind, consumer: Option<&str>, text: String) -> HistoryEntry {
@@ -264,6 +402,17 @@ fn entries(
     for consumer in &trace.consumers {
         if let Some(at) = consumer.handled_at {
             let name = one_line(&consumer.consumer, 200);
+            if let Some((attempts, error)) = &consumer.failures {
+                let times = match attempts {
+                    0 => String::new(),
+                    count => format!(" {}", counted((*count).into(), "time")),
+                };
+                let text = format!(
+                    "had failed{times} in consumer `{name}`: {}",
+                    one_line(error, 1000)
+                );
+                entries.push(entry(at, EntryKind::Failed, Some(&name), text));
+            }
             entries.push(if consumer.is_replaced {
                 let text = format!("replaced in consumer `{name}` by a newer message of its key");
                 entry(at, EntryKind::Replaced, Some(&name), text)
@@ -287,18 +436,11 @@ fn entries(
             .map(|name| (name, message.origin.stored_at))
     });
     for (name, since) in in_queues.chain(in_streams) {
-        // The entry "waits for consumer" is added only if nothing more specific is known for that consumer, such as a
-        // retry, a success or a dead letter.
+        // A stream and a queue can both have the message.
         let has_entry = entries
             .iter()
-            .any(|entry| entry.consumer.as_ref() == Some(name));
-        let discarded = history.discarded.iter().map(|message| &message.dead_letter);
-        let has_dead_letter = history
-            .dead_letters
-            .iter()
-            .chain(discarded)
-            .any(|letter| letter.consumer.as_ref() == Some(name));
-        if !has_entry && !has_dead_letter {
+            .any(|entry| entry.kind == EntryKind::Waiting && entry.consumer.as_ref() == Some(name));
+        if history.state_in(name) == MessageState::Waiting && !has_entry {
             let text = format!(
                 "published, and waits for consumer `{}`",
                 one_line(name, 200)
@@ -324,12 +466,16 @@ fn wait_entry(message: &PendingMessage) -> HistoryEntry {
     let blocker = message.blocked_by.as_ref();
     let text = match (message.state, blocker) {
         (MessageState::Scheduled, _) => format!("published with a delay, due {due}"),
-        (MessageState::Waiting, _) => format!("waits {place}"),
+
         (MessageState::Running, _) => {
-            let process = message.process.as_deref().unwrap_or_default();
+            let process = message
+                .process
+                .as_ref()
+                .map(|process| format!(", in {process}"))
+                .unwrap_or_default();
             match &message.error {
-                Some(error) => format!("runs again {place}, in {process}, after: {error}"),
-                None => format!("runs {place}, in {process}"),
+                Some(error) => format!("runs again {place}{process}, after: {error}"),
+                None => format!("runs {place}{process}"),
             }
         }
         (MessageState::Retrying, _) if message.attempts == 0 => format!(
@@ -355,6 +501,7 @@ fn wait_entry(message: &PendingMessage) -> HistoryEntry {
             format!("waits {place} until fewer messages of its key or tenant run")
         }
         (MessageState::Blocked, None) => format!("waits {place} until its stream takes events"),
+        _ => format!("waits {place}"),
     };
     let kind = if blocker.is_some_and(|first| first.is_dead) {
         EntryKind::Stuck
@@ -388,7 +535,7 @@ fn operator_entry(change: &AuditEntry) -> HistoryEntry {
     let done = match change.action.as_str() {
         "replay" => "has replayed its dead letter",
         "discard" => "has discarded its dead letter",
-        "restore" => "has restored its dead letter",
+        "restore" => "has restored it",
         "erase" => "has erased it",
         "edit" => "has edited and replayed its dead letter",
         "open" => "has read its payload",

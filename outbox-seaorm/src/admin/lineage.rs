@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{
     error::AdminError,
     handle::Admin,
-    located::{LocatedMessage, SubjectCount, merge_places},
+    located::{LocatedMessage, SubjectCount},
 };
 
 /// The most causes that are listed. Each cause needs a separate search.
@@ -77,7 +77,7 @@ impl Admin {
             .locate(&MessageQuery::Related { id, correlation_id })
             .await?;
         lineage.gaps.extend(related.gaps);
-        lineage.effects = effects(id, merge_places(related.messages));
+        lineage.effects = effects(id, related.messages);
         lineage.totals = SubjectCount::of(lineage.effects.iter().map(|effect| &effect.message));
         if lineage.effects.len() > MAX_EFFECTS {
             lineage.effects.truncate(MAX_EFFECTS);
@@ -99,7 +99,7 @@ impl Admin {
         if messages.is_empty() {
             all_gaps.extend(gaps);
         }
-        Ok(merge_places(messages).pop())
+        Ok(messages.into_iter().next())
     }
 }
 

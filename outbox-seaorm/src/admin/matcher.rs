@@ -1,12 +1,20 @@
 //! Applies a [`MessageFilter`] to messages of any kind.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::SystemTime,
+};
 
 use outbox_core::{
     Headers, broker::WireMessage, internal::one_line, store::ConsumerDescription, subject, wire,
 };
 
-use super::{error::AdminError, handle::Admin, selection::MessageFilter};
+use super::{
+    error::AdminError,
+    handle::Admin,
+    selection::{MessageFilter, MessageRef},
+    sql,
+};
 
 /// The properties of a message that a filter tests.
 pub(super) struct MatchedFields<'a> {
@@ -27,6 +35,8 @@ pub(super) struct Matcher<'a> {
     pub(super) filter: &'a MessageFilter,
     /// This is empty unless the filter has a tenant.
     consumers: BTreeMap<String, ConsumerDescription>,
+    /// The ids of the dead letters that the filter's replay has planned.
+    pub(super) replayed: Option<HashSet<MessageRef>>,
 }
 
 impl Admin {
@@ -48,7 +58,15 @@ impl Admin {
             Some(_) => self.latest_descriptions().await?,
             None => BTreeMap::new(),
         };
-        Ok(Matcher { filter, consumers })
+        let replayed = match filter.replay {
+            Some(id) => Some(sql::replays::planned(self.store(), id).await?),
+            None => None,
+        };
+        Ok(Matcher {
+            filter,
+            consumers,
+            replayed,
+        })
     }
 
     /// Returns each consumer of the service, as the latest process with that consumer describes it.

@@ -11,11 +11,16 @@ use outbox_core::{
 use super::{
     error::AdminError,
     handle::Admin,
-    message_state::MessageState,
+    matcher::Matcher,
     pending::{Blocker, PendingMessage},
     selection::MessageFilter,
-    sql::{self, retrying::RetryingMessage},
+    sql::{
+        self,
+        retrying::{RetryOrder, RetryingMessage},
+    },
+    waiting::{DEPTHS, IN_FLIGHT},
 };
+use crate::job::MessageState;
 use crate::{
     job::progress,
     outbox::passing,
@@ -26,11 +31,11 @@ use crate::{
 pub(super) const SEARCHED: u32 = 100_000;
 
 impl Admin {
-    /// Lists the messages in a state: first the consumers' messages, then the events of the outbox. The consumers'
-    /// retrying messages are sorted by their last failure, the latest first. Waiting messages are sorted by their age,
-    /// the oldest first. An unknown consumer is an error.
+    /// Lists the messages in one of the [unfinished](MessageState::UNFINISHED) states: first the consumers' messages, then the
+    /// events of the outbox. The consumers' newest retrying message comes first, and their oldest waiting one. An unknown
+    /// consumer is an error, and so is another state.
     ///
-    /// Only a part of a large backlog is searched. [`search_messages`](Self::search_messages) also says which part.
+    /// Only a part of a very large backlog is searched. [`search_messages`](Self::search_messages) also says which part.
     pub async fn messages(
         &self,
         state: MessageState,
@@ -45,6 +50,14 @@ impl Admin {
         state: MessageState,
         filter: &MessageFilter,
     ) -> Result<SearchResult<PendingMessage>, AdminError> {
+        if !state.is_unfinished() {
+            let listed = MessageState::UNFINISHED
+                .map(|state| state.to_string())
+                .join(", ");
+            return Err(AdminError::Refused(format!(
+                "{state} messages are not in this list: choose one of {listed}"
+            )));
+        }
         if filter.state.is_some_and(|only| only != state) {
             return Ok(SearchResult::default());
         }
@@ -94,36 +107,18 @@ impl Admin {
         if let Some(name) = consumer {
             self.check_consumer(name).await?;
         }
-        let searched = if filter.is_narrow() {
-            SEARCHED
-        } else {
-            u32::try_from(most).unwrap_or(SEARCHED)
-        };
-        let mut found = match filter.after {
-            None => {
-                self.consumer_messages(state, consumer.into(), searched)
-                    .await?
-            }
-            Some(_) => Vec::new(),
-        };
-        let mut result = SearchResult::default();
-        if found.len() == SEARCHED as usize {
-            result.gaps.push(format!(
-                "only {SEARCHED} {state} messages of consumers were searched"
-            ));
-        }
         let matcher = self.matcher(filter).await?;
-        if filter.needs_headers() {
-            result
-                .gaps
-                .extend(self.add_heads(&mut found, consumer).await?);
+        let mut result = SearchResult::default();
+        if filter.after.is_none() {
+            result = self.find_in_consumers(state, &matcher, most).await?;
         }
-        found.retain(|message| message.matches(&matcher));
+        let mut found = std::mem::take(&mut result.messages);
+
         let reason = match state {
             MessageState::Retrying => Some(HeldReason::Retrying),
             MessageState::Blocked => Some(HeldReason::Blocked),
             MessageState::Scheduled => Some(HeldReason::Scheduled),
-            MessageState::Running | MessageState::Waiting => None,
+            _ => None,
         };
         let mut after = match filter.after {
             Some(DeadLetterId::Outbox(id)) => id,
@@ -144,6 +139,92 @@ impl Admin {
         found.truncate(most);
         result.messages = found;
         Ok(result)
+    }
+
+    async fn find_in_consumers(
+        &self,
+        state: MessageState,
+        matcher: &Matcher<'_>,
+        most: usize,
+    ) -> Result<SearchResult<PendingMessage>, AdminError> {
+        let filter = matcher.filter;
+        let consumer = filter.consumer.as_deref();
+        let enough = u32::try_from(most.saturating_add(IN_FLIGHT))
+            .unwrap_or(SEARCHED)
+            .min(SEARCHED);
+        let mut limit = if filter.is_narrow() { SEARCHED } else { enough };
+        loop {
+            let mut result = SearchResult::default();
+            let mut candidates = self
+                .consumer_messages(state, consumer.into(), limit)
+                .await?;
+            let is_cut = candidates.len() == limit as usize;
+            if state == MessageState::Running {
+                result.gaps = self.add_open_attempts(&mut candidates, consumer).await?;
+            }
+            if filter.needs_headers() {
+                result
+                    .gaps
+                    .extend(self.add_heads(&mut candidates, consumer, &DEPTHS).await?);
+            }
+            candidates.retain(|message| message.matches(matcher));
+            result.messages = self.keep_in_state(candidates, state, most).await?;
+
+            if !is_cut || result.messages.len() == most {
+                return Ok(result);
+            }
+            if limit == SEARCHED {
+                result.gaps.push(format!(
+                    "only {SEARCHED} {state} messages of consumers were searched"
+                ));
+                return Ok(result);
+            }
+            limit = SEARCHED;
+        }
+    }
+
+    /// Adds the running messages that no heartbeat lists yet. The attempt log has only hashes of their ids, so they are looked
+    /// up in the backlog. Returns the gaps of that search.
+    async fn add_open_attempts(
+        &self,
+        running: &mut Vec<PendingMessage>,
+        consumer: Option<&str>,
+    ) -> Result<Vec<String>, AdminError> {
+        let mut open = sql::retrying::running(self.store(), consumer).await?;
+        if open.is_empty() {
+            return Ok(Vec::new());
+        }
+        if let Err(error) = self.check_broker().await {
+            return Ok(vec![format!(
+                "messages that have just started can be missing: {error}"
+            )]);
+        }
+        let mut visit = |message: PendingMessage, open: &mut HashMap<_, _>| {
+            let key = message.consumer.clone().zip(message.attempt_id);
+            let Some(since) = key.and_then(|key| open.remove(&key)) else {
+                return;
+            };
+            if running.iter().all(|listed| listed.id != message.id) {
+                running.push(PendingMessage { since, ..message });
+            }
+        };
+        let mut gaps = Vec::new();
+        for depth in [IN_FLIGHT, DEPTHS[0]] {
+            gaps = self
+                .visit_replays(depth, |message| visit(message, &mut open))
+                .await?;
+            gaps.extend(
+                self.visit_backlog(consumer, depth, |message, _| visit(message, &mut open))
+                    .await?,
+            );
+            // An attempt that has ended meanwhile is not found.
+            let still_open = sql::retrying::running(self.store(), consumer).await?;
+            open.retain(|key, _| still_open.contains_key(key));
+            if open.is_empty() || gaps.is_empty() {
+                return Ok(Vec::new());
+            }
+        }
+        Ok(gaps)
     }
 
     /// Describes the retrying, blocked and scheduled events among `rows`. For a blocked event, sets `blocked_by` to the
@@ -180,7 +261,7 @@ impl Admin {
         Ok(messages)
     }
 
-    /// Lists the messages of consumers in `state`. Reads at most `most` rows.
+    /// Lists the messages of consumers whose place suggests `state`. Reads at most `most` rows.
     pub(super) async fn consumer_messages(
         &self,
         state: MessageState,
@@ -189,7 +270,6 @@ impl Admin {
     ) -> Result<Vec<PendingMessage>, AdminError> {
         let processes = self.own_processes().await?;
         let mut messages = match state {
-            MessageState::Scheduled | MessageState::Waiting => Vec::new(),
             MessageState::Running => running(&processes),
             MessageState::Blocked => {
                 let blocked = blocked::list(self.store(), scope, most).await?;
@@ -199,7 +279,9 @@ impl Admin {
                     .collect()
             }
             MessageState::Retrying => {
-                let mut retrying = sql::retrying::list(self.store(), scope, most).await?;
+                let mut retrying =
+                    sql::retrying::list(self.store(), scope, RetryOrder::NewestMessage, most)
+                        .await?;
                 if !retrying.is_empty() && self.compare_broker(&processes).is_ok() {
                     let progress = self
                         .store()
@@ -210,6 +292,7 @@ impl Admin {
                 }
                 retrying.iter().map(PendingMessage::of_retrying).collect()
             }
+            _ => Vec::new(),
         };
         for message in &mut messages {
             let name = message.consumer.as_deref().unwrap_or_default();

@@ -24,7 +24,7 @@ mod lineage;
 mod located;
 mod losses;
 mod matcher;
-mod message_state;
+
 mod messages;
 mod names;
 mod overview;
@@ -33,10 +33,12 @@ mod pending;
 mod plan;
 mod planning;
 mod problems;
+mod removed;
 mod replay_selection;
 mod replays;
 mod requests;
 mod reset;
+mod restore;
 #[cfg(feature = "sagas")]
 mod saga_ref;
 #[cfg(feature = "sagas")]
@@ -46,12 +48,15 @@ mod sagas;
 mod schedules;
 mod search;
 mod selection;
+mod short_ids;
 mod sign_outs;
 pub(crate) mod sql;
+mod states;
 mod subjects;
 mod summary;
 mod unread;
 mod waiting;
+mod warnings;
 
 pub use self::{
     action::{Action, ConsumerReset, HeaderEdit, ReplayOptions, SubjectRemoval},
@@ -65,15 +70,15 @@ pub use self::{
     history::{EntryKind, HistoryEntry, MessageHistory},
     last_message::{LastHandled, LastMessage},
     lineage::{Effect, Lineage},
-    located::{LocatedMessage, LocatedState, SubjectCount},
-    message_state::MessageState,
+    located::{LocatedMessage, SubjectCount},
     overview::{ConsumerOverview, Overview, TargetOverview},
     pending::{Blocker, PendingMessage},
-    plan::{Outcome, Plan, PlannedMessage},
+    plan::{Outcome, Plan, PlannedCount, PlannedMessage},
     replays::{ReplayOutcome, ReplayedMessage},
     schedules::ScheduleSummary,
     selection::{InvalidMessageRef, MessageFilter, MessageRef, Selection},
     sql::replays::{Replay, ReplayState},
+    states::PlacedState,
     summary::{DeadLetterSummary, MessageContent},
 };
 
@@ -90,5 +95,5 @@ pub use {
 pub use crate::{
     audit::entry::{AuditEntry, AuditState},
     dead_letter::retention::RESTORABLE_FOR,
-    job::progress::JobProgress,
+    job::{MessageState, progress::JobProgress},
 };

@@ -6,21 +6,25 @@ use outbox_core::{
     Problem, ProblemKind,
     broker::{BrokerInfo, ConsumerProgress},
     error::{StoreError, StoreErrorKind},
-    internal::{Chain, loss},
+    internal::{Chain, loss, rough},
     periods::Periods,
     store::{
         Backlog, Component, ConsumerDescription, Loss, Process, QueueStore, RuntimeStore, Store,
     },
 };
 use serde::Serialize;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     AuditEntry,
     error::AdminError,
     handle::{Admin, current},
     messages::drop_stale,
-    sql::{self, obstacles::DatabaseObstacles, retrying::RetryingMessage},
+    sql::{
+        self,
+        obstacles::DatabaseObstacles,
+        retrying::{RetryOrder, RetryingMessage},
+    },
 };
 use crate::queue::blocked::ListScope;
 
@@ -29,6 +33,8 @@ const RETRYING: u32 = 1000;
 
 /// If reading an overview takes this long, a second query checks whether a lock in the database blocks the reads.
 const SLOW: Duration = Duration::from_secs(3);
+/// The time after which a person is told that the database does not answer.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The state of a service. Created with [`Admin::overview`].
 #[derive(Debug, Clone, Default, Serialize)]
@@ -266,6 +272,23 @@ impl Admin {
         overview
     }
 
+    /// Asks the database again and again, and returns only when it has not answered for some seconds. A pool tries for half a
+    /// minute to connect, and a person should not wait that long.
+    #[doc(hidden)]
+    pub async fn until_unreachable(&self) -> Problem {
+        loop {
+            sleep(Duration::from_millis(500)).await;
+            if timeout(PATIENCE, self.store().current_time())
+                .await
+                .is_err()
+            {
+                let error = format!("it has not answered for {}", rough(PATIENCE));
+                return Problem::new(ProblemKind::Database, "the database cannot be read")
+                    .with_error(&*error);
+            }
+        }
+    }
+
     /// Polls the database, and returns only when a lock blocks the reads of outbox's tables. The overview runs this
     /// beside its reads. Without this check, the lock would delay the overview until the statement's time-out, and then
     /// look like an outage.
@@ -318,7 +341,7 @@ impl Admin {
         }
         overview.add_consumers(&processes, pauses);
         overview.processes = processes;
-        sql::retrying::list(store, ListScope::All, RETRYING).await
+        sql::retrying::list(store, ListScope::All, RetryOrder::LatestFailure, RETRYING).await
     }
 
     /// Adds the backlog of each consumer to `overview`, adds new losses to `losses`, and removes the messages that the

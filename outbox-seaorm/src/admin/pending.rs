@@ -6,7 +6,7 @@ use outbox_core::{
     broker::{DeadLetterId, FoundMessage, WireMessage},
     internal::one_line,
     serde_time,
-    store::{HeldReason, HeldRow, OutboxRow, in_source},
+    store::{HeldRow, OutboxRow, in_source},
     wire,
 };
 use serde::Serialize;
@@ -14,12 +14,18 @@ use uuid::Uuid;
 
 use super::{
     matcher::{MatchedFields, Matcher},
-    message_state::MessageState,
     selection::MessageRef,
-    sql::retrying::RetryingMessage,
+    sql::{queued::QueuedMessage, retrying::RetryingMessage},
     summary::head_of_row,
 };
-use crate::{job::progress::JobProgress, queue::blocked::BlockedMessage};
+use crate::job::MessageState;
+use crate::{
+    job::{
+        progress::JobProgress,
+        records::{MessageCopy, MessageIds},
+    },
+    queue::blocked::BlockedMessage,
+};
 
 /// A message of a consumer, or an event of the outbox, that is neither handled nor dead. All texts are on one line, and
 /// have no control characters.
@@ -59,7 +65,7 @@ pub struct PendingMessage {
     /// The message that a blocked message waits for. `None` if an event waits for its stream or for the relay, and if a
     /// consumer's message waits for any free slot of its key or tenant.
     pub blocked_by: Option<Blocker>,
-    /// The host and process of a running message.
+    /// The host and process of a running message. `None` until a heartbeat of that process lists the message.
     pub process: Option<String>,
     /// The progress of a running or retrying job that has saved a checkpoint.
     pub progress: Option<JobProgress>,
@@ -118,12 +124,8 @@ impl PendingMessage {
 
     /// Describes a held event. Returns `None` unless the event is retrying, blocked or scheduled.
     pub(super) fn of_held(held: &HeldRow) -> Option<Self> {
-        let state = match held.reason {
-            HeldReason::Retrying => MessageState::Retrying,
-            HeldReason::Blocked => MessageState::Blocked,
-            HeldReason::Scheduled => MessageState::Scheduled,
-            _ => return None,
-        };
+        let state =
+            Some(MessageState::of_held(held.reason)).filter(|state| state.is_unfinished())?;
         let row = &held.row;
         Some(Self {
             id: DeadLetterId::Outbox(held.id).into(),
@@ -213,8 +215,20 @@ impl PendingMessage {
         described.with_head(found.head)
     }
 
+    /// Describes a message of the queue of `consumer`.
+    pub(super) fn of_queued(consumer: &str, queued: QueuedMessage) -> Self {
+        Self {
+            state: queued.state,
+            ..Self::of_waiting(consumer, queued.message)
+        }
+    }
+
     /// Describes an event of the outbox as a message of `consumer`, or of all consumers.
-    pub(super) fn of_unpublished(consumer: Option<String>, row: &OutboxRow) -> Self {
+    pub(super) fn of_unpublished(
+        consumer: Option<String>,
+        row: &OutboxRow,
+        state: MessageState,
+    ) -> Self {
         let key = row.message_key();
         Self {
             id: MessageRef::Message {
@@ -225,7 +239,7 @@ impl PendingMessage {
             subject: Some(one_line(&row.subject, 200)),
             head: head_of_row(row),
             ..Self::new(
-                MessageState::Waiting,
+                state,
                 "",
                 row.id,
                 &row.event_type,
@@ -255,6 +269,23 @@ impl PendingMessage {
             head: self.head.as_deref(),
             at: self.since,
         };
-        matcher.filter.cause.is_none() && matcher.admits(&candidate)
+        matcher.filter.cause.is_none()
+            && matcher.filter.replay.is_none()
+            && matcher.admits(&candidate)
+    }
+
+    pub(super) const fn ids(&self) -> MessageIds {
+        MessageIds {
+            id: self.message_id,
+            log_id: self.attempt_id,
+        }
+    }
+
+    pub(super) fn copy(&self) -> MessageCopy<'_> {
+        MessageCopy {
+            id: self.message_id,
+            consumer: self.consumer.as_deref(),
+            subject: self.subject.as_deref(),
+        }
     }
 }

@@ -1,23 +1,24 @@
 //! Defines the plan of an action, which lists the changes that the action will make, and the outcome of a plan.
 
-use std::time::SystemTime;
+use std::{collections::BTreeMap, time::SystemTime};
 
 use outbox_core::{
     Headers,
     broker::WireMessage,
     internal::{SagaAddress, counted},
+    store::SCHEDULE_PREFIX,
     wire,
 };
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::{
-    action::Action,
-    causes::DeadLetterCause,
-    pending::PendingMessage,
-    selection::{MessageRef, Selection},
-    summary::DeadLetterSummary,
-    waiting::BacklogPlace,
+    action::Action, causes::DeadLetterCause, pending::PendingMessage, selection::MessageRef,
+    summary::DeadLetterSummary, waiting::BacklogPlace,
+};
+use crate::job::{
+    MessageState,
+    records::{MessageCopy, MessageIds},
 };
 
 /// Exactly what an [`Action`] will change. Created with [`Admin::plan`](super::Admin::plan). A dry run shows the plan.
@@ -28,6 +29,7 @@ pub struct Plan {
     #[serde(serialize_with = "serialize_name")]
     pub(super) action: Action,
     pub(super) subject: String,
+    pub(super) filter: Option<String>,
     pub(super) messages: Vec<PlannedMessage>,
     pub(super) causes: Vec<DeadLetterCause>,
     pub(super) missing: Vec<MessageRef>,
@@ -63,17 +65,27 @@ impl Plan {
     /// Returns a hash of the service, the action and the messages. Two plans with the same digest make the same
     /// changes.
     ///
-    /// A backlog shrinks all the time, so the digest of a cancellation by a filter leaves the messages out. Its later plan
-    /// lacks the messages that have been handled meanwhile.
+    /// Unfinished messages move on all the time. So the digest of an action on them leaves the messages out, and its later plan
+    /// lacks those that have moved on.
     #[must_use]
     pub fn digest(&self) -> String {
-        let can_shrink = matches!(self.action, Action::Cancel(Selection::Matching(_)));
-        let messages: Vec<_> = self
+        let fixed = self
             .messages
             .iter()
-            .filter(|_| !can_shrink)
-            .map(|message| (&message.id, message.message_id))
-            .collect();
+            .filter(|_| !self.action.is_for_unfinished());
+        let messages = Vec::from_iter(fixed.map(|message| {
+            // A letter that was replayed or edited has died again at another time.
+            let dead_at = match message.location {
+                MessageLocation::Dead(at) => Some(at),
+                _ => None,
+            };
+            (
+                &message.id,
+                message.message_id,
+                dead_at,
+                message.location == MessageLocation::Resumable,
+            )
+        }));
         let loss = (self.loss.count, &self.loss.reason);
         let json = serde_json::to_vec(&(&self.service, &self.action, loss, messages));
         Uuid::new_v5(&Uuid::NAMESPACE_OID, &json.unwrap_or_default())
@@ -87,11 +99,52 @@ impl Plan {
         let object = self
             .noun()
             .map(|noun| counted(self.messages.len() as u64, noun));
-        format!(
-            "{} {}",
-            self.action.words().imperative,
-            object.as_ref().unwrap_or(&self.subject)
-        )
+        let object = object.as_ref().unwrap_or(&self.subject);
+        match (&self.action, self.schedule()) {
+            (Action::Reschedule(_, delay), Some(name)) if delay.is_zero() => {
+                format!("Run schedule {name} now")
+            }
+            (Action::Reschedule(_, delay), None) if delay.is_zero() => {
+                format!("Publish {object} now")
+            }
+            (Action::Cancel(_), Some(name)) => format!("Cancel the next period of schedule {name}"),
+            (action, _) => format!("{} {object}", action.words().imperative),
+        }
+    }
+
+    /// Returns the name of the schedule, if all planned messages are its next period.
+    #[must_use]
+    pub fn schedule(&self) -> Option<&str> {
+        let name = self.messages.first()?.name.as_deref()?;
+        let is_only_one = self
+            .messages
+            .iter()
+            .all(|message| message.name.as_deref() == Some(name));
+        name.strip_prefix(SCHEDULE_PREFIX).filter(|_| is_only_one)
+    }
+
+    /// Describes the filter that has selected the messages, such as `waiting messages of tenant acme`. Returns `None` if ids
+    /// have selected them.
+    #[must_use]
+    pub fn filter(&self) -> Option<&str> {
+        self.filter.as_deref()
+    }
+
+    /// Counts the messages by state and tenant.
+    #[must_use]
+    pub fn counts(&self) -> Vec<PlannedCount> {
+        let mut counts: BTreeMap<_, u64> = BTreeMap::new();
+        for message in &self.messages {
+            *counts.entry((message.state, &message.tenant)).or_default() += 1;
+        }
+        let counts = counts
+            .into_iter()
+            .map(|((state, tenant), count)| PlannedCount {
+                state,
+                tenant: tenant.clone(),
+                count,
+            });
+        counts.collect()
     }
 
     /// Returns the noun for the plan's messages, or `None` if the action changes no messages.
@@ -152,6 +205,18 @@ impl Plan {
     }
 }
 
+/// The number of a plan's messages that have one state and one tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct PlannedCount {
+    /// The state.
+    pub state: MessageState,
+    /// The tenant, if the messages have one that is known.
+    pub tenant: Option<String>,
+    /// The number of messages.
+    pub count: u64,
+}
+
 /// A message in a [`Plan`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -166,6 +231,16 @@ pub struct PlannedMessage {
     pub event_type: Option<String>,
     /// The ordering key.
     pub key: Option<String>,
+    /// The message's state when the plan was made.
+    pub state: MessageState,
+    /// The message's tenant, if it has one that is known.
+    pub tenant: Option<String>,
+    /// The name of a timer.
+    pub name: Option<String>,
+    /// Somebody waits for the message's reply.
+    #[serde(skip)]
+    pub(super) is_request: bool,
+
     #[serde(skip)]
     pub(super) subject: Option<String>,
     #[serde(skip)]
@@ -177,7 +252,7 @@ pub struct PlannedMessage {
     /// The plan warns that the message belongs to an earlier run of its saga, so the saga accepts its replay.
     #[serde(skip)]
     pub(super) is_of_earlier_run: bool,
-    /// The headers that can name the tenant of a message with a key.
+    /// The headers that can name the tenant, until the plan has read it.
     #[serde(skip)]
     pub(super) headers: Headers,
     /// The hash of the filter's tenant, or of the tenant of a message that is named by its id. Another tenant's message with this id is not meant.
@@ -191,6 +266,8 @@ pub(super) enum MessageLocation {
     /// The message is a dead letter since this time. A failed replay changes the time.
     Dead(SystemTime),
     Discarded,
+    /// The message is cancelled. Its restore lets it continue, and makes no dead letter of it.
+    Resumable,
     /// The dead letter is gone, but its original or its payload from before an edit is left.
     Remains,
     /// The message is retrying or scheduled. The value is the target's name for an event of the outbox, and `None` for
@@ -206,15 +283,35 @@ pub(super) enum MessageLocation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChangeResult {
     Changed,
+    /// The message is changed, and its cancellation cannot be undone.
+    Irreversible,
     /// The message's consumer has yet to carry the change out.
     Requested,
     Skipped,
 }
 
+impl From<bool> for ChangeResult {
+    fn from(is_changed: bool) -> Self {
+        if is_changed {
+            Self::Changed
+        } else {
+            Self::Skipped
+        }
+    }
+}
+
 impl PlannedMessage {
     pub(super) fn of_dead(letter: DeadLetterSummary, location: MessageLocation) -> Self {
-        let headers = tenant_headers(letter.head.as_deref().filter(|_| letter.key.is_some()));
+        let headers = tenant_headers(letter.head.as_deref());
         Self {
+            state: MessageState::Dead,
+            tenant: None,
+            name: None,
+            is_request: letter
+                .head
+                .as_ref()
+                .is_some_and(|head| head.has_asker() && !head.is_failed_request()),
+
             id: letter.id.into(),
             message_id: letter.message_id,
             consumer: letter.consumer,
@@ -231,8 +328,13 @@ impl PlannedMessage {
     }
 
     pub(super) fn of_pending(message: PendingMessage) -> Self {
-        let headers = tenant_headers(message.head.as_deref().filter(|_| message.key.is_some()));
+        let headers = tenant_headers(message.head.as_deref());
         Self {
+            state: message.state,
+            tenant: None,
+            name: message.name,
+            is_request: message.head.as_deref().is_some_and(WireMessage::has_asker),
+
             id: message.id,
             message_id: Some(message.message_id),
             consumer: message.consumer,
@@ -246,6 +348,21 @@ impl PlannedMessage {
             only_tenant: None,
             is_of_earlier_run: false,
         }
+    }
+
+    pub(super) fn ids(&self) -> Option<MessageIds> {
+        Some(MessageIds {
+            id: self.message_id?,
+            log_id: self.attempt_id,
+        })
+    }
+
+    pub(super) fn copy(&self) -> Option<MessageCopy<'_>> {
+        Some(MessageCopy {
+            id: self.message_id?,
+            consumer: self.consumer.as_deref(),
+            subject: self.subject.as_deref(),
+        })
     }
 
     pub(super) const fn is_cancelled_in_consumer(&self) -> bool {
@@ -292,6 +409,9 @@ pub struct Outcome {
     /// Those of `changed` whose cancellation is requested, and that their consumer has yet to cancel. Such a message can
     /// still have its effect if its handler is running.
     pub requested: Vec<MessageRef>,
+    /// Those of `changed` whose cancellation cannot be undone. A cancellation has kept no copy of them, or has failed their
+    /// request. A restore has made dead letters of them.
+    pub irreversible: Vec<MessageRef>,
     /// The messages that no longer existed or were in another state, including the ids that the plan did not find.
     pub skipped: Vec<MessageRef>,
     /// The id of the replay that `Action::StartReplay` has started. `None` for other actions.

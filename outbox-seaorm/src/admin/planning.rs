@@ -9,27 +9,31 @@ use futures_util::future::BoxFuture;
 use outbox_core::{
     Broker,
     internal::{counted, one_line},
+    store::HeldReason,
     tenant,
 };
 
 use super::{
     action::Action,
-    cancel::{CANCELLED_ERROR, CancellableMessages},
+    cancel::CancellableMessages,
     causes::Causes,
     edit::check_edit,
     error::AdminError,
-    handle::{Admin, ConsumerHalt},
+    handle::Admin,
     matcher::tenant_of,
-    message_state::MessageState,
     messages::SEARCHED,
     names::check_name,
     pending::PendingMessage,
     plan::{MessageLocation, Plan, PlannedLoss, PlannedMessage},
     replay_selection::{NeedsId, OmittedLetters, saga_command},
+    restore::Resumption,
     selection::{MessageFilter, MessageRef, Selection},
     sql::{self, replays::ReplayState},
     summary::DeadLetterSummary,
+    waiting::DEPTHS,
+    warnings::warn_of_announcements,
 };
+use crate::job::MessageState;
 use crate::queue::blocked::ListScope;
 
 /// The messages that a selection has matched so far.
@@ -91,6 +95,7 @@ impl Admin {
             service: self.bus.service().to_owned(),
             action: action.clone(),
             subject: String::new(),
+            filter: None,
             messages: Vec::new(),
             causes: Vec::new(),
             missing: Vec::new(),
@@ -146,15 +151,10 @@ impl Admin {
                 if let Some(selection) = action.selection_mut() {
                     self.select(&mut plan, selection).await?;
                 }
-                self.warn_of_obstacles(&mut plan).await?;
             }
         }
-        #[cfg(feature = "sagas")]
-        self.warn_of_sagas(&mut plan).await?;
-        warn_of_waiting_sagas(&mut plan);
-        warn_of_undropped(&mut plan);
-        self.warn_of_extra_runs(&mut plan).await?;
-
+        self.check_consumers_exist(&plan).await?;
+        self.add_warnings(&mut plan).await?;
         Ok(plan)
     }
 
@@ -164,35 +164,37 @@ impl Admin {
         action: &Action,
         selection: &Selection,
     ) -> Result<SelectedMessages, AdminError> {
-        let Selection::Matching(filter) = selection else {
-            return self.find_selected(action, selection).await;
-        };
-        let is_ambiguous = filter.key.is_some() && filter.tenant.is_none() && !filter.all_tenants;
-        let filter = MessageFilter {
-            wants_headers: is_ambiguous,
-            ..filter.clone()
-        };
-        let only_tenant = filter.tenant.as_deref().map(tenant::id);
-        let mut selected = self.find_selected(action, &filter.into()).await?;
-        for message in &mut selected.messages {
-            message.only_tenant = only_tenant;
-        }
-        if !is_ambiguous || selected.messages.is_empty() {
-            return Ok(selected);
-        }
+        let mut selected = self.find_selected(action, selection).await?;
         let consumers = self.latest_descriptions().await?;
-        let tenants = BTreeSet::from_iter(selected.messages.iter().filter_map(|message| {
+        for message in &mut selected.messages {
             let event_type = message.event_type.as_deref().unwrap_or_default();
             let subject = message.subject.as_deref().unwrap_or_default();
-            tenant_of(
+            let headers = std::mem::take(&mut message.headers);
+            let tenant = tenant_of(
                 &consumers,
                 message.consumer.as_deref(),
                 event_type,
                 subject,
-                &message.headers,
-            )
-        }));
-        if tenants.is_empty() {
+                &headers,
+            );
+            message.tenant = tenant.map(|tenant| one_line(&tenant, 255));
+        }
+        let Selection::Matching(filter) = selection else {
+            return Ok(selected);
+        };
+
+        let only_tenant = filter.tenant.as_deref().map(tenant::id);
+        for message in &mut selected.messages {
+            message.only_tenant = only_tenant;
+        }
+        let is_ambiguous = filter.key.is_some() && filter.tenant.is_none() && !filter.all_tenants;
+        let tenants = BTreeSet::from_iter(
+            selected
+                .messages
+                .iter()
+                .filter_map(|message| message.tenant.as_deref()),
+        );
+        if !is_ambiguous || tenants.is_empty() {
             return Ok(selected);
         }
         let names = Vec::from_iter(
@@ -235,6 +237,7 @@ impl Admin {
 
     /// Fills the plan with the selected messages, and narrows the plan's action to these messages.
     async fn select(&self, plan: &mut Plan, selection: &Selection) -> Result<(), AdminError> {
+        let selection = &self.with_own_ids(&plan.action, selection).await?;
         let selected = self.find_in_tenants(&plan.action, selection).await?;
         let noun = plan.action.noun().unwrap_or_default();
         let narrowed = match selection {
@@ -257,13 +260,23 @@ impl Admin {
                         .join(", "),
                     count => counted(count as u64, noun),
                 };
-                Selection::Ids(selected.ids().collect())
+                // The same ids give the same digest, although some of the messages have moved on meanwhile.
+                match plan.action.is_for_unfinished() {
+                    true => selection.clone(),
+                    false => Selection::Ids(selected.ids().collect()),
+                }
             }
             Selection::Matching(filter) => {
                 if selected.messages.is_empty() {
                     self.check_filter(filter).await?;
                 }
-                plan.subject = one_line(&format!("{noun}s{}", filter.conditions()), 250);
+                let state = filter
+                    .state
+                    .filter(|_| !matches!(plan.action, Action::Reschedule(..)));
+                let state = state.map(|state| format!("{state} ")).unwrap_or_default();
+                let description = format!("{state}{noun}s{}", filter.conditions());
+                plan.subject = one_line(&description, 250);
+                plan.filter = Some(one_line(&description, 2000));
                 match pending_state(&plan.action) {
                     // The same `until` gives the same digest, although the latest message has been handled meanwhile.
                     None if matches!(plan.action, Action::Cancel(_)) && filter.until.is_some() => {
@@ -290,6 +303,29 @@ impl Admin {
         Ok(())
     }
 
+    /// An event that the relay retries or holds back is cancelled in its consumers, which know it only by its own id.
+    async fn with_own_ids(
+        &self,
+        action: &Action,
+        selection: &Selection,
+    ) -> Result<Selection, AdminError> {
+        let mut selection = selection.clone();
+        if let (Action::Cancel(_), Selection::Ids(ids)) = (action, &mut selection) {
+            for id in ids
+                .iter_mut()
+                .filter(|id| matches!(id, MessageRef::Stored(_)))
+            {
+                let held = self.find_held(id).await?.pop();
+                if let Some(held) = held.filter(|held| {
+                    matches!(held.reason, HeldReason::Retrying | HeldReason::Blocked)
+                }) {
+                    *id = held.row.id.into();
+                }
+            }
+        }
+        Ok(selection)
+    }
+
     /// Finds the messages of `selection` that are in a state to which `action` applies.
     async fn find_selected(
         &self,
@@ -310,7 +346,8 @@ impl Admin {
                 self.select_cancellable(selection, &mut selected).await?
             }
             None if matches!(action, Action::Restore(_) | Action::Erase(_)) => {
-                self.select_discarded(selection, &mut selected).await?;
+                self.select_discarded(action, selection, &mut selected)
+                    .await?;
                 // A dead letter can be erased without a discard, but only by its id.
                 if let (Action::Erase(_), Selection::Ids(ids)) = (action, selection) {
                     self.select_dead(action, selection, &mut selected).await?;
@@ -320,7 +357,9 @@ impl Admin {
                         .flat_map(PlannedMessage::names)
                         .collect();
                     for id in ids.iter().filter(|id| named.insert((*id).clone())) {
-                        selected.messages.extend(self.plan_remains(id).await?);
+                        let mut remains = Vec::from_iter(self.plan_remains(id).await?);
+                        self.set_planned_states(&mut remains).await?;
+                        selected.messages.extend(remains);
                     }
                 }
             }
@@ -375,6 +414,7 @@ impl Admin {
 
     async fn select_discarded(
         &self,
+        action: &Action,
         selection: &Selection,
         selected: &mut SelectedMessages,
     ) -> Result<(), AdminError> {
@@ -395,12 +435,21 @@ impl Admin {
                 messages = self.discarded(&unlimited).await?;
             }
         }
+        let mut resumption = Resumption::default();
+        if matches!(action, Action::Restore(_)) {
+            resumption = self.plan_resumption(&messages).await?;
+        }
+        selected.warnings.extend(resumption.warnings);
         for message in messages {
-            selected.add(
-                message.dead_letter,
-                MessageLocation::Discarded,
-                message.discarded_at,
-            );
+            let location = match resumption.resumed.contains(&message.dead_letter.id.into()) {
+                true => MessageLocation::Resumable,
+                false => MessageLocation::Discarded,
+            };
+            selected.add(message.dead_letter, location, message.discarded_at);
+            if let Some(planned) = selected.messages.last_mut() {
+                planned.state = message.state;
+                planned.name = message.name;
+            }
         }
         Ok(())
     }
@@ -413,13 +462,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let mut letters = Vec::new();
         let is_release = matches!(action, Action::ReleaseKey(_));
-        let is_replay = matches!(
-            action,
-            Action::Replay(_)
-                | Action::StartReplay(..)
-                | Action::Edit(..)
-                | Action::EditHeaders(..)
-        );
+        let is_replay = action.is_replay();
         match selection {
             Selection::Matching(filter) if is_replay => {
                 return self.select_for_replay(filter, selected).await;
@@ -503,7 +546,11 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let mut messages = match selection {
             Selection::Matching(filter) => {
-                let found = self.find_messages(state, filter, usize::MAX).await?;
+                let filter = MessageFilter {
+                    wants_headers: filter.key.is_some(),
+                    ..filter.clone()
+                };
+                let found = self.find_messages(state, &filter, usize::MAX).await?;
                 let warnings = found
                     .gaps
                     .iter()
@@ -520,6 +567,9 @@ impl Admin {
                     wanted.contains(&message.id)
                         || wanted.contains(&MessageRef::from(message.message_id))
                 });
+                // A retry that runs is selected, too.
+                self.set_states(&mut messages).await?;
+                messages.retain(|message| message.state.is_unfinished());
                 for id in ids {
                     let held = self.find_held(id).await?;
                     messages.extend(
@@ -531,7 +581,8 @@ impl Admin {
                 messages
             }
         };
-        // The order of a listing changes with each failure. Sorting keeps the plan's digest stable.
+        // The plan counts the messages by tenant.
+        self.add_heads(&mut messages, None, &DEPTHS[..1]).await?;
         messages.sort_by_cached_key(|message| message.id.to_string());
         messages.dedup_by(|a, b| a.id == b.id && a.attempt_id == b.attempt_id);
         selected.latest = messages.iter().map(|message| message.since).max();
@@ -558,145 +609,6 @@ impl Admin {
         }
         check_name("cause", cause, causes.into_iter().map(|cause| cause.id))
     }
-
-    /// Names the schedules that get an extra run, because the plan moves their next period to an earlier time.
-    async fn warn_of_extra_runs(&self, plan: &mut Plan) -> Result<(), AdminError> {
-        let Action::Reschedule(_, delay) = plan.action else {
-            return Ok(());
-        };
-        for schedule in self.schedules().await? {
-            let is_planned = plan
-                .messages
-                .iter()
-                .any(|message| schedule.timers.contains(&message.id));
-            let due_in = schedule
-                .next_run_at
-                .and_then(|at| at.duration_since(SystemTime::now()).ok());
-            if is_planned && due_in.is_some_and(|due_in| delay < due_in) {
-                let name = schedule.name;
-                plan.warnings.push(format!(
-                    "Schedule `{name}` gets an extra run. Its next period stays as it is."
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Warns if a replay or a retry will not help: the consumer is paused or has no process, or the same error has made
-    /// new dead letters in the last minute.
-    async fn warn_of_obstacles(&self, plan: &mut Plan) -> Result<(), AdminError> {
-        if !matches!(
-            plan.action,
-            Action::Replay(_)
-                | Action::StartReplay(..)
-                | Action::RetryNow(_)
-                | Action::DeadLetterNow(_)
-        ) {
-            return Ok(());
-        }
-        let processes = self.own_processes().await?;
-        let pauses = self.store().pause_entries().await?;
-        let names: BTreeSet<_> = plan
-            .messages
-            .iter()
-            .filter_map(|message| message.consumer.clone())
-            .collect();
-        for name in names {
-            match ConsumerHalt::of(&name, &processes, &pauses) {
-                Some(ConsumerHalt::Paused) => plan.warnings.push(format!(
-                    "Consumer `{name}` is paused. Its messages wait until it is resumed."
-                )),
-                Some(ConsumerHalt::NoProcess) => plan.warnings.push(format!(
-                    "No process runs consumer `{name}`. Its messages wait until one does."
-                )),
-                None => {}
-            }
-        }
-        for cause in plan.causes.iter().filter(|cause| cause.last_minute > 0) {
-            plan.warnings.push(format!(
-                "Cause {} has made {} in the last minute. If it is not removed, the messages fail again.",
-                cause.id,
-                counted(cause.last_minute, "dead letter")
-            ));
-        }
-        Ok(())
-    }
-}
-
-/// Warns if other services have learnt of `count` of the plan's dead letters, and the action cannot change that.
-fn warn_of_announcements(plan: &mut Plan, count: u64) {
-    if count == 0 {
-        return;
-    }
-    let letters = counted(count, "dead letter");
-    match plan.action {
-        Action::Replay(_) | Action::StartReplay(..) | Action::Edit(..) | Action::EditHeaders(..) => {
-            plan.replays_announced = true;
-            plan.warnings.push(format!(
-                "The consumer has announced {letters}. A saga may have compensated, and a caller keeps the failure as \
-                 its reply. A replay does not undo that."
-            ));
-        }
-        Action::Erase(_) => plan.warnings.push(format!(
-            "The consumer has announced {letters}. Erasing cannot reach an announcement, which has the message's key, \
-             and can have its payload and its error."
-        )),
-        _ => {}
-    }
-}
-
-/// A cancelled message stays in its backlog until the consumer drops it, and a restore makes it valid again.
-fn warn_of_undropped(plan: &mut Plan) {
-    let cancelled = plan
-        .causes
-        .iter()
-        .filter(|cause| cause.error == CANCELLED_ERROR);
-    let count = cancelled.map(|cause| cause.count).sum();
-    if count > 0 && matches!(plan.action, Action::Restore(_)) {
-        plan.warnings.push(format!(
-            "An operator has cancelled {} in a backlog. If its broker still has such a message, the consumer handles \
-             the message without a replay. A replay then only removes the dead letter.",
-            counted(count, "message")
-        ));
-    }
-}
-
-/// Names the sagas whose steps, outcomes, deadlines or events are among the plan's messages.
-fn warn_of_waiting_sagas(plan: &mut Plan) {
-    const NAMED: usize = 5;
-    let sagas = BTreeSet::from_iter(
-        plan.messages
-            .iter()
-            .filter_map(|message| message.saga.as_deref()),
-    );
-    if sagas.is_empty() {
-        return;
-    }
-    let names = sagas.iter().take(NAMED).map(|saga| {
-        let name = one_line(&format!("{} {}", saga.name, saga.key), 200);
-        if saga.service == plan.service {
-            return format!("saga {name}");
-        }
-        format!("saga {name} of service {}", one_line(&saga.service, 64))
-    });
-    let mut names = Vec::from_iter(names).join(", ");
-    if sagas.len() > NAMED {
-        names = format!(
-            "{names}, and {}",
-            counted((sagas.len() - NAMED) as u64, "other saga")
-        );
-    }
-    let consequence = match plan.action {
-        Action::Cancel(_) | Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
-            " A saga that waits for such a message stays open. Only a step without an outcome gives the saga the failure `cancelled`."
-        }
-        Action::Reschedule(..) => {
-            " A deadline that comes later than its saga has set it is reported as stalled."
-        }
-        _ => "",
-    };
-    plan.warnings
-        .push(format!("This concerns {names}.{consequence}"));
 }
 
 /// Returns the error for an `id` that names several messages where the action needs exactly one.

@@ -13,6 +13,13 @@ use crate::saga::{
     read::{self, SagaDetails, SagaSummary, StoredSaga},
     retention,
 };
+use crate::{
+    job::{
+        MessageState,
+        records::{MessageCopy, MessageIds, Records},
+    },
+    outbox::held,
+};
 
 #[cfg_attr(docsrs, doc(cfg(feature = "sagas")))]
 impl Admin {
@@ -37,16 +44,65 @@ impl Admin {
         if !self.has_sagas() {
             return Ok(Vec::new());
         }
-        Ok(read::oldest_open(self.store(), name, limit).await?)
+        let mut sagas = read::oldest_open(self.store(), name, limit).await?;
+        self.set_deadline_states(&mut sagas).await?;
+        Ok(sagas)
+    }
+
+    /// A saga's journal does not learn of an operator's changes to its deadlines.
+    async fn set_deadline_states(&self, sagas: &mut [SagaSummary]) -> Result<(), AdminError> {
+        let deadlines = Vec::from_iter(sagas.iter_mut().flat_map(|saga| &mut saga.deadlines));
+        let ids = Vec::from_iter(deadlines.iter().map(|deadline| deadline.message_id));
+        let due_times = held::due_times(self.store(), &ids).await?;
+        let others = ids.into_iter().filter(|id| !due_times.contains_key(id));
+        let records = Records::read(
+            self.store(),
+            others.map(|id| MessageIds { id, log_id: None }).collect(),
+            None,
+        )
+        .await?;
+        for deadline in deadlines {
+            let id = deadline.message_id;
+            deadline.state = Some(if let Some(due_at) = due_times.get(&id) {
+                deadline.due_at = *due_at;
+                MessageState::Scheduled
+            } else {
+                // The saga has not handled the deadline, so it is on its way unless a record says otherwise.
+                let state_in = |consumer| {
+                    records.state(
+                        MessageCopy {
+                            id,
+                            consumer,
+                            subject: None,
+                        },
+                        MessageState::Unknown,
+                    )
+                };
+                let consumers = records
+                    .consumers(id, None)
+                    .into_iter()
+                    .map(Some)
+                    .chain([None]);
+                consumers
+                    .map(state_in)
+                    .filter(|state| *state < MessageState::Handled)
+                    .min()
+                    .unwrap_or(MessageState::Waiting)
+            });
+        }
+        Ok(())
     }
 
     /// Returns an open or ended saga with its messages, and without its state. Returns `None` if the saga has not
     /// started, or was pruned.
     pub async fn saga(&self, saga: &SagaRef) -> Result<Option<SagaDetails>, AdminError> {
-        match self.find_saga(saga).await? {
-            Some(stored) => Ok(Some(stored.with_related_rows(self.store()).await?)),
-            None => Ok(None),
-        }
+        let Some(stored) = self.find_saga(saga).await? else {
+            return Ok(None);
+        };
+        let mut details = stored.with_related_rows(self.store()).await?;
+        self.set_deadline_states(std::slice::from_mut(&mut details.summary))
+            .await?;
+        Ok(Some(details))
     }
 
     /// Returns the state of a saga as JSON, or `None` if the saga does not exist or was erased. The state can contain

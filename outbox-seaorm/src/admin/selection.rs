@@ -2,11 +2,11 @@
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
-use outbox_core::{broker::DeadLetterId, serde_time};
+use outbox_core::{broker::DeadLetterId, internal::rough, serde_time};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::message_state::MessageState;
+use crate::job::MessageState;
 
 /// Any id that the command or the dashboard shows for a message.
 ///
@@ -124,6 +124,8 @@ pub struct MessageFilter {
     pub consumer: Option<String>,
     /// Only dead letters with this [cause](super::DeadLetterCause::id).
     pub cause: Option<String>,
+    /// Only dead letters that the [replay](super::Replay) with this id has planned.
+    pub replay: Option<i64>,
     /// Only events with this stable name.
     pub event_type: Option<String>,
     /// Only messages with exactly this ordering key.
@@ -197,7 +199,16 @@ impl MessageFilter {
         ];
         let words =
             |(words, value): (&str, &Option<String>)| Some(format!("{words}{}", value.as_ref()?));
-        conditions.into_iter().filter_map(words).collect()
+        let mut text: String = conditions.into_iter().filter_map(words).collect();
+        text.extend(self.all_tenants.then_some(" in all tenants"));
+        text.extend(self.replay.map(|id| format!(" of replay {id}")));
+        text.extend(self.since.map(|since| {
+            format!(
+                " of the last {}",
+                rough(since.elapsed().unwrap_or_default())
+            )
+        }));
+        text
     }
 }
 
@@ -205,6 +216,10 @@ impl MessageFilter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would make each caller's pattern harder to write"
+)]
 pub enum Selection {
     /// The messages with these ids.
     Ids(Vec<MessageRef>),

@@ -12,13 +12,14 @@ impl Admin {
         let store = self.store();
         let entry = store
             .start_entry_once(session, operator, "sign-out", "the dashboard", "")
-            .await?;
+            .await?
+            .entry;
         Ok(store
             .finish_entry(entry, AuditState::Done, "signed out")
             .await?)
     }
 
     pub async fn is_signed_out(&self, session: Uuid) -> Result<bool, AdminError> {
-        Ok(self.store().has_entry(session).await?)
+        Ok(self.store().entry_of(session).await?.is_some())
     }
 }

@@ -17,7 +17,7 @@ use super::{
     pending::PendingMessage,
     plan::{MessageLocation, Plan, PlannedMessage},
     selection::MessageFilter,
-    sql::{self, queued::QueuedMessage, settled::Settlements},
+    sql::{self, queued::QueuedMessage},
     waiting::BacklogPlace,
 };
 use crate::{inbox::subscriptions, ingest::source, moves, queue::consumers};
@@ -218,8 +218,9 @@ impl Admin {
             return Ok(Vec::new());
         }
         let mut messages = Vec::new();
-        let visit = |QueuedMessage { seq, message }| {
-            let pending = PendingMessage::of_waiting(consumer, message);
+        let visit = |queued: QueuedMessage| {
+            let seq = queued.seq;
+            let pending = PendingMessage::of_queued(consumer, queued);
             let subject = pending.subject.as_deref().unwrap_or_default();
             if is_removed(removal, kept, subject) {
                 messages.push(PlannedMessage {
@@ -238,16 +239,8 @@ impl Admin {
         .await?;
 
         // A dead letter that blocks its key is still in the queue.
-        let ids = Vec::from_iter(messages.iter().filter_map(|message| message.message_id));
-        let settlements = Settlements::read(self.store(), ids).await?;
-        messages.retain(|message| {
-            let id = message.message_id;
-            id.is_some_and(|id| {
-                settlements
-                    .state(id, consumer, message.subject.as_deref())
-                    .is_none()
-            })
-        });
+        self.set_planned_states(&mut messages).await?;
+        messages.retain(|message| message.state.is_unfinished());
         Ok(messages)
     }
 }

@@ -1,26 +1,31 @@
 //! Reads the backlog of consumers: the messages that are published, and are neither handled nor dead.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outbox_core::{
     broker::{FoundMessage, MessageQuery, SearchResult, StreamPosition},
     foreign,
+    store::{ConsumerDescription, OutboxRow},
 };
 use uuid::Uuid;
 
 use super::{
     error::AdminError,
     handle::Admin,
-    matcher::Matcher,
     pending::PendingMessage,
     selection::{MessageFilter, MessageRef},
-    sql::{self, queued::QueuedMessage, settled::Settlements},
+    sql::{self, queued::QueuedMessage, unpublished::Publishers},
 };
-use crate::{queue::prefilter, state::stored::StoredMessage};
+use crate::{dead_letter::read, job::MessageState, queue::prefilter, state::stored::StoredMessage};
 
-/// The most messages that a listing reads per queue or durable. JetStream needs one request per message.
-const MAX_READ: usize = 10_000;
+/// The numbers of messages that a search reads per queue or durable, until it has found enough. JetStream needs one request
+/// per message.
+pub(super) const DEPTHS: [usize; 3] = [10_000, 100_000, MAX_READ];
+/// The most messages that a listing or a plan reads per queue or durable, and from the outbox.
+pub(super) const MAX_READ: usize = 1_000_000;
+/// The number of a backlog's oldest messages that usually includes those in flight.
+pub(super) const IN_FLIGHT: usize = 200;
 const CONCURRENT_READS: usize = 32;
 /// The most ids that are searched one by one. Each search takes some dozen requests.
 const MAX_LOCATED: usize = 100;
@@ -45,52 +50,112 @@ impl Admin {
             self.check_consumer(name).await?;
         }
         let matcher = self.matcher(filter).await?;
-        let limit = if filter.is_narrow() {
-            MAX_READ
-        } else {
-            most.min(MAX_READ)
+        // Without a filter, only messages in other states can be in the way.
+        let depths = match filter.is_narrow() {
+            true => DEPTHS.to_vec(),
+            false => vec![
+                most.saturating_add(IN_FLIGHT),
+                most.saturating_add(DEPTHS[0]),
+            ],
         };
-        let (mut messages, mut gaps) = self.unfinished_in_backlog(&matcher, limit).await?;
-        // The oldest messages can all be cancelled ones, which their consumer has yet to drop.
-        if limit < MAX_READ && messages.len() < most && !gaps.is_empty() {
-            (messages, gaps) = self.unfinished_in_backlog(&matcher, MAX_READ).await?;
-        }
-        messages.sort_by_key(|message| message.since);
-        messages.truncate(most);
+        let receivers = Receivers::read(self).await?;
         let mut result = SearchResult::default();
-        // A full list already shows that more messages can wait.
-        if messages.len() < most {
-            result.gaps = gaps;
+        for depth in depths {
+            let mut candidates = Vec::new();
+            let mut seen = HashSet::new();
+            let mut add = |message: PendingMessage| {
+                let is_wanted = message.state == MessageState::Waiting && message.matches(&matcher);
+                if is_wanted && seen.insert(message.id.clone()) {
+                    candidates.push(message);
+                }
+            };
+            result.gaps = self.visit_unpublished(&receivers, depth, &mut add).await?;
+            result
+                .gaps
+                .extend(self.visit_replays(depth, &mut add).await?);
+            let consumer = filter.consumer.as_deref();
+            result.gaps.extend(
+                self.visit_backlog(consumer, depth, |message, _| add(message))
+                    .await?,
+            );
+
+            candidates.sort_by_key(|message| message.since);
+            result.messages = self
+                .keep_in_state(candidates, MessageState::Waiting, most)
+                .await?;
+            // A full list already shows that more messages can wait.
+            if result.messages.len() == most {
+                result.gaps.clear();
+            }
+            // No depth reaches the messages in RabbitMQ and Kafka.
+            if result.gaps.len() <= usize::from(self.source_gap().await?.is_some()) {
+                break;
+            }
         }
-        result.messages = messages;
         Ok(result)
     }
 
-    /// Returns the unfinished matches among the oldest `limit` messages of each backlog, and the gaps of that search.
-    async fn unfinished_in_backlog(
+    /// Calls `visit` with the oldest `limit` events of the outbox, once per consumer that will receive them. Returns the gaps of
+    /// that search.
+    pub(super) async fn visit_unpublished(
         &self,
-        matcher: &Matcher<'_>,
+        receivers: &Receivers,
         limit: usize,
-    ) -> Result<(Vec<PendingMessage>, Vec<String>), AdminError> {
-        let mut messages = Vec::new();
-        let mut seen = HashSet::new();
-        let visit = |message: PendingMessage, _| {
-            if message.matches(matcher) && seen.insert((message.id.clone(), message.attempt_id)) {
-                messages.push(message);
-            }
+        mut visit: impl FnMut(PendingMessage) + Send,
+    ) -> Result<Vec<String>, AdminError> {
+        // Without known consumers, nothing says which events of other services concern this one.
+        let publishers = if receivers.is_new_service {
+            Publishers::OwnService
+        } else {
+            Publishers::All
         };
-        let consumer = matcher.filter.consumer.as_deref();
-        let gaps = self.visit_backlog(consumer, limit, visit).await?;
+        let mut after = i64::MIN;
+        let mut count = 0;
+        while count < limit {
+            let page =
+                sql::unpublished::page(self.store(), self.bus.target(), publishers, after).await?;
+            let Some(last) = page.last() else {
+                return Ok(Vec::new());
+            };
+            after = last.seq;
+            count += page.len();
+            for row in &page {
+                let copies = receivers.copies(row, MessageState::Waiting);
+                copies.into_iter().for_each(&mut visit);
+            }
+        }
+        Ok(vec![format!(
+            "only the oldest {count} events in the outbox were searched"
+        )])
+    }
 
-        let ids = Vec::from_iter(messages.iter().map(|message| message.message_id));
-        let settlements = Settlements::read(self.store(), ids).await?;
-        messages.retain(|message| {
-            let consumer = message.consumer.as_deref().unwrap_or_default();
-            settlements
-                .state(message.message_id, consumer, message.subject.as_deref())
-                .is_none()
-        });
-        Ok((messages, gaps))
+    /// Calls `visit` with the first `limit` dead letters that wait for their replay, or are being replayed. Returns the gaps of
+    /// that search.
+    pub(super) async fn visit_replays(
+        &self,
+        limit: usize,
+        mut visit: impl FnMut(PendingMessage) + Send,
+    ) -> Result<Vec<String>, AdminError> {
+        let mut after = 0;
+        let mut count = 0;
+        while count < limit {
+            let page = read::list_replaying(self.store(), after).await?;
+            let Some((last, _)) = page.last() else {
+                return Ok(Vec::new());
+            };
+            after = *last;
+            count += page.len();
+            for (_, letter) in page {
+                let id_in_consumer = letter.message.id;
+                if let Some(mut found) = FoundMessage::new(letter.message, letter.origin) {
+                    found.id = id_in_consumer.unwrap_or(found.id);
+                    visit(PendingMessage::of_waiting(&letter.consumer, found));
+                }
+            }
+        }
+        Ok(vec![format!(
+            "only the first {count} replays were searched"
+        )])
     }
 
     /// Calls `visit` with the oldest `limit` messages that the broker or a queue has for one consumer, or for each. Returns
@@ -151,20 +216,17 @@ impl Admin {
             Some(ids) => self.locate_in_streams(ids).await?,
             None => None,
         };
-        let mut visit_found = |mut found: FoundMessage, place| {
-            if let Some(consumer) = found.waits_for.pop() {
-                visit(PendingMessage::of_waiting(&consumer, found), place);
-            }
-        };
         // The broker comes first, so that a message that moves into a queue meanwhile is not missed.
         let mut gaps = Vec::new();
         if let Some(direct) = self.direct().await? {
-            let mut in_stream = |found: FoundMessage| {
+            let mut in_stream = |mut found: FoundMessage| {
                 let place = BacklogPlace::Stream {
                     origin: found.origin.clone(),
                     size: found.size as u64,
                 };
-                visit_found(found, place);
+                if let Some(consumer) = found.waits_for.pop() {
+                    visit(PendingMessage::of_waiting(&consumer, found), place);
+                }
             };
             match located {
                 Some(located) => located.into_iter().for_each(in_stream),
@@ -175,20 +237,25 @@ impl Admin {
                 }
             }
         }
-        let in_queue =
-            |QueuedMessage { seq, message }| visit_found(message, BacklogPlace::Queue(seq));
+        let in_queue = |mut queued: QueuedMessage| {
+            let place = BacklogPlace::Queue(queued.seq);
+            if let Some(consumer) = queued.message.waits_for.pop() {
+                visit(PendingMessage::of_queued(&consumer, queued), place);
+            }
+        };
         let wanted = ids.map_or_else(prefilter::all, |ids| prefilter::with_ids(&ids));
         gaps.extend(sql::queued::visit(self.store(), consumer, limit, &wanted, in_queue).await?);
         gaps.extend(self.source_gap().await?);
         Ok(gaps)
     }
 
-    /// Adds their subjects and headers to retrying and running messages, from the backlog. Returns the gaps of that search,
-    /// if a message was not found.
+    /// Adds their subjects and headers to retrying and running messages. Reads the backlog to each of `depths`, until all are
+    /// found. Returns the gaps of that search.
     pub(super) async fn add_heads(
         &self,
         messages: &mut Vec<PendingMessage>,
         consumer: Option<&str>,
+        depths: &[usize],
     ) -> Result<Vec<String>, AdminError> {
         let incomplete = messages.iter().filter(|message| message.head.is_none());
         let mut heads: HashMap<MessageRef, _> = incomplete
@@ -197,12 +264,21 @@ impl Admin {
         if heads.is_empty() {
             return Ok(Vec::new());
         }
-        let visit = |waiting: PendingMessage, _| {
-            if let Some(head) = heads.get_mut(&waiting.id) {
-                *head = waiting.head;
+        for depth in depths {
+            let mut visit = |waiting: PendingMessage| {
+                if let Some(head) = heads.get_mut(&waiting.id) {
+                    *head = waiting.head;
+                }
+            };
+            let mut gaps = self.visit_replays(*depth, &mut visit).await?;
+            gaps.extend(
+                self.visit_backlog(consumer, *depth, |waiting, _| visit(waiting))
+                    .await?,
+            );
+            if gaps.is_empty() || heads.values().all(Option::is_some) {
+                break;
             }
-        };
-        self.visit_backlog(consumer, MAX_READ, visit).await?;
+        }
         let complete = |message: PendingMessage| match heads.get(&message.id) {
             Some(Some(head)) => message.with_head(*head.clone()),
             _ => message,
@@ -250,5 +326,35 @@ impl Admin {
             .buffered(CONCURRENT_READS)
             .try_collect()
             .await
+    }
+}
+
+/// The consumers of the service, for the events that they have not received yet.
+pub(super) struct Receivers {
+    consumers: BTreeMap<String, ConsumerDescription>,
+    /// The service has never run, so its consumers are unknown.
+    is_new_service: bool,
+}
+
+impl Receivers {
+    pub(super) async fn read(admin: &Admin) -> Result<Self, AdminError> {
+        Ok(Self {
+            consumers: admin.latest_descriptions().await?,
+            is_new_service: admin.own_processes().await?.is_empty(),
+        })
+    }
+
+    /// Returns an event once for each consumer that will receive it. A new service gets one copy for all of its consumers.
+    pub(super) fn copies(&self, row: &OutboxRow, state: MessageState) -> Vec<PendingMessage> {
+        let receivers = self
+            .consumers
+            .values()
+            .filter(|consumer| consumer.receives(&row.event_type, &row.subject));
+        let names = receivers
+            .map(|consumer| Some(consumer.name.clone()))
+            .chain(self.is_new_service.then_some(None));
+        names
+            .map(|name| PendingMessage::of_unpublished(name, row, state))
+            .collect()
     }
 }

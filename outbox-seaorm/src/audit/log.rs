@@ -47,6 +47,12 @@ const fn state_name(state: ChangeState) -> &'static str {
     }
 }
 
+pub(crate) struct StartedEntry {
+    pub(crate) entry: i64,
+    /// This is `false` if an earlier call has added the entry.
+    pub(crate) is_new: bool,
+}
+
 impl SeaOrm {
     /// Returns the tables for a `FROM` clause that reads the audited messages of this service. `outbox_audit_message`
     /// has the alias `m`, and is joined with `outbox_audit_log`, which has the alias `j`.
@@ -68,17 +74,20 @@ impl SeaOrm {
         subject: &str,
         reason: &str,
     ) -> Result<i64, StoreError> {
-        self.start_entry_once(Uuid::now_v7(), operator, action, subject, reason)
+        Ok(self
+            .start_entry_once(Uuid::now_v7(), operator, action, subject, reason)
+            .await?
+            .entry)
+    }
+
+    /// Returns the number of any service's entry with this unique id.
+    pub(crate) async fn entry_of(&self, request: Uuid) -> Result<Option<i64>, StoreError> {
+        let select = sql!("SELECT id FROM {self.tables().audit_log} WHERE request = ${request}");
+        self.fetch_one(READ, self.statement(select), |row| row.get("id"))
             .await
     }
 
-    /// Returns whether any service has an entry with this unique id.
-    pub(crate) async fn has_entry(&self, request: Uuid) -> Result<bool, StoreError> {
-        let select = sql!("SELECT id FROM {self.tables().audit_log} WHERE request = ${request}");
-        Ok(!self.query(READ, self.statement(select)).await?.is_empty())
-    }
-
-    /// Adds an entry unless one has the unique id `request`, and returns its number.
+    /// Adds an entry unless one has the unique id `request`.
     pub(crate) async fn start_entry_once(
         &self,
         request: Uuid,
@@ -86,7 +95,7 @@ impl SeaOrm {
         action: &str,
         subject: &str,
         reason: &str,
-    ) -> Result<i64, StoreError> {
+    ) -> Result<StartedEntry, StoreError> {
         let table = &self.tables().audit_log;
         let sql = format!(
             "INSERT INTO {table} (request, service, at, operator, action, subject, reason, state, result) \
@@ -101,14 +110,14 @@ impl SeaOrm {
             column_text(subject, 255),
             column_text(reason, 10_000),
         ];
-        self.insert_new(WRITE, self.sql(&sql, values), "request")
+        let is_new = self
+            .insert_new(WRITE, self.sql(&sql, values), "request")
             .await?;
-        let select = self.sql(
-            &format!("SELECT id FROM {table} WHERE request = ?"),
-            vec![request.into()],
-        );
-        let id = self.fetch_one(WRITE, select, |row| row.get("id")).await?;
-        id.ok_or_else(|| {
+        let started = self
+            .entry_of(request)
+            .await?
+            .map(|entry| StartedEntry { entry, is_new });
+        started.ok_or_else(|| {
             refused(
                 StoreErrorKind::Busy,
                 WRITE,

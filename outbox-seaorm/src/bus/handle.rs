@@ -305,23 +305,25 @@ impl Bus {
         self.0.cancel(tx, timer)
     }
 
-    /// Reads the status of the message `id` in each consumer of this service: whether it is scheduled, pending, running,
-    /// retrying, done, replaced, dead or cancelled.
+    /// Reads the [state](crate::job::MessageState) of the message `id` in each consumer of this service.
     ///
-    /// This takes five queries by index. The status of a finished message is kept for `inbox_retention`. A caller with a tenant
-    /// sees no message of another tenant.
+    /// This takes about ten queries, and asks no broker. A message is `Unknown` while it waits in RabbitMQ or Kafka, in
+    /// JetStream after `keep_confirmed`, or more than 10,000 rows deep in a table. The status of a finished message is kept for
+    /// `inbox_retention`. A caller with a tenant sees no message of another tenant.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     #[must_use = "futures do nothing unless you `.await` them"]
     pub fn status(&self, id: Uuid) -> BoxFuture<'_, Result<MessageStatus, StoreError>> {
-        Box::pin(job::read_status(
-            self.store(),
-            self.0.source(),
+        let query = job::status::StatusQuery {
             id,
-            current_tenant().as_deref().map(tenant::id),
-        ))
+            source: self.0.source(),
+            tenant: current_tenant().as_deref().map(tenant::id),
+            subject_in_stream: None,
+            backlogs: Vec::new(),
+        };
+        Box::pin(job::status::read(self.store(), query))
     }
 
     /// Begins a transaction for your own statements and for [`publish`](Self::publish).

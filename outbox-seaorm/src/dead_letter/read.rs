@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, sql},
+        dialect::{Fragment, padded, sql},
         index_scan::{count_limit, unindexed},
         page,
         rows::SqlRow,
@@ -149,39 +149,46 @@ pub(crate) async fn heads_of_message(
     Ok(found)
 }
 
-/// Finds the latest dead letters that may match `wanted`, without their payloads. A search by a header can return letters that do not match.
+/// Finds the latest letters in `state` that may match `wanted`, without their payloads. A search by a header can return letters
+/// that do not match.
 pub(crate) async fn search(
     store: &SeaOrm,
+    state: &str,
     wanted: &MessageQuery,
 ) -> Result<SearchResult<(u64, DeadLetter)>, StoreError> {
     let mut result = SearchResult::default();
     if let MessageQuery::Id(id) = wanted {
-        result.messages = heads_of_message(store, "dead", *id).await?;
+        result.messages = heads_of_message(store, state, *id).await?;
     } else {
         let searched = match wanted {
             MessageQuery::Key(_) => SEARCHED_FOR_KEY,
             _ => SEARCHED_FOR_EFFECTS,
         };
-        let omitted = number_before_latest(store, searched).await?;
+        let omitted = number_before_latest(store, state, searched).await?;
         result.gaps.extend(
-            omitted.map(|_| format!("only the latest {searched} dead letters were searched")),
+            omitted.map(|_| format!("only the latest {searched} {state} letters were searched")),
         );
         let may_match = prefilter::of(wanted);
         let latest = sql!("number > ${omitted.unwrap_or(0)} AND {may_match} ORDER BY number DESC");
-        result.messages = select_heads(store, own_letters(store, "dead", &latest)).await?;
+        result.messages = select_heads(store, own_letters(store, state, &latest)).await?;
     }
     if result.messages.len() == MAX_FOUND {
-        let gap = format!("the search of the dead letters has stopped after {MAX_FOUND} matches");
+        let gap =
+            format!("the search of the {state} letters has stopped after {MAX_FOUND} matches");
         result.gaps.push(gap);
     }
     Ok(result)
 }
 
-/// Returns the highest number of a dead letter that is not among the latest `count`.
-async fn number_before_latest(store: &SeaOrm, count: u64) -> Result<Option<u64>, StoreError> {
+/// Returns the highest number of a letter in `state` that is not among the latest `count`.
+async fn number_before_latest(
+    store: &SeaOrm,
+    state: &str,
+    count: u64,
+) -> Result<Option<u64>, StoreError> {
     let is_own = store.service.owns("service");
     let select = sql!(
-        "SELECT number FROM {store.tables().dead_letter} WHERE {is_own} AND state = 'dead' \
+        "SELECT number FROM {store.tables().dead_letter} WHERE {is_own} AND state = '{state}' \
          ORDER BY number DESC LIMIT 1 OFFSET {count}"
     );
     store
@@ -218,13 +225,17 @@ pub(crate) async fn count(store: &SeaOrm) -> Result<u64, StoreError> {
     Ok(count.await?.unwrap_or(0))
 }
 
-/// Returns whether a dead letter blocks its key in the queue of its consumer.
-pub(crate) async fn blocks(store: &SeaOrm, number: u64) -> Result<bool, StoreError> {
-    let select = sql!(
-        "SELECT 1 FROM {store.tables().dead_letter} WHERE number = ${number} AND state = 'dead' AND blocking_seq IS NOT NULL"
-    );
-    let found = store.query(LIST, store.statement(select));
-    Ok(!found.await?.is_empty())
+/// Counts those of the dead letters `numbers` that block their keys in the queues of their consumers.
+pub(crate) async fn count_blocking(store: &SeaOrm, numbers: &[u64]) -> Result<u64, StoreError> {
+    let blocks = unindexed(&sql!("state = 'dead' AND blocking_seq IS NOT NULL"));
+    let mut count = 0;
+    for page in numbers.chunks(PAGE) {
+        let select = sql!(
+            "SELECT 1 FROM {store.tables().dead_letter} WHERE number IN ({Fragment::list(padded(page))}) AND {blocks}"
+        );
+        count += store.query(LIST, store.statement(select)).await?.len() as u64;
+    }
+    Ok(count)
 }
 
 /// Parses the message of a letter. Returns `None` if its headers are invalid.

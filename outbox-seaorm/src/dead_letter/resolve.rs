@@ -19,7 +19,7 @@ use crate::{
         dialect::{Fragment, sql},
         system_transaction::SystemTransaction,
     },
-    inbox::{discard, subscriptions},
+    inbox::{discard, failures, subscriptions},
     outbox::{cancellation, request_failure::CancelledRequest},
     queue::{
         claims,
@@ -144,6 +144,11 @@ fn ending(store: &SeaOrm, changes: &Fragment) -> Fragment {
     sql!("{changes}, blocking_seq = NULL, paced_by = NULL, {copies::outdate(store)}")
 }
 
+/// Returns the SQL assignments that make a discarded letter dead again.
+pub(crate) fn dead_again(store: &SeaOrm) -> Fragment {
+    ending(store, &sql!("state = 'dead'"))
+}
+
 /// Returns the SQL assignments for a deleted letter whose row must stay until its copy has left the DLQ.
 pub(super) fn deletion_with_copy(store: &SeaOrm) -> Fragment {
     let no_payload: &[u8] = &[];
@@ -216,11 +221,14 @@ pub(crate) async fn discard(
     locked.set(changes).await
 }
 
-/// Undoes [`discard`]. Returns `false` if the letter is missing or not discarded.
+/// Undoes [`discard`] or a cancellation. Returns `false` if the letter is missing or not discarded.
+///
+/// `changes` are the SQL assignments that give the letter its new state.
 pub(crate) async fn restore(
     store: &SeaOrm,
     number: u64,
     letter: &DeadLetter,
+    changes: Fragment,
 ) -> Result<bool, StoreError> {
     let recorded = subscriptions::read(store).await?;
     let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
@@ -229,7 +237,7 @@ pub(crate) async fn restore(
         .flat_map(|key| discard::undo(store, inbox, key))
         .collect();
     match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
-        Some(locked) => locked.set(sql!("state = 'dead'")).await,
+        Some(locked) => locked.update(changes).await,
         None => Ok(false),
     }
 }
@@ -280,11 +288,20 @@ pub(crate) async fn release(
     }
 }
 
+/// Keeps the errors of handled replays for the messages' histories. A failure of that must not keep the letters alive.
+pub(super) async fn keep_failures(store: &SeaOrm, replays: &[Replayed]) {
+    let numbers = Vec::from_iter(replays.iter().map(|replay| replay.number));
+    if let Err(error) = failures::copy_from_letters(store, &numbers).await {
+        tracing::debug!(%error, "the history of a replayed message lacks its failures");
+    }
+}
+
 /// Deletes a letter whose replay was handled.
 pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(), StoreError>> {
     Box::pin(async move {
         let store = &queue.store;
         let consumer = store.service.unqualify(&queue.name).unwrap_or(&queue.name);
+        keep_failures(store, &[replay]).await;
         let condition = format!("paced_by = 0 AND replays = {}", replay.count);
         if let Some(locked) =
             LockedLetter::begin(store, consumer, replay.number, &condition, vec![]).await?

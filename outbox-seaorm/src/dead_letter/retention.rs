@@ -10,7 +10,7 @@ use crate::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
     },
-    outbox::held,
+    outbox::{held, timer_names},
 };
 
 /// The time for which a discarded message can be restored, and for which the old payload of an edited message is kept.
@@ -34,7 +34,27 @@ pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
         "FROM {tables.held} WHERE {held::own(store)} AND reason IN ('discarded', 'superseded') \
          AND due_at < {expired_before(store)}"
     );
+    delete_names(store, &expired_events).await?;
     delete_in_pages(store, "id", &expired_events).await
+}
+
+/// Deletes the names that still lead to the cancelled timers among `expired`.
+async fn delete_names(store: &SeaOrm, expired: &Fragment) -> Result<(), StoreError> {
+    let select = sql!("SELECT id, target, timer_name {expired} AND timer_name IS NOT NULL");
+    let deletions = store.fetch(PRUNE, store.statement(select), |row| {
+        let key = timer_names::key(
+            store.service.name(),
+            &row.get::<String>("target")?,
+            &row.get::<String>("timer_name")?,
+        );
+        Ok((key, row.get("id")?))
+    });
+    for (key, id) in deletions.await? {
+        store
+            .execute(PRUNE, timer_names::delete(store, key, id))
+            .await?;
+    }
+    Ok(())
 }
 
 /// Deletes the rows that the clause `FROM .. WHERE ..` selects. `id` is the primary key of their table.

@@ -7,6 +7,7 @@ pub(crate) mod cancel;
 pub(crate) mod checkpoint;
 mod coalesce;
 pub(crate) mod discard;
+pub(crate) mod failures;
 mod handler_commit;
 mod letter;
 mod look_up;

@@ -409,6 +409,16 @@ impl InboxStore for SeaOrm {
         attempt_log::note_retry(self, consumer, id, note).await
     }
 
+    async fn note_failures(
+        &self,
+        inbox: &str,
+        message: MessageKey,
+        attempts: u32,
+        error: &str,
+    ) -> Result<(), StoreError> {
+        super::failures::note(self, inbox, message, attempts, error).await
+    }
+
     async fn clear(&self, consumer: &str, id: Uuid, own: Option<Uuid>) -> Result<(), StoreError> {
         attempt_log::clear(self, consumer, id, own).await
     }

@@ -1,77 +1,39 @@
-//! Reads the status of one message from the timers, the attempt log, the dead letters, the inbox and `outbox_job`.
+//! Reads the status of one message in all consumers of its service.
 
 use std::{collections::BTreeMap, fmt, time::SystemTime};
 
-use outbox_core::{broker::DeadReason, error::StoreError, store::in_source};
-use sea_orm::DbErr;
-use serde::{Serialize, de::DeserializeOwned};
+use outbox_core::{
+    error::StoreError,
+    store::{ConsumerDescription, in_source},
+};
+use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use super::{
+    places::{self, BacklogEntry, EventRow},
+    records::{MessageCopy, MessageIds, Records},
+    rows::READ,
+    state::MessageState,
+};
 use crate::{
     SeaOrm,
-    db::{
-        dialect::{Fragment, sql},
-        index_scan::unindexed,
-        rows::SqlRow,
-        tenant::{and_fits, differs_in},
-    },
-    inbox::{checkpoint::CHECKPOINT, discard::can_yield, replaced::REPLACED},
-    outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
+    db::{dialect::sql, index_scan::unindexed, tenant::and_fits},
+    inbox::checkpoint::CHECKPOINT,
 };
-
-const READ: &str = "read the status of a message";
-
-/// The state of a message in one consumer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-pub enum JobState {
-    /// The event was published with a delay, which has not passed.
-    Scheduled,
-    /// outbox has no record of the message. The message waits, or runs in a handler with a transaction. Or the id is
-    /// wrong, the consumer does not take the message, or the inbox has forgotten it.
-    #[default]
-    Pending,
-    /// A handler without a transaction runs the message.
-    Running,
-    /// An attempt has failed, and another one follows.
-    Retrying,
-    /// The handler has succeeded.
-    Done,
-    /// A newer message of the key has [replaced](outbox_core::Consumer::latest_per_key) the message.
-    Replaced,
-    /// The message is a dead letter.
-    Dead,
-    /// The message was cancelled, or an operator has discarded it. It commits no further effect.
-    Cancelled,
-}
-
-impl JobState {
-    /// Reads the columns `is_done` and `is_replaced`, which a query has computed from a row of the inbox.
-    pub(crate) fn of_inbox_row(row: SqlRow<'_>) -> Result<Self, DbErr> {
-        Ok(if row.get("is_done")? {
-            Self::Done
-        } else if row.get("is_replaced")? {
-            Self::Replaced
-        } else {
-            Self::Cancelled
-        })
-    }
-}
 
 /// What outbox knows about a message in one consumer.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobStatus {
     /// The message's state.
-    pub state: JobState,
-    /// The number of failures that count as attempts. It is 0 once the message is done or cancelled.
+    pub state: MessageState,
+    /// The number of failures that count as attempts. It is 0 once the message is handled or cancelled.
     pub attempts: u32,
     /// The last error of a running, retrying or dead message.
     pub last_error: Option<String>,
     /// The time at which a scheduled or retrying message is due, by the database's clock.
     pub due_at: Option<SystemTime>,
-    /// Whether the message's cancellation was requested. A message that was done before stays done.
+    /// Whether the message's cancellation was requested. A message that was handled before stays handled.
     pub is_cancellation_requested: bool,
     /// The JSON of the last committed checkpoint.
     checkpoint: Option<Vec<u8>>,
@@ -79,7 +41,7 @@ pub struct JobStatus {
 
 impl JobStatus {
     /// Returns the job's last committed [checkpoint](outbox_core::Context::save_checkpoint), which shows its progress.
-    /// `None` before the first checkpoint, and after the job is done or cancelled.
+    /// `None` before the first checkpoint, and after the job is handled or cancelled.
     ///
     /// # Errors
     ///
@@ -114,8 +76,8 @@ pub struct MessageStatus {
 }
 
 impl MessageStatus {
-    /// Returns the status in the consumer with this name. An unknown name has the status of a consumer that has not got
-    /// the message yet.
+    /// Returns the status in the consumer with this name. A consumer without a record of the message has the status of the
+    /// event in the outbox, or else [`Unknown`](MessageState::Unknown).
     #[must_use]
     pub fn of(&self, consumer: &str) -> &JobStatus {
         self.consumers.get(consumer).unwrap_or(&self.elsewhere)
@@ -128,242 +90,159 @@ impl MessageStatus {
             .map(|(name, status)| (name.as_str(), status))
     }
 
-    /// Returns the status to change for a row with this column `consumer`. `None` for a consumer of another service.
-    fn entry(&mut self, store: &SeaOrm, qualified: &str) -> Option<&mut JobStatus> {
-        let name = store.service.unqualify(qualified)?;
-        if name == ALL_CONSUMERS {
-            return Some(&mut self.elsewhere);
-        }
-        let unrecorded = || JobStatus {
-            is_cancellation_requested: self.elsewhere.is_cancellation_requested,
-            ..JobStatus::default()
-        };
-        Some(
-            self.consumers
-                .entry(name.to_owned())
-                .or_insert_with(unrecorded),
-        )
+    /// Returns the state of the event in the outbox or in the broker, apart from any consumer.
+    pub(crate) const fn outside_consumers(&self) -> MessageState {
+        self.elsewhere.state
     }
 }
 
-/// Reads the status of the message `id`. `source` is that of the service's own events. The rows of another tenant than `tenant` are
-/// left out.
-///
-/// The tables are read in the order of a message's life, and each later one overrides the state. So a message that moves on
-/// meanwhile is not missed.
+/// What the reader of a status knows of the message.
+pub(crate) struct StatusQuery<'a> {
+    pub(crate) id: Uuid,
+    /// The `source` of the service's own events.
+    pub(crate) source: &'a str,
+    /// The rows of other tenants are left out.
+    pub(crate) tenant: Option<Uuid>,
+    /// The message's subject, if the reader has found the message in a stream of the broker.
+    pub(crate) subject_in_stream: Option<&'a str>,
+    /// The backlogs in which the reader has found the message.
+    pub(crate) backlogs: Vec<BacklogEntry>,
+}
+
+/// Reads the status of a message. The places are read in the order of its path, so that a message that moves on is not missed.
 pub(crate) async fn read(
     store: &SeaOrm,
-    source: &str,
-    id: Uuid,
-    tenant: Option<Uuid>,
+    query: StatusQuery<'_>,
 ) -> Result<MessageStatus, StoreError> {
-    let mut status = MessageStatus::default();
-    let rows = job_rows(store, id, tenant).await?;
-    let republished = rows.iter().filter(|row| row.kind == REPUBLISHED);
-    let republished = republished.max_by_key(|row| row.attempt_id);
-    // A message that follows a cancellation inherits nothing from the cancelled one.
-    let followed = republished.map(|row| row.attempt_id);
-    let own_attempt_id = republished.and_then(|row| row.owner);
-    let mut attempt_ids = vec![own_attempt_id.unwrap_or_else(|| in_source(source, id))];
-    for row in rows {
-        let is_outdated = match row.kind.as_str() {
-            CHECKPOINT => own_attempt_id.is_some_and(|own| own != row.attempt_id),
-            _ => followed.is_some_and(|followed| row.attempt_id <= followed),
-        };
-        match status.entry(store, &row.consumer).filter(|_| !is_outdated) {
-            Some(job) if row.kind == CHECKPOINT => {
-                job.checkpoint = row.progress;
-                attempt_ids.push(row.attempt_id);
-            }
-            Some(job) if row.kind == MARK => job.is_cancellation_requested = true,
-            Some(job) => job.state = JobState::Cancelled,
-            None => {}
-        }
+    let StatusQuery {
+        id,
+        source,
+        tenant,
+        subject_in_stream,
+        mut backlogs,
+    } = query;
+    let events = places::of_event(store, id, tenant).await?;
+    backlogs.extend(places::in_queues(store, id, tenant).await?);
+    let log_ids = backlogs
+        .iter()
+        .map(|entry| entry.log_id)
+        .chain([Some(in_source(source, id))]);
+    let records = Records::read(
+        store,
+        log_ids.map(|log_id| MessageIds { id, log_id }).collect(),
+        tenant,
+    )
+    .await?;
+    let checkpoints = checkpoints(store, id, tenant).await?;
+
+    let event = events.iter().min_by_key(|event| event.state);
+    if let Some(event) =
+        event.filter(|event| event.state == MessageState::Published && subject_in_stream.is_none())
+    {
+        backlogs.extend(receivers(&records, event));
     }
-    add_timer(store, id, tenant, &mut status).await?;
-    add_attempts(store, id, tenant, &attempt_ids, &mut status).await?;
-    let with_reused_id = add_letters(store, id, tenant, &mut status).await?;
-    for row in inbox_rows(store, id, tenant).await? {
-        let Some(job) = status.entry(store, &row.consumer) else {
-            continue;
+    let subject = subject_in_stream.or(event.map(|event| &*event.subject));
+    let in_stream = subject_in_stream.map(|_| MessageState::Published);
+    let in_outbox = event
+        .map(|event| event.state)
+        .or(in_stream)
+        .unwrap_or_default();
+
+    let status_in = |consumer: Option<&str>| {
+        let copy = MessageCopy {
+            id,
+            consumer,
+            subject,
         };
-        let has_yielded = row.can_yield && followed.is_some() && !job.is_cancellation_requested;
-        // The row is that of an earlier message with this id.
-        if !has_yielded && !with_reused_id.contains(&row.consumer) {
-            *job = JobStatus {
-                state: row.state,
-                is_cancellation_requested: job.is_cancellation_requested,
-                ..JobStatus::default()
-            };
-        }
-    }
-    Ok(status)
-}
-
-/// Returns the service's rows of `outbox_job` for the message `id`.
-async fn job_rows(
-    store: &SeaOrm,
-    id: Uuid,
-    tenant: Option<Uuid>,
-) -> Result<Vec<JobRow>, StoreError> {
-    let and_own = and_fits("job_tenant", tenant);
-    let select = sql!(
-        "SELECT consumer, kind, attempt_id, owner, progress FROM {store.tables().job} WHERE message_id = ${id}{and_own}"
-    );
-    let rows = store.fetch(READ, store.statement(select), |row| {
-        Ok(JobRow {
-            consumer: row.get("consumer")?,
-            kind: row.get("kind")?,
-            attempt_id: row.get("attempt_id")?,
-            owner: row.get("owner")?,
-            progress: row.get("progress")?,
-        })
-    });
-    let mut rows = rows.await?;
-    rows.retain(|row| store.service.unqualify(&row.consumer).is_some());
-    // The rows for all consumers come first, because `*` precedes each letter of a name.
-    rows.sort_by(|one, other| one.consumer.cmp(&other.consumer));
-    Ok(rows)
-}
-
-struct JobRow {
-    consumer: String,
-    kind: String,
-    attempt_id: Uuid,
-    owner: Option<Uuid>,
-    progress: Option<Vec<u8>>,
-}
-
-async fn add_timer(
-    store: &SeaOrm,
-    id: Uuid,
-    tenant: Option<Uuid>,
-    status: &mut MessageStatus,
-) -> Result<(), StoreError> {
-    let due_at = store.micros("due_at");
-    let is_own = store.service.owns("service");
-    let select = sql!(
-        "SELECT {due_at} AS due, headers FROM {store.tables().held} WHERE message_id = ${id} AND reason = 'scheduled' AND {is_own}"
-    );
-    let timers = store.fetch(READ, store.statement(select), |row| {
-        let is_own = tenant.is_none() || !differs_in(&row.get::<String>("headers")?, tenant);
-        is_own.then(|| row.get("due")).transpose()
-    });
-    if let Some(due_at) = timers.await?.into_iter().flatten().next() {
-        status.elsewhere.state = JobState::Scheduled;
-        status.elsewhere.due_at = Some(due_at);
-    }
-    Ok(())
-}
-
-/// The attempt log has a message's own id only after a failure. So a running message is found by `attempt_ids`.
-async fn add_attempts(
-    store: &SeaOrm,
-    id: Uuid,
-    tenant: Option<Uuid>,
-    attempt_ids: &[Uuid],
-    status: &mut MessageStatus,
-) -> Result<(), StoreError> {
-    let due_at = store.micros("next_attempt_at");
-    let from_log = sql!(
-        "SELECT consumer, attempts, last_error, {due_at} AS due, \
-         CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS is_running FROM {store.tables().attempt}"
-    );
-    let and_own = and_fits("attempt_tenant", tenant);
-    let select = sql!(
-        "{from_log} WHERE message_id IN ({Fragment::list(attempt_ids)}){and_own} UNION ALL {from_log} WHERE event_id = ${id}{and_own}"
-    );
-    let rows = store.fetch(READ, store.statement(select), |row| {
-        let last_error: Option<String> = row.get("last_error")?;
-        let state = match last_error {
-            _ if row.get("is_running")? => JobState::Running,
-            Some(_) => JobState::Retrying,
-            None => JobState::Pending,
-        };
-        let found = JobStatus {
+        let own = backlogs
+            .iter()
+            .filter(|entry| Some(&*entry.consumer) == consumer);
+        let place = own.map(|entry| entry.state).min().unwrap_or(in_outbox);
+        let state = records.state(copy, place);
+        let of_event =
+            event.filter(|event| event.state == state && state < MessageState::Discarded);
+        let failures = records
+            .failures(copy, state)
+            .or(of_event.map(|event| &event.failures));
+        let failures = failures.cloned().unwrap_or_default();
+        let checkpoint = checkpoints.iter().find(|row| {
+            records.inboxes(copy).contains(&&*row.inbox) && records.owns_checkpoint(id, row.log_id)
+        });
+        let has_ended = (MessageState::Discarded..=MessageState::Replaced).contains(&state);
+        JobStatus {
             state,
-            attempts: row.get("attempts")?,
-            last_error,
-            due_at: row.get("due")?,
-            ..JobStatus::default()
-        };
-        Ok((row.get("consumer")?, found))
-    });
-    override_with(store, status, rows.await?);
-    Ok(())
+            attempts: failures.attempts,
+            last_error: failures.last_error,
+            due_at: failures.due_at,
+            is_cancellation_requested: records.is_cancellation_requested(copy),
+            checkpoint: checkpoint
+                .filter(|_| !has_ended)
+                .and_then(|row| row.json.clone()),
+        }
+    };
+
+    let mut names = records.consumers(id, subject);
+    names.extend(backlogs.iter().map(|entry| &*entry.consumer));
+    Ok(MessageStatus {
+        elsewhere: status_in(None),
+        consumers: names
+            .into_iter()
+            .map(|name| (name.to_owned(), status_in(Some(name))))
+            .collect(),
+    })
 }
 
-/// Returns the consumers in which the letter has reused the id of a handled message.
-async fn add_letters(
+/// Returns the consumers that get a confirmed event, and that will record its end under its id.
+fn receivers(records: &Records, event: &EventRow) -> Vec<BacklogEntry> {
+    let described = records
+        .processes
+        .iter()
+        .flat_map(|process| &process.description.consumers);
+    let latest = BTreeMap::from_iter(described.map(|consumer| (&consumer.name, consumer)));
+    let will_record = |consumer: &&ConsumerDescription| {
+        let handler = consumer.handler(&event.event_type, &event.subject);
+        consumer.receives(&event.event_type, &event.subject)
+            && !consumer.without_inbox
+            && handler.is_some_and(|handler| !handler.computes_ids)
+    };
+    let entry = |consumer: &ConsumerDescription| BacklogEntry {
+        consumer: consumer.name.clone(),
+        state: MessageState::Waiting,
+        log_id: None,
+    };
+    latest
+        .into_values()
+        .filter(will_record)
+        .map(entry)
+        .collect()
+}
+
+struct CheckpointRow {
+    inbox: String,
+    log_id: Uuid,
+    json: Option<Vec<u8>>,
+}
+
+async fn checkpoints(
     store: &SeaOrm,
     id: Uuid,
     tenant: Option<Uuid>,
-    status: &mut MessageStatus,
-) -> Result<Vec<String>, StoreError> {
-    let mut with_reused_id = Vec::new();
-    // A replaying letter is pending, or has the state of its attempts.
-    let is_dead = unindexed(&sql!("state = 'dead'"));
+) -> Result<Vec<CheckpointRow>, StoreError> {
+    let and_own = and_fits("job_tenant", tenant);
+    let is_checkpoint = unindexed(&sql!("kind = '{CHECKPOINT}'"));
     let select = sql!(
-        "SELECT consumer, reason, attempts, error, headers FROM {store.tables().dead_letter} \
-         WHERE message_id BETWEEN ${id} AND ${id} AND {is_dead} ORDER BY message_id"
+        "SELECT consumer, attempt_id, progress FROM {store.tables().job} WHERE message_id = ${id} AND {is_checkpoint}{and_own}"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
-        if tenant.is_some() && differs_in(&row.get::<String>("headers")?, tenant) {
+        let qualified: String = row.get("consumer")?;
+        let Some(inbox) = store.service.unqualify(&qualified) else {
             return Ok(None);
-        }
-        if row.get::<String>("reason")? == DeadReason::ReusedId.as_str() {
-            with_reused_id.push(row.get("consumer")?);
-        }
-        let found = JobStatus {
-            state: JobState::Dead,
-            attempts: row.get("attempts")?,
-            last_error: row.get("error")?,
-            ..JobStatus::default()
         };
-        Ok(Some((row.get("consumer")?, found)))
+        Ok(Some(CheckpointRow {
+            inbox: inbox.to_owned(),
+            log_id: row.get("attempt_id")?,
+            json: row.get("progress")?,
+        }))
     });
-    override_with(store, status, rows.await?.into_iter().flatten().collect());
-    Ok(with_reused_id)
-}
-
-struct EndedMessage {
-    consumer: String,
-    state: JobState,
-    /// The message has had no effect, so a later one with its id can take its row.
-    can_yield: bool,
-}
-
-async fn inbox_rows(
-    store: &SeaOrm,
-    id: Uuid,
-    tenant: Option<Uuid>,
-) -> Result<Vec<EndedMessage>, StoreError> {
-    let and_own = and_fits("inbox_tenant", tenant);
-    let select = sql!(
-        "SELECT consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_done, \
-         CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-         CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield \
-         FROM {store.tables().inbox} WHERE message_id = ${id}{and_own} AND (unfinished = 0 OR discarded <> 0)"
-    );
-    let rows = store.fetch(READ, store.statement(select), |row| {
-        Ok(EndedMessage {
-            consumer: row.get("consumer")?,
-            state: JobState::of_inbox_row(row)?,
-            can_yield: row.get("can_yield")?,
-        })
-    });
-    rows.await
-}
-
-/// Replaces the state, the attempts, the error and the due time in each consumer of `found`.
-fn override_with(store: &SeaOrm, status: &mut MessageStatus, found: Vec<(String, JobStatus)>) {
-    for (consumer, found) in found {
-        if let Some(job) = status.entry(store, &consumer) {
-            *job = JobStatus {
-                is_cancellation_requested: job.is_cancellation_requested,
-                checkpoint: job.checkpoint.take(),
-                ..found
-            };
-        }
-    }
+    Ok(rows.await?.into_iter().flatten().collect())
 }

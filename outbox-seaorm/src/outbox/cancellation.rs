@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use outbox_core::{
     error::StoreError,
-    store::{Cancellation, MessageKey, OutboxRecord, SqlStatement},
-    wire::AFTER_CANCELLATION,
+    store::{Cancellation, MessageKey, OutboxRecord, OutboxRow, SqlStatement},
+    wire::{self, AFTER_CANCELLATION},
 };
 use sea_orm::Statement;
 use uuid::Uuid;
@@ -240,6 +240,31 @@ fn columns(
         ids.iter().map(|_| tenant),
     ));
     columns
+}
+
+/// Deletes the record that the timer `row` was cancelled, unless a later message with its id follows that record.
+pub(crate) async fn forget_timer(store: &Db, row: &OutboxRow) -> Result<(), StoreError> {
+    const FORGET: &str = "restore a cancelled timer";
+    let tenant = wire::stated_tenant_of_row(&row.headers)
+        .as_deref()
+        .map(outbox_core::tenant::id);
+    let latest = async |kind| {
+        let select = latest_query(store, "attempt_id", &sql!("${row.id}"), tenant, &[kind]);
+        store
+            .fetch_one(FORGET, store.statement(select), |row| {
+                row.get::<Uuid>("attempt_id")
+            })
+            .await
+    };
+    let cancellation = latest(TIMER).await?;
+    if cancellation > latest(REPUBLISHED).await? {
+        let delete = sql!(
+            "DELETE FROM {store.tables().job} WHERE message_id = ${row.id} AND consumer = ${store.service.qualify(ALL_CONSUMERS)} \
+             AND kind = '{TIMER}' AND attempt_id = ${cancellation}"
+        );
+        store.execute(FORGET, store.statement(delete)).await?;
+    }
+    Ok(())
 }
 
 /// Returns the DELETE of the marks that operators have written for one consumer.

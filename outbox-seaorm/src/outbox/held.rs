@@ -160,6 +160,28 @@ pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, Stor
     store.fetch_one(LIST, statement, rows::held).await
 }
 
+/// Returns the due times of those of the service's events `ids` that are scheduled.
+#[cfg(feature = "sagas")]
+pub(crate) async fn due_times(
+    store: &SeaOrm,
+    ids: &[uuid::Uuid],
+) -> Result<std::collections::HashMap<uuid::Uuid, std::time::SystemTime>, StoreError> {
+    let due_at = store.micros("due_at");
+    let is_own = store.service.owns("service");
+    let mut times = Vec::new();
+    for page in ids.chunks(PAGE) {
+        let select = sql!(
+            "SELECT message_id, {due_at} AS due FROM {store.tables().held} \
+             WHERE message_id IN ({Fragment::list(padded(page))}) AND reason = 'scheduled' AND {is_own}"
+        );
+        let rows = store.fetch(LIST, store.statement(select), |row| {
+            Ok((row.get("message_id")?, row.get("due")?))
+        });
+        times.extend(rows.await?);
+    }
+    Ok(times.into_iter().collect())
+}
+
 /// Returns the ids of up to `limit` dead events of the service that block their keys, the oldest first. The query can
 /// read all dead events.
 pub(crate) async fn dead_blockers(store: &SeaOrm, limit: u32) -> Result<Vec<i64>, StoreError> {

@@ -174,6 +174,10 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
     let key_or_null = |key: &str| format!("NULLIF({}, '')", dialect.ordering_key(key));
     let mut columns = vec![
         Column::new("id", Items::Ids(ids.collect())),
+        Column::new(
+            "request_message",
+            Items::Ids(requests.iter().map(|request| request.record.id).collect()),
+        ),
         Column::constant("service", store.service.literal()),
         Column::new(
             "name",

@@ -54,7 +54,7 @@ pub(crate) fn held(row: SqlRow<'_>) -> Result<HeldRow, DbErr> {
 
 /// Reads the column `reason`. An unknown reason was written by a newer release of outbox. Such a row counts as dead, so
 /// that the relay leaves it where it is.
-pub(super) fn reason(row: SqlRow<'_>) -> Result<HeldReason, DbErr> {
+pub(crate) fn reason(row: SqlRow<'_>) -> Result<HeldReason, DbErr> {
     let reason: String = row.get("reason")?;
     Ok(reason.parse().unwrap_or(HeldReason::Dead))
 }

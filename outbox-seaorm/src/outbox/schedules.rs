@@ -181,6 +181,16 @@ pub(crate) async fn skip_period(store: &SeaOrm, timer: &HeldRow) -> Result<(), S
         .map(drop)
 }
 
+/// Returns the statement that undoes [`skip_period`], if `timer` is a period. It changes no row if the schedule has moved on.
+pub(crate) fn unskip_period(store: &SeaOrm, timer: &HeldRow) -> Option<Statement> {
+    let name = of_timer(timer)?;
+    let is_own = store.service.owns("service");
+    Some(store.statement(sql!(
+        "UPDATE {store.tables().schedule} SET state = '{state(PeriodState::Set)}' WHERE {is_own} AND name = ${name} \
+         AND period_at = {store.timestamp(timer.row.occurred_at)} AND state = '{state(PeriodState::Spent)}'"
+    )))
+}
+
 fn record_run(store: &SeaOrm, name: &str, at: &Fragment) -> Statement {
     let is_own = store.service.owns("service");
     store.statement(sql!(

@@ -85,6 +85,8 @@ pub(super) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), Store
 pub(crate) enum Statuses {
     /// The processes of this service have their status. The others have an empty one.
     OfOwnService,
+    /// Only those processes of this service have their status whose status has this id.
+    Naming(Uuid),
     Omitted,
 }
 
@@ -93,6 +95,10 @@ pub(crate) async fn list(store: &SeaOrm, statuses: Statuses) -> Result<Vec<Proce
     let status = match statuses {
         Statuses::OfOwnService => format!(
             "CASE WHEN {} THEN status END",
+            store.service.owns("service")
+        ),
+        Statuses::Naming(id) => format!(
+            "CASE WHEN {} AND status LIKE '%{id}%' THEN status END",
             store.service.owns("service")
         ),
         // `NULLIF('', '')` is a NULL of the type text. A bare `NULL` would have no type.

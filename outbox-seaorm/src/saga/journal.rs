@@ -11,6 +11,8 @@ use outbox_core::{broker::StreamPosition, internal::announcement_type, serde_tim
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::job::MessageState;
+
 /// The most messages that a journal lists. Each message of a saga reads and writes the whole journal.
 const KEPT_MESSAGES: usize = 50;
 
@@ -116,9 +118,21 @@ pub struct Deadline {
     /// The time for which the handler has set the deadline, by the database's clock.
     #[serde(with = "serde_time")]
     pub due_at: SystemTime,
+    /// The state of the delayed event. An operator can have cancelled it, or published it early.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MessageState>,
 }
 
 impl Deadline {
+    /// Returns whether an operator has cancelled the delayed event, so that the deadline does not come.
+    #[must_use]
+    pub const fn is_cancelled(&self) -> bool {
+        matches!(
+            self.state,
+            Some(MessageState::Cancelled | MessageState::Discarded | MessageState::Erased)
+        )
+    }
+
     /// `due_at` is at most this far in the future, so that it can be computed and written as a date.
     pub(super) const LONGEST: Duration = Duration::from_hours(100 * 365 * 24);
 }

@@ -114,7 +114,11 @@ impl SagaSummary {
     /// a deadline continues only with a message.
     #[must_use]
     pub fn next_deadline(&self) -> Option<SystemTime> {
-        self.deadlines.iter().map(|deadline| deadline.due_at).min()
+        let coming = self
+            .deadlines
+            .iter()
+            .filter(|deadline| !deadline.is_cancelled());
+        coming.map(|deadline| deadline.due_at).min()
     }
 }
 

@@ -239,6 +239,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
                 message_id: publish(call.context(), call.tx()?, options).await?,
                 event_type: event_type.to_owned(),
                 due_at: self.now + delay.min(Deadline::LONGEST),
+                state: None,
             });
         }
         Ok(())

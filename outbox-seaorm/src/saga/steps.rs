@@ -139,6 +139,8 @@ pub struct OpenSteps {
     /// When the saga has sent the oldest of them, by the database's clock.
     #[serde(with = "serde_time")]
     pub since: SystemTime,
+    /// The message of the oldest step. `None` if release 0.1 has sent it.
+    pub oldest: Option<Uuid>,
 }
 
 /// Counts the open steps of a run.
@@ -153,9 +155,21 @@ pub(super) async fn open_of(store: &SeaOrm, run: Uuid) -> Result<Vec<OpenSteps>,
             event_type: row.get("event_type")?,
             count: row.get("steps")?,
             since: row.get("since")?,
+            oldest: None,
         })
     });
-    open.await
+    let mut open = open.await?;
+    for steps in &mut open {
+        let select = sql!(
+            "SELECT request_message FROM {store.tables().saga} \
+             WHERE run = ${run} AND status = '{AWAITED}' AND event_type = ${steps.event_type} ORDER BY started_at, request_message LIMIT 1"
+        );
+        let oldest = store.fetch_one(READ, store.statement(select), |row| {
+            row.get("request_message")
+        });
+        steps.oldest = oldest.await?.flatten();
+    }
+    Ok(open)
 }
 
 /// Returns the saga of `service` that waits for the step with this message id.

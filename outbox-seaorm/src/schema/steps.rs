@@ -37,15 +37,21 @@ pub(super) fn all<'a>(
         };
         add_step(1, create(dialect, tables, &definition));
         add_step(1, record_version(dialect, tables, table, 1));
-        for upgrade in upgrades
-            .iter()
-            .filter(|upgrade| upgrade.table == table.kind)
-        {
-            let version = upgrade.version;
-            for change in upgrade.changes {
-                add_step(version, change.sql(dialect, tables, table));
+        let own = Vec::from_iter(
+            upgrades
+                .iter()
+                .filter(|upgrade| upgrade.table == table.kind),
+        );
+        // A version is recorded after all of its changes, because an interrupted migration continues at the next version.
+        for upgrades in own.chunk_by(|one, other| one.version == other.version) {
+            for upgrade in upgrades {
+                for change in upgrade.changes {
+                    add_step(upgrade.version, change.sql(dialect, tables, table));
+                }
             }
-            add_step(version, record_version(dialect, tables, table, version));
+            if let Some(Upgrade { version, .. }) = upgrades.last() {
+                add_step(*version, record_version(dialect, tables, table, *version));
+            }
         }
     }
     steps

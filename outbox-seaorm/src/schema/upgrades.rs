@@ -28,6 +28,9 @@ pub(crate) const UPGRADES: &[Upgrade] = &[
     EXEMPT_SUBJECTS,
     REWINDS,
     SOURCE_POSITIONS,
+    PAST_FAILURES,
+    CANCELLED_TIMERS,
+    STEP_MESSAGES,
     tenant_of("outbox_inbox", &[tenant_column("inbox_tenant")]),
     tenant_of("outbox_attempt", &[tenant_column("attempt_tenant")]),
     tenant_of("outbox_job", &[tenant_column("job_tenant")]),
@@ -255,6 +258,50 @@ const SOURCE_POSITIONS: Upgrade = Upgrade {
         postgres: "TEXT",
         mysql: "MEDIUMTEXT",
         sqlite: "TEXT",
+    }],
+};
+
+/// The failures of a message before its success, for its history.
+const PAST_FAILURES: Upgrade = Upgrade {
+    table: "outbox_inbox",
+    version: 3,
+    changes: &[
+        Change::AddColumn {
+            name: "failed_attempts",
+            postgres: "BIGINT",
+            mysql: "BIGINT",
+            sqlite: "INTEGER",
+        },
+        Change::AddColumn {
+            name: "last_failure",
+            postgres: "TEXT",
+            mysql: "TEXT",
+            sqlite: "TEXT",
+        },
+    ],
+};
+
+/// The time at which a cancelled timer was due, for its restore.
+const CANCELLED_TIMERS: Upgrade = Upgrade {
+    table: "outbox_held",
+    version: 3,
+    changes: &[Change::AddColumn {
+        name: "scheduled_for",
+        postgres: "TIMESTAMPTZ(6)",
+        mysql: "DATETIME(6)",
+        sqlite: "INTEGER",
+    }],
+};
+
+/// The id of a request's message, for the link from a saga's open step.
+const STEP_MESSAGES: Upgrade = Upgrade {
+    table: "outbox_saga",
+    version: 3,
+    changes: &[Change::AddColumn {
+        name: "request_message",
+        postgres: "UUID",
+        mysql: "BINARY(16)",
+        sqlite: "BLOB",
     }],
 };
 

@@ -10,14 +10,11 @@ pub(crate) fn count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Returns a rough duration in one unit, such as `850 ms`, `12 s`, `3 min`, `2 h` or `5 d`.
+/// Returns a rough duration, such as `850 ms`, `12 s`, `3 min` or `2 h 59 min`.
 pub(crate) fn duration(duration: Duration) -> String {
-    match (duration.as_millis(), duration.as_secs()) {
-        (millis, 0) => format!("{millis} ms"),
-        (_, seconds @ ..120) => format!("{seconds} s"),
-        (_, seconds @ ..7200) => format!("{} min", seconds / 60),
-        (_, seconds @ ..172_800) => format!("{} h", seconds / 3600),
-        (_, seconds) => format!("{} d", seconds / 86_400),
+    match duration.as_secs() {
+        0 => format!("{} ms", duration.as_millis()),
+        _ => outbox_core::internal::rough(duration),
     }
 }
 

@@ -54,6 +54,11 @@ pub enum AccessError {
          `openssl rand -hex 16`"
     )]
     WeakToken,
+    /// Two operators have the same token, so the sign-in could not tell them apart.
+    #[error(
+        "two operators of the dashboard have the same token: create one for each with `openssl rand -hex 16`"
+    )]
+    SharedToken,
     /// The public URL is not the address of a web page.
     #[error(
         "the dashboard's public URL must have a scheme, a host and at most a path, such as \
@@ -92,8 +97,13 @@ impl Access {
     ///
     /// # Errors
     ///
-    /// The token has fewer than 32 characters, or consists of repetitions or sequences.
+    /// The token has fewer than 32 characters, consists of repetitions or sequences, or is that of another operator.
     pub fn and_token(mut self, name: &str, token: &str, role: Role) -> Result<Self, AccessError> {
+        // A token from a file ends with a line break, and the sign-in trims what is typed.
+        let token = token.trim();
+        if self.accounts.iter().any(|account| account.token == token) {
+            return Err(AccessError::SharedToken);
+        }
         if is_weak(token) {
             return Err(AccessError::WeakToken);
         }

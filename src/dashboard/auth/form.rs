@@ -9,14 +9,16 @@ use axum::{
 use maud::{Markup, html};
 
 use super::{access::Role, authenticator::Authenticated, session::secrets_match};
-use crate::dashboard::document::refusal;
+use crate::dashboard::document::{refusal, refusal_with};
 
 const CSRF_FIELD: &str = "csrf_token";
+
+type Fields = Vec<(String, String)>;
 
 /// A form that one of the operator's own pages has sent. The extractor refuses a form with a wrong CSRF token.
 pub(in crate::dashboard) struct VerifiedForm {
     pub(in crate::dashboard) user: Authenticated,
-    fields: Vec<(String, String)>,
+    fields: Fields,
 }
 
 impl VerifiedForm {
@@ -43,19 +45,48 @@ impl<S: Send + Sync> FromRequest<S> for VerifiedForm {
         let Some(user) = request.extensions().get::<Authenticated>().cloned() else {
             return Err(StatusCode::UNAUTHORIZED.into_response());
         };
-        let Form(fields) = Form::from_request(request, state)
+        let Form(fields): Form<Fields> = Form::from_request(request, state)
             .await
             .map_err(IntoResponse::into_response)?;
-        let form = Self { user, fields };
+        // Browsers send each line break as CR LF, which would change the lines of a payload that were not edited.
+        let fields = fields.into_iter().map(|(name, value)| match &*name {
+            "payload" => (name, value.replace("\r\n", "\n")),
+            _ => (name, value),
+        });
+        let form = Self {
+            user,
+            fields: fields.collect(),
+        };
         let sent = form.get(CSRF_FIELD).unwrap_or_default();
         let expected = form.user.csrf_token();
         if expected.is_some_and(|expected| !secrets_match(sent, &expected)) {
             let text = "This form belongs to another session, so nothing was changed. Load the page again, and repeat \
                         what you did.";
-            return Err(refusal(&form.user.urls, StatusCode::FORBIDDEN, text));
+            return Err(refusal_with(
+                &form.user.urls,
+                StatusCode::FORBIDDEN,
+                text,
+                &typed_texts(&form.fields),
+            ));
         }
         Ok(form)
     }
+}
+
+/// Renders what the operator has typed into the form of a refused `request`, so that it can be copied.
+pub(super) async fn typed_into(request: Request) -> Markup {
+    let is_form = !request.method().is_safe();
+    match Form::<Fields>::from_request(request, &()).await {
+        Ok(Form(fields)) if is_form => typed_texts(&fields),
+        _ => html! {},
+    }
+}
+
+fn typed_texts(fields: &Fields) -> Markup {
+    let typed = fields
+        .iter()
+        .filter(|(name, value)| matches!(&**name, "payload" | "reason") && !value.is_empty());
+    html! { @for (name, value) in typed { p { "The " (name) " that you have typed:" } pre.error { (value.replace("\r\n", "\n")) } } }
 }
 
 /// Renders the hidden field with the CSRF token that [`VerifiedForm`] checks.

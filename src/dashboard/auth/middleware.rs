@@ -9,16 +9,20 @@ use axum::{
         header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS},
     },
     middleware::Next,
-    response::Response,
+    response::{IntoResponse, Response},
 };
 
 use super::{
     authenticator::Authenticator,
+    form::typed_into,
     origin::{self, BrowserConnection},
     sign_in::{self, Client},
     sign_outs::SessionRecord,
 };
-use crate::dashboard::{document::refusal, urls::Urls};
+use crate::dashboard::{
+    document::{explain_rejection, refusal, refusal_with},
+    urls::Urls,
+};
 
 const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (
@@ -45,7 +49,12 @@ pub(in crate::dashboard) async fn protect(
     let public_url = auth.access.public_url.as_ref();
     let urls = Urls::new(public_url, &original, request.uri());
     let address = origin::client(&request, public_url);
-    let mut response = admit(&auth, urls, address, request, next).await;
+    // PostgreSQL takes no text with a NUL character.
+    let response = match request.uri().query() {
+        Some(query) if query.contains("%00") => StatusCode::BAD_REQUEST.into_response(),
+        _ => admit(&auth, urls.clone(), address, request, next).await,
+    };
+    let mut response = explain_rejection(&urls, response).await;
     for (name, value) in SECURITY_HEADERS {
         let value = HeaderValue::from_static(value);
         response.headers_mut().insert(name, value);
@@ -88,7 +97,7 @@ async fn admit(
         let record = if is_safe {
             sign_outs.look_up_briefly(session.id).await
         } else {
-            sign_outs.look_up(session.id).await
+            sign_outs.look_up_for_form(session.id).await
         };
         match record {
             SessionRecord::SignedOut => {
@@ -98,7 +107,12 @@ async fn admit(
             // Only a form changes something or shows a payload.
             SessionRecord::Unknown if !is_safe => {
                 let text = "The database cannot be read, so your session cannot be checked. Nothing was changed.";
-                return refusal(&urls, StatusCode::SERVICE_UNAVAILABLE, text);
+                return refusal_with(
+                    &urls,
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    text,
+                    &typed_into(request).await,
+                );
             }
             SessionRecord::Active | SessionRecord::Unknown => {}
         }
@@ -107,7 +121,8 @@ async fn admit(
         // After the sign-in, the browser is redirected to `wanted` with a `GET`. The address of a `POST` does not
         // answer a `GET`, so a refused `POST` leads to the overview instead.
         let wanted = if is_safe { urls.current() } else { "/" };
-        return sign_in::required(auth, &urls, wanted, request.headers());
+        let headers = request.headers().clone();
+        return sign_in::required(auth, &urls, wanted, &headers, &typed_into(request).await);
     };
     request.extensions_mut().insert(user);
     next.run(request).await

@@ -8,7 +8,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header::SET_COOKIE},
     response::{IntoResponse, Redirect, Response},
 };
-use maud::html;
+use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
@@ -18,7 +18,7 @@ use super::{
     session::{LIFETIME, SignedSession},
 };
 use crate::dashboard::{
-    document::{refusal, simple_page},
+    document::{refusal_with, simple_page},
     text::prose,
     urls::Urls,
 };
@@ -53,7 +53,13 @@ pub(in crate::dashboard) async fn with_token(
 ) -> Response {
     match auth.sign_in(token.trim(), client.address).await {
         Some(session) => signed_in(&client, &session, &next),
-        None => page(&auth, &client.urls, &next, Some("This token is wrong.")),
+        None => page(
+            &auth,
+            &client.urls,
+            &next,
+            Some("This token is wrong."),
+            &html! {},
+        ),
     }
 }
 
@@ -72,7 +78,7 @@ pub(in crate::dashboard) async fn with_link(
     {
         return signed_in(&client, &session, "/");
     }
-    page(&auth, &client.urls, "/", None)
+    page(&auth, &client.urls, "/", None, &html! {})
 }
 
 pub(in crate::dashboard) async fn sign_out(
@@ -87,26 +93,28 @@ pub(in crate::dashboard) async fn sign_out(
                 .record(session.id, form.user.operator.name.clone())
                 .await
         {
-            return without_cookie(urls, page(&auth, urls, "/", Some(NOT_RECORDED)));
+            return without_cookie(urls, page(&auth, urls, "/", Some(NOT_RECORDED), &html! {}));
         }
     }
     without_cookie(urls, Redirect::to(&urls.to("/")).into_response())
 }
 
 /// Answers a request that has no valid session with the sign-in page. `wanted` is the page to open afterwards.
+/// `typed` shows the texts of a refused form.
 pub(super) fn required(
     auth: &Authenticator,
     urls: &Urls,
     wanted: &str,
     headers: &HeaderMap,
+    typed: &Markup,
 ) -> Response {
     if session_of(headers).is_none() {
-        return page(auth, urls, wanted, None);
+        return page(auth, urls, wanted, None, typed);
     }
     // The refused cookie is removed. Otherwise a page that is still open would send the cookie with each reload, and
     // each request would count as a wrong guess, which delays the sign-ins of all operators.
     let ended = Some("Your session has ended.");
-    without_cookie(urls, page(auth, urls, wanted, ended))
+    without_cookie(urls, page(auth, urls, wanted, ended, typed))
 }
 
 fn signed_in(client: &Client, session: &SignedSession, next: &str) -> Response {
@@ -123,13 +131,19 @@ fn without_cookie(urls: &Urls, response: Response) -> Response {
 }
 
 /// Renders the sign-in form, or a refusal if no operator can sign in with a token.
-fn page(auth: &Authenticator, urls: &Urls, next: &str, error: Option<&str>) -> Response {
+fn page(
+    auth: &Authenticator,
+    urls: &Urls,
+    next: &str,
+    error: Option<&str>,
+    typed: &Markup,
+) -> Response {
     if auth.method == SignInMethod::OneTimeLink {
-        return refusal(urls, StatusCode::UNAUTHORIZED, LINK_USED);
+        return refusal_with(urls, StatusCode::UNAUTHORIZED, LINK_USED, typed);
     }
     if auth.access.accounts.is_empty() {
         let text = "You may not see this dashboard.";
-        return refusal(urls, StatusCode::FORBIDDEN, text);
+        return refusal_with(urls, StatusCode::FORBIDDEN, text, typed);
     }
     let public_url = auth.access.public_url.as_ref();
     let allows_http = public_url.is_some_and(|url| url.scheme() == "http");
@@ -146,6 +160,7 @@ fn page(auth: &Authenticator, urls: &Urls, next: &str, error: Option<&str>) -> R
             }
             button.main { "Sign in" }
         }
+        (typed)
     };
     let page = simple_page(urls, "Sign in", &content);
     (StatusCode::UNAUTHORIZED, page).into_response()

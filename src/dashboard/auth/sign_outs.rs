@@ -24,11 +24,19 @@ pub(super) enum SessionRecord {
 pub(super) struct SignOuts(pub(super) Admin);
 
 impl SignOuts {
-    pub(super) async fn look_up(&self, session: Uuid) -> SessionRecord {
+    async fn look_up(&self, session: Uuid) -> SessionRecord {
         match self.0.is_signed_out(session).await {
             Ok(true) => SessionRecord::SignedOut,
             Ok(false) => SessionRecord::Active,
             Err(_) => SessionRecord::Unknown,
+        }
+    }
+
+    /// Waits as long as the database answers other questions, because a form is refused without the record.
+    pub(super) async fn look_up_for_form(&self, session: Uuid) -> SessionRecord {
+        tokio::select! {
+            record = self.look_up(session) => record,
+            _ = self.0.until_unreachable() => SessionRecord::Unknown,
         }
     }
 

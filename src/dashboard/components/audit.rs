@@ -50,7 +50,7 @@ fn row(user: &Authenticated, entry: &AuditEntry) -> Markup {
     html! {
         tr id={ "entry-" (entry.id) } {
             td { (ago(entry.at)) }
-            td { (entry.operator) }
+            td.text { (entry.operator) }
             td.text {
                 (entry.action) " " (entry.subject)
                 @if !entry.reason.is_empty() { br; span.soft { "“" (entry.reason) "”" } }

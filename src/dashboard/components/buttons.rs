@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::{
-    admin::{Action, MessageRef, Selection},
+    admin::{Action, MessageFilter, MessageRef, ReplayOptions, Selection},
     dashboard::auth::{Authenticated, Role, csrf_field},
 };
 
@@ -51,11 +51,34 @@ impl LabelledAction {
     }
 }
 
+/// Renders the buttons that apply `actions` to all messages that match the filter of a list, on any of its pages.
+pub(in crate::dashboard) fn for_all(user: &Authenticated, actions: &[LabelledAction]) -> Markup {
+    html! {
+        @if user.has(Role::Admin) {
+            div #all.acts.bulk {
+                span.soft { "All that match:" }
+                @for LabelledAction { action, label } in actions { (button(user, action, label)) }
+            }
+        }
+    }
+}
+
 /// The row of one message in a [`selectable`] table.
 pub(in crate::dashboard) struct SelectableRow {
     pub(in crate::dashboard) id: MessageRef,
     /// The row's `td` elements, without the enclosing `tr`.
     pub(in crate::dashboard) cells: Markup,
+}
+
+/// Returns the actions for all dead letters that match `filter`.
+pub(in crate::dashboard) fn for_all_dead(filter: &MessageFilter) -> [LabelledAction; 2] {
+    [
+        LabelledAction::new(
+            Action::StartReplay(filter.clone().into(), ReplayOptions::default()),
+            "Replay all",
+        ),
+        LabelledAction::new(Action::Discard(filter.clone().into()), "Discard all"),
+    ]
 }
 
 /// Renders a table with a checkbox per row, and with buttons that apply `actions` to the ticked rows. An operator who

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::{
     admin::{MessageRef, MessageState, View},
-    dashboard::{text::short_id, urls::Urls},
+    dashboard::{filter::Filter, text::short_id, urls::Urls},
 };
 
 pub(in crate::dashboard) fn to_view(urls: &Urls, view: &View) -> String {
@@ -65,6 +65,30 @@ pub(in crate::dashboard) fn message_cell(
     html! { td { (message(urls, id)) @if let Some(name) = event_type { br; small.soft { (name) } } } }
 }
 
+/// Renders the cells of a message, its consumer and its key. A phone shows the key in the first cell.
+pub(in crate::dashboard) fn identity_cells(
+    urls: &Urls,
+    id: &MessageRef,
+    event_type: Option<&str>,
+    consumer_name: Option<&str>,
+    key: Option<&str>,
+) -> Markup {
+    html! {
+        td {
+            (message(urls, id))
+            @if let Some(name) = event_type { br; small.soft { (name) } }
+            @if let Some(key) = key { div.less { (self::key(key)) } }
+        }
+        td.more { (consumer(urls, consumer_name)) }
+        td.more { @if let Some(key) = key { (self::key(key)) } }
+    }
+}
+
+/// Renders a key in a table. A long key shows its first lines, and all of its text on hover.
+pub(in crate::dashboard) fn key(key: &str) -> Markup {
+    html! { span.key title=(key) { (short_id(key)) } }
+}
+
 pub(in crate::dashboard) fn by_uuid(urls: &Urls, id: Uuid) -> Markup {
     message(urls, &id.into())
 }
@@ -88,14 +112,18 @@ pub(in crate::dashboard) fn tabs(tabs: &[Tab]) -> Markup {
     }
 }
 
-pub(in crate::dashboard) fn dead_letter_tabs(urls: &Urls, current: &str) -> Markup {
+pub(in crate::dashboard) fn dead_letter_tabs(
+    urls: &Urls,
+    filter: &Filter,
+    current: &str,
+) -> Markup {
     let pages = [
         ("/dead-letters", "By cause"),
         ("/dead-letter-list", "One by one"),
         ("/discarded", "Discarded"),
     ];
     tabs(&pages.map(|(path, name)| Tab {
-        address: urls.to(path),
+        address: filter.link(urls, path, &[]),
         name: name.to_owned(),
         is_current: path == current,
     }))

@@ -9,33 +9,34 @@ use crate::{
     admin::{Action, Replay, ReplayState},
     dashboard::{
         auth::Authenticated,
-        text::{ago, number, rough},
+        text::{ago, counted, number, rough},
     },
 };
 
 /// The time for which the pages show a replay after it has finished.
 const SHOWN_WHEN_DONE: Duration = Duration::from_mins(10);
-/// The time for which the pages show a replay after it was stopped before its end.
-const SHOWN_WHEN_STOPPED: Duration = Duration::from_hours(24);
+/// The time for which the pages show a replay that has left dead letters.
+const SHOWN_WITH_DEAD_LETTERS: Duration = Duration::from_hours(24);
 /// The idle time after which a running replay is shown as making no progress, for example because no process runs it.
 const STALLED_AFTER: Duration = Duration::from_secs(45);
 
 pub(in crate::dashboard) fn recent(user: &Authenticated, replays: &[Replay]) -> Markup {
     let is_recent = |replay: &&Replay| match replay.state {
         ReplayState::Running => true,
-        ReplayState::Stopped(_) => replay.idle < SHOWN_WHEN_STOPPED,
-        _ => replay.idle < SHOWN_WHEN_DONE,
+        _ if replay.dead > 0 => replay.idle < SHOWN_WITH_DEAD_LETTERS,
+        ReplayState::Done if replay.failed == 0 => replay.idle < SHOWN_WHEN_DONE,
+        // Operators have replayed or discarded the letters that the replay had left.
+        _ => false,
     };
     html! { @for replay in replays.iter().filter(is_recent) { (progress(user, replay)) } }
 }
 
 pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> Markup {
-    let percent = replay.position() * 100 / replay.planned.max(1);
-    let done = format!(
-        "{} of {} replayed",
-        number(replay.replayed),
-        number(replay.planned)
-    );
+    let succeeded = replay
+        .position()
+        .saturating_sub(replay.failed + replay.unfinished);
+    let percent = succeeded * 100 / replay.planned.max(1);
+    let done = replay.describe();
     html! {
         section.job id={ "replay-" (replay.id) } {
             h2 {
@@ -48,15 +49,24 @@ pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> M
                 rect.done width={ (percent) "%" } height="10" {}
             }
             p {
-                (done) @if replay.skipped > 0 { ", " (number(replay.skipped)) " not found" } ". "
+                (done) ". "
                 @match &replay.state {
                     ReplayState::Running => (pace(replay)),
-                    ReplayState::Stopped(reason) => { i.mark.stuck {} " Stopped: " (reason) }
-                    _ => "Done.",
+                    ReplayState::Stopped(reason) => { "Stopped: " (reason) ". " }
+                    _ if replay.failed == 0 => "Done.",
+                    _ => {}
+                }
+                @if replay.state != ReplayState::Running && replay.dead > 0 {
+                    i.mark.dead {} " It has left " (counted(replay.dead, "dead letter")) "."
                 }
             }
-            @if replay.state == ReplayState::Running {
-                (button(user, &Action::StopReplay(replay.id), "Stop the replay"))
+            @match replay.state {
+                ReplayState::Running if replay.position() < replay.planned => {
+                    (button(user, &Action::StopReplay(replay.id), "Stop the replay"))
+                }
+                ReplayState::Stopped(_) if replay.dead > 0 => (button(user, &replay.resume(), "Resume the replay")),
+                ReplayState::Done if replay.dead > 0 => (button(user, &replay.resume(), "Replay them again")),
+                _ => {}
             }
         }
     }
@@ -64,6 +74,9 @@ pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> M
 
 /// Describes the rate that a running replay has reached so far, and estimates the remaining time from that rate.
 fn pace(replay: &Replay) -> String {
+    if replay.position() >= replay.planned {
+        return "It waits for these results.".to_owned();
+    }
     if replay.idle > STALLED_AFTER {
         return format!("No progress for {}.", rough(replay.idle));
     }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{links, mark::Mark};
 use crate::{
-    admin::{Effect, Lineage, LocatedMessage, LocatedState, SubjectCount},
+    admin::{Effect, Lineage, LocatedMessage, MessageState, SubjectCount},
     dashboard::{
         text::{ago, capitalized, number, prose},
         urls::Urls,
@@ -66,12 +66,12 @@ pub(in crate::dashboard) fn counts(
     }
 }
 
-const fn mark(state: LocatedState) -> Mark {
+pub(in crate::dashboard) const fn mark(state: MessageState) -> Mark {
     match state {
-        LocatedState::Dead => Mark::Dead,
-        LocatedState::Retrying => Mark::Late,
-        LocatedState::Cancelled => Mark::Manual,
-        LocatedState::Handled | LocatedState::Replaced => Mark::Healthy,
+        MessageState::Dead => Mark::Dead,
+        MessageState::Retrying | MessageState::Blocked => Mark::Late,
+        MessageState::Discarded | MessageState::Cancelled | MessageState::Erased => Mark::Manual,
+        MessageState::Running | MessageState::Handled | MessageState::Replaced => Mark::Healthy,
         _ => Mark::Neutral,
     }
 }
@@ -123,13 +123,13 @@ fn effects(urls: &Urls, effects: &[Effect]) -> Markup {
 }
 
 fn headings() -> Markup {
-    html! { th scope="col" { "When" } th scope="col" { "Message" } th scope="col" { "Where" } }
+    html! { th scope="col" { "When" } th scope="col" { "Message" } th scope="col" { "State" } }
 }
 
 fn cells(urls: &Urls, message: &LocatedMessage) -> Markup {
     html! {
         td { (ago(message.at)) }
         (links::message_cell(urls, &message.id.into(), Some(&message.event_type)))
-        td.text { (prose(&message.location)) }
+        td.text { (message.location) @if let Some(tenant) = &message.tenant { br; small.soft { "tenant " (tenant) } } }
     }
 }

@@ -290,6 +290,10 @@ fn past_row<'a>(urls: &Urls, history: &MessageHistory, entry: &'a HistoryEntry) 
             Mark::Healthy,
             html! { h3 { (links::consumer(urls, consumer)) " replaced it with a newer message of its key" } },
         ),
+        (EntryKind::Failed, _) => (
+            Mark::Late,
+            html! { h3 { "Earlier failures" } p { (prose(&format!("It {}", entry.text))) } },
+        ),
         (EntryKind::Published, _) => (
             Mark::Healthy,
             html! { h3 { "Published" } p { (prose(entry.text.trim_start_matches("published "))) } },

@@ -6,8 +6,8 @@ use serde::Deserialize;
 
 use crate::dashboard::{
     components::audit,
-    filter::PAGE_SIZE,
     frame::{Frame, Page, Section},
+    paging::PAGE_SIZE,
     state::App,
 };
 

@@ -9,16 +9,18 @@ use crate::{
         Action, Admin, AdminError, Backlog, Component, DeadLetterCause, Replay, ReplayOptions,
     },
     dashboard::{
-        components::{buttons::button, links, problems, replays, totals},
+        components::{
+            buttons::{button, for_all, for_all_dead},
+            links, problems, replays, totals,
+        },
         filter::Filter,
         frame::{Frame, Page, Section},
+        paging::Paging,
         state::App,
         text::{ago, capped, counted, number},
     },
     health::{Problem, ProblemKind},
 };
-
-const MAX_CAUSES: usize = 100;
 
 #[derive(Deserialize)]
 pub(in crate::dashboard) struct CausesQuery {
@@ -40,8 +42,11 @@ pub(in crate::dashboard) async fn get(
     frame: Frame,
     Query(filter): Query<Filter>,
     Query(query): Query<CausesQuery>,
+    Query(paging): Query<Paging>,
 ) -> Response {
-    frame.show(load(&app.admin, &frame, &filter, &query)).await
+    frame
+        .show(load(&app.admin, &frame, &filter, &query, paging))
+        .await
 }
 
 async fn load(
@@ -49,6 +54,7 @@ async fn load(
     frame: &Frame,
     filter: &Filter,
     query: &CausesQuery,
+    paging: Paging,
 ) -> Result<Page, AdminError> {
     let is_too_many =
         totals::dead_letters(&frame.overview).is_some_and(|count| count >= Backlog::COUNT_LIMIT);
@@ -66,7 +72,15 @@ async fn load(
         }
     };
     let replays = admin.replays().await?;
-    let page = page(frame, filter, &causes, &replays, counted_letters);
+    let page = page(
+        frame,
+        filter,
+        &causes,
+        &replays,
+        counted_letters,
+        paging,
+        query,
+    );
     // Reading all dead letters can take long, so that page is not reloaded periodically.
     Ok(if query.all { page.snapshot() } else { page })
 }
@@ -77,6 +91,8 @@ fn page(
     causes: &[DeadLetterCause],
     replays: &[Replay],
     counted_letters: CountedLetters,
+    paging: Paging,
+    query: &CausesQuery,
 ) -> Page {
     let urls = frame.urls();
     let count = causes.iter().map(|cause| cause.count).sum();
@@ -111,13 +127,14 @@ fn page(
                 }
             }
             (filter.form(&frame.overview, events, None))
-            (links::dead_letter_tabs(urls, "/dead-letters"))
+            (links::dead_letter_tabs(urls, filter, "/dead-letters"))
         }
         (replays::recent(&frame.user, replays))
-        ol #causes.causes { @for cause in causes.iter().take(MAX_CAUSES) { (item(frame, filter, cause)) } }
-        @if causes.len() > MAX_CAUSES {
-            p { "These are the " (MAX_CAUSES) " most frequent causes. Use the filter to see others." }
+        @if !causes.is_empty() || counted_letters == CountedLetters::Recent {
+            (for_all(&frame.user, &for_all_dead(&filter.for_all_pages())))
         }
+        ol #causes.causes { @for cause in paging.of(causes) { (item(frame, filter, cause)) } }
+        (paging.links(causes.len(), |page| filter.link(urls, "/dead-letters", &[("all", &query.all.to_string()), ("page", page)])))
     };
     Page::new(Section::DeadLetters, title, main)
 }
@@ -125,9 +142,9 @@ fn page(
 fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
     let user = &frame.user;
     let urls = frame.urls();
-    let mut selection = filter.to_admin();
+    let mut selection = filter.for_all_pages();
     selection.cause = Some(cause.id.clone());
-    selection.after = None;
+
     let obstacle = obstacle(frame, cause);
     html! {
         li id={ "cause-" (cause.id) } {

@@ -23,7 +23,7 @@ use crate::{
         },
         frame::{Frame, Page, Section},
         state::App,
-        text::{ago, counted, due, number, short_duration, short_id},
+        text::{ago, counted, due, number, short_duration},
         urls::Urls,
     },
     health::Problem,
@@ -259,8 +259,8 @@ fn retrying_row(urls: &Urls, message: &PendingMessage) -> Markup {
     html! {
         tr {
             td.more { (ago(message.since)) }
-            td { (links::message(urls, &message.id)) }
-            td.more { @if let Some(key) = &message.key { (short_id(key)) } }
+            td { (links::message(urls, &message.id)) @if let Some(key) = &message.key { div.less { (links::key(key)) } } }
+            td.more { @if let Some(key) = &message.key { (links::key(key)) } }
             td.text { (message.error.as_deref().unwrap_or_default()) }
             td.more.whole { (message.attempts) @if let Some(most) = message.max_attempts { " of " (most) } }
             td {

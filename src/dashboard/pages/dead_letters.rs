@@ -7,13 +7,14 @@ use crate::{
     admin::{Action, DeadLetterSummary, MessageRef},
     dashboard::{
         components::{
-            buttons::{LabelledAction, SelectableRow, TICKED, selectable},
+            buttons::{LabelledAction, SelectableRow, TICKED, for_all, for_all_dead, selectable},
             links,
         },
-        filter::{Filter, HiddenField, PAGE_SIZE},
+        filter::Filter,
         frame::{Frame, Page, Section},
+        paging::PAGE_SIZE,
         state::App,
-        text::{ago, short_id},
+        text::ago,
     },
 };
 
@@ -48,9 +49,7 @@ fn page(frame: &Frame, filter: &Filter, letters: &[DeadLetterSummary]) -> Page {
     let rows = letters.iter().map(|letter| {
         let id = MessageRef::from(letter.id);
         let cells = html! {
-            (links::message_cell(urls, &id, letter.event_type.as_deref()))
-            td.more { (links::consumer(urls, letter.consumer.as_deref())) }
-            td.more { @if let Some(key) = &letter.key { (short_id(key)) } }
+            (links::identity_cells(urls, &id, letter.event_type.as_deref(), letter.consumer.as_deref(), letter.key.as_deref()))
             td.text { (letter.error) }
             td.number.more { (letter.attempts) }
             td.more { (ago(letter.dead_at)) }
@@ -61,24 +60,22 @@ fn page(frame: &Frame, filter: &Filter, letters: &[DeadLetterSummary]) -> Page {
         LabelledAction::new(Action::Replay(TICKED), "Replay"),
         LabelledAction::new(Action::Discard(TICKED), "Discard"),
     ];
-    let cause_field = HiddenField {
-        name: "cause",
-        value: &filter.cause,
-    };
+
     let events = letters
         .iter()
         .filter_map(|letter| letter.event_type.as_deref());
     let main = html! {
         section.verdict {
             h1 { (title) }
-            p { "The oldest first, " (PAGE_SIZE) " per page." }
-            (filter.form(&frame.overview, events, Some(cause_field)))
-            (links::dead_letter_tabs(urls, PATH))
+            p { "The oldest first, " (PAGE_SIZE) " per page. " @if !filter.is_empty() { a href=(urls.to(PATH)) { "Show all" } } }
+            (filter.form(&frame.overview, events, None))
+            (links::dead_letter_tabs(urls, filter, PATH))
         }
         section #list {
             @if letters.is_empty() {
                 p { "No dead letter matches." }
             } @else {
+                (for_all(&frame.user, &for_all_dead(&filter.for_all_pages())))
                 (selectable(&frame.user, &actions, &head, rows))
             }
         }

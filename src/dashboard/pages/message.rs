@@ -11,7 +11,8 @@ use super::{
 use crate::{
     admin::{
         Action, Admin, AdminError, Component, DeadLetterId, DeadLetterSummary, EntryKind,
-        HistoryEntry, Lineage, MessageHistory, MessageRef, MessageState, PendingMessage, Selection,
+        HistoryEntry, Lineage, MessageHistory, MessageRef, MessageState, PendingMessage,
+        PlacedState, Selection,
     },
     dashboard::{
         auth::Role,
@@ -22,8 +23,9 @@ use crate::{
             problems, search, timeline,
         },
         frame::{Frame, Page, Section},
+        paging::Paging,
         state::App,
-        text::{ago, counted, due, short_id},
+        text::{ago, counted, due, rfc3339, short_id},
     },
     health::{Problem, ProblemKind},
 };
@@ -39,9 +41,10 @@ pub(in crate::dashboard) async fn get(
     frame: Frame,
     Query(query): Query<MessageQuery>,
     Query(filter): Query<SearchFilter>,
+    Query(paging): Query<Paging>,
 ) -> Response {
     frame
-        .show(load(&app.admin, &frame, query.id.trim(), &filter))
+        .show(load(&app.admin, &frame, &query.id, &filter, paging))
         .await
 }
 
@@ -50,22 +53,48 @@ async fn load(
     frame: &Frame,
     wanted: &str,
     filter: &SearchFilter,
+    paging: Paging,
 ) -> Result<Page, AdminError> {
-    let history = match wanted.parse() {
+    let history = match wanted.trim().parse() {
         Ok(id) => admin.history(&id).await?,
         Err(_) => MessageHistory::default(),
     };
-    if history.entries.is_empty() {
-        // No message has this id, so the text is tried as an ordering key. That search reads many messages of the
-        // broker, so its page is not reloaded periodically.
-        let mut found = admin.with_key(wanted).await?;
-        if found.messages.is_empty() {
-            found.gaps.extend(history.gaps);
-            found.gaps.sort();
-            found.gaps.dedup();
-        }
-        return Ok(key_search::page(frame, wanted, filter, &found).snapshot());
+    if !history.is_empty() {
+        return load_message(admin, frame, wanted.trim(), &history).await;
     }
+
+    // No message has this id, so the text is tried as a key, as the end of an id, and as the name of a timer. These searches
+    // read many messages, so their pages are not reloaded periodically.
+    let mut key = wanted;
+    let mut found = admin.with_key(key).await?;
+    // A key can end with a blank, but a pasted text often has one, too.
+    if found.messages.is_empty() && key != key.trim() {
+        key = key.trim();
+        found = admin.with_key(key).await?;
+    }
+    let named = admin.ids_named(wanted).await?;
+    if let ([], [id]) = (&found.messages[..], &named.messages[..]) {
+        let history = admin.history(&(*id).into()).await?;
+        return Ok(load_message(admin, frame, wanted, &history)
+            .await?
+            .snapshot());
+    }
+    if found.messages.is_empty() {
+        found
+            .gaps
+            .extend(history.gaps.into_iter().chain(named.gaps));
+        found.gaps.sort();
+        found.gaps.dedup();
+    }
+    Ok(key_search::page(frame, key, filter, paging, &found, &named.messages).snapshot())
+}
+
+async fn load_message(
+    admin: &Admin,
+    frame: &Frame,
+    wanted: &str,
+    history: &MessageHistory,
+) -> Result<Page, AdminError> {
     let mut blocking = Vec::new();
     for letter in &history.dead_letters {
         if admin.blocks_its_key(letter.id).await? {
@@ -77,7 +106,7 @@ async fn load(
         Some(id) if history.search_error.is_none() => Some(admin.lineage(id).await?),
         _ => None,
     };
-    Ok(page(frame, wanted, &history, lineage.as_ref(), &blocking))
+    Ok(page(frame, wanted, history, lineage.as_ref(), &blocking))
 }
 
 /// Builds the page of a message. `blocking` lists the message's dead letters that block later messages of their key.
@@ -92,12 +121,7 @@ fn page(
     let state = state(history);
     let event = history.event_type.as_deref().unwrap_or("The message");
     let title = format!("{event} {}", state.words);
-    let handled: Vec<_> = history
-        .entries
-        .iter()
-        .filter(|entry| entry.kind == EntryKind::Handled)
-        .filter_map(|entry| entry.consumer.as_deref())
-        .collect();
+    let (_, other_states) = split_states(history);
     let id = history
         .message_id
         .map_or_else(|| wanted.to_owned(), |id| id.to_string());
@@ -107,7 +131,7 @@ fn page(
                 div {
                     p.count { "Message " (short_id(&id)) }
                     h1 { i class=(state.mark) {} " " (title) }
-                    @if !handled.is_empty() { p { "Handled by " (handled.join(", ")) "." } }
+                    @if !other_states.is_empty() { p { "It is " (PlacedState::describe(other_states)) "." } }
                     @if let Some(error) = &history.search_error {
                         p { "The streams could not be searched, so this page can be incomplete:" }
                         pre.error { (error) }
@@ -144,42 +168,30 @@ fn facts(frame: &Frame, history: &MessageHistory) -> Markup {
     }
 }
 
-/// Returns the state of a message in a few words. A message can have another state in each consumer, so the state
-/// that needs an operator most is chosen.
+/// Returns the state that needs an operator most, with the places that have it.
 fn state(history: &MessageHistory) -> StateLabel {
-    let locations = |kind| {
-        let entries = history.entries.iter().filter(|entry| entry.kind == kind);
-        let mut names: Vec<_> = entries
-            .map(|entry| entry.consumer.as_deref().unwrap_or("the outbox"))
-            .collect();
-        names.dedup();
-        (!names.is_empty()).then(|| names.join(", "))
-    };
-    let running: Vec<_> = history
-        .pending
+    let (first, _) = split_states(history);
+    let is_stuck = history
+        .entries
         .iter()
-        .filter(|message| message.state == MessageState::Running)
-        .filter_map(|message| message.consumer.as_deref())
-        .collect();
-    if let Some(locations) = locations(EntryKind::Dead) {
-        StateLabel::new(Mark::Dead, format!("is dead in {locations}"))
-    } else if let Some(locations) = locations(EntryKind::Stuck) {
-        StateLabel::new(Mark::Stuck, format!("is stuck in {locations}"))
-    } else if !running.is_empty() {
-        StateLabel::new(Mark::Healthy, format!("runs in {}", running.join(", ")))
-    } else if let Some(locations) = locations(EntryKind::Waiting) {
-        StateLabel::new(Mark::Late, format!("waits in {locations}"))
-    } else if !history.discarded.is_empty() {
-        StateLabel::new(Mark::Manual, "was discarded")
-    } else if locations(EntryKind::Handled).is_some() {
-        StateLabel::new(Mark::Healthy, "was handled")
-    } else if locations(EntryKind::Cancelled).is_some() {
-        StateLabel::new(Mark::Healthy, "was cancelled")
-    } else if locations(EntryKind::Replaced).is_some() {
-        StateLabel::new(Mark::Healthy, "was replaced by a newer message")
-    } else {
-        StateLabel::new(Mark::Neutral, "has no record of being handled")
+        .any(|entry| entry.kind == EntryKind::Stuck);
+    let mark = match history.state() {
+        state if is_stuck && state.is_unfinished() => Mark::Stuck,
+        state => search::mark(state),
+    };
+    match first {
+        [] => StateLabel::new(mark, format!("is {}", MessageState::Unknown)),
+        states => StateLabel::new(mark, format!("is {}", PlacedState::describe(states))),
     }
+}
+
+/// Divides the message's states into the most urgent one, and the others.
+fn split_states(history: &MessageHistory) -> (&[PlacedState], &[PlacedState]) {
+    history.states.split_at(
+        history
+            .states
+            .partition_point(|placed| placed.state == history.state()),
+    )
 }
 
 /// Returns the worst problem that can delay a message in `consumer`, or in the outbox if `consumer` is `None`.
@@ -214,7 +226,7 @@ fn next_steps(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]
             div.first {
                 h2 { "What happens next" }
                 @for entry in waiting { (next_of_waiting(frame, history, entry)) }
-                @for letter in &history.dead_letters { (next_of_dead(frame, letter, blocking)) }
+                @for letter in &history.dead_letters { (next_of_dead(frame, history, letter, blocking)) }
             }
         }
     }
@@ -239,7 +251,7 @@ fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry
                     "it "
                     @match pending {
                         Some(message) => { "is " (message.state) }
-                        None => "waits for its release",
+                        None => { "is " (MessageState::Waiting) }
                     }
                     "."
                 }
@@ -274,12 +286,20 @@ fn actions_of_waiting(
     actions
 }
 
-fn next_of_dead(frame: &Frame, letter: &DeadLetterSummary, blocking: &[DeadLetterId]) -> Markup {
+fn next_of_dead(
+    frame: &Frame,
+    history: &MessageHistory,
+    letter: &DeadLetterSummary,
+    blocking: &[DeadLetterId],
+) -> Markup {
     let consumer = letter.consumer.as_deref();
     let label = consumer.map_or("Replay".to_owned(), |name| format!("Replay to {name}"));
     html! {
         p {
             b { "In " (links::consumer(frame.urls(), consumer)) ": " } "nothing, until you replay or discard it."
+            @if history.states.iter().any(|placed| placed.consumer == letter.consumer && placed.state == MessageState::Handled) {
+                " The consumer has handled another copy, so a replay only removes the dead letter."
+            }
             @if blocking.contains(&letter.id) { " Later messages of its key wait for it." }
             @if let Some(problem) = obstacle(frame, consumer) {
                 " A replay may not help yet: " (problems::title(problem)) "."
@@ -349,8 +369,11 @@ fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) ->
             }
             @for copy in &history.discarded {
                 @let selection = Selection::from(copy.dead_letter.id);
-                h2 { "The discarded copy of " (owner(&copy.dead_letter)) }
-                p { "It is erased " (due(copy.expires_at)) "." }
+                h2 { "The " (copy.state) " copy of " (owner(&copy.dead_letter)) }
+                p {
+                    @if let Some(at) = copy.due_at { "It was due at " (rfc3339(at)) ". " }
+                    "It is deleted " (due(copy.expires_at)) "."
+                }
                 div.acts {
                     (button(user, &Action::Restore(selection.clone()), "Restore"))
                     (button(user, &Action::Erase(selection), "Erase"))

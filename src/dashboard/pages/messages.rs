@@ -11,30 +11,23 @@ use serde::Deserialize;
 
 use crate::{
     admin::{
-        Action, HeldReason, MessageState, Overview, PendingMessage, ScheduleSummary, SearchResult,
-        Selection,
+        Action, Backlog, HeldReason, MessageState, Overview, PendingMessage, ScheduleSummary,
+        SearchResult, Selection,
     },
     dashboard::{
         components::{
-            buttons::{LabelledAction, SelectableRow, TICKED, button, selectable},
+            buttons::{LabelledAction, SelectableRow, TICKED, button, for_all, selectable},
             links::{self, Tab},
             search, totals,
         },
-        filter::{Filter, HiddenField, PAGE_SIZE},
+        filter::{Filter, HiddenField},
         frame::{Frame, Page, Section},
+        paging::Paging,
         state::App,
-        text::{ago, capitalized, counted, due, number, short_id},
+        text::{ago, capitalized, counted, due, number},
         urls::Urls,
     },
 };
-
-const STATES: [MessageState; 5] = [
-    MessageState::Retrying,
-    MessageState::Running,
-    MessageState::Blocked,
-    MessageState::Scheduled,
-    MessageState::Waiting,
-];
 
 #[derive(Deserialize)]
 pub(in crate::dashboard) struct MessagesQuery {
@@ -46,24 +39,36 @@ pub(in crate::dashboard) async fn get(
     frame: Frame,
     Query(filter): Query<Filter>,
     Query(query): Query<MessagesQuery>,
+    Query(paging): Query<Paging>,
 ) -> Response {
     let Some(state) = query.state else {
         // The address names no state, so the first state that has messages is chosen. A redirect puts that state into
         // the address. Otherwise a periodic reload could choose another state, and replace the list that the operator
         // is reading.
-        let state = STATES
+        let state = MessageState::UNFINISHED
             .into_iter()
             .find(|state| has_messages(&frame.overview, *state));
-        let list = links::to_messages(frame.urls(), state.unwrap_or(MessageState::Retrying), "");
+        let state = state.unwrap_or(MessageState::Retrying).to_string();
+        let list = filter.link(frame.urls(), "/messages", &[("state", &state)]);
         return Redirect::to(&list).into_response();
     };
     let load = async {
-        let found = app.admin.search_messages(state, &filter.to_admin()).await?;
+        let mut wanted = filter.for_all_pages();
+        wanted.limit = paging.limit();
+        let found = app.admin.search_messages(state, &wanted).await?;
         let schedules = match state {
             MessageState::Scheduled if filter.is_empty() => app.admin.schedules().await?,
             _ => Vec::new(),
         };
-        Ok(page(&frame, state, &filter, &found, &schedules))
+        let page = page(&frame, state, &filter, paging, &found, &schedules);
+        // A filter can read a large backlog to its end, which no periodic reload should repeat.
+        let is_large = totals::all_backlogs(&frame.overview)
+            .is_some_and(|count| count >= Backlog::COUNT_LIMIT);
+        Ok(if is_large && !filter.is_empty() {
+            page.snapshot()
+        } else {
+            page
+        })
     };
     frame.show(load).await
 }
@@ -109,16 +114,20 @@ fn page(
     frame: &Frame,
     state: MessageState,
     filter: &Filter,
+    paging: Paging,
     found: &SearchResult<PendingMessage>,
     schedules: &[ScheduleSummary],
 ) -> Page {
     let SearchResult { messages, gaps, .. } = found;
     let urls = frame.urls();
-    let is_full = messages.len() >= PAGE_SIZE as usize;
+
     let title = match messages.len() as u64 {
         0 if gaps.is_empty() => format!("No {state} messages"),
         0 => format!("No {state} messages were found"),
-        count if is_full || !gaps.is_empty() => format!("{count} or more {state} messages"),
+        count if count > paging.end().into() => {
+            format!("More than {} {state} messages", number(paging.end().into()))
+        }
+        count if !gaps.is_empty() => format!("{count} or more {state} messages"),
         count => counted(count, &format!("{state} message")),
     };
     let state_name = state.to_string();
@@ -127,7 +136,7 @@ fn page(
         value: &state_name,
     };
     let events = messages.iter().map(|message| &*message.event_type);
-    let tabs = STATES.map(|tab_state| Tab {
+    let tabs = MessageState::UNFINISHED.map(|tab_state| Tab {
         address: filter.link(urls, "/messages", &[("state", &tab_state.to_string())]),
         name: capitalized(&tab_state.to_string()),
         is_current: tab_state == state,
@@ -146,8 +155,13 @@ fn page(
             (links::tabs(&tabs))
         }
         @if !schedules.is_empty() { section #schedules { (schedules_table(frame, schedules)) } }
-        @if !messages.is_empty() { section #list { (table(frame, state, messages)) } }
-        @if is_full && let Some(last) = messages.last() { (full_page_footer(frame, state, filter, last)) }
+        @if !messages.is_empty() || !filter.is_empty() {
+            section #list {
+                (for_all(&frame.user, &actions_for_all(state, filter)))
+                @if !messages.is_empty() { (table(frame, state, paging.of(messages))) }
+            }
+        }
+        (paging.links(messages.len(), |page| filter.link(urls, "/messages", &[("state", &state_name), ("page", page)])))
     };
     Page::new(Section::Messages, title, main)
 }
@@ -158,14 +172,16 @@ const fn explanation(state: MessageState) -> &'static str {
             "A handler has failed, or the broker has refused the event. Each is tried again."
         }
         MessageState::Running => {
-            "Their handlers had been running for more than five seconds at the last heartbeat."
+            "Their handlers run. A handler with a transaction is listed after five to ten seconds."
         }
-        MessageState::Blocked => "Each waits for an earlier message of its key, or for its stream.",
+        MessageState::Blocked => {
+            "Each waits for other messages of its key or tenant, or for its stream."
+        }
         MessageState::Scheduled => {
             "They were published with a delay, or are the next period of a schedule."
         }
         MessageState::Waiting => {
-            "They are published, and their consumer has yet to handle them. This includes retrying, running and blocked messages."
+            "Each waits for its consumer, the oldest first. Retrying, running and blocked messages have their own lists."
         }
         _ => "",
     }
@@ -186,13 +202,7 @@ fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Mar
         th scope="col" { (details_heading) }
         th.more scope="col" { "Since" }
     };
-    // Retrying messages are sorted by id. In the order of their last failures, each reload would move the rows while
-    // the operator ticks them.
-    let mut sorted: Vec<_> = messages.iter().collect();
-    if state == MessageState::Retrying {
-        sorted.sort_by_key(|message| message.message_id);
-    }
-    let rows = sorted.into_iter().map(|message| SelectableRow {
+    let rows = messages.iter().map(|message| SelectableRow {
         id: message.id.clone(),
         cells: cells(frame.urls(), message),
     });
@@ -214,7 +224,7 @@ fn schedules_table(frame: &Frame, schedules: &[ScheduleSummary]) -> Markup {
             tbody {
                 @for schedule in schedules {
                     tr {
-                        td { code { (schedule.name) } }
+                        td.text { code { (schedule.name) } }
                         td { @match schedule.last_run_at { Some(at) => (ago(at)), None => "never" } }
                         td { @match schedule.next_run_at { Some(at) => (due(at)), None => "not set" } }
                         td { @if !schedule.timers.is_empty() { (button(&frame.user, &schedule.run_now(), "Run now")) } }
@@ -225,35 +235,33 @@ fn schedules_table(frame: &Frame, schedules: &[ScheduleSummary]) -> Markup {
     }
 }
 
-/// Renders the ways to reach the messages that do not fit on the page: the next page, and actions for all matches.
-fn full_page_footer(
-    frame: &Frame,
-    state: MessageState,
-    filter: &Filter,
-    last: &PendingMessage,
-) -> Markup {
-    let mut all_pages = filter.to_admin();
-    all_pages.after = None;
-    all_pages.state = Some(state);
-    html! {
-        div.acts.bulk {
-            span.soft { "Only " (PAGE_SIZE) " are shown." }
-            @if last.consumer.is_none() {
-                @let next_page = [("state", &*state.to_string()), ("after", &*last.id.to_string())];
-                a href=(filter.link(frame.urls(), "/messages", &next_page)) { "Next page" }
-            }
-            @for LabelledAction { action, label } in actions(state, all_pages.into()) {
-                (button(&frame.user, &action, &format!("{label}: all that match")))
-            }
-        }
+/// Returns the actions for all messages that match `filter`, in `state` and on any page.
+fn actions_for_all(state: MessageState, filter: &Filter) -> Vec<LabelledAction> {
+    let in_any_state = filter.for_all_pages();
+    let mut in_state = in_any_state.clone();
+    in_state.state = Some(state);
+    let mut actions = actions(state, in_state.into());
+    for LabelledAction { action, label } in &mut actions {
+        *label = match action {
+            Action::RetryNow(_) => "Retry all now",
+            Action::DeadLetterNow(_) => "Dead-letter all now",
+            Action::Reschedule(..) => "Publish all now",
+            _ => "Cancel all",
+        };
     }
+    // The jobs of a tenant change their states all the time.
+    if !filter.is_empty() {
+        actions.push(LabelledAction::new(
+            Action::Cancel(in_any_state.into()),
+            "Cancel in each state",
+        ));
+    }
+    actions
 }
 
 fn cells(urls: &Urls, message: &PendingMessage) -> Markup {
     html! {
-        (links::message_cell(urls, &message.id, Some(&message.event_type)))
-        td.more { (links::consumer(urls, message.consumer.as_deref())) }
-        td.more { @if let Some(key) = &message.key { (short_id(key)) } }
+        (links::identity_cells(urls, &message.id, Some(&message.event_type), message.consumer.as_deref(), message.key.as_deref()))
         td.text { (details(urls, message)) }
         td.more { (ago(message.since)) }
     }
@@ -277,7 +285,7 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
                     (message.attempts) @if let Some(most) = message.max_attempts { " of " (most) } " attempts failed. "
                     @match message.next_attempt_at {
                         Some(at) => { "Next attempt " (due(at)) }
-                        None => "An attempt is running",
+                        None => "The next attempt has begun",
                     }
                     @if message.progress.is_some() { ". " (progress(message)) }
                 }

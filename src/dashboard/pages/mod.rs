@@ -6,6 +6,7 @@ pub(super) mod consumer;
 pub(super) mod consumers;
 pub(super) mod dead_letters;
 pub(super) mod discarded;
+pub(super) mod editor;
 mod key_search;
 pub(super) mod message;
 pub(super) mod messages;

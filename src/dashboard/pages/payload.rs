@@ -3,18 +3,14 @@
 use axum::{http::StatusCode, response::Response};
 use maud::{Markup, html};
 
+use super::editor;
 use crate::{
-    admin::{Action, Admin, AdminError, MessageContent, MessageRef},
+    admin::{Admin, AdminError, MessageContent, MessageRef},
     dashboard::{
         auth::{Authenticated, Role, VerifiedForm},
-        components::{
-            buttons::{plan_form, submit},
-            links,
-        },
-        document::escape_invisible,
+        components::links,
         frame::{Frame, Page, Section},
         state::App,
-        urls::with_query,
     },
     hex,
 };
@@ -24,7 +20,7 @@ pub(in crate::dashboard) async fn post(app: App, form: VerifiedForm) -> Response
     if let Some(response) = form.forbidden(Role::Inspector) {
         return response;
     }
-    let page = match load(&app.admin, &form).await {
+    let page = match app.promptly(load(&app.admin, &form)).await {
         Ok(Some(page)) => page,
         Ok(None) => Page::failure(
             "The payload is gone",
@@ -46,12 +42,12 @@ async fn load(admin: &Admin, form: &VerifiedForm) -> Result<Option<Page>, AdminE
     let Some(id) = form.get("id").and_then(|id| id.parse().ok()) else {
         return Ok(None);
     };
-    let is_dead = !admin.dead_letters_of(&id).await?.is_empty();
+    let letter = admin.dead_letters_of(&id).await?.pop();
     let Some(content) = admin.open(&id, operator).await? else {
         return Ok(None);
     };
-    let can_edit = is_dead && form.user.has(Role::Admin);
-    let editor = can_edit.then(|| editor(&form.user, &id, &content));
+    let editable = letter.filter(|_| form.user.has(Role::Admin));
+    let editor = editable.map(|letter| editor::first(&form.user, &id, &letter, &content));
     Ok(Some(page(&form.user, &id, &content, editor)))
 }
 
@@ -76,34 +72,6 @@ fn original_page(payload: &[u8]) -> Page {
         }
     };
     Page::new(Section::AuditLog, "Payload", main)
-}
-
-/// Renders the form that edits the payload of a dead letter.
-fn editor(user: &Authenticated, id: &MessageRef, content: &MessageContent) -> Markup {
-    // Only plain text can be edited here. A form would corrupt a binary payload. It would also change invisible
-    // characters, because every page replaces them with escapes.
-    let editable = content
-        .text()
-        .filter(|text| escape_invisible(text) == *text);
-    let Some(text) = editable else {
-        return html! {
-            p {
-                "This payload is binary, or has bytes that a form would change. Edit it with "
-                code { "outbox dead edit " (id) } "."
-            }
-        };
-    };
-    let fields = html! {
-        // Browsers drop one line break after `<textarea>`. A line break is added for the browser to drop, so that a
-        // payload that begins with a line break keeps it.
-        label { "The new payload" textarea name="payload" rows="14" spellcheck="false" { "\n" (text) } }
-        div.acts { (submit(&Action::Edit(id.clone(), Vec::new()), "Edit and replay")) }
-    };
-    plan_form(
-        user,
-        &with_query("/message", &[("id", &id.to_string())]),
-        &fields,
-    )
 }
 
 fn page(

@@ -1,15 +1,16 @@
 //! Shows the plan of a change, and asks the operator to confirm the plan.
 
 use maud::{Markup, html};
+use uuid::Uuid;
 
 use crate::{
-    admin::{Action, Component, Plan, RESTORABLE_FOR},
+    admin::{Action, Component, MessageState, Plan, RESTORABLE_FOR},
     dashboard::{
         auth::{VerifiedForm, csrf_field},
         components::{buttons::to_json, links},
-        filter::PAGE_SIZE,
         frame::{Page, Section},
-        text::{ago, counted, number, prose, rough, short_id},
+        paging::PAGE_SIZE,
+        text::{ago, counted, number, prose, rough},
         urls::Urls,
     },
 };
@@ -47,8 +48,9 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
                             a href=(urls.to_untrusted(back)) { "Go back" }
                         }
                     } @else {
-                        p { (effect(plan.action())) }
+                        p { (effect(plan)) }
                     }
+                    @if let Some(filter) = plan.filter() { p #filter { "The filter: " b { (filter) } "." } }
                     ul.warnings {
                         @for warning in plan.warnings() { li { i.mark.late {} " " (prose(warning)) } }
                         @if !plan.missing().is_empty() {
@@ -61,7 +63,8 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
                 @if !plan.is_empty() { (confirmation_form(form, plan, back)) }
             }
         }
-        @if !plan.causes().is_empty() { (causes(urls, plan)) }
+        @if !plan.messages().is_empty() { (counts(plan)) }
+        @if plan.messages().iter().any(|message| message.state != MessageState::Cancelled) && !plan.causes().is_empty() { (causes(urls, plan)) }
         @if !plan.messages().is_empty() { (messages(urls, plan)) }
     };
     Page::new(Section::Other, title, main)
@@ -71,20 +74,28 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
 /// that the plan has changed meanwhile.
 fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Markup {
     let urls = &form.user.urls;
+    let typed = |name, default: u32| {
+        form.get(name)
+            .map_or_else(|| default.to_string(), str::to_owned)
+    };
     html! {
         form.first method="post" action=(urls.to("/apply")) {
             (csrf_field(&form.user))
             input type="hidden" name="back" value=(back);
             input type="hidden" name="action" value=(to_json(plan.action()));
             input type="hidden" name="digest" value=(plan.digest());
+            input type="hidden" name="confirmation" value=(Uuid::new_v4());
+            @for name in ["payload", "version"] {
+                @if let Some(value) = form.get(name) { input type="hidden" name=(name) value=(value); }
+            }
             @if let Action::StartReplay(_, options) = plan.action() {
                 label {
                     "Canary: how many go first"
-                    input name="canary" type="number" min="0" value=(options.canary);
+                    input name="canary" type="number" min="0" value=(typed("canary", options.canary));
                 }
                 label {
                     "Dead letters per second, at most"
-                    input name="per_second" type="number" min="1" value=(options.per_second);
+                    input name="per_second" type="number" min="1" value=(typed("per_second", options.per_second));
                 }
             }
             label {
@@ -93,6 +104,9 @@ fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Markup {
             }
             div.acts.bulk {
                 button #confirm { (plan.question()) }
+                @if matches!(plan.action(), Action::Edit(..)) {
+                    button name="revise" value="1" formaction=(urls.to("/plan")) { "Change the text" }
+                }
                 a href=(urls.to_untrusted(back)) { "Go back" }
             }
         }
@@ -100,9 +114,9 @@ fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Markup {
 }
 
 /// Returns sentences that explain the consequences of an action.
-fn effect(action: &Action) -> String {
+fn effect(plan: &Plan) -> String {
     let kept = rough(RESTORABLE_FOR);
-    let text = match action {
+    let text = match plan.action() {
         Action::Pause(Component::Consumer(_)) => {
             "Its messages then wait in the broker. All processes stop within five seconds, also after a restart. \
              Running handlers finish."
@@ -124,11 +138,17 @@ fn effect(action: &Action) -> String {
         Action::Discard(_) => {
             &format!("They will not be handled. You can restore them for {kept}.")
         }
+        Action::Cancel(_) if plan.schedule().is_some() => {
+            "The schedule skips this period, and continues with the next one. You can restore the period until it is due."
+        }
         Action::Cancel(_) => &format!(
             "A scheduled event is not published. Any other message has no further effect in this service. You can \
-                 restore those that have not started as dead letters for {kept}."
+                 restore for {kept} those that have not started when you confirm. The result counts the others."
         ),
-        Action::Restore(_) => "They become dead letters again, with new ids.",
+        Action::Restore(_) => {
+            "A discarded message becomes a dead letter again. A cancelled timer is scheduled again for its time, and another \
+             cancelled message waits for its consumer again."
+        }
         Action::Erase(_)
         | Action::RemoveConsumer(_)
         | Action::RemoveSubject(_)
@@ -146,7 +166,9 @@ fn effect(action: &Action) -> String {
         Action::DeadLetterNow(_) => {
             "They get no further attempt, and stay dead letters until you replay or discard them."
         }
-        Action::Reschedule(_, delay) if delay.is_zero() => "They are published now.",
+        Action::Reschedule(_, delay) if delay.is_zero() => {
+            "They are published now. This cannot be undone."
+        }
         Action::Reschedule(_, delay) => &format!("They are published in {}.", rough(*delay)),
         Action::AcknowledgeLoss(_) => {
             "The loss is no longer reported. This does not bring the messages back."
@@ -154,6 +176,30 @@ fn effect(action: &Action) -> String {
         _ => "",
     };
     text.to_owned()
+}
+
+fn counts(plan: &Plan) -> Markup {
+    let counts = plan.counts();
+    html! {
+        section #counts {
+            table.counts {
+                caption {
+                    "By state and tenant"
+                    @if counts.len() > PAGE_SIZE as usize { small { "the first " (PAGE_SIZE) " of " (number(counts.len() as u64)) " rows" } }
+                }
+                thead { tr { th scope="col" { "State" } th scope="col" { "Tenant" } th.number scope="col" { "Messages" } } }
+                tbody {
+                    @for count in counts.iter().take(PAGE_SIZE as usize) {
+                        tr {
+                            td { (count.state) }
+                            td.text { @match &count.tenant { Some(tenant) => (tenant), None => span.soft { "none known" } } }
+                            td.number { (number(count.count)) }
+                        }
+                    }
+                }
+            }
+        }
+    }
 }
 
 fn causes(urls: &Urls, plan: &Plan) -> Markup {
@@ -194,13 +240,24 @@ fn messages(urls: &Urls, plan: &Plan) -> Markup {
                     "The messages"
                     @if all > shown { small { "the first " (shown) " of " (number(all as u64)) } }
                 }
-                thead { tr { th scope="col" { "Message" } th scope="col" { "Where" } th.more scope="col" { "Key" } } }
+                thead {
+                    tr {
+                        th scope="col" { "Message" }
+                        th.more scope="col" { "Where" }
+                        th.more scope="col" { "Key" }
+                        th scope="col" { "State" }
+                    }
+                }
                 tbody {
                     @for message in plan.messages().iter().take(shown) {
                         tr {
-                            (links::message_cell(urls, &message.id, message.event_type.as_deref()))
-                            td { (links::consumer(urls, message.consumer.as_deref())) }
-                            td.more { @if let Some(key) = &message.key { (short_id(key)) } }
+                            (links::identity_cells(
+                                urls, &message.id, message.event_type.as_deref(), message.consumer.as_deref(), message.key.as_deref(),
+                            ))
+                            td.text {
+                                (message.state)
+                                @for detail in message.tenant.iter().chain(&message.name) { br; small.soft { (detail) } }
+                            }
                         }
                     }
                 }

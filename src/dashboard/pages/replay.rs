@@ -1,6 +1,6 @@
 //! Shows the progress of one replay, and the result for each of its dead letters.
 
-use axum::{extract::Query, response::Response};
+use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::html;
 use serde::Deserialize;
 
@@ -8,8 +8,8 @@ use crate::{
     admin::{Replay, ReplayOutcome, ReplayedMessage},
     dashboard::{
         components::{links, replays},
-        filter::PAGE_SIZE,
         frame::{Frame, Page, Section},
+        paging::PAGE_SIZE,
         state::App,
     },
 };
@@ -35,6 +35,12 @@ pub(in crate::dashboard) async fn get(
             .into_iter()
             .find(|replay| replay.id == query.id);
         let messages = app.admin.replayed(query.id, query.after, PAGE_SIZE).await?;
+        if replay.is_none() && messages.is_empty() && query.after == 0 {
+            let error = format!("the audit log has no replay {}", query.id);
+            return Ok(
+                Page::failure("There is no such replay", &error).status(StatusCode::NOT_FOUND)
+            );
+        }
         Ok(page(&frame, query.id, replay.as_ref(), &messages))
     };
     frame.show(load).await

@@ -4,7 +4,7 @@ use axum::{extract::Query, http::StatusCode, response::Response};
 use maud::{Markup, html};
 
 use crate::{
-    admin::{Action, SagaDetails, SagaRef},
+    admin::{Action, MessageState, SagaDetails, SagaRef},
     dashboard::{
         auth::{Authenticated, Role, VerifiedForm, csrf_field},
         components::{buttons::button, links},
@@ -39,7 +39,10 @@ pub(in crate::dashboard) async fn post(app: App, form: VerifiedForm) -> Response
     }
     let field = |name| form.get(name).unwrap_or_default();
     let saga = SagaRef::new(field("name"), field("key"));
-    let page = match app.admin.saga_state(&saga, &form.user.operator.name).await {
+    let page = match app
+        .promptly(app.admin.saga_state(&saga, &form.user.operator.name))
+        .await
+    {
         Ok(Some(state)) => state_page(&form.user.urls, &saga, &state),
         Ok(None) => not_found("The state is gone", "the saga was erased or pruned"),
         Err(error) => Page::error("The state cannot be opened", &error),
@@ -87,7 +90,7 @@ fn page(user: &Authenticated, saga: &SagaRef, details: &SagaDetails) -> Page {
             }
         }
         @if !summary.deadlines.is_empty() { (deadlines(urls, details)) }
-        @if !details.waits_for.is_empty() { (open_steps(details)) }
+        @if !details.waits_for.is_empty() { (open_steps(urls, details)) }
         (messages(urls, details))
     };
     Page::new(Section::Sagas, format!("Saga {}", summary.name), main)
@@ -111,12 +114,19 @@ fn deadlines(urls: &Urls, details: &SagaDetails) -> Markup {
         section {
             table {
                 caption { "Deadlines" }
-                thead { tr { th scope="col" { "Event" } th scope="col" { "Due" } } }
+                thead { tr { th scope="col" { "Event" } th scope="col" { "State" } th scope="col" { "Due" } } }
                 tbody {
                     @for deadline in &details.summary.deadlines {
                         tr {
                             (links::message_cell(urls, &deadline.message_id.into(), Some(&deadline.event_type)))
-                            td { @if deadline.due_at.elapsed().is_ok() { (ago(deadline.due_at)) } @else { (due(deadline.due_at)) } }
+                            td { @if let Some(state) = deadline.state { (state) } }
+                            td {
+                                @if deadline.due_at.elapsed().is_ok() {
+                                    (ago(deadline.due_at))
+                                } @else if deadline.state == Some(MessageState::Scheduled) {
+                                    (due(deadline.due_at))
+                                }
+                            }
                         }
                     }
                 }
@@ -125,15 +135,22 @@ fn deadlines(urls: &Urls, details: &SagaDetails) -> Markup {
     }
 }
 
-fn open_steps(details: &SagaDetails) -> Markup {
+fn open_steps(urls: &Urls, details: &SagaDetails) -> Markup {
     html! {
         section {
             table {
                 caption { "Steps without an outcome" }
-                thead { tr { th scope="col" { "Request" } th.number scope="col" { "Open" } th scope="col" { "First sent" } } }
+                thead { tr { th scope="col" { "Oldest request" } th.number scope="col" { "Open" } th scope="col" { "First sent" } } }
                 tbody {
                     @for steps in &details.waits_for {
-                        tr { td { (steps.event_type) } td.number { (steps.count) } td { (ago(steps.since)) } }
+                        tr {
+                            @match steps.oldest {
+                                Some(id) => (links::message_cell(urls, &id.into(), Some(&steps.event_type))),
+                                None => td.text { (steps.event_type) },
+                            }
+                            td.number { (steps.count) }
+                            td { (ago(steps.since)) }
+                        }
                     }
                 }
             }

@@ -5,12 +5,13 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
-    admin::{OpenSagas, SagaSummary},
+    admin::{MessageState, OpenSagas, SagaSummary},
     dashboard::{
-        filter::PAGE_SIZE,
+        components::links,
         frame::{Frame, Page, Section},
+        paging::Paging,
         state::App,
-        text::{ago, capped, due, rough, short_id},
+        text::{ago, capped, due, rough},
         urls::Urls,
     },
 };
@@ -25,11 +26,12 @@ pub(in crate::dashboard) async fn get(
     app: App,
     frame: Frame,
     Query(query): Query<SagasQuery>,
+    Query(paging): Query<Paging>,
 ) -> Response {
     let load = async {
         let name = query.name.as_deref();
         let counts = app.admin.saga_counts().await?;
-        let sagas = app.admin.open_sagas(name, PAGE_SIZE).await?;
+        let sagas = app.admin.open_sagas(name, paging.limit()).await?;
         let urls = frame.urls();
         let main = html! {
             section.verdict {
@@ -39,8 +41,9 @@ pub(in crate::dashboard) async fn get(
             }
             @if !counts.is_empty() { (count_table(urls, &counts)) }
             section #list {
-                @if sagas.is_empty() { p { "No such saga is open." } } @else { (saga_table(urls, &sagas)) }
+                @if sagas.is_empty() { p { "No such saga is open." } } @else { (saga_table(urls, paging.of(&sagas))) }
             }
+            (paging.links(sagas.len(), |page| urls.with("/sagas", &[("name", name.unwrap_or_default()), ("page", page)])))
         };
         Ok(Page::new(Section::Sagas, "Open sagas", main))
     };
@@ -80,10 +83,7 @@ fn count_table(urls: &Urls, counts: &[OpenSagas]) -> Markup {
 fn saga_table(urls: &Urls, sagas: &[SagaSummary]) -> Markup {
     html! {
         table.list {
-            caption {
-                "The oldest first"
-                @if sagas.len() >= PAGE_SIZE as usize { small { "the first " (PAGE_SIZE) } }
-            }
+            caption { "The oldest first" }
             thead {
                 tr {
                     th scope="col" { "Key" }
@@ -96,7 +96,7 @@ fn saga_table(urls: &Urls, sagas: &[SagaSummary]) -> Markup {
                 @for saga in sagas {
                     tr {
                         td {
-                            a href=(urls.with("/saga", &[("name", &saga.name), ("key", &saga.key)])) { (short_id(&saga.key)) }
+                            a href=(urls.with("/saga", &[("name", &saga.name), ("key", &saga.key)])) { (links::key(&saga.key)) }
                             br; small.soft { (saga.name) }
                         }
                         td { (ago(saga.started_at)) }
@@ -107,7 +107,8 @@ fn saga_table(urls: &Urls, sagas: &[SagaSummary]) -> Markup {
                             @match saga.next_deadline() {
                                 Some(at) if at.elapsed().is_ok() => (ago(at)),
                                 Some(at) => (due(at)),
-                                None => span.soft { "none" },
+                                None if saga.deadlines.is_empty() => span.soft { "none" },
+                                None => (MessageState::Cancelled),
                             }
                         }
                     }

@@ -8,7 +8,7 @@ use std::{
 
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, Running, State,
-    handler, handlers, job::JobState,
+    handler, handlers, job::MessageState,
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ async fn an_event_with_a_map_is_a_copy_of_an_equal_event(cell: Cell) {
     let letter = world.until_dead().await;
     assert!(letter.error.contains("`BTreeSet`"), "{letter:?}");
     let status = world.bus.status(Uuid::max()).await.unwrap();
-    assert_eq!(status.of("worker").state, JobState::Dead);
+    assert_eq!(status.of("worker").state, MessageState::Dead);
     world.replay(&letter).await;
     world.until_effects(2).await;
     let keys = world.effects().await;
@@ -192,7 +192,7 @@ async fn charge_in_tx(
 async fn until_retrying(world: &World) {
     let is_retrying = async || {
         let status = world.bus.status(Uuid::max()).await.unwrap();
-        status.of("worker").state == JobState::Retrying && status.of("worker").due_at.is_some()
+        status.of("worker").state == MessageState::Retrying && status.of("worker").due_at.is_some()
     };
     world.until("the job waits for a retry", is_retrying).await;
 }

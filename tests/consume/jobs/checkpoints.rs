@@ -12,7 +12,7 @@ use outbox::{
     Backoff, Bus, Consumer, Context, HandlerError, Running, State,
     admin::{Action, MessageRef},
     handler, handlers,
-    job::JobState,
+    job::MessageState,
 };
 use outbox_tests::{Database, Operate, eventually, of_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
@@ -119,12 +119,12 @@ async fn a_job_continues_at_its_checkpoint_after_a_kill(cell: Cell) {
     let (_, killed) = Importer::start(&world, handlers![import], 2).await;
     world.await_effects(2).await;
     let status = world.status(&job).await;
-    assert_eq!(status.state, JobState::Running);
+    assert_eq!(status.state, MessageState::Running);
     assert_eq!(status.checkpoint::<i64>().unwrap(), Some(2));
     drop(killed);
 
     let (_, running) = Importer::start(&world, handlers![import], 100).await;
-    world.await_state(&job, JobState::Done).await;
+    world.await_state(&job, MessageState::Handled).await;
     assert_chunks(&world, CHUNKS).await;
     await_no_checkpoint(&world).await;
     running.stop().await.unwrap();
@@ -136,13 +136,13 @@ async fn only_a_failure_without_a_new_checkpoint_uses_an_attempt(database: Datab
     let (_, running) = Importer::start(&world, handlers![import], 100).await;
     let advancing = job(1, "a", &[Step::FailOnce]);
     world.publish(std::slice::from_ref(&advancing)).await;
-    world.await_state(&advancing, JobState::Done).await;
+    world.await_state(&advancing, MessageState::Handled).await;
     assert_chunks(&world, CHUNKS).await;
 
     world.run("DELETE FROM effects").await;
     let broken = job(2, "a", &[Step::Fail]);
     world.publish(std::slice::from_ref(&broken)).await;
-    let dead = world.await_state(&broken, JobState::Dead).await;
+    let dead = world.await_state(&broken, MessageState::Dead).await;
     assert_eq!(dead.attempts, 2);
     assert_eq!(dead.checkpoint::<i64>().unwrap(), Some(2));
     assert_chunks(&world, 2).await;
@@ -196,7 +196,7 @@ async fn a_chunk_cannot_commit_after_a_takeover_or_a_cancellation(database: Data
 
         world.cancel(&job).await;
         importer.permits.add_permits(100);
-        world.await_state(&job, JobState::Cancelled).await;
+        world.await_state(&job, MessageState::Cancelled).await;
         await_no_checkpoint(&world).await;
         running.stop().await.unwrap();
         assert_chunks(&world, 2).await;
@@ -222,7 +222,7 @@ async fn a_handler_with_a_transaction_has_no_checkpoint() {
     let job = job(1, "a", &[]);
     world.publish(std::slice::from_ref(&job)).await;
     let error = world
-        .await_state(&job, JobState::Dead)
+        .await_state(&job, MessageState::Dead)
         .await
         .last_error
         .unwrap();
@@ -265,7 +265,7 @@ async fn a_frozen_chunk_does_not_keep_its_job() {
     let (_, running) = Importer::start(&world, handlers![import_and_freeze], 1).await;
     let job = job(1, "a", &[]);
     world.publish(std::slice::from_ref(&job)).await;
-    world.await_state(&job, JobState::Done).await;
+    world.await_state(&job, MessageState::Handled).await;
     assert_chunks(&world, 1).await;
     running.stop().await.unwrap();
 }
@@ -283,7 +283,7 @@ async fn a_restored_job_continues_at_its_checkpoint(database: Database) {
         .await;
     let job = job(1, "a", &[Step::FailOnce]);
     world.publish(std::slice::from_ref(&job)).await;
-    world.await_state(&job, JobState::Retrying).await;
+    world.await_state(&job, MessageState::Retrying).await;
     running.stop().await.unwrap();
 
     let admin = world.real_clock_bus().admin();
@@ -300,7 +300,7 @@ async fn a_restored_job_continues_at_its_checkpoint(database: Database) {
 
     assert!(admin.act(Action::Restore(by_id().into())).await.unwrap());
     assert!(admin.replay(by_id()).await.unwrap());
-    world.await_state(&job, JobState::Done).await;
+    world.await_state(&job, MessageState::Handled).await;
     assert_chunks(&world, CHUNKS).await;
     running.stop().await.unwrap();
 }

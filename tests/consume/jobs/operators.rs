@@ -5,12 +5,8 @@ use std::{slice::from_ref, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State,
-    admin::{
-        Action, Component, LocatedState, MessageFilter, MessageRef, MessageState, Selection,
-        SubjectCount,
-    },
+    admin::{Action, Component, MessageFilter, MessageRef, MessageState, Selection, SubjectCount},
     handler, handlers,
-    job::JobState,
 };
 use outbox_core::broker::PublishingBroker;
 use outbox_tests::{Database, Operate, eventually};
@@ -60,7 +56,7 @@ async fn an_operator_cancels_each_state_of_exactly_one_key(cell: Cell) {
     let admin = world.admin();
     let retrying = job(1, "7", &[Step::RetryAfter]);
     world.publish(from_ref(&retrying)).await;
-    world.await_state(&retrying, JobState::Retrying).await;
+    world.await_state(&retrying, MessageState::Retrying).await;
     let running = job(2, "7", &[Step::Hang]);
     world
         .publish(&[running.clone(), job(3, "17", &[Step::Hang])])
@@ -81,14 +77,17 @@ async fn an_operator_cancels_each_state_of_exactly_one_key(cell: Cell) {
     assert_eq!(outcome.changed.len(), 4, "{outcome:?}");
     assert!(outcome.requested.len() <= 1, "{outcome:?}");
     for job in [&retrying, &waiting, &scheduled] {
-        assert_eq!(world.status(job).await.state, JobState::Cancelled);
+        assert_eq!(world.status(job).await.state, MessageState::Cancelled);
     }
-    world.await_state(&running, JobState::Cancelled).await;
+    world.await_state(&running, MessageState::Cancelled).await;
     workers.calls.release([3]);
     // The retry would be due in ten minutes.
     workers.settle().await;
     assert_eq!(workers.calls.sorted(), [1, 2, 3, 7]);
-    assert_eq!(world.status(&other_timer).await.state, JobState::Scheduled);
+    assert_eq!(
+        world.status(&other_timer).await.state,
+        MessageState::Scheduled
+    );
     assert!(world.dead_letters().await.is_empty());
     workers.until_rows("outbox_attempt", 0).await;
 
@@ -96,7 +95,7 @@ async fn an_operator_cancels_each_state_of_exactly_one_key(cell: Cell) {
         let by_id = || MessageRef::from(id(job));
         assert!(admin.act(Action::Restore(by_id().into())).await.unwrap());
         assert!(admin.replay(by_id()).await.unwrap());
-        world.await_state(job, JobState::Done).await;
+        world.await_state(job, MessageState::Handled).await;
     }
     assert_eq!(workers.calls.sorted(), [1, 1, 2, 3, 4, 7]);
     workers.stop().await;
@@ -385,10 +384,10 @@ async fn the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service(cell
             .map(|count| (count.state, count.count)),
     );
     let states = [
-        LocatedState::Dead,
-        LocatedState::Running,
-        LocatedState::Waiting,
-        LocatedState::Handled,
+        MessageState::Dead,
+        MessageState::Running,
+        MessageState::Waiting,
+        MessageState::Handled,
     ];
     assert_eq!(counts, states.map(|state| (state, 1)));
 
@@ -416,7 +415,7 @@ async fn the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service(cell
     assert_eq!(admin.open(&erased, "ann").await.unwrap(), None);
 
     assert!(admin.act(Action::Cancel(listed.id.into())).await.unwrap());
-    world.await_state(&waiting, JobState::Done).await;
+    world.await_state(&waiting, MessageState::Handled).await;
     // The stop reports the calls since the last heartbeat.
     running.stop().await.unwrap();
     let statistics = admin.handler_statistics("worker").await.unwrap();
@@ -443,7 +442,7 @@ async fn a_discard_waits_for_a_handler_that_has_just_started(database: Database)
             .await
             .unwrap()
     );
-    world.await_state(&job, JobState::Cancelled).await;
+    world.await_state(&job, MessageState::Cancelled).await;
     world.finish(running, [], &[]).await;
     assert_eq!(world.count("outbox_attempt").await, 0);
 }
@@ -471,7 +470,7 @@ async fn a_replay_and_a_message_without_a_handler_are_cancelled(cell: Cell) {
     let admin = world.real_clock_bus().admin().broker(world.broker());
     assert!(world.store(unknown).await);
     world.publish(&[replayed.clone(), dying.clone()]).await;
-    world.await_state(&replayed, JobState::Dead).await;
+    world.await_state(&replayed, MessageState::Dead).await;
     workers
         .until_rows("outbox_attempt WHERE receipt IS NOT NULL", 2)
         .await;
@@ -487,7 +486,7 @@ async fn a_replay_and_a_message_without_a_handler_are_cancelled(cell: Cell) {
             .await
             .unwrap()
     );
-    world.await_state(&dying, JobState::Dead).await;
+    world.await_state(&dying, MessageState::Dead).await;
     assert_eq!(
         admin
             .apply(&too_late, "ann", "")
@@ -506,10 +505,13 @@ async fn a_replay_and_a_message_without_a_handler_are_cancelled(cell: Cell) {
         .unwrap();
     assert_eq!(outcome.changed.len(), 2, "{outcome:?}");
     workers.start(1, worker).await;
-    workers.world.await_state(&dying, JobState::Done).await;
     workers
         .world
-        .await_state(&replayed, JobState::Cancelled)
+        .await_state(&dying, MessageState::Handled)
+        .await;
+    workers
+        .world
+        .await_state(&replayed, MessageState::Cancelled)
         .await;
     workers.settle().await;
     workers.until_rows("outbox_attempt", 0).await;

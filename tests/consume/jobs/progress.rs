@@ -13,7 +13,7 @@ use outbox::{
     Bus, Context, HandlerError, Running, State,
     admin::{Action, MessageFilter},
     handler, handlers,
-    job::JobState,
+    job::MessageState,
 };
 use outbox_tests::{Database, Operate, eventually};
 use sea_orm::ConnectionTrait;
@@ -159,7 +159,7 @@ async fn publish(world: &World, number: i64, steps: &[Step]) -> Job {
 /// Ends the long job, and asserts that each saved chunk has committed once.
 async fn finish(world: &World, script: &Script, long: &Job, process: Process) {
     script.permits.close();
-    world.await_state(long, JobState::Done).await;
+    world.await_state(long, MessageState::Handled).await;
     process.stop().await;
     assert_eq!(
         world.effects().await,
@@ -182,7 +182,7 @@ async fn a_stop_ends_a_job_after_its_next_chunk(cell: Cell) {
         script.await_calls(calls).await;
         process.stop().await;
         let status = world.status(&long).await;
-        assert_eq!((status.state, status.attempts), (JobState::Pending, 0));
+        assert_eq!((status.state, status.attempts), (MessageState::Waiting, 0));
         assert_eq!(
             status.checkpoint().unwrap(),
             Some(script.saves.load(SeqCst))
@@ -250,7 +250,7 @@ async fn an_isolated_job_lets_other_jobs_run_when_it_advances(database: Database
     assert!(process.isolates());
     script.permits.add_permits(1);
     let other = publish(&world, 2, &[]).await;
-    world.await_state(&other, JobState::Done).await;
+    world.await_state(&other, MessageState::Handled).await;
     world.await_effects(2).await;
     finish(&world, &script, &long, process).await;
 }
@@ -273,7 +273,7 @@ async fn a_job_that_advances_does_not_delay_the_isolation_of_another_message() {
     let admin = world.real_clock_bus().admin().broker(world.broker());
     let retry = Action::RetryNow(MessageFilter::default().into());
     assert!(admin.act(retry).await.unwrap());
-    world.await_state(&crashed, JobState::Done).await;
+    world.await_state(&crashed, MessageState::Handled).await;
     script.await_calls(2).await;
     finish(&world, &script, &long, process).await;
 }
@@ -344,7 +344,7 @@ async fn a_checkpoint_that_cannot_be_read_back_is_refused() {
     let job = publish(&world, 1, &[]).await;
     let status = eventually("the end of the call", DEADLINE, async || {
         let status = world.status(&job).await;
-        matches!(status.state, JobState::Done | JobState::Retrying).then_some(status)
+        matches!(status.state, MessageState::Handled | MessageState::Retrying).then_some(status)
     })
     .await;
     assert_eq!(status.checkpoint::<f64>().unwrap(), None);

@@ -6,7 +6,7 @@ use outbox::{
     Context, HandlerError, PublishOptions, Replace, State,
     admin::{Action, EntryKind},
     handler, handlers,
-    job::JobState,
+    job::MessageState,
 };
 use outbox_core::store::RuntimeStore;
 use outbox_tests::{Database, Operate, eventually};
@@ -42,9 +42,9 @@ async fn a_cancelled_job_frees_its_slot(cell: Cell) {
     let world = &workers.world;
     world.cancel(&blocked).await;
     world.cancel(&long).await;
-    world.await_state(&last, JobState::Done).await;
-    world.await_state(&long, JobState::Cancelled).await;
-    world.await_state(&blocked, JobState::Cancelled).await;
+    world.await_state(&last, MessageState::Handled).await;
+    world.await_state(&long, MessageState::Cancelled).await;
+    world.await_state(&blocked, MessageState::Cancelled).await;
     workers.settle().await;
     assert_eq!(workers.calls.started(), [1, 3]);
     assert!(world.dead_letters().await.is_empty());
@@ -64,19 +64,19 @@ async fn a_job_shows_each_state(database: Database) {
         .await;
     let world = &workers.world;
     let long = job(1, "a", &[Step::Hang]);
-    assert_eq!(world.status(&long).await.state, JobState::Pending);
+    assert_eq!(world.status(&long).await.state, MessageState::Waiting);
     world.publish(std::slice::from_ref(&long)).await;
-    world.await_state(&long, JobState::Running).await;
+    world.await_state(&long, MessageState::Running).await;
 
     let (older, newer) = (job(2, "a", &[]), job(3, "a", &[Step::RejectOnce]));
     world.publish(&[older.clone(), newer.clone()]).await;
     workers.calls.release([1]);
-    world.await_state(&long, JobState::Done).await;
-    world.await_state(&older, JobState::Replaced).await;
-    let dead = world.await_state(&newer, JobState::Dead).await;
+    world.await_state(&long, MessageState::Handled).await;
+    world.await_state(&older, MessageState::Replaced).await;
+    let dead = world.await_state(&newer, MessageState::Dead).await;
     assert!(dead.last_error.unwrap().contains("refused"));
     world.discard(&world.until_dead().await).await;
-    assert_eq!(world.status(&newer).await.state, JobState::Cancelled);
+    assert_eq!(world.status(&newer).await.state, MessageState::Cancelled);
 
     // The application cancels one timer, and an operator the other.
     let timers = [job(4, "b", &[]), job(5, "b", &[])];
@@ -87,7 +87,7 @@ async fn a_job_shows_each_state(database: Database) {
             .delay(Duration::from_hours(1));
         world.bus.publish_with(&tx, timer, later).await.unwrap();
         tx.commit().await.unwrap();
-        assert_eq!(world.status(timer).await.state, JobState::Scheduled);
+        assert_eq!(world.status(timer).await.state, MessageState::Scheduled);
     }
     let tx = world.bus.begin().await.unwrap();
     assert!(
@@ -108,7 +108,7 @@ async fn a_job_shows_each_state(database: Database) {
             .unwrap()
     );
     for timer in &timers {
-        assert_eq!(world.status(timer).await.state, JobState::Cancelled);
+        assert_eq!(world.status(timer).await.state, MessageState::Cancelled);
     }
     workers.stop().await;
 }
@@ -140,7 +140,7 @@ async fn blocking_work_learns_of_its_cancellation() {
     started.notified().await;
     world.cancel(&job).await;
     // The work returns early, and its success must not count.
-    world.await_state(&job, JobState::Cancelled).await;
+    world.await_state(&job, MessageState::Cancelled).await;
     eventually("an empty queue", DEADLINE, async || {
         world.is_settled().await
     })
@@ -155,7 +155,7 @@ async fn a_dead_letter_stays_cancelled_after_the_retention(database: Database) {
     world.publish(&[dead.clone(), done.clone()]).await;
     let running = world.start().await;
     let letter = world.until_dead().await;
-    world.await_state(&done, JobState::Done).await;
+    world.await_state(&done, MessageState::Handled).await;
     running.stop().await.unwrap();
     world.cancel(&dead).await;
     world.cancel(&done).await;
@@ -169,7 +169,7 @@ async fn a_dead_letter_stays_cancelled_after_the_retention(database: Database) {
 
     let running = world.start().await;
     world.replay(&letter).await;
-    world.await_state(&dead, JobState::Cancelled).await;
+    world.await_state(&dead, MessageState::Cancelled).await;
     running.stop().await.unwrap();
     world.assert_result([2], &[]).await;
 }

@@ -6,7 +6,6 @@ use outbox::{
     Bus,
     admin::{Action, MessageFilter, MessageState, Selection},
     handlers,
-    job::JobState,
 };
 use outbox_tests::{eventually, set_periods};
 
@@ -29,7 +28,7 @@ async fn a_cancelled_message_has_no_effect(cell: Cell) {
     jobs[3].steps = vec![Step::RetryAfter];
     world.publish(&jobs).await;
     world.cancel(&jobs[1]).await;
-    assert_eq!(world.status(&jobs[1]).await.state, JobState::Pending);
+    assert_eq!(world.status(&jobs[1]).await.state, MessageState::Waiting);
 
     // Neither a rolled-back cancellation nor that of another service counts.
     let tx = world.bus.begin().await.unwrap();
@@ -41,26 +40,26 @@ async fn a_cancelled_message_has_no_effect(cell: Cell) {
     tx.commit().await.unwrap();
 
     let running = world.start().await;
-    world.await_state(&jobs[1], JobState::Cancelled).await;
+    world.await_state(&jobs[1], MessageState::Cancelled).await;
     assert_eq!(world.probe.attempts(2), [0; 0]);
-    let retrying = world.await_state(&jobs[3], JobState::Retrying).await;
+    let retrying = world.await_state(&jobs[3], MessageState::Retrying).await;
     assert!(retrying.last_error.unwrap().contains("the carrier is busy"));
 
     // The clock stands still, so only the cancellation can end the delay.
     world.cancel(&jobs[3]).await;
-    world.await_state(&jobs[3], JobState::Cancelled).await;
+    world.await_state(&jobs[3], MessageState::Cancelled).await;
     // The other messages of a batch have the same delay.
     if cell.mode == Mode::Batch {
         world.until_effects(4).await;
     }
-    world.await_state(&jobs[5], JobState::Done).await;
+    world.await_state(&jobs[5], MessageState::Handled).await;
 
     // A late cancellation and a copy change nothing.
     world.cancel(&jobs[0]).await;
     assert!(world.status(&jobs[0]).await.is_cancellation_requested);
     world.publish(&jobs[..1]).await;
     world.finish(running, [1, 3, 5, 6], &[]).await;
-    assert_eq!(world.status(&jobs[0]).await.state, JobState::Done);
+    assert_eq!(world.status(&jobs[0]).await.state, MessageState::Handled);
 }
 
 // On SQLite, a handler's transaction keeps each other writer waiting, also the one that cancels.
@@ -85,7 +84,7 @@ async fn a_cancellation_rolls_back_a_running_handler(cell: Cell) {
     })
     .await;
     world.cancel(&jobs[2]).await;
-    world.await_state(&jobs[2], JobState::Cancelled).await;
+    world.await_state(&jobs[2], MessageState::Cancelled).await;
     world.finish(running, [1, 2, 4, 5], &[]).await;
     // A shared transaction runs a slow message again separately, which uses no attempt.
     let attempts = world.probe.attempts(3);
@@ -167,7 +166,7 @@ async fn an_operator_cancels_a_backlog_while_no_process_runs(cell: Cell) {
     let outcome = admin.run(Action::Cancel(ids), "ann", "").await.unwrap();
     if is_listed {
         assert_eq!(outcome.summary, "2 messages cancelled");
-        assert_eq!(world.status(&jobs[1]).await.state, JobState::Cancelled);
+        assert_eq!(world.status(&jobs[1]).await.state, MessageState::Cancelled);
         let all = MessageFilter::default();
         assert_eq!(
             admin
@@ -181,6 +180,6 @@ async fn an_operator_cancels_a_backlog_while_no_process_runs(cell: Cell) {
         assert_eq!(outcome.summary, "cancellation requested for 2 messages");
     }
     world.finish(world.start().await, [1, 4, 5, 6], &[]).await;
-    assert_eq!(world.status(&jobs[2]).await.state, JobState::Cancelled);
+    assert_eq!(world.status(&jobs[2]).await.state, MessageState::Cancelled);
     assert_eq!(world.probe.attempts(2), [0; 0]);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use outbox::{
     Bus, PublishOptions, SqlValue, Transaction,
     admin::{Action, MessageFilter},
-    job::JobState,
+    job::MessageState,
     relay::Relay,
 };
 use outbox_tests::{Database, eventually, test_on};
@@ -81,12 +81,12 @@ async fn relay(world: &World, order: &str) {
     world.run("DELETE FROM outbox_event").await;
 }
 
-async fn state(world: &World, id: u128) -> JobState {
+async fn state(world: &World, id: u128) -> MessageState {
     let status = world.bus.status(Uuid::from_u128(id)).await.unwrap();
     status.of("worker").state
 }
 
-async fn await_state(world: &World, id: u128, wanted: JobState) {
+async fn await_state(world: &World, id: u128, wanted: MessageState) {
     eventually("the state", DEADLINE, async || {
         let state = state(world, id).await;
         (state == wanted)
@@ -115,12 +115,12 @@ async fn a_cancellation_hits_no_later_message_with_its_id(cell: Cell) {
     let running = world.start().await;
     world.settle(&running).await;
     world.assert_result(1..=4, &[]).await;
-    assert_eq!(state(&world, 3).await, JobState::Done);
-    assert_eq!(state(&world, 12).await, JobState::Cancelled);
+    assert_eq!(state(&world, 3).await, MessageState::Handled);
+    assert_eq!(state(&world, 12).await, MessageState::Cancelled);
 
     // The consumer has already cancelled the earlier job.
     commit(&world, &[Publish(5, job(5)), Publish(12, job(6))]).await;
-    assert_ne!(state(&world, 5).await, JobState::Cancelled);
+    assert_ne!(state(&world, 5).await, MessageState::Cancelled);
     // A cancellation that is too late does not let a copy run.
     commit(&world, &[Cancel(1), Publish(1, job(1))]).await;
     world.settle(&running).await;
@@ -133,7 +133,7 @@ async fn a_cancellation_hits_no_later_message_with_its_id(cell: Cell) {
     tx.commit().await.unwrap();
     relay(&world, "seq DESC").await;
     world.finish(running, 1..=7, &[]).await;
-    assert_eq!(state(&world, 7).await, JobState::Done);
+    assert_eq!(state(&world, 7).await, MessageState::Handled);
 }
 
 on_servers!(a_job_replaces_a_running_or_retrying_job_with_its_id:
@@ -153,7 +153,7 @@ async fn a_job_replaces_a_running_or_retrying_job_with_its_id(cell: Cell) {
     all[1].key = all[3].key.clone();
     commit(&world, &[Publish(2, &all[3])]).await;
     let running = world.start().await;
-    await_state(&world, 2, JobState::Retrying).await;
+    await_state(&world, 2, MessageState::Retrying).await;
     commit(&world, &[Publish(1, &all[2])]).await;
     eventually("the call", DEADLINE, async || {
         world.probe.hangs.load(SeqCst)
@@ -166,8 +166,8 @@ async fn a_job_replaces_a_running_or_retrying_job_with_its_id(cell: Cell) {
     .await;
     // The poll that ends the running job does not end the delay of the later job.
     commit(&world, &[Cancel(1), Publish(1, &all[0])]).await;
-    await_state(&world, 1, JobState::Done).await;
-    await_state(&world, 2, JobState::Retrying).await;
+    await_state(&world, 1, MessageState::Handled).await;
+    await_state(&world, 2, MessageState::Retrying).await;
     assert_eq!(world.probe.attempts(2), [1]);
     world.probe.repair();
     world.advance(RETRY_AFTER * 2).await;
@@ -193,7 +193,7 @@ async fn a_job_runs_after_an_operator_has_cancelled_its_id(cell: Cell) {
     // The later job has the same payload, or another.
     commit(&world, &[Publish(1, &all[0]), Publish(2, &all[1])]).await;
     world.finish(world.start().await, [1, 2], &[]).await;
-    assert_eq!(state(&world, 1).await, JobState::Done);
+    assert_eq!(state(&world, 1).await, MessageState::Handled);
 }
 
 on_servers!(an_operator_sees_and_cancels_a_job_with_a_cancelled_id:
@@ -227,7 +227,7 @@ async fn an_operator_sees_and_cancels_a_job_with_a_cancelled_id(cell: Cell) {
     world.replay(&letter).await;
     world.until_effects(1).await;
     world.finish(running, [2], &[]).await;
-    assert_eq!(state(&world, 1).await, JobState::Cancelled);
+    assert_eq!(state(&world, 1).await, MessageState::Cancelled);
 }
 
 on_servers!(a_discarded_letter_stops_no_later_job_with_its_id:
@@ -254,7 +254,7 @@ async fn a_discarded_letter_stops_no_later_job_with_its_id(cell: Cell) {
     world.discard(&second).await;
     world.probe.repair();
     world.finish(world.start().await, [1], &[]).await;
-    assert_eq!(state(&world, 1).await, JobState::Done);
+    assert_eq!(state(&world, 1).await, MessageState::Handled);
 }
 
 on_servers!(the_letter_of_a_later_job_with_the_same_id_blocks_its_key: ordered = JetStream Ordered);
@@ -301,15 +301,15 @@ async fn a_delayed_job_runs_after_the_cancellation_of_its_id(database: Database)
     apply(&world.bus, &tx, &Cancel(2)).await;
     apply(&world.bus, &tx, &Publish(2, &all[1])).await;
     tx.commit().await.unwrap();
-    assert_eq!(state(&world, 1).await, JobState::Scheduled);
-    assert_eq!(state(&world, 2).await, JobState::Pending);
+    assert_eq!(state(&world, 1).await, MessageState::Scheduled);
+    assert_eq!(state(&world, 2).await, MessageState::Waiting);
 
     world.advance(RETRY_AFTER).await;
     let runtime = world.bus.runtime().consumer(world.cell.consumer());
     let running = world
         .start_as_it_is(runtime.state(world.probe.clone()))
         .await;
-    await_state(&world, 1, JobState::Done).await;
+    await_state(&world, 1, MessageState::Handled).await;
     world.finish(running, [1, 2], &[]).await;
 }
 

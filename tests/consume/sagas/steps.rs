@@ -198,6 +198,12 @@ async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
     let effects = Vec::from_iter(details.messages.iter().map(|message| message.effect));
     assert_eq!(effects[3..], [SagaEffect::Dropped, SagaEffect::Late]);
     assert_eq!(details.messages[0].describe_sent(), "3 × shop.parts.make");
+    let request = details.waits_for[0].oldest.unwrap();
+    let history = stage.world.admin().history(&request.into()).await.unwrap();
+    assert_eq!(
+        history.event_type.as_ref(),
+        Some(&details.waits_for[0].event_type)
+    );
     let [steps] = &details.waits_for[..] else {
         panic!("{details:?}")
     };

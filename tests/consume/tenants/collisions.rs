@@ -7,7 +7,7 @@ use outbox::{
     Replace, ReplyError, TimerRef,
     admin::DeadLetterSummary,
     handler, handlers,
-    job::JobState,
+    job::MessageState,
     replies,
     saga::{NewSaga, Saga, SagaState},
     with_tenant,
@@ -121,13 +121,13 @@ async fn timers(world: &World) {
         cancel_as(world, "b", Uuid::from_u128(2)).await.unwrap(),
         Cancellation::Cancelled
     );
-    for (tenant, expected) in [("a", JobState::Scheduled), ("b", JobState::Pending)] {
+    for (tenant, expected) in [("a", MessageState::Scheduled), ("b", MessageState::Waiting)] {
         let status = with_tenant(tenant, || world.bus.status(Uuid::from_u128(2)))
             .await
             .unwrap();
         assert_eq!(
-            status.of("at_once").state == JobState::Scheduled,
-            expected == JobState::Scheduled,
+            status.of("at_once").state == MessageState::Scheduled,
+            expected == MessageState::Scheduled,
             "{tenant}: {status:?}"
         );
     }
@@ -158,7 +158,7 @@ async fn cancellations(world: &World) {
             .await
             .unwrap();
         assert_eq!(
-            status.of("at_once").state == JobState::Done,
+            status.of("at_once").state == MessageState::Handled,
             is_done,
             "{tenant}: {status:?}"
         );

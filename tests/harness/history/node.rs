@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     build::Build,
     failover,
-    jobs::{self, JOURNAL, JobState, Journal, Worker},
+    jobs::{self, JOURNAL, Journal, MessageState, Worker},
     notes::note,
     operator::{Action, Operator},
     plan::{Plan, SLOT},
@@ -166,7 +166,7 @@ async fn run(
     }
     let seed = variable(SEED).unwrap_or_default();
     if let Some(path) = std::env::var_os(JOURNAL) {
-        runtime = runtime.state(JobState {
+        runtime = runtime.state(MessageState {
             slot,
             db: db.clone(),
             journal: Journal::open(path.into()),

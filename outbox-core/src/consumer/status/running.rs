@@ -66,6 +66,7 @@ impl ListedCall {
             message_id: envelope.id,
             event_type: one_line(&envelope.event_type, 200),
             key: envelope.key.as_deref().map(|key| one_line(key, 200)),
+            tenant: self.message.key.tenant(),
             attempt: self.message.attempt,
             since: self.since,
             timeout: self.timeout,

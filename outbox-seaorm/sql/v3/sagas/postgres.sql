@@ -1,3 +1,5 @@
+ALTER TABLE "outbox_saga" ADD COLUMN request_message UUID;
+
 ALTER TABLE "outbox_saga" ADD COLUMN request_tenant UUID;
 
 INSERT INTO "outbox_migration" (table_name, version, applied_at) SELECT 'outbox_saga', 3, clock_timestamp() WHERE NOT EXISTS (SELECT 1 FROM "outbox_migration" WHERE table_name = 'outbox_saga' AND version = 3);

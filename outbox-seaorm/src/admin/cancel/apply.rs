@@ -17,18 +17,18 @@ use crate::{
         handle::Admin,
         matcher::tenant_of,
         plan::{ChangeResult, MessageLocation, PlannedMessage},
-        sql::{queued, settled::Settlements},
+        sql::queued,
         waiting::BacklogPlace,
     },
     db::page::{self, PAGE_BYTES},
     inbox::subscriptions,
-    job::{JobState, discard::OperatorCancellation},
+    job::{MessageState, discard::OperatorCancellation, records::Records},
     outbox::cancellation::ALL_CONSUMERS,
     queue::{self, consumer_queue::Queue},
 };
 
 /// The error in the letter of a cancelled message.
-pub(in crate::admin) const CANCELLED_ERROR: &str = "an operator has cancelled this message";
+const CANCELLED_ERROR: &str = "an operator has cancelled this message";
 
 impl Admin {
     /// Cancels `messages` for the action with this audit `entry`. Returns the result for each of them.
@@ -68,24 +68,30 @@ impl Admin {
             }
         }
 
-        let ids = Vec::from_iter(messages.iter().filter_map(|message| message.message_id));
-        let settlements = Settlements::read(store, ids).await?;
+        let records = Records::read(
+            store,
+            messages.iter().filter_map(PlannedMessage::ids).collect(),
+            None,
+        )
+        .await?;
         let result = |message: &PlannedMessage| {
-            let own = message.message_id.zip(message.consumer.as_deref());
-            match own.and_then(|(id, consumer)| {
-                settlements.state(id, consumer, message.subject.as_deref())
-            }) {
-                None => ChangeResult::Requested,
+            let Some(copy) = message.copy().filter(|copy| copy.consumer.is_some()) else {
+                return ChangeResult::Requested;
+            };
+            match records.state(copy, MessageState::Waiting) {
+                state if state.is_unfinished() => ChangeResult::Requested,
                 // The row can be that of the earlier message, while this one still runs.
-                Some(JobState::Cancelled)
-                    if own.is_some_and(|(id, _)| settlements.is_republished(id)) =>
+                MessageState::Cancelled | MessageState::Discarded | MessageState::Erased
+                    if records.is_republished(copy.id) =>
                 {
                     ChangeResult::Requested
                 }
-                Some(JobState::Cancelled) => ChangeResult::Changed,
-                Some(_) => ChangeResult::Skipped,
+                MessageState::Cancelled if records.is_restorable(copy) => ChangeResult::Changed,
+                MessageState::Cancelled => ChangeResult::Irreversible,
+                _ => ChangeResult::Skipped,
             }
         };
+
         // The mark of a message that has died meanwhile would cancel its replay.
         for ((consumer, inbox), own) in by_consumer {
             let skipped = own
@@ -94,9 +100,12 @@ impl Admin {
             let ids = Vec::from_iter(skipped.filter_map(|message| message.message_id));
             in_consumer(consumer, inbox).withdraw(&ids).await?;
 
-            let cancelled = own
-                .into_iter()
-                .filter(|message| result(message) == ChangeResult::Changed);
+            let cancelled = own.into_iter().filter(|message| {
+                matches!(
+                    result(message),
+                    ChangeResult::Changed | ChangeResult::Irreversible
+                )
+            });
             if let Err(error) = self.remove_from_queue(consumer, cancelled.collect()).await {
                 tracing::debug!(consumer, %error, "cancelled messages stay in the queue, until their consumer drops them");
             }

@@ -10,4 +10,4 @@
 mod apply;
 mod plan;
 
-pub(super) use self::{apply::CANCELLED_ERROR, plan::CancellableMessages};
+pub(super) use self::plan::CancellableMessages;

@@ -6,31 +6,27 @@ use std::{
 };
 
 use outbox_core::{
-    broker::{FoundMessage, MessageQuery},
+    broker::MessageQuery,
     internal::counted,
-    store::{ConsumerDescription, HandlerDescription, HeldReason, OutboxRow},
+    store::{ConsumerDescription, HandlerDescription, HeldReason},
 };
 use uuid::Uuid;
 
-use crate::dead_letter::read;
+use crate::job::MessageState;
 use crate::{
     admin::{
         error::AdminError,
         handle::Admin,
         matcher::{Matcher, tenant_of},
-        message_state::MessageState,
         messages::SEARCHED,
         pending::PendingMessage,
         plan::{MessageLocation, PlannedMessage},
         selection::{MessageFilter, MessageRef, Selection},
-        sql::{self, settled::Settlements, unpublished::Publishers},
-        waiting::BacklogPlace,
+        waiting::{BacklogPlace, IN_FLIGHT, MAX_READ, Receivers},
     },
+    job::records::{MessageCopy, MessageIds, Records},
     queue::blocked::ListScope,
 };
-
-/// The most messages that a plan reads per queue or durable, and from the outbox.
-const MAX_READ: usize = 1_000_000;
 
 /// The messages of consumers that a cancellation reaches.
 #[derive(Default)]
@@ -87,11 +83,8 @@ impl WantedMessages<'_> {
         }
     }
 
-    /// Returns the filter's state, unless that is `Waiting`, which includes the other states of consumers.
-    fn narrow_state(&self) -> Option<MessageState> {
-        self.filter()?
-            .state
-            .filter(|state| *state != MessageState::Waiting)
+    fn state(&self) -> Option<MessageState> {
+        self.filter()?.state
     }
 }
 
@@ -116,14 +109,21 @@ fn has_moved_on(message: &PendingMessage, matcher: &Matcher<'_>) -> bool {
 /// The messages that were found so far. A message that moves on is found again, and its later place counts.
 struct CancelSearch {
     consumers: BTreeMap<String, ConsumerDescription>,
-    /// The service has never run, so its consumers are unknown.
-    is_new_service: bool,
+
     /// The operator has named the messages, and no filter.
     is_by_ids: bool,
-    /// The messages that the heartbeats list as running, whether they are wanted or not.
-    running: HashSet<MessageRef>,
+
     found: HashMap<MessageRef, DatedMessage>,
     warnings: BTreeSet<String>,
+}
+
+/// The origin of a found message's id.
+#[derive(Clone, Copy, PartialEq)]
+enum FoundBy {
+    /// The handler's `id` function can still replace the id.
+    Headers,
+    /// The id is the one that the consumer uses.
+    OwnId,
 }
 
 struct DatedMessage {
@@ -135,7 +135,7 @@ struct DatedMessage {
 
 impl CancelSearch {
     /// Adds a message, or a warning if its consumer cannot cancel it. `place` is where its payload can be read.
-    fn add(&mut self, message: PendingMessage, place: Option<BacklogPlace>) {
+    fn add(&mut self, message: PendingMessage, place: Option<BacklogPlace>, found_by: FoundBy) {
         let name = message.consumer.as_deref().unwrap_or_default();
         let consumer = self.consumers.get(name);
         if consumer.is_some_and(|consumer| consumer.without_inbox) {
@@ -148,7 +148,9 @@ impl CancelSearch {
         let handler = consumer
             .zip(head)
             .and_then(|(consumer, head)| consumer.handler(&message.event_type, &head.subject));
-        if let Some(handler) = handler.filter(|handler| handler.computes_ids) {
+        if let Some(handler) =
+            handler.filter(|handler| handler.computes_ids && found_by == FoundBy::Headers)
+        {
             self.warnings.insert(format!(
                 "Handler `{}` has an `id` function, so its messages can be cancelled only while they run or retry, and not by subject or tenant.",
                 handler.name
@@ -158,9 +160,7 @@ impl CancelSearch {
         // Only the consumer can tell the asker of a request.
         let is_request = handler.is_some_and(|handler| handler.replies);
         let location = match place {
-            Some(place) if !is_request && !self.running.contains(&message.id) => {
-                MessageLocation::Waiting(place)
-            }
+            Some(place) if !is_request => MessageLocation::Waiting(place),
             _ => MessageLocation::InConsumer,
         };
         // The plan lists one message per id, so an id must not also hit the message of another tenant.
@@ -185,30 +185,12 @@ impl CancelSearch {
         self.found.insert(dated.message.id.clone(), dated);
     }
 
-    /// Adds an event that is not published yet, once for each consumer that will receive it.
-    fn add_event(&mut self, wanted: &WantedMessages<'_>, row: &OutboxRow) {
-        let receivers = self
-            .consumers
-            .values()
-            .filter(|consumer| consumer.receives(&row.event_type, &row.subject));
-        let mut receivers = Vec::from_iter(receivers.map(|consumer| Some(consumer.name.clone())));
-        if self.is_new_service {
-            receivers.push(None);
-        }
-        for consumer in receivers {
-            let message = PendingMessage::of_unpublished(consumer, row);
-            if wanted.takes(&message) {
-                self.add(message, None);
-            }
-        }
-    }
-
     /// Returns the message `id` for each consumer that may take it, and has neither a copy nor a result.
     fn unlisted_copies(
         &self,
         id: Uuid,
         only: Option<&str>,
-        settlements: &Settlements,
+        records: &Records,
     ) -> Vec<PendingMessage> {
         let copy_in = |consumer: &str| {
             let consumer = Some(consumer.to_owned());
@@ -226,7 +208,16 @@ impl CancelSearch {
             only.is_none_or(|only| only == name)
                 && handlers.iter().any(may_take)
                 && copy_in(name).is_none()
-                && settlements.state(id, name, subject).is_none()
+                && records
+                    .state(
+                        MessageCopy {
+                            id,
+                            consumer: Some(name),
+                            subject,
+                        },
+                        MessageState::Waiting,
+                    )
+                    .is_unfinished()
         };
         let consumers = self.consumers.values().filter(lacks_copy);
         let event_type = event_type.unwrap_or("unknown");
@@ -243,21 +234,35 @@ impl CancelSearch {
         consumers.map(copy).collect()
     }
 
-    /// Returns whether each consumer that `wanted` can mean runs the message.
-    fn has_only_running_copies(&self, wanted: &MessageRef) -> bool {
-        let MessageRef::Message { consumer: None, id } = *wanted else {
-            return self.running.contains(wanted);
+    /// Returns whether `listed` has the message as running in each consumer that `wanted` can mean.
+    fn has_only_running_copies(&self, wanted: &MessageRef, listed: &[PendingMessage]) -> bool {
+        let MessageRef::Message { consumer: only, id } = wanted else {
+            return false;
         };
-        let copy_in = |name: &String| MessageRef::Message {
-            consumer: Some(name.clone()),
-            id,
+        let running =
+            Vec::from_iter(listed.iter().filter(|message| {
+                message.message_id == *id && message.state == MessageState::Running
+            }));
+        let Some(first) = running.first() else {
+            return false;
         };
-        let mut copies = self.consumers.keys().map(copy_in);
-        let is_running = copies.any(|copy| self.running.contains(&copy));
-        is_running
-            && self
-                .unlisted_copies(id, None, &Settlements::default())
-                .is_empty()
+        let may_take = |handler: &HandlerDescription| {
+            handler
+                .event_type
+                .as_ref()
+                .is_none_or(|own| *own == first.event_type)
+        };
+        let meant = self
+            .consumers
+            .values()
+            .filter(|consumer| only.as_ref().is_none_or(|only| *only == consumer.name));
+        meant
+            .filter(|consumer| consumer.handlers.iter().any(may_take))
+            .all(|consumer| {
+                running
+                    .iter()
+                    .any(|message| message.consumer.as_ref() == Some(&consumer.name))
+            })
     }
 
     fn add_gaps(&mut self, gaps: Vec<String>) {
@@ -284,15 +289,13 @@ impl Admin {
         let mut search = CancelSearch {
             consumers: self.latest_descriptions().await?,
             is_by_ids: wanted.filter().is_none(),
-            is_new_service: self.own_processes().await?.is_empty(),
-            running: running.iter().map(|message| message.id.clone()).collect(),
+
             found: HashMap::new(),
             warnings: BTreeSet::new(),
         };
         // The places are searched in the order of a message's path, so that a message that moves on is not missed.
-        if wanted.narrow_state().is_none() {
-            self.search_unpublished(&wanted, &mut search).await?;
-            self.search_replays(&wanted, &mut search).await?;
+        if wanted.state() != Some(MessageState::Running) {
+            self.search_before_backlogs(&wanted, &mut search).await?;
         }
         self.search_consumers(&wanted, running, &mut search).await?;
         match selection {
@@ -301,83 +304,45 @@ impl Admin {
                 .warnings
                 .extend(self.warning_of_timers(filter, &search.consumers).await?),
         }
-        self.finish_search(search).await
+        self.finish_search(search, wanted.state()).await
     }
 
-    async fn search_unpublished(
+    /// Searches the held events, the outbox and the replays.
+    async fn search_before_backlogs(
         &self,
         wanted: &WantedMessages<'_>,
         search: &mut CancelSearch,
     ) -> Result<(), AdminError> {
-        let target = self.bus.target();
+        let receivers = Receivers::read(self).await?;
+        let mut add = |message: PendingMessage, found_by: FoundBy| {
+            if wanted.takes(&message) {
+                search.add(message, None, found_by);
+            }
+        };
         for reason in [HeldReason::Retrying, HeldReason::Blocked] {
             let mut after = 0;
             loop {
                 let page = self.held_page(reason, after, usize::MAX).await?;
                 let Some(last) = page.last() else { break };
                 after = last.id;
-                for held in page.iter().filter(|held| held.target == target) {
-                    search.add_event(wanted, &held.row);
+                for held in page.iter().filter(|held| held.target == self.bus.target()) {
+                    for copy in receivers.copies(&held.row, MessageState::of_held(reason)) {
+                        add(copy, FoundBy::Headers);
+                    }
                 }
             }
         }
-        // Without known consumers, nothing says which events of other services concern this one.
-        let publishers = if search.is_new_service {
-            Publishers::OwnService
-        } else {
-            Publishers::All
-        };
-        let mut after = i64::MIN;
-        let mut count = 0;
-        while count < MAX_READ {
-            let page = sql::unpublished::page(self.store(), target, publishers, after).await?;
-            let Some(last) = page.last() else {
-                return Ok(());
-            };
-            after = last.seq;
-            count += page.len();
-            for row in &page {
-                search.add_event(wanted, row);
-            }
-        }
-        search.add_gaps(vec![format!(
-            "only the oldest {MAX_READ} events in the outbox were searched"
-        )]);
+        let mut gaps = self
+            .visit_unpublished(&receivers, MAX_READ, |message| {
+                add(message, FoundBy::Headers)
+            })
+            .await?;
+        gaps.extend(
+            self.visit_replays(MAX_READ, |message| add(message, FoundBy::OwnId))
+                .await?,
+        );
+        search.add_gaps(gaps);
         Ok(())
-    }
-
-    /// Searches the dead letters that wait for their replay, or are being replayed.
-    async fn search_replays(
-        &self,
-        wanted: &WantedMessages<'_>,
-        search: &mut CancelSearch,
-    ) -> Result<(), AdminError> {
-        let mut after = 0;
-        loop {
-            let page = read::list_replaying(self.store(), after).await?;
-            let Some((last, _)) = page.last() else {
-                return Ok(());
-            };
-            after = *last;
-            for (_, letter) in page {
-                let id_in_consumer = letter.message.id;
-                let Some(mut found) = FoundMessage::new(letter.message, letter.origin) else {
-                    continue;
-                };
-                found.id = id_in_consumer.unwrap_or(found.id);
-                let message = PendingMessage::of_waiting(&letter.consumer, found);
-                if wanted.takes(&message) {
-                    // Without its headers, the message is not taken for one whose `id` function has yet to run.
-                    search.add(
-                        PendingMessage {
-                            head: None,
-                            ..message
-                        },
-                        None,
-                    );
-                }
-            }
-        }
     }
 
     /// Searches the backlogs. The attempt log and the heartbeats add what a backlog lacks: errors, and the ids from `id`
@@ -388,13 +353,20 @@ impl Admin {
         running: Vec<PendingMessage>,
         search: &mut CancelSearch,
     ) -> Result<(), AdminError> {
-        let narrow_state = wanted.narrow_state();
         let mut listed = running;
-        if let Some((state, filter)) = narrow_state.zip(wanted.filter()) {
-            let found = self.find_messages(state, filter, usize::MAX).await?;
+        let only_running = wanted
+            .filter()
+            .filter(|filter| filter.state == Some(MessageState::Running));
+        if let Some(filter) = only_running {
+            let filter = MessageFilter {
+                wants_headers: filter.key.is_some(),
+                ..filter.clone()
+            };
+            let found = self
+                .find_messages(MessageState::Running, &filter, usize::MAX)
+                .await?;
             search.add_gaps(found.gaps);
             listed = found.messages;
-            listed.retain(|message| message.consumer.is_some());
         } else {
             listed.extend(
                 self.consumer_messages(MessageState::Retrying, wanted.scope(), SEARCHED)
@@ -403,27 +375,38 @@ impl Admin {
             listed.retain(|message| wanted.takes(message));
         }
         let listed_ids: HashSet<_> = listed.iter().map(|message| message.id.clone()).collect();
-        for message in listed {
-            search.add(message, None);
-        }
+
         // A running message is cancelled by its id alone, and a large backlog takes seconds to read.
         let needs_only_ids = match wanted {
-            WantedMessages::Ids(ids) => ids.iter().all(|id| search.has_only_running_copies(id)),
-            WantedMessages::Matching(_) => narrow_state == Some(MessageState::Running),
+            WantedMessages::Ids(ids) => ids
+                .iter()
+                .all(|id| search.has_only_running_copies(id, &listed)),
+            WantedMessages::Matching(_) => only_running.is_some(),
         };
+        if needs_only_ids {
+            // The plan counts the messages by tenant.
+            self.add_heads(&mut listed, wanted.consumer(), &[IN_FLIGHT])
+                .await?;
+        }
+        for message in listed {
+            // A replay was found before, with its headers.
+            if !search.found.contains_key(&message.id) {
+                search.add(message, None, FoundBy::OwnId);
+            }
+        }
         if needs_only_ids {
             return Ok(());
         }
+
         let visit = |message: PendingMessage, place| {
-            if listed_ids.contains(&message.id) || narrow_state.is_none() && wanted.takes(&message)
-            {
-                search.add(message, Some(place));
+            if listed_ids.contains(&message.id) || wanted.takes(&message) {
+                search.add(message, Some(place), FoundBy::Headers);
             }
         };
         let gaps = self
             .visit_backlog_with(wanted.consumer(), MAX_READ, wanted.ids(), visit)
             .await?;
-        if wanted.filter().is_some() && narrow_state.is_none() {
+        if wanted.filter().is_some() {
             search.add_gaps(gaps);
         }
         Ok(())
@@ -445,12 +428,19 @@ impl Admin {
             if let Some(name) = only {
                 self.check_consumer(name).await?;
             }
-            let settlements = Settlements::read(self.store(), [*id]).await?;
-            for message in search.unlisted_copies(*id, only.as_deref(), &settlements) {
+            let records = Records::read(
+                self.store(),
+                vec![MessageIds {
+                    id: *id,
+                    log_id: None,
+                }],
+                None,
+            )
+            .await?;
+            for message in search.unlisted_copies(*id, only.as_deref(), &records) {
                 search.warnings.insert(format!(
-                    "A consumer does not have the message yet, and {gap}. If the message arrives, it is cancelled."
-                ));
-                search.add(message, None);
+                    "A consumer does not have the message yet, and {gap}. If the message arrives, it is cancelled." ));
+                search.add(message, None, FoundBy::OwnId);
             }
         }
         Ok(())
@@ -492,45 +482,53 @@ impl Admin {
         }))
     }
 
-    /// Leaves out the messages that their consumer has finished, and sorts the others.
-    async fn finish_search(&self, search: CancelSearch) -> Result<CancellableMessages, AdminError> {
+    /// Leaves out the messages that their consumer has finished or that are not in `state`, and sorts the others.
+    async fn finish_search(
+        &self,
+        search: CancelSearch,
+        state: Option<MessageState>,
+    ) -> Result<CancellableMessages, AdminError> {
         let mut found = Vec::from_iter(search.found.into_values());
-        let ids = Vec::from_iter(found.iter().filter_map(|dated| dated.message.message_id));
-        let settlements = Settlements::read(self.store(), ids).await?;
-        found.retain(|DatedMessage { message, .. }| {
-            let own = message.message_id.zip(message.consumer.as_deref());
-            own.is_none_or(|(id, consumer)| {
-                settlements
-                    .state(id, consumer, message.subject.as_deref())
-                    .is_none()
-            })
-        });
-        // An earlier message has the inbox row and the discarded letter.
-        for DatedMessage { message, .. } in &mut found {
-            if message
-                .message_id
-                .is_some_and(|id| settlements.is_republished(id))
-            {
+        found.sort_by_key(|dated| (dated.since, dated.position));
+        let (times, mut messages): (Vec<_>, Vec<_>) = found
+            .into_iter()
+            .map(|dated| (dated.since, dated.message))
+            .unzip();
+        let records = self.set_planned_states(&mut messages).await?;
+
+        let mut cancellable = CancellableMessages {
+            warnings: Vec::from_iter(search.warnings),
+            ..CancellableMessages::default()
+        };
+        for (since, mut message) in times.into_iter().zip(messages) {
+            if !message.state.is_unfinished() || state.is_some_and(|only| only != message.state) {
+                continue;
+            }
+            // An earlier message with the id has the inbox row and the discarded letter. A replay has a letter, too.
+            let has_letter = message
+                .copy()
+                .is_some_and(|copy| records.is_republished(copy.id) || records.is_replaying(copy));
+            if has_letter || message.state == MessageState::Running {
                 message.location = MessageLocation::InConsumer;
             }
+            cancellable.latest = Some(since);
+            cancellable.messages.push(message);
         }
-        found.sort_by_key(|dated| (dated.since, dated.position));
 
-        let mut warnings = Vec::from_iter(search.warnings);
         let is_left_to_consumer =
-            |dated: &&DatedMessage| dated.message.location == MessageLocation::InConsumer;
-        let count = found.iter().filter(is_left_to_consumer).count() as u64;
+            |message: &&PlannedMessage| message.location == MessageLocation::InConsumer;
+        let count = cancellable
+            .messages
+            .iter()
+            .filter(is_left_to_consumer)
+            .count() as u64;
         if count > 0 {
-            warnings.push(format!(
+            cancellable.warnings.push(format!(
                 "The consumers cancel {}, which cannot be restored: running messages, requests, replays, and those that have not \
                  arrived. A running handler ends within ten seconds, unless it finishes earlier.",
                 counted(count, "message")
             ));
         }
-        Ok(CancellableMessages {
-            latest: found.last().map(|dated| dated.since),
-            messages: found.into_iter().map(|dated| dated.message).collect(),
-            warnings,
-        })
+        Ok(cancellable)
     }
 }

@@ -167,8 +167,8 @@ impl Workload {
 
 /// Reports the processes that send no more heartbeats, and have not stopped gracefully.
 ///
-/// Other processes usually take over their work, so the problem is only a notice. A person must act if no process
-/// sends heartbeats any more, or if each new process loses its heartbeat while work is late.
+/// Other processes usually take over their work, so the problem is only a notice, and ends with a restart. A person must act
+/// if no process sends heartbeats any more, or if each new process loses its heartbeat while work is late.
 pub(super) fn silent(processes: &[Process], workload: Workload) -> Option<Silence> {
     let last_seen = processes
         .iter()
@@ -179,13 +179,16 @@ pub(super) fn silent(processes: &[Process], workload: Workload) -> Option<Silenc
             && !sends_heartbeats(process)
             && (process.heartbeat_age < RECENT || process.id == last_seen.id)
     };
-    let silent: Vec<_> = processes.iter().filter(is_silent).collect();
-    let latest = silent.last()?;
+    let mut silent: Vec<_> = processes.iter().filter(is_silent).collect();
     // In a crash loop, each process has started after the last heartbeat of the process before it.
     let is_restart = |pair: &&[&Process]| {
         pair[1].started_at.elapsed().unwrap_or_default() <= pair[0].heartbeat_age
     };
     let is_crash_loop = silent.windows(2).filter(is_restart).count() + 1 >= CRASH_LOOP;
+    if !is_crash_loop {
+        remove_replaced(&mut silent, processes);
+    }
+    let latest = silent.last()?;
     let delays_work = is_crash_loop && workload == Workload::Late;
     let host = &latest.description.host;
     let summary = match silent.len() {
@@ -200,6 +203,22 @@ pub(super) fn silent(processes: &[Process], workload: Workload) -> Option<Silenc
             .lasting(latest.heartbeat_age)
             .notice_if(!all_are_silent && !delays_work),
     })
+}
+
+/// Removes each of the `silent` processes after whose last heartbeat another one with its consumers has started. One start
+/// replaces one process.
+fn remove_replaced(silent: &mut Vec<&Process>, all: &[Process]) {
+    let mut successors = Vec::from_iter(all);
+    silent.retain(|ended| {
+        let replaces = |other: &&Process| {
+            let mut consumers = ended.description.consumers.iter();
+            other.started_at > ended.started_at
+                && other.started_at.elapsed().unwrap_or_default() <= ended.heartbeat_age
+                && consumers.all(|consumer| other.consumer(&consumer.name).is_some())
+        };
+        let successor = successors.iter().position(replaces);
+        successor.map(|index| successors.remove(index)).is_none()
+    });
 }
 
 #[cfg(test)]
@@ -234,6 +253,12 @@ pub(super) mod tests {
         assert_eq!(needs_a_person(&[(900, 40)]), Some(false));
         assert_eq!(needs_a_person(&[(9000, 8000)]), Some(true));
         assert_eq!(needs_a_person(&[(9000, 8000), (90, 1)]), None);
+        assert_eq!(needs_a_person(&[(900, 99), (90, 1)]), None, "a restart");
+        assert_eq!(
+            needs_a_person(&[(900, 99), (800, 1)]),
+            Some(false),
+            "no restart"
+        );
         assert_eq!(
             needs_a_person(&[(900, 99), (900, 99), (900, 99), (90, 1)]),
             Some(false),

@@ -35,6 +35,8 @@ pub(crate) enum HeldChange {
     Cancel,
     /// Makes a discarded row dead.
     Restore,
+    /// Gives a cancelled timer its due time back.
+    ScheduleAgain,
     /// Makes a retrying or scheduled event due after this delay. The row must be held for the given reason.
     Reschedule(HeldReason, Duration),
     /// Makes a retrying row dead. `blocks_key` says whether the target's policy lets dead events block their keys.
@@ -47,7 +49,7 @@ impl HeldChange {
         match self {
             Self::Replay(_) | Self::ReleaseKey | Self::Discard => HeldReason::Dead,
             Self::Cancel => HeldReason::Scheduled,
-            Self::Restore => HeldReason::Discarded,
+            Self::Restore | Self::ScheduleAgain => HeldReason::Discarded,
             Self::Reschedule(reason, _) => reason,
             Self::DeadLetter { .. } => HeldReason::Retrying,
         }
@@ -69,10 +71,17 @@ pub(crate) fn statement(store: &SeaOrm, id: i64, change: HeldChange, entry: i64)
         HeldChange::Replay(delay) => format!("reason = 'retrying', attempts = 0, {}", due(delay)),
         HeldChange::ReleaseKey => "blocks_key = 0".to_owned(),
         HeldChange::Discard => discard,
+        // MySQL assigns from left to right, so `due_at` is read first.
         HeldChange::Cancel => format!(
-            "{discard}, timer_name = NULL, last_error = 'an operator has cancelled this scheduled event'"
+            "scheduled_for = due_at, {discard}, last_error = 'an operator has cancelled this scheduled event'"
         ),
-        HeldChange::Restore => "reason = 'dead'".to_owned(),
+        HeldChange::Restore => {
+            "reason = 'dead', timer_name = NULL, scheduled_for = NULL".to_owned()
+        }
+        HeldChange::ScheduleAgain => {
+            "reason = 'scheduled', due_at = scheduled_for, scheduled_for = NULL, last_error = NULL"
+                .to_owned()
+        }
         HeldChange::Reschedule(_, delay) => due(delay),
         // The multiplication can change `blocks_key` from 1 to 0, but never back. If later events of the key were
         // already allowed to pass this row, the row must not block the key again.
@@ -136,8 +145,9 @@ async fn give_up(store: &SeaOrm, held: &HeldRow, change: Statement) -> Result<bo
     tx.commit().await.map(|()| is_changed)
 }
 
-/// Discards a scheduled event. If the event has a name, also deletes the name's row in `outbox_timer`. Returns `false`
-/// if the event is no longer scheduled.
+/// Discards a scheduled event. Returns `false` if the event is no longer scheduled.
+///
+/// The event's name still leads to the row. So a restore sees whether the application has cancelled or used the name since.
 pub(crate) async fn cancel(
     store: &SeaOrm,
     timer: &HeldRow,
@@ -158,15 +168,75 @@ pub(crate) async fn cancel(
         );
         store.insert_new(CHANGE, record, cancellation::KEY).await?;
     }
-    if let Some(name) = &timer.name {
-        // The two statements need no transaction. If a crash leaves the name behind, the name leads to no scheduled
-        // row, and its next use replaces it.
-        let key = timer_names::key(store.service.name(), &timer.target, name);
+    Ok(is_cancelled)
+}
+
+/// Returns whether a cancelled timer has no name, or still has its name.
+pub(crate) async fn has_its_name(store: &SeaOrm, timer: &HeldRow) -> Result<bool, StoreError> {
+    let Some(select) = select_name(store, timer, "") else {
+        return Ok(true);
+    };
+    Ok(!store.query(CHANGE, select).await?.is_empty())
+}
+
+fn select_name(store: &SeaOrm, timer: &HeldRow, lock: &str) -> Option<Statement> {
+    let key = timer_names::key(store.service.name(), &timer.target, timer.name.as_ref()?);
+    Some(store.statement(sql!("SELECT held_id FROM {store.tables().timer} WHERE id = ${key} AND held_id = ${timer.id}{lock}")))
+}
+
+/// Undoes [`cancel`]. Returns `false`, and changes nothing, if the timer is no longer cancelled, or has lost its name or its
+/// schedule.
+pub(crate) async fn schedule_again(
+    store: &SeaOrm,
+    timer: &HeldRow,
+    entry: i64,
+) -> Result<bool, StoreError> {
+    let tx = SystemTransaction::begin(store, CHANGE).await?;
+    // The locks have the order of the other writers: the schedule, the name, and then the held row.
+    let mut is_possible = match schedules::unskip_period(store, timer) {
+        Some(update) => tx.execute(update).await? == 1,
+        None => true,
+    };
+    if let Some(select) = select_name(store, timer, store.dialect().for_update()) {
+        is_possible &= !tx.fetch(select, |_| Ok(())).await?.is_empty();
+    }
+    if !is_possible
+        || tx
+            .execute(statement(store, timer.id, HeldChange::ScheduleAgain, entry))
+            .await?
+            == 0
+    {
+        tx.rollback().await;
+        return Ok(false);
+    }
+    tx.commit().await?;
+    cancellation::forget_timer(store, &timer.row).await?;
+    Ok(true)
+}
+
+/// Makes a discarded or cancelled event dead. Returns `false` if the event is in another state.
+pub(crate) async fn restore(
+    store: &SeaOrm,
+    held: &HeldRow,
+    entry: i64,
+) -> Result<bool, StoreError> {
+    let is_restored = change(store, held.id, HeldChange::Restore, entry).await?;
+    if is_restored {
+        delete_name(store, held).await?;
+        cancellation::forget_timer(store, &held.row).await?;
+    }
+    Ok(is_restored)
+}
+
+/// This needs no transaction. If a crash leaves the name behind, it leads to no scheduled row, and its next use replaces it.
+async fn delete_name(store: &SeaOrm, held: &HeldRow) -> Result<(), StoreError> {
+    if let Some(name) = &held.name {
+        let key = timer_names::key(store.service.name(), &held.target, name);
         store
-            .execute(CHANGE, timer_names::delete(store, key, timer.id))
+            .execute(CHANGE, timer_names::delete(store, key, held.id))
             .await?;
     }
-    Ok(is_cancelled)
+    Ok(())
 }
 
 /// Deletes a dead or discarded event, and the payloads that it had before edits. Returns `false` if the event no longer
@@ -182,7 +252,11 @@ pub(crate) async fn erase(store: &SeaOrm, held: &HeldRow) -> Result<bool, StoreE
 
     let sql = format!("DELETE FROM {table} WHERE id = ? AND reason IN ('dead', 'discarded')");
     let delete = store.sql(&sql, vec![held.id.into()]);
-    give_up(store, held, delete).await
+    let is_erased = give_up(store, held, delete).await?;
+    if is_erased {
+        delete_name(store, held).await?;
+    }
+    Ok(is_erased)
 }
 
 /// Returns the statements that replace an event's payload and headers, and keep the old ones in a row with the reason

@@ -21,6 +21,10 @@ pub(crate) struct RetainedRow {
     pub(crate) stored: LoadedMessage,
     pub(crate) operator: String,
     pub(crate) reason: String,
+    /// The action's name in the audit log.
+    pub(crate) action: String,
+    /// The time at which a cancelled timer was due. Release 0.1 has not kept it.
+    pub(crate) scheduled_for: Option<SystemTime>,
     pub(crate) at: SystemTime,
 }
 
@@ -41,7 +45,11 @@ impl RetainingTable {
         let tables = store.tables();
         match id {
             DeadLetterId::Outbox(_) => Self {
-                columns: held::columns(store),
+                columns: format!(
+                    "{}, {} AS was_due",
+                    held::columns(store),
+                    store.micros("scheduled_for")
+                ),
                 from: format!("{} AS h WHERE {} AND reason", tables.held, held::own(store)),
                 id: "id",
                 at: "due_at",
@@ -97,9 +105,10 @@ pub(crate) async fn page(
     };
     let limit = page::limit(store, READ, &retained, limit as usize).await?;
     let sql = format!(
-        "SELECT {columns}, {}, {}, {} AS kept_at FROM {} LIMIT {limit}",
+        "SELECT {columns}, {}, {}, {}, {} AS kept_at FROM {} LIMIT {limit}",
         of_action("operator"),
         of_action("reason"),
+        of_action("action"),
         store.micros(at),
         retained.sql
     );
@@ -111,6 +120,11 @@ pub(crate) async fn page(
                     .map(|(number, letter)| LoadedMessage::Letter(number, letter))?,
             };
             Ok(RetainedRow {
+                scheduled_for: match stored {
+                    LoadedMessage::Event(_) => row.get("was_due")?,
+                    LoadedMessage::Letter(..) => None,
+                },
+                action: row.get("action_action")?,
                 stored,
                 operator: row.get("action_operator")?,
                 reason: row.get("action_reason")?,

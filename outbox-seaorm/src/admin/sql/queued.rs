@@ -14,6 +14,7 @@ use crate::{
         dialect::{Fragment, sql},
         page::message_size,
     },
+    job::MessageState,
     queue::{
         consumer_queue::{MessageSize, Queue},
         message, prefilter,
@@ -34,6 +35,8 @@ pub(crate) struct QueuedMessage {
     pub(crate) seq: i64,
     /// The message, which waits for the queue's consumer.
     pub(crate) message: FoundMessage,
+    /// This is `Waiting` or `Blocked`.
+    pub(crate) state: MessageState,
 }
 
 /// Searches the queues of all consumers.
@@ -171,14 +174,20 @@ impl ConsumerQueue {
     ) -> Result<Vec<QueueMessageRow>, StoreError> {
         let columns = message::without_payload(&message::columns(store));
         let select = sql!(
-            "SELECT * FROM (SELECT seq, {columns} FROM {messages} ORDER BY seq LIMIT {limit}) AS w \
+            "SELECT w.*, (SELECT state FROM {store.tables().queue_claim} AS c WHERE c.queue = ${self.row.name} AND c.seq = w.seq) AS claim \
+             FROM (SELECT seq, {columns} FROM {messages} ORDER BY seq LIMIT {limit}) AS w \
              WHERE {prefilter} ORDER BY seq"
         );
         let rows = store.fetch(READ, store.statement(select), |row| {
             let seq = row.get("seq")?;
+            let state = MessageState::of_claim(row.get::<Option<String>>("claim")?.as_deref());
             let found = message::describe(row)?.map(|mut message| {
                 message.waits_for.push(self.consumer.clone());
-                QueuedMessage { seq, message }
+                QueuedMessage {
+                    seq,
+                    message,
+                    state,
+                }
             });
             Ok(QueueMessageRow { seq, found })
         });

@@ -1,19 +1,26 @@
 //! Records and reads the progress of rate-limited replays. The progress follows from a replay's entry in the audit log,
 //! and from the rows that still wait for their release.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::HashSet,
+    time::{Duration, SystemTime},
+};
 
-use outbox_core::{error::StoreError, serde_time};
+use outbox_core::{broker::DeadLetterId, error::StoreError, serde_time};
 use sea_orm::{DbErr, Statement, Value};
 use serde::Serialize;
 
 use crate::{
     SeaOrm,
-    admin::AuditState,
+    admin::{
+        AuditState,
+        action::{Action, ReplayOptions},
+        selection::{MessageFilter, MessageRef},
+    },
     audit::{entry::AuditedMessage, log},
     db::{
         clock::Clock,
-        dialect::{binds, padded},
+        dialect::{binds, padded, sql},
         rows::{SqlRow, signed},
         system_transaction::SystemTransaction,
         tables::Table,
@@ -41,8 +48,15 @@ pub struct Replay {
     pub per_second: u32,
     /// The number of dead letters in the replay's plan.
     pub planned: u64,
-    /// The number of dead letters that were replayed.
+    /// The number of dead letters that were replayed, with any result.
     pub replayed: u64,
+    /// The number of replayed letters that have no result yet.
+    pub unfinished: u64,
+    /// The number of replayed letters that have failed again, and that no later replay has handled.
+    pub failed: u64,
+    /// The number of planned letters that are dead now: they have failed again, or were not replayed.
+    /// [`resume`](Self::resume) replays them.
+    pub dead: u64,
     /// The number of planned dead letters that no longer existed when the replay started.
     pub skipped: u64,
     /// The state of the replay.
@@ -58,6 +72,42 @@ impl Replay {
     pub const fn position(&self) -> u64 {
         self.replayed + self.skipped
     }
+
+    /// Describes the counts, such as `23 of 23 replayed, 20 failed again`.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let others = [
+            (self.failed, "failed again"),
+            (self.unfinished, "without a result yet"),
+            (self.skipped, "not found"),
+        ];
+        let others = others
+            .into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, words)| format!(", {count} {words}"));
+        format!(
+            "{} of {} replayed{}",
+            self.replayed,
+            self.planned,
+            String::from_iter(others)
+        )
+    }
+
+    /// Returns the action that replays the letters that are still [`dead`](Self::dead), at the same rate.
+    #[must_use]
+    pub fn resume(&self) -> Action {
+        let filter = MessageFilter {
+            replay: Some(self.id),
+            ..MessageFilter::default()
+        };
+        Action::StartReplay(
+            filter.into(),
+            ReplayOptions {
+                per_second: self.per_second,
+                ..ReplayOptions::default()
+            },
+        )
+    }
 }
 
 /// The state of a replay.
@@ -65,10 +115,9 @@ impl Replay {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ReplayState {
-    /// The first few dead letters are being replayed as a test, or dead letters wait for their release under the rate
-    /// limit.
+    /// Some dead letters wait for their release, or for their result.
     Running,
-    /// All dead letters have been released.
+    /// Each dead letter was replayed, and has a result. [`Replay::failed`] counts the failures.
     Done,
     /// The replay has stopped for this reason. The remaining dead letters are unchanged.
     Stopped(String),
@@ -83,6 +132,9 @@ const SEARCHED: usize = 10_000;
 /// A replay counts as interrupted if its audit entry is still `Started` after this time without progress. The
 /// operator's process has then probably ended before it gave due times to all letters.
 const ABANDONED: Duration = Duration::from_secs(60);
+
+/// The position of the number in the id of a consumer's letter, as SQL counts.
+const NUMBER_AT: usize = "consumer:".len() + 1;
 
 /// Marks an audit entry as a replay, with the number of planned letters and the rate.
 pub(crate) async fn start(
@@ -155,7 +207,102 @@ pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>,
         id.map_or(is_recent.as_str(), |_| " AND j.id = ?")
     );
     let statement = store.sql(&sql, Vec::from_iter(id.map(Value::from)));
-    store.fetch(READ, statement, read_replay).await
+    let mut replays = store.fetch(READ, statement, read_replay).await?;
+    add_results(store, &mut replays).await?;
+    Ok(replays)
+}
+
+/// Counts the letters of `replays` that still exist. A letter is deleted when its replay succeeds.
+async fn add_results(store: &SeaOrm, replays: &mut [Replay]) -> Result<(), StoreError> {
+    let tables = store.tables();
+    for replay in replays {
+        // Until here, `unfinished` counts the letters that wait for their release. These are replaying, too.
+        let unreleased = std::mem::take(&mut replay.unfinished);
+        let Some([first, last]) = ends(store, replay).await? else {
+            continue;
+        };
+        let mut sources = Vec::new();
+        if let DeadLetterId::Outbox(_) = first {
+            sources.push(sql!(
+                "(SELECT message_id, CASE WHEN reason = 'retrying' THEN 'replaying' ELSE reason END AS state, held_at AS dead_at \
+                 FROM {tables.held} WHERE {held::own(store)} AND reason IN ('dead', 'retrying', 'discarded')) AS d \
+                 JOIN {tables.audit_message} AS m ON m.message_id = d.message_id AND m.consumer IS NULL"
+            ));
+        }
+        if let DeadLetterId::Consumer(last) = last
+            && has_letters(store, first, last).await?
+        {
+            let number =
+                sql!("CAST(SUBSTR(m.reference, {NUMBER_AT}) AS {store.dialect().bigint_type()})");
+            sources.push(sql!(
+                "{tables.audit_message} AS m JOIN {tables.dead_letter} AS d ON d.number = CASE WHEN m.consumer IS NOT NULL THEN {number} END"
+            ));
+        }
+        let mut replaying = 0;
+        for source in sources {
+            // A letter that has died since can be in a later replay.
+            let select = sql!(
+                "SELECT COUNT(CASE WHEN d.state = 'dead' THEN 1 END) AS dead, \
+                 COUNT(CASE WHEN m.state = 'changed' AND d.state IN ('dead', 'discarded') THEN 1 END) AS failed, \
+                 COUNT(CASE WHEN m.state = 'changed' AND d.state = 'replaying' AND d.dead_at <= m.at THEN 1 END) AS replaying \
+                 FROM {source} WHERE m.entry = ${replay.id}"
+            );
+            let counts = store.fetch_one(READ, store.statement(select), |row| {
+                Ok([row.get("dead")?, row.get("failed")?, row.get("replaying")?])
+            });
+            let [dead, failed, open]: [u64; 3] = counts.await?.unwrap_or_default();
+            replay.dead += dead;
+            replay.failed += failed;
+            replaying += open;
+        }
+        replay.unfinished = replaying.saturating_sub(unreleased);
+        if replay.state == ReplayState::Done && replay.unfinished > 0 {
+            replay.state = ReplayState::Running;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the first and the last letter of a replay. Its plan has the outbox's letters first, and is sorted by number.
+async fn ends(store: &SeaOrm, replay: &Replay) -> Result<Option<[DeadLetterId; 2]>, StoreError> {
+    let select = sql!(
+        "SELECT reference FROM {store.tables().audit_message} WHERE entry = ${replay.id} AND ordinal IN (1, ${replay.planned}) ORDER BY ordinal"
+    );
+    let references = store
+        .fetch(READ, store.statement(select), |row| {
+            row.get::<String>("reference")
+        })
+        .await?;
+    let [first, last] =
+        [references.first(), references.last()].map(|reference| reference?.parse().ok());
+    Ok(first.zip(last).map(Into::into))
+}
+
+/// Returns whether any letter from `first` to `last` is left. That spares the count for a large replay that has succeeded.
+async fn has_letters(store: &SeaOrm, first: DeadLetterId, last: u64) -> Result<bool, StoreError> {
+    let first = match first {
+        DeadLetterId::Consumer(number) => number,
+        DeadLetterId::Outbox(_) => 0,
+    };
+    let select = sql!(
+        "SELECT number FROM {store.tables().dead_letter} WHERE number BETWEEN ${first} AND ${last} ORDER BY number LIMIT 1"
+    );
+    Ok(!store.query(READ, store.statement(select)).await?.is_empty())
+}
+
+/// Returns the letters that the replay `entry` has planned. An event of the outbox is named by its own id.
+pub(crate) async fn planned(store: &SeaOrm, entry: i64) -> Result<HashSet<MessageRef>, StoreError> {
+    let select = sql!(
+        "SELECT {log::MESSAGE_COLUMNS} FROM {store.own_audited_messages()} WHERE m.entry = ${entry}"
+    );
+    let ids = store.fetch(READ, store.statement(select), |row| {
+        let message = log::message(store, row)?;
+        Ok(match message.consumer {
+            Some(_) => message.reference.parse().ok(),
+            None => message.message_id.map(MessageRef::from),
+        })
+    });
+    Ok(ids.await?.into_iter().flatten().collect())
 }
 
 fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
@@ -173,6 +320,9 @@ fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
         per_second: row.get("per_second")?,
         planned,
         replayed: scheduled.saturating_sub(waiting),
+        unfinished: waiting,
+        failed: 0,
+        dead: 0,
         skipped: match entry.state {
             AuditState::Done => planned.saturating_sub(scheduled),
             _ => 0,
@@ -184,9 +334,7 @@ fn read_replay(row: SqlRow<'_>) -> Result<Replay, DbErr> {
             AuditState::Done => ReplayState::Done,
             AuditState::Failed => ReplayState::Stopped(entry.result),
             AuditState::Started if idle < ABANDONED => ReplayState::Running,
-            AuditState::Started => {
-                ReplayState::Stopped("it was interrupted: start it again".to_owned())
-            }
+            AuditState::Started => ReplayState::Stopped("it was interrupted".to_owned()),
         },
         idle,
     })

@@ -1,6 +1,9 @@
 //! Lists the messages in the attempt log that wait for a retry, and records an operator's request for such a message.
 
-use std::time::Duration;
+use std::{
+    collections::HashMap,
+    time::{Duration, SystemTime},
+};
 
 use outbox_core::{error::StoreError, store::OperatorRequest};
 use sea_orm::Value;
@@ -11,10 +14,18 @@ use crate::{SeaOrm, db::dialect::sql, queue::blocked::ListScope};
 const LIST: &str = "list the messages that wait for a retry";
 const REQUEST: &str = "request the next delivery of a message";
 
-/// Lists the service's retrying messages, the latest failure first.
+#[derive(Clone, Copy)]
+pub(crate) enum RetryOrder {
+    LatestFailure,
+    /// A failure does not change this order, so the pages of a list do not overlap.
+    NewestMessage,
+}
+
+/// Lists the service's retrying messages.
 pub(crate) async fn list(
     store: &SeaOrm,
     scope: ListScope<'_>,
+    order: RetryOrder,
     limit: u32,
 ) -> Result<Vec<RetryingMessage>, StoreError> {
     let prefix = store.service.qualify("");
@@ -24,12 +35,16 @@ pub(crate) async fn list(
         ListScope::Consumer(name) => sql!("consumer = ${store.service.qualify(name)}"),
         ListScope::Message(id) => sql!("event_id = ${id} AND {is_own}"),
     };
+    let order = match order {
+        RetryOrder::LatestFailure => "changed_at",
+        RetryOrder::NewestMessage => "event_id",
+    };
     let failing_for = store.age("COALESCE(first_failed_at, changed_at)");
     let since_due = store.age("next_attempt_at");
     let statement = store.statement(sql!(
         "SELECT consumer, message_id, event_id, event_type, ordering_key, attempts, COALESCE(waits, 0) AS waits, last_error, \
          {failing_for} AS failing_for, -{since_due} AS due_in FROM {store.tables().attempt} \
-         WHERE event_id IS NOT NULL AND {in_scope} ORDER BY changed_at DESC LIMIT ${limit}"
+         WHERE event_id IS NOT NULL AND {in_scope} ORDER BY {order} DESC LIMIT ${limit}"
     ));
     store
         .fetch(LIST, statement, |row| {
@@ -52,6 +67,27 @@ pub(crate) async fn list(
             })
         })
         .await
+}
+
+/// Returns the last change of each running attempt of a handler without a transaction, by its consumer and its id in the log.
+pub(crate) async fn running(
+    store: &SeaOrm,
+    only: Option<&str>,
+) -> Result<HashMap<(String, Uuid), SystemTime>, StoreError> {
+    let changed_at = store.micros("changed_at");
+    let select = sql!(
+        "SELECT consumer, message_id, {changed_at} AS changed FROM {store.tables().attempt} WHERE exclusive_until > {store.now()}"
+    );
+    let rows = store.fetch(LIST, store.statement(select), |row| {
+        let qualified: String = row.get("consumer")?;
+        let consumer = store
+            .service
+            .unqualify(&qualified)
+            .filter(|name| only.is_none_or(|only| only == *name));
+        let (id, changed) = (row.get("message_id")?, row.get("changed")?);
+        Ok(consumer.map(|name| ((name.to_owned(), id), changed)))
+    });
+    Ok(rows.await?.into_iter().flatten().collect())
 }
 
 /// The state of the message for which [`request`] was called.

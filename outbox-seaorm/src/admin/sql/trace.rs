@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use outbox_core::{
+    Headers,
     broker::{Causality, MessageQuery, SearchResult},
     error::StoreError,
     store::{HeldReason, HeldRow},
@@ -78,6 +79,7 @@ fn read_waiting(row: SqlRow<'_>) -> Result<WaitingMessage, DbErr> {
     Ok(WaitingMessage {
         id,
         causality: Causality::from_headers(id, &headers),
+        headers,
         event_type: row.get("event_type")?,
         subject: row.get("subject")?,
         key: row.get("ordering_key")?,
@@ -159,8 +161,8 @@ async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>
 
     let sql = format!(
         "SELECT consumer, {} AS handled_at, CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled FROM {inbox} \
-         WHERE message_id = ? AND discarded IN (0, {REPLACED}, {CANCELLED}) ORDER BY consumer",
+         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled, failed_attempts, last_failure FROM {inbox} \
+         WHERE message_id = ? AND (discarded = 0 AND unfinished = 0 OR discarded IN ({REPLACED}, {CANCELLED})) ORDER BY consumer",
         store.micros("processed_at")
     );
     let handled = store.fetch(TRACE, store.sql(&sql, vec![id.into()]), |row| {
@@ -168,12 +170,15 @@ async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>
         let handled_at = row.get("handled_at")?;
         let is_replaced = row.get("is_replaced")?;
         let is_cancelled = row.get("is_cancelled")?;
+        let failed_attempts: Option<u32> = row.get("failed_attempts")?;
+        let failures = failed_attempts.zip(row.get("last_failure")?);
         let own = store.service.unqualify(&consumer).map(str::to_owned);
         Ok(own.map(|consumer| ConsumerTrace {
             consumer,
             handled_at,
             is_replaced,
             is_cancelled,
+            failures,
         }))
     });
     Ok(handled.await?.into_iter().flatten().collect())
@@ -194,7 +199,7 @@ pub(crate) async fn unpublished(
     let targets = store.tables().outboxes();
     let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
     let mut held = format!(
-        "WHERE target IN ({}) AND blocks_key IN (0, 1) AND reason NOT IN ('discarded', 'superseded')",
+        "WHERE target IN ({}) AND blocks_key IN (0, 1) AND reason <> 'superseded'",
         binds(values.len())
     );
     let mut result = SearchResult::default();
@@ -279,6 +284,8 @@ pub(crate) struct ConsumerTrace {
     /// The consumer has dropped the message for a newer one, instead of calling the handler.
     pub(crate) is_replaced: bool,
     pub(crate) is_cancelled: bool,
+    /// The number of failed attempts before the success, and the last error.
+    pub(crate) failures: Option<(u32, String)>,
 }
 
 /// An event that is not published yet: a row of an outbox, or of `outbox_held`.
@@ -295,6 +302,7 @@ pub(crate) struct WaitingMessage {
     pub(crate) since: SystemTime,
     /// The reason why the event is held. `None` if the event is in the outbox.
     pub(crate) held: Option<HeldReason>,
+    pub(crate) headers: Headers,
     /// The ids that link the event to its cause.
     pub(crate) causality: Causality,
 }

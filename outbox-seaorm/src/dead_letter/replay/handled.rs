@@ -43,6 +43,7 @@ pub(super) fn start(store: &SeaOrm) -> HandledReplays {
 
 async fn delete(store: &SeaOrm, mut replays: Vec<Replayed>) -> Result<u64, StoreError> {
     let table = &store.tables().dead_letter;
+    resolve::keep_failures(store, &replays).await;
     let tx = SystemTransaction::begin(store, DELETE).await?;
     let mut deleted = 0;
     replays.sort_by_key(|replay| replay.count);

@@ -11,7 +11,10 @@ use sea_orm::Statement;
 
 use crate::{
     SeaOrm,
-    db::{clock::time_micros, dialect::sql},
+    db::{
+        clock::time_micros,
+        dialect::{Fragment, sql},
+    },
     dead_letter::copies,
 };
 
@@ -38,19 +41,26 @@ pub(crate) fn statement(
     pace: Option<ReplayPace>,
     reason: Option<DeadReason>,
 ) -> Statement {
+    let new_reason = reason.map_or_else(String::new, |reason| format!(", reason = '{reason}'"));
+    let dead_at_micros = store.micros("dead_at");
+    store.statement(sql!(
+        "UPDATE {store.tables().dead_letter} SET {assignments(store, pace)}{new_reason} \
+         WHERE number = ${number} AND state = 'dead' AND {dead_at_micros} = ${time_micros(dead_at)}"
+    ))
+}
+
+/// Returns the SQL assignments that start the replay of a letter.
+pub(crate) fn assignments(store: &SeaOrm, pace: Option<ReplayPace>) -> Fragment {
     // In a rate-limited replay, the letter keeps its copy in the DLQ until it is released.
     let outdate_copy = match pace {
         Some(_) => String::new(),
         None => format!(", {}", copies::outdate(store)),
     };
-    let new_reason = reason.map_or_else(String::new, |reason| format!(", reason = '{reason}'"));
     let ReplayPace { entry, delay } = pace.unwrap_or_default();
-    let dead_at_micros = store.micros("dead_at");
-    store.statement(sql!(
-        "UPDATE {store.tables().dead_letter} SET state = 'replaying', replays = replays + 1, replay_deliveries = 0, \
-         paced_by = ${entry}, replay_at = {store.after(delay)}{outdate_copy}{new_reason} \
-         WHERE number = ${number} AND state = 'dead' AND {dead_at_micros} = ${time_micros(dead_at)}"
-    ))
+    sql!(
+        "state = 'replaying', replays = replays + 1, replay_deliveries = 0, paced_by = ${entry}, \
+         replay_at = {store.after(delay)}{outdate_copy}"
+    )
 }
 
 /// Returns the name under which a consumer is notified of replays. Notifications name queues too, so this name is one

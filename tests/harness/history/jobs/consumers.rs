@@ -76,7 +76,7 @@ impl TenantSource {
 
 /// What the handlers of one process share.
 #[derive(Debug, Clone)]
-pub(crate) struct JobState {
+pub(crate) struct MessageState {
     pub(crate) slot: i64,
     pub(crate) db: DatabaseConnection,
     pub(crate) journal: Journal,
@@ -109,7 +109,7 @@ pub(crate) fn consumers(seed: u64, limits: JobLimits) -> [Consumer; 2] {
 #[handler(consumer = "refreshing")]
 async fn refresh_text(
     edited: TextEdited,
-    state: State<JobState>,
+    state: State<MessageState>,
     cx: Context,
 ) -> Result<(), HandlerError> {
     refresh(edited.job, edited.document, Part::Text, &state, &cx).await
@@ -118,7 +118,7 @@ async fn refresh_text(
 #[handler(consumer = "refreshing")]
 async fn refresh_title(
     edited: TitleEdited,
-    state: State<JobState>,
+    state: State<MessageState>,
     cx: Context,
 ) -> Result<(), HandlerError> {
     refresh(edited.job, edited.document, Part::Title, &state, &cx).await
@@ -129,7 +129,7 @@ async fn refresh(
     job: Job,
     document: i64,
     part: Part,
-    state: &JobState,
+    state: &MessageState,
     cx: &Context,
 ) -> Result<(), HandlerError> {
     let began_at = now_in_micros();
@@ -150,7 +150,7 @@ async fn refresh(
 #[handler(consumer = "exporting")]
 async fn export(
     request: ExportRequested,
-    state: State<JobState>,
+    state: State<MessageState>,
     cx: Context,
 ) -> Result<(), HandlerError> {
     let _call = state.journal.start(state.slot, EXPORTING, request.tenant);
@@ -160,7 +160,7 @@ async fn export(
 }
 
 /// The step of a handler before its effect.
-async fn work(job: Job, state: &JobState, cx: &Context) -> Result<(), HandlerError> {
+async fn work(job: Job, state: &MessageState, cx: &Context) -> Result<(), HandlerError> {
     sleep(job.work).await;
     match job.behaviour {
         Behaviour::Fail if cx.attempt() == 1 => {

@@ -8,7 +8,7 @@ use outbox::{
     Backoff, Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, State,
     admin::{Action, Admin, MessageRef},
     handler, handlers,
-    job::JobState as Status,
+    job::MessageState as Status,
 };
 use outbox_core::BoxError;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, TransactionTrait};
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
-    consumers::{ACK_WAIT, JobState, RETRY_DELAY},
+    consumers::{ACK_WAIT, MessageState, RETRY_DELAY},
     plan::BURST,
 };
 use crate::history::shop::numbers;
@@ -41,7 +41,7 @@ pub(crate) fn consumer() -> Consumer {
 #[handler(consumer = "importing")]
 async fn import(
     request: ImportRequested,
-    state: State<JobState>,
+    state: State<MessageState>,
     cx: Context,
 ) -> Result<(), HandlerError> {
     let imported = import_chunks(request.number, &state.db, &cx).await;
@@ -107,7 +107,7 @@ pub(super) async fn cancel_unwanted(
     for number in numbers(db, "SELECT number FROM imports WHERE state = 'requested'").await? {
         let state = match bus.status(id(number)).await?.of("importing").state {
             Status::Cancelled => "cancelled",
-            Status::Done => "too-late",
+            Status::Handled => "too-late",
             _ => continue,
         };
         let count = format!("SELECT COUNT(*) AS number FROM chunks WHERE number = {number}");

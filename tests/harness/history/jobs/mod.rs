@@ -32,7 +32,7 @@ mod worker;
 
 pub use self::findings::JobFindings;
 pub(super) use self::{
-    consumers::{CONSUMERS, JobState, consumers},
+    consumers::{CONSUMERS, MessageState, consumers},
     excuses::{Disturbance, Excuses},
     findings::{await_cases, check},
     imports::consumer as importing,

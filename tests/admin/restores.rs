@@ -1,0 +1,186 @@
+//! A restore undoes a cancellation exactly, or says that it cannot.
+
+use std::time::{Duration, SystemTime};
+
+use outbox::{
+    Bus, PublishOptions, Schedule,
+    admin::{Action, MessageFilter, MessageRef, MessageState, Outcome, SagaRef, Selection},
+};
+use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
+use sea_orm::ConnectionTrait;
+use uuid::Uuid;
+
+use super::{
+    client::{Client, empty_service},
+    confirmations::order_with,
+};
+use crate::support::shop::{DEADLINE, OrderPlaced, Script, Shop, shipping};
+
+const MONTH: Duration = Duration::from_hours(30 * 24);
+
+async fn run(bus: &Bus, action: fn(Selection) -> Action, id: Uuid) -> Outcome {
+    bus.admin()
+        .run(action(MessageRef::from(id).into()), "ann", "")
+        .await
+        .unwrap()
+}
+
+async fn state_and_time(bus: &Bus, id: Uuid) -> (MessageState, Option<SystemTime>) {
+    let status = bus.status(id).await.unwrap();
+    (status.of("shipping").state, status.of("shipping").due_at)
+}
+
+async fn cancel_by_name(bus: &Bus, name: &str) -> bool {
+    let tx = bus.begin().await.unwrap();
+    let result = bus.cancel(&tx, name.to_owned()).await.unwrap();
+    tx.commit().await.unwrap();
+    result.is_cancelled()
+}
+
+on_every_database! {
+    async fn a_restored_timer_has_its_time_and_its_name(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let bus = &shop.bus;
+        let timer = order_with(&shop, 1, "ann", PublishOptions::new().delay(MONTH).name("renew")).await;
+        let scheduled = state_and_time(bus, timer).await;
+        for _ in 0..2 {
+            run(bus, Action::Cancel, timer).await;
+            assert_eq!(state_and_time(bus, timer).await, (MessageState::Cancelled, None));
+            assert_eq!(run(bus, Action::Restore, timer).await.summary, "1 message restored");
+            assert_eq!(state_and_time(bus, timer).await, scheduled);
+        }
+        assert_eq!(shop.count("outbox_job").await, 0);
+        assert!(cancel_by_name(bus, "renew").await);
+    }
+
+    /// The application changes three cancelled timers, the last one after the operator has read the plan.
+    async fn a_timer_that_the_application_has_withdrawn_does_not_return(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let bus = &shop.bus;
+        let named = |name| PublishOptions::new().delay(MONTH).name(name);
+        let mut timers = Vec::new();
+        for name in ["cancelled", "replaced", "late"] {
+            let id = order_with(&shop, 1, "ann", named(name)).await;
+            run(bus, Action::Cancel, id).await;
+            timers.push(id);
+        }
+        cancel_by_name(bus, "cancelled").await;
+        let successor = order_with(&shop, 2, "ann", named("replaced")).await;
+
+        let plan = bus.admin().plan(Action::Restore(MessageFilter::default().into())).await.unwrap();
+        assert!(plan.warnings().concat().contains("2 cancelled messages that cannot continue"), "{plan:?}");
+        cancel_by_name(bus, "late").await;
+        let outcome = bus.admin().apply(&plan, "ann", "").await.unwrap();
+        assert_eq!(outcome.summary, "3 messages restored; 3 cancelled messages could not continue, and became dead");
+        for id in timers {
+            assert_eq!(state_and_time(bus, id).await.0, MessageState::Dead);
+        }
+        assert_eq!(state_and_time(bus, successor).await.0, MessageState::Scheduled);
+        assert!(cancel_by_name(bus, "replaced").await);
+    }
+
+    async fn a_cancelled_period_of_a_schedule_is_named_and_restored(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let admin = shop.bus.admin();
+        let yearly = Schedule::cron("yearly", "0 0 1 1 *");
+        let running = shop.bus.runtime().schedule(yearly, OrderPlaced { number: 1, customer: None }).start().await.unwrap();
+        let timers = async || admin.schedules().await.unwrap().pop().map(|schedule| schedule.timers).unwrap_or_default();
+        let timer = eventually("the next period", DEADLINE, async || timers().await.pop()).await;
+
+        let plan = admin.plan(Action::Cancel(timer.clone().into())).await.unwrap();
+        assert_eq!(plan.question(), "Cancel the next period of schedule yearly");
+        admin.apply(&plan, "ann", "").await.unwrap();
+        assert_eq!(timers().await, []);
+        let restored = admin.run(Action::Restore(timer.clone().into()), "ann", "").await.unwrap();
+        assert_eq!((&*restored.summary, timers().await), ("1 message restored", vec![timer]));
+        assert_eq!(shop.count("outbox_schedule WHERE state = 'set'").await, 1);
+        running.stop().await.unwrap();
+    }
+
+    /// JetStream still has the cancelled order, so the consumer gets it from there, and as a replay.
+    async fn a_restored_job_waits_again_and_runs_once(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let script = Script::always_ship();
+        let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
+        shop.order(0).await;
+        shop.await_effects([0]).await;
+        consumer.stop().await;
+        let id = MessageRef::from(shop.order(1).await);
+        shop.await_empty("outbox_event").await;
+
+        for (action, state) in [(Action::Cancel as fn(_) -> _, MessageState::Cancelled), (Action::Restore, MessageState::Waiting)] {
+            admin.run(action(id.clone().into()), "ann", "").await.unwrap();
+            assert_eq!(admin.history(&id).await.unwrap().state(), state);
+        }
+        let consumer = shop.consumer(&script, shipping());
+        shop.await_effects([0, 1]).await;
+        shop.await_empty("outbox_dead_letter WHERE state <> 'deleted'").await;
+        assert_eq!(script.starts(1), 1);
+        relay.stop().await;
+        consumer.stop().await;
+    }
+}
+
+/// Release 0.1 has overwritten the due time of a cancelled timer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timer_without_its_due_time_is_not_published_by_a_restore() {
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let timer = order_with(&shop, 1, "ann", PublishOptions::new().delay(MONTH)).await;
+    run(&shop.bus, Action::Cancel, timer).await;
+    shop.db
+        .connection
+        .execute_unprepared("UPDATE outbox_held SET scheduled_for = NULL")
+        .await
+        .unwrap();
+
+    assert_eq!(
+        run(&shop.bus, Action::Restore, timer)
+            .await
+            .irreversible
+            .len(),
+        1
+    );
+    assert_eq!(state_and_time(&shop.bus, timer).await.0, MessageState::Dead);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_saga_shows_the_state_of_its_deadline() {
+    use crate::consume::sagas::tally::{Change, changed, opened, publish, tallies};
+    let (bus, _db) = empty_service().await;
+    let running = bus.runtime().consumer(tallies()).start().await.unwrap();
+    publish(&bus, &opened("one")).await;
+    publish(
+        &bus,
+        &changed(
+            "one",
+            Change::Remind(
+                "late".to_owned(),
+                Duration::from_mins(179) + Duration::from_secs(50),
+            ),
+        ),
+    )
+    .await;
+    let deadline = eventually("the deadline", DEADLINE, async || {
+        bus.admin()
+            .saga(&SagaRef::new("tally", "one"))
+            .await
+            .unwrap()?
+            .summary
+            .deadlines
+            .pop()
+    })
+    .await;
+
+    let mut ann = Client::as_admin(bus.admin()).await;
+    run(&bus, Action::Cancel, deadline.message_id).await;
+    for page in ["/saga?name=tally&key=one", "/sagas"] {
+        ann.get(page).await.has(">cancelled<").lacks("in 2 h");
+    }
+    run(&bus, Action::Restore, deadline.message_id).await;
+    ann.get("/saga?name=tally&key=one")
+        .await
+        .has(">scheduled<")
+        .has("in 2 h 5");
+    running.stop().await.unwrap();
+}
