@@ -30,6 +30,7 @@ mod notify;
 mod outbox;
 mod process;
 mod queue;
+mod registry;
 #[cfg(feature = "replication")]
 mod replication;
 #[cfg(feature = "sagas")]

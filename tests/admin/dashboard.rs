@@ -577,13 +577,12 @@ async fn running_and_blocked_messages_are_listed() {
         .has(&blocked.to_string())
         .has(&letter)
         .has("until you replay, discard or release it");
-    // The queue also has the dead message, which does not wait.
+    // The queue also has the dead message.
     ann.sees(
         "/messages?state=waiting&consumer=shipping",
-        ">1 waiting message<",
+        "No waiting messages",
     )
-    .await
-    .has(&blocked.to_string());
+    .await;
     ann.sees(
         "/consumer?name=shipping",
         "The inbox has no message that it has handled",

@@ -73,7 +73,7 @@ on_every_database! {
         assert!(admin.act(Action::Reschedule(all.clone().into(), Duration::ZERO)).await.unwrap());
         shop.await_published([2]).await;
         assert!(admin.act(Action::Restore(all.clone().into())).await.unwrap());
-        assert!(admin.replay(all).await.unwrap());
+        assert!(admin.act(Action::Reschedule(all.into(), Duration::ZERO)).await.unwrap(), "it is scheduled again");
         shop.await_published(1..=2).await;
         relay.stop().await;
     }

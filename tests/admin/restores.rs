@@ -122,6 +122,39 @@ on_every_database! {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_a_cancelled_timer_is_deleted_with_it() {
+    use outbox_core::store::RuntimeStore;
+    let shop = Shop::open(Database::Sqlite.fresh().await).await;
+    let mut timers = Vec::new();
+    for name in ["erased", "expired"] {
+        timers.push(
+            order_with(
+                &shop,
+                1,
+                "ann",
+                PublishOptions::new().delay(MONTH).name(name),
+            )
+            .await,
+        );
+    }
+    shop.bus
+        .admin()
+        .run(Action::Cancel(MessageFilter::default().into()), "ann", "")
+        .await
+        .unwrap();
+    run(&shop.bus, Action::Erase, timers[0]).await;
+    assert_eq!(shop.count("outbox_timer").await, 1);
+
+    shop.db
+        .connection
+        .execute_unprepared("UPDATE outbox_held SET due_at = 0")
+        .await
+        .unwrap();
+    shop.bus.store().prune_history().await.unwrap();
+    assert_eq!(shop.count("outbox_timer").await, 0);
+}
+
 /// Release 0.1 has overwritten the due time of a cancelled timer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timer_without_its_due_time_is_not_published_by_a_restore() {

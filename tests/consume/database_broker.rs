@@ -50,7 +50,7 @@ on_every_database! {
         let letters = shop.bus.admin();
         let found = letters.with_key("ann").await.unwrap().messages;
         let found: Vec<_> = found.iter().map(|message| (message.id, message.location.as_str())).collect();
-        assert_eq!(found, [(handled, "was handled by shipping"), (waits, "waits for shipping")]);
+        assert_eq!(found, [(handled, "handled in shipping"), (waits, "waiting in shipping")]);
         relay.stop().await;
     }
 

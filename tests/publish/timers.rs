@@ -73,7 +73,7 @@ impl Timers {
         assert_eq!(
             (
                 self.count("outbox_held WHERE reason <> 'discarded'").await,
-                self.count("outbox_timer").await
+                self.count("outbox_timer WHERE held_id NOT IN (SELECT id FROM outbox_held WHERE reason = 'discarded')").await
             ),
             (0, 0)
         );

@@ -1,7 +1,9 @@
 //! Anonymous roles cannot use the tables.
 
 use outbox::{Bus, SeaOrm};
-use outbox_tests::{Database, TestDatabase, chain, connect, run_scripts, test_on, unique};
+use outbox_tests::{
+    Database, Postgres, TestDatabase, chain, connect, run_scripts, test_on, unique,
+};
 
 use super::support::{number, run};
 
@@ -80,7 +82,15 @@ async fn each_way_to_migrate_closes_the_tables() {
 }
 
 async fn the_start_refuses_open_tables_with_the_statement_that_closes_them(kind: Database) {
-    let db = kind.fresh().await;
+    // A member of `pg_read_all_data` can read each database of its server, so no other test may use that server.
+    let server = match kind {
+        Database::Postgres => Some(Postgres::start().await),
+        _ => None,
+    };
+    let db = match &server {
+        Some(server) => TestDatabase::on(kind, server.create_database().await).await,
+        None => kind.fresh().await,
+    };
     let bus = Bus::new("shop", db.connection.clone());
     bus.migrate().await.unwrap();
     let anon = role("anon");

@@ -41,7 +41,7 @@ const PAGE: usize = 500;
 const RECORDED_TOGETHER: usize = 20;
 
 /// An operator's request to apply a plan. The audit log has at most one entry per `id`.
-struct Request<'a> {
+struct ApplyRequest<'a> {
     id: Uuid,
     operator: &'a str,
     reason: &'a str,
@@ -87,7 +87,7 @@ impl Admin {
         reason: &str,
         progress: impl FnMut(usize) + Send,
     ) -> Result<Outcome, AdminError> {
-        let request = Request {
+        let request = ApplyRequest {
             id: Uuid::now_v7(),
             operator,
             reason,
@@ -109,7 +109,7 @@ impl Admin {
         operator: &'a str,
         reason: &'a str,
     ) -> BoxFuture<'a, Result<Option<Outcome>, AdminError>> {
-        let request = Request {
+        let request = ApplyRequest {
             id: request_id(confirmation),
             operator,
             reason,
@@ -128,11 +128,11 @@ impl Admin {
     async fn apply_request(
         &self,
         plan: &Plan,
-        Request {
+        ApplyRequest {
             id,
             operator,
             reason,
-        }: Request<'_>,
+        }: ApplyRequest<'_>,
         progress: impl FnMut(usize) + Send,
     ) -> Result<Option<Outcome>, AdminError> {
         if plan.service != self.bus.service() {

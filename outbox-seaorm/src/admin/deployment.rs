@@ -12,8 +12,8 @@ use crate::{
     inbox::{prune, subscriptions},
     ingest::source,
     moves,
-    process::registry,
     queue::consumers,
+    registry,
 };
 
 impl Admin {

@@ -14,7 +14,7 @@ use outbox_core::{
 };
 
 use super::{AuditEntry, error::AdminError, sql};
-use crate::{Bus, SeaOrm, process::registry, queue::queue_row};
+use crate::{Bus, SeaOrm, queue::queue_row, registry};
 
 /// Shows and changes the messages of one service, for all targets (named brokers) that the bus's store has. Created
 /// with [`Bus::admin`]. Cheap to clone.

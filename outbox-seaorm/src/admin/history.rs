@@ -198,10 +198,12 @@ impl Admin {
             history.gaps.extend(in_streams.gaps);
             history.gaps.extend(self.source_gap().await?);
         }
-        history.dead_letters = self.dead_letters_of(&id.into()).await?;
+
         history.pending = self.with_blockers(&trace.held).await?;
         let listed = self.listed_in_consumers(id).await?;
         history.states = self.states(id, &trace, &published, &listed).await?;
+        // A message that has just died is dead only with its letter.
+        history.dead_letters = self.dead_letters_of(&id.into()).await?;
         // `discarded_of` reads all discarded events, so it runs only if the audit log shows a discard.
         let was_discarded = trace
             .changes

@@ -11,7 +11,6 @@ use outbox_core::{
 
 use super::{error::AdminError, handle::Admin, plan::Plan};
 use crate::{
-    process::registry::{self, Statuses},
     queue::{
         queue_row,
         stream::{
@@ -19,6 +18,7 @@ use crate::{
             unread::{self, ExemptSubjects},
         },
     },
+    registry::{self, Statuses},
 };
 
 /// The most subjects that an overview reports.

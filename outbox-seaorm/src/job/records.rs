@@ -13,14 +13,14 @@ use outbox_core::{
 use uuid::Uuid;
 
 use super::{
-    rows::{Failures, InboxRow, JobRow, Owned, RowReader},
-    state::{Attempt, Facts, Letter, MessageState},
+    rows::{EndedMessage, Failures, JobRow, Owned, RowReader},
+    state::{AttemptFact, Facts, LetterFact, MessageState},
 };
 use crate::{
     SeaOrm,
     inbox::{checkpoint::CHECKPOINT, subscriptions},
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED, TIMER},
-    process::registry::{self, Statuses},
+    registry::{self, Statuses},
 };
 
 /// The most ids in one statement.
@@ -56,9 +56,9 @@ pub(crate) struct Records {
 #[derive(Default)]
 struct MessageRows {
     jobs: Vec<Owned<JobRow>>,
-    attempts: Vec<Owned<(Attempt, Failures)>>,
-    letters: Vec<Owned<(Letter, Failures)>>,
-    inbox: Vec<Owned<InboxRow>>,
+    attempts: Vec<Owned<(AttemptFact, Failures)>>,
+    letters: Vec<Owned<(LetterFact, Failures)>>,
+    inbox: Vec<Owned<EndedMessage>>,
     erased_in: Vec<Option<String>>,
     /// The consumers whose heartbeats list the message as running.
     running_in: Vec<String>,
@@ -225,7 +225,7 @@ impl Records {
             letter: self.letter(copy),
             attempt: logged
                 .into_iter()
-                .chain(is_in_heartbeat.then_some(Attempt::InHeartbeat))
+                .chain(is_in_heartbeat.then_some(AttemptFact::InHeartbeat))
                 .min(),
             is_cancelled_timer: rows.is_cancelled_by(TIMER, &[]),
             is_erased: rows.erased_in.iter().any(is_erased_in),
@@ -267,16 +267,16 @@ impl Records {
     }
 
     pub(crate) fn is_replaying(&self, copy: MessageCopy<'_>) -> bool {
-        self.letter(copy) == Some(Letter::Replaying)
+        self.letter(copy) == Some(LetterFact::Replaying)
     }
 
-    fn letter(&self, copy: MessageCopy<'_>) -> Option<Letter> {
+    fn letter(&self, copy: MessageCopy<'_>) -> Option<LetterFact> {
         first_of(&self.by_id.get(&copy.id)?.letters, copy.consumer).map(|(letter, _)| *letter)
     }
 
     /// Returns whether a discarded letter keeps the message for a restore.
     pub(crate) fn is_restorable(&self, copy: MessageCopy<'_>) -> bool {
-        self.letter(copy) == Some(Letter::Discarded) && !self.is_republished(copy.id)
+        self.letter(copy) == Some(LetterFact::Discarded) && !self.is_republished(copy.id)
     }
 
     pub(super) fn is_cancellation_requested(&self, copy: MessageCopy<'_>) -> bool {

@@ -6,7 +6,7 @@ use outbox_core::{broker::DeadReason, error::StoreError};
 use sea_orm::DbErr;
 use uuid::Uuid;
 
-use super::state::{Attempt, Letter, MessageState};
+use super::state::{AttemptFact, LetterFact, MessageState};
 use crate::{
     SeaOrm,
     db::{
@@ -45,7 +45,7 @@ pub(super) struct Failures {
     pub(super) due_at: Option<SystemTime>,
 }
 
-pub(super) struct InboxRow {
+pub(super) struct EndedMessage {
     pub(super) end: MessageState,
     /// The message has had no effect, so a later one with its id can take its row.
     pub(super) can_yield: bool,
@@ -79,7 +79,7 @@ impl RowReader<'_> {
     pub(super) async fn attempts(
         &self,
         log_ids: &HashMap<Uuid, Uuid>,
-    ) -> Result<Vec<Owned<(Attempt, Failures)>>, StoreError> {
+    ) -> Result<Vec<Owned<(AttemptFact, Failures)>>, StoreError> {
         let store = self.store;
         let due_at = store.micros("next_attempt_at");
         let and_own = and_fits("attempt_tenant", self.tenant);
@@ -103,9 +103,9 @@ impl RowReader<'_> {
             let has_failed =
                 failures.last_error.is_some() || row.get::<Option<Uuid>>("event_id")?.is_some();
             let attempt = match failures.due_at {
-                _ if row.get("is_running")? => Attempt::Running,
-                Some(_) => Attempt::Delayed,
-                None if has_failed => Attempt::Failed,
+                _ if row.get("is_running")? => AttemptFact::Running,
+                Some(_) => AttemptFact::Delayed,
+                None if has_failed => AttemptFact::Failed,
                 None => return Ok(None),
             };
             Ok(Some((attempt, failures)))
@@ -117,7 +117,7 @@ impl RowReader<'_> {
         Ok(rows)
     }
 
-    pub(super) async fn letters(&self) -> Result<Vec<Owned<(Letter, Failures)>>, StoreError> {
+    pub(super) async fn letters(&self) -> Result<Vec<Owned<(LetterFact, Failures)>>, StoreError> {
         let is_kept = unindexed(&sql!("state IN ('dead', 'replaying', 'discarded')"));
         let headers = self.tenant.map_or("", |_| ", headers");
         let select = sql!(
@@ -129,12 +129,12 @@ impl RowReader<'_> {
                 return Ok(None);
             }
             let letter = match row.get::<String>("state")?.as_str() {
-                "replaying" => Letter::Replaying,
-                "discarded" => Letter::Discarded,
+                "replaying" => LetterFact::Replaying,
+                "discarded" => LetterFact::Discarded,
                 _ if row.get::<String>("reason")? == DeadReason::ReusedId.as_str() => {
-                    Letter::ReusedId
+                    LetterFact::ReusedId
                 }
-                _ => Letter::Dead,
+                _ => LetterFact::Dead,
             };
             Ok(Some((
                 letter,
@@ -148,7 +148,7 @@ impl RowReader<'_> {
         .await
     }
 
-    pub(super) async fn inbox(&self) -> Result<Vec<Owned<InboxRow>>, StoreError> {
+    pub(super) async fn inbox(&self) -> Result<Vec<Owned<EndedMessage>>, StoreError> {
         let and_own = and_fits("inbox_tenant", self.tenant);
         let select = sql!(
             "SELECT message_id, consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_handled, \
@@ -167,7 +167,7 @@ impl RowReader<'_> {
             } else {
                 MessageState::Discarded
             };
-            Ok(Some(InboxRow {
+            Ok(Some(EndedMessage {
                 end,
                 can_yield: row.get("can_yield")?,
             }))

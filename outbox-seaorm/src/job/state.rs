@@ -106,8 +106,8 @@ pub(super) struct Facts {
     pub(super) place: MessageState,
     /// How the message has ended, by its inbox row.
     pub(super) inbox: Option<MessageState>,
-    pub(super) letter: Option<Letter>,
-    pub(super) attempt: Option<Attempt>,
+    pub(super) letter: Option<LetterFact>,
+    pub(super) attempt: Option<AttemptFact>,
 
     pub(super) is_cancelled_timer: bool,
     pub(super) is_erased: bool,
@@ -115,7 +115,7 @@ pub(super) struct Facts {
 
 /// A message's row in `outbox_dead_letter`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Letter {
+pub(super) enum LetterFact {
     /// The letter is dead because another message has its id. The inbox row is that of the other message.
     ReusedId,
     Dead,
@@ -125,7 +125,7 @@ pub(super) enum Letter {
 
 /// What the attempt log or a heartbeat says of a message. The most reliable fact comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Attempt {
+pub(super) enum AttemptFact {
     Running,
     /// An attempt has failed, and the next one has not begun.
     Delayed,
@@ -141,15 +141,15 @@ impl Facts {
         use MessageState as State;
 
         let ended = match (self.letter, self.inbox, self.attempt) {
-            (Some(Letter::ReusedId), ..) => return State::Dead,
+            (Some(LetterFact::ReusedId), ..) => return State::Dead,
             (_, Some(end @ (State::Handled | State::Replaced)), _) => return end,
-            (Some(Letter::Dead), ..) => return State::Dead,
+            (Some(LetterFact::Dead), ..) => return State::Dead,
             (_, Some(end), _) => end,
-            (.., Some(Attempt::Running | Attempt::InHeartbeat)) => return State::Running,
-            (.., Some(Attempt::Delayed | Attempt::Failed)) => return State::Retrying,
+            (.., Some(AttemptFact::Running | AttemptFact::InHeartbeat)) => return State::Running,
+            (.., Some(AttemptFact::Delayed | AttemptFact::Failed)) => return State::Retrying,
             _ => match self.place {
                 State::Discarded | State::Published | State::Unknown => match self.letter {
-                    Some(Letter::Replaying) => return State::Waiting,
+                    Some(LetterFact::Replaying) => return State::Waiting,
                     _ if self.is_cancelled_timer => State::Cancelled,
                     _ => self.place,
                 },

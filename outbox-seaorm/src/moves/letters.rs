@@ -14,8 +14,8 @@ use crate::{
     db::dialect::{Fragment, sql},
     dead_letter::resolve,
     inbox::subscriptions,
-    process::registry::{self, Statuses},
     queue::{consumer_queue::Queue, delivery::aside},
+    registry::{self, Statuses},
 };
 
 const SETTLE: &str = "settle the dead letters of a moved handler";

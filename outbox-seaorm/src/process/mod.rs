@@ -2,7 +2,6 @@
 
 pub(crate) mod loss;
 pub(crate) mod position;
-pub(crate) mod registry;
 
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +25,7 @@ use crate::{
     dead_letter::{read, retention},
     job,
     outbox::{backlog, schedules},
-    queue,
+    queue, registry,
 };
 
 #[async_trait]

@@ -13,12 +13,12 @@ use crate::dashboard::document::{refusal, refusal_with};
 
 const CSRF_FIELD: &str = "csrf_token";
 
-type Fields = Vec<(String, String)>;
+type FormFields = Vec<(String, String)>;
 
 /// A form that one of the operator's own pages has sent. The extractor refuses a form with a wrong CSRF token.
 pub(in crate::dashboard) struct VerifiedForm {
     pub(in crate::dashboard) user: Authenticated,
-    fields: Fields,
+    fields: FormFields,
 }
 
 impl VerifiedForm {
@@ -45,7 +45,7 @@ impl<S: Send + Sync> FromRequest<S> for VerifiedForm {
         let Some(user) = request.extensions().get::<Authenticated>().cloned() else {
             return Err(StatusCode::UNAUTHORIZED.into_response());
         };
-        let Form(fields): Form<Fields> = Form::from_request(request, state)
+        let Form(fields): Form<FormFields> = Form::from_request(request, state)
             .await
             .map_err(IntoResponse::into_response)?;
         // Browsers send each line break as CR LF, which would change the lines of a payload that were not edited.
@@ -76,13 +76,13 @@ impl<S: Send + Sync> FromRequest<S> for VerifiedForm {
 /// Renders what the operator has typed into the form of a refused `request`, so that it can be copied.
 pub(super) async fn typed_into(request: Request) -> Markup {
     let is_form = !request.method().is_safe();
-    match Form::<Fields>::from_request(request, &()).await {
+    match Form::<FormFields>::from_request(request, &()).await {
         Ok(Form(fields)) if is_form => typed_texts(&fields),
         _ => html! {},
     }
 }
 
-fn typed_texts(fields: &Fields) -> Markup {
+fn typed_texts(fields: &FormFields) -> Markup {
     let typed = fields
         .iter()
         .filter(|(name, value)| matches!(&**name, "payload" | "reason") && !value.is_empty());

@@ -125,7 +125,7 @@ on_every_database! {
         cli.await_list("dead list --tenant acme", 1).await;
         cli.says("dead discard --key ann --yes", 1, "--all-tenants").await;
         cli.says("dead discard --key ann --all-tenants --dry-run", 0, "1 dead letter").await;
-        cli.says(&format!("dead edit {message} --remove-header tenant"), 0, "edited and replayed").await;
+        cli.says(&format!("dead edit {message} --remove-header tenant --yes"), 0, "edited and replayed").await;
         eventually("the third call", DEADLINE, async || script.starts(1) == 3).await;
         shop.await_dead_letters(1).await;
         cli.says("dead discard --key ann --yes", 0, "1 dead letter discarded").await;

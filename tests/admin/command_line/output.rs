@@ -189,10 +189,11 @@ async fn a_replay_shows_its_progress() {
     let (_db, running, cli) = with_dead_letters(8).await;
     cli.says(
         "dead replay --all --yes --no-canary --per-second 1",
-        0,
+        1,
         "per second, about",
     )
     .await;
+    cli.says("replays list", 0, "ended with failures").await;
     running.stop().await.unwrap();
 }
 

@@ -86,7 +86,7 @@ on_every_database! {
         cli.says("messages scheduled", 1, "--service").await;
         let cli = cli.with("OUTBOX_SERVICE", "shop");
         let scheduled = cli.json("messages scheduled", 0).await;
-        cli.says(&format!("reschedule {} --in 0s", scheduled[0]["id"]), 0, "1 scheduled event rescheduled").await;
+        cli.says(&format!("reschedule {} --in 0s", scheduled[0]["id"]), 0, "1 scheduled event published").await;
         let cancel = format!("cancel {}", scheduled[1]["message_id"]);
         cli.says(&cancel, 0, "1 scheduled event cancelled").await;
         cli.says(&cancel, 1, "not found").await;

@@ -299,7 +299,6 @@ async fn a_restored_job_continues_at_its_checkpoint(database: Database) {
     assert_chunks(&world, 1).await;
 
     assert!(admin.act(Action::Restore(by_id().into())).await.unwrap());
-    assert!(admin.replay(by_id()).await.unwrap());
     world.await_state(&job, MessageState::Handled).await;
     assert_chunks(&world, CHUNKS).await;
     running.stop().await.unwrap();

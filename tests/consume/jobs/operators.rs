@@ -94,7 +94,6 @@ async fn an_operator_cancels_each_state_of_exactly_one_key(cell: Cell) {
     for job in [&retrying, &waiting] {
         let by_id = || MessageRef::from(id(job));
         assert!(admin.act(Action::Restore(by_id().into())).await.unwrap());
-        assert!(admin.replay(by_id()).await.unwrap());
         world.await_state(job, MessageState::Handled).await;
     }
     assert_eq!(workers.calls.sorted(), [1, 1, 2, 3, 4, 7]);
@@ -214,7 +213,7 @@ async fn a_tenant_is_cancelled_only_in_the_consumers_that_can_cancel(cell: Cell)
     let outcome = admin.apply(&plan, "ann", "").await.unwrap();
     assert_eq!(
         outcome.summary,
-        "2 messages cancelled, cancellation requested for 2 messages"
+        "2 messages cancelled, cancellation requested for 2 messages; 2 messages cannot be restored"
     );
     let mut on_subject = MessageFilter::for_consumer("plain");
     on_subject.subject = Some("shop.*.exports.pdf".to_owned());
@@ -414,6 +413,15 @@ async fn the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service(cell
     );
     assert_eq!(admin.open(&erased, "ann").await.unwrap(), None);
 
+    // A heartbeat lists the call after five seconds.
+    eventually("the heartbeat", DEADLINE, async || {
+        let running = admin
+            .messages(MessageState::Running, &MessageFilter::default())
+            .await
+            .unwrap();
+        running.iter().any(|message| message.process.is_some())
+    })
+    .await;
     assert!(admin.act(Action::Cancel(listed.id.into())).await.unwrap());
     world.await_state(&waiting, MessageState::Handled).await;
     // The stop reports the calls since the last heartbeat.

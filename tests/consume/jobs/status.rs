@@ -64,7 +64,7 @@ async fn a_job_shows_each_state(database: Database) {
         .await;
     let world = &workers.world;
     let long = job(1, "a", &[Step::Hang]);
-    assert_eq!(world.status(&long).await.state, MessageState::Waiting);
+    assert_eq!(world.status(&long).await.state, MessageState::Unknown);
     world.publish(std::slice::from_ref(&long)).await;
     world.await_state(&long, MessageState::Running).await;
 
@@ -76,7 +76,7 @@ async fn a_job_shows_each_state(database: Database) {
     let dead = world.await_state(&newer, MessageState::Dead).await;
     assert!(dead.last_error.unwrap().contains("refused"));
     world.discard(&world.until_dead().await).await;
-    assert_eq!(world.status(&newer).await.state, MessageState::Cancelled);
+    assert_eq!(world.status(&newer).await.state, MessageState::Discarded);
 
     // The application cancels one timer, and an operator the other.
     let timers = [job(4, "b", &[]), job(5, "b", &[])];

@@ -28,7 +28,12 @@ async fn a_cancelled_message_has_no_effect(cell: Cell) {
     jobs[3].steps = vec![Step::RetryAfter];
     world.publish(&jobs).await;
     world.cancel(&jobs[1]).await;
-    assert_eq!(world.status(&jobs[1]).await.state, MessageState::Waiting);
+    let requested = world.status(&jobs[1]).await;
+    // The consumer has never run, so it has no queue yet.
+    assert_eq!(
+        (requested.state, requested.is_cancellation_requested),
+        (MessageState::Unknown, true)
+    );
 
     // Neither a rolled-back cancellation nor that of another service counts.
     let tx = world.bus.begin().await.unwrap();

@@ -127,14 +127,7 @@ async fn a_cancelled_deadline_is_named_in_the_plan_and_is_stalled(cell: Cell) {
         Advice::of(stall).step,
         Step::Show(View::SagaDetails(saga.clone()))
     );
-    assert!(
-        stage
-            .details("batch", "7")
-            .await
-            .summary
-            .next_deadline()
-            .is_some()
-    );
+    assert!(stage.details("batch", "7").await.summary.deadlines[0].is_cancelled());
     stage
         .admin("shop")
         .act(Action::EraseSaga(saga))

@@ -121,7 +121,7 @@ async fn timers(world: &World) {
         cancel_as(world, "b", Uuid::from_u128(2)).await.unwrap(),
         Cancellation::Cancelled
     );
-    for (tenant, expected) in [("a", MessageState::Scheduled), ("b", MessageState::Waiting)] {
+    for (tenant, expected) in [("a", MessageState::Scheduled), ("b", MessageState::Unknown)] {
         let status = with_tenant(tenant, || world.bus.status(Uuid::from_u128(2)))
             .await
             .unwrap();

@@ -84,7 +84,8 @@ pub(crate) async fn running(
             .service
             .unqualify(&qualified)
             .filter(|name| only.is_none_or(|only| only == *name));
-        let (id, changed) = (row.get("message_id")?, row.get("changed")?);
+        let id = row.get("message_id")?;
+        let changed = row.get("changed")?;
         Ok(consumer.map(|name| ((name.to_owned(), id), changed)))
     });
     Ok(rows.await?.into_iter().flatten().collect())

@@ -39,8 +39,8 @@ use super::{
 use crate::{
     SeaOrm,
     dead_letter::resolve,
-    process::registry::{self, Statuses},
     queue::{self, broker_error},
+    registry::{self, Statuses},
 };
 
 fn source_spec(store: &SeaOrm, consumer: &str, subjects: Vec<String>) -> SourceSpec {

@@ -18,7 +18,7 @@ const WRITE: &str = "record a runtime";
 const READ: &str = "list the runtimes";
 
 /// Writes the heartbeat and the status of a runtime. Inserts the runtime's row if the row is missing.
-pub(super) async fn heartbeat(
+pub(crate) async fn heartbeat(
     store: &SeaOrm,
     id: Uuid,
     description: &ProcessDescription,
@@ -54,7 +54,7 @@ pub(super) async fn heartbeat(
     store.upsert(WRITE, &upsert).await.map(drop)
 }
 
-pub(super) async fn mark_stopped(
+pub(crate) async fn mark_stopped(
     store: &SeaOrm,
     id: Uuid,
     status: &ProcessStatus,
@@ -70,7 +70,7 @@ pub(super) async fn mark_stopped(
         .map(drop)
 }
 
-pub(super) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
+pub(crate) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
     let table = &store.tables().process;
     let own = store.service.owns("service");
     let sql = format!("DELETE FROM {table} WHERE id = ? AND {own}");
