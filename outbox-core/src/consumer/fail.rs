@@ -55,8 +55,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 FailureClass::Stopped | FailureClass::Cancelled | FailureClass::Outage => {}
                 // The database is at fault, so this counts as a wait. Failures would make the health report blame the
                 // handlers, and pausing the consumer would not help.
-                FailureClass::PartialOutage => self.retries().waits(&failure.text),
-                class if class.is_wait() => self.retries().waits(&failure.text),
+                FailureClass::PartialOutage => self.retries().waits(),
+                class if class.is_wait() => self.retries().waits(),
                 _ => {
                     let mut retries = self.retries();
                     retries.failed(self.failed_message(attempt), cost, &failure.text);
@@ -159,6 +159,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             return Settlement::Redeliver(delay);
         }
         let cost = cost.min(limits.options.timeout);
+        self.retries().will_retry(&failure.text);
         let paced_delay = self.track_retry(attempt, failure.class, log, cost, delay);
         self.report_retry(attempt, failure, paced_delay);
         match failure.class {

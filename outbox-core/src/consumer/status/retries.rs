@@ -53,13 +53,17 @@ impl Retries {
     pub(crate) fn failed(&mut self, message: FailedMessage<'_>, took: Duration, error: &str) {
         self.scope.record(message);
         self.rate.failed(Instant::now(), took, error);
-        self.waits(error);
+        self.waits();
     }
 
     /// Records an attempt that has ended with a wait. A wait does not count towards the handlers' failure rate.
-    pub(crate) fn waits(&mut self, reason: &str) {
+    pub(crate) const fn waits(&mut self) {
         self.totals.failed += 1;
-        self.last_error = Some(reason.to_owned());
+    }
+
+    /// Records the error of an attempt whose message waits for a retry. That of a dead letter would mislead in their report.
+    pub(crate) fn will_retry(&mut self, error: &str) {
+        self.last_error = Some(error.to_owned());
     }
 
     /// Resets the failure rate when an operator resumes the consumer. The operator has presumably removed the cause.
