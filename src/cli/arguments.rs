@@ -82,7 +82,7 @@ pub(crate) enum Command {
     Schedules(Schedules),
     /// Cancel messages that are scheduled, wait, retry or run
     ///
-    /// A message that has not started is discarded, and `dead restore` makes it a dead letter. A running handler ends within
+    /// `dead restore` undoes this for a message that has not started. A running handler ends within
     /// ten seconds. Other services still handle a message, unless it was scheduled
     Cancel {
         #[command(flatten)]
@@ -212,9 +212,9 @@ pub(crate) enum DeadCommand {
     Release(MessageChange),
     /// Delete dead letters. They can be restored for seven days
     Discard(MessageChange),
-    /// List the discarded messages that can be restored, the latest first
+    /// List the discarded and cancelled messages that can be restored, the latest first
     Discarded(Listing),
-    /// Make discarded messages dead letters again
+    /// Undo a discard or a cancellation: a discarded message is a dead letter again, and a cancelled one continues
     Restore(MessageChange),
     /// Delete discarded messages and their originals. This cannot be undone
     ///

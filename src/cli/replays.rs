@@ -148,6 +148,7 @@ pub(crate) async fn show(
             .list(results, ["ID", "MESSAGE", "RESULT"], |message| {
                 let result = match &message.outcome {
                     ReplayOutcome::Done => good("done"),
+                    ReplayOutcome::Cancelled => plain("cancelled"),
                     ReplayOutcome::Failed(error) => {
                         bad("failed again") + plain(format!(": {error}"))
                     }

@@ -60,7 +60,11 @@ pub(crate) async fn list(
                 optional(last.map(|message| &message.event_type)),
                 optional(last.map(|message| format::relative(message.at))),
                 plain(saga.open_steps),
-                optional(saga.next_deadline().map(format::relative)),
+                optional(
+                    saga.next_deadline()
+                        .map(format::relative)
+                        .or_else(|| saga.deadlines.first().map(|_| "cancelled".to_owned())),
+                ),
             ]
         });
     });

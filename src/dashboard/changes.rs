@@ -157,6 +157,16 @@ async fn confirm(app: &Arc<AppState>, form: &VerifiedForm) -> Result<Confirmatio
     let page = match app.promptly(check_plan(admin, form)).await {
         Ok(PlanCheck::Confirmed(plan)) => {
             match apply_in_task(Arc::clone(app), plan, id, form).await {
+                // Another operator's edit can come between the check and the change.
+                Ok(Some(outcome))
+                    if outcome.changed.is_empty()
+                        && matches!(action_field(form), Ok(Action::Edit(..))) =>
+                {
+                    let page = ask(admin, form)
+                        .await
+                        .unwrap_or_else(|error| failure(form, NOT_CHANGED, &error));
+                    return Ok(Confirmation::Answered(page));
+                }
                 Ok(Some(Outcome {
                     entry: Some(entry), ..
                 })) => return Ok(Confirmation::Recorded(entry)),
@@ -193,9 +203,13 @@ async fn until_ended(admin: &Admin, entry: i64) {
 
 /// Redirects to the page of the pressed button, which then shows the audit log's `entry` as the outcome of the change.
 fn redirect_with_outcome(form: &VerifiedForm, entry: i64) -> Response {
+    let resumed = format!("/replay?id={entry}");
     let page = match action_field(form) {
         // The page of a removed consumer no longer exists.
         Ok(Action::RemoveConsumer(_)) => "/consumers",
+        Ok(Action::StartReplay(Selection::Matching(filter), _)) if filter.replay.is_some() => {
+            &resumed
+        }
         _ => form.get("back").unwrap_or("/"),
     };
     let address = form.user.urls.to_untrusted(page);

@@ -270,7 +270,7 @@ impl Frame {
                     }
                     form.find role="search" action=(urls.to("/message")) {
                         label.unseen for="find" { "Find messages by an id, an ordering key or the name of a timer" }
-                        input #find name="id" type="search" placeholder="Message id or key" required;
+                        input #find name="id" type="search" placeholder="Id or key" required;
                         button { "Find" }
                     }
                     p.clock {

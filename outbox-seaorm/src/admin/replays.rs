@@ -32,8 +32,15 @@ use super::{
     },
 };
 use crate::{
-    audit::entry::ChangeState, db::system_transaction::SystemTransaction,
-    dead_letter::replay::schedule, outbox::held, queue::queue_row,
+    audit::entry::{AuditedMessage, ChangeState},
+    db::system_transaction::SystemTransaction,
+    dead_letter::replay::schedule,
+    job::{
+        MessageState,
+        records::{MessageCopy, MessageIds, Records},
+    },
+    outbox::held,
+    queue::queue_row,
 };
 
 /// The longest wait for the result of the canary.
@@ -69,6 +76,8 @@ pub enum ReplayOutcome {
     Done,
     /// The message has failed again, with this error.
     Failed(String),
+    /// The message was cancelled before its replay has succeeded.
+    Cancelled,
 }
 
 /// The way in which [`Admin::schedule_replays`] has ended.
@@ -95,10 +104,28 @@ impl Admin {
         limit: u32,
     ) -> Result<Vec<ReplayedMessage>, AdminError> {
         let mut results = Vec::new();
+        let rows = sql::replays::messages(self.store(), id, after, limit).await?;
+        let ids = rows.iter().filter_map(|row| {
+            Some(MessageIds {
+                id: row.message.message_id?,
+                log_id: None,
+            })
+        });
+        let records = Records::read(self.store(), ids.collect(), None).await?;
+        let is_cancelled = |message: &AuditedMessage| {
+            let copy = message.message_id.map(|id| MessageCopy {
+                id,
+                consumer: message.consumer.as_deref(),
+                subject: None,
+            });
+            copy.is_some_and(|copy| {
+                records.state(copy, MessageState::Unknown) == MessageState::Cancelled
+            })
+        };
         for ReplayRow {
             message,
             last_error,
-        } in sql::replays::messages(self.store(), id, after, limit).await?
+        } in rows
         {
             let Ok(id) = message.reference.parse() else {
                 continue;
@@ -110,6 +137,7 @@ impl Admin {
                 }
                 DeadLetterId::Consumer(number) => {
                     match sql::replays::letter_state(self.store(), number).await? {
+                        LetterState::Deleted if is_cancelled(&message) => ReplayOutcome::Cancelled,
                         LetterState::Deleted => ReplayOutcome::Done,
                         LetterState::Replaying => {
                             last_error.map_or(ReplayOutcome::Unknown, ReplayOutcome::Failed)
@@ -317,7 +345,7 @@ impl Admin {
                         open_letters += 1;
                         unknown = Some((message.id, message.consumer));
                     }
-                    ReplayOutcome::Done => {}
+                    ReplayOutcome::Done | ReplayOutcome::Cancelled => {}
                 }
             }
             let Some((id, consumer)) = unknown else {

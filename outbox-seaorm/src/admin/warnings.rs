@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::SystemTime};
 use outbox_core::{
     broker::DeadLetterId,
     internal::{counted, one_line, rough},
+    store::SCHEDULE_PREFIX,
 };
 
 use super::{
@@ -25,6 +26,7 @@ impl Admin {
         self.warn_of_sagas(plan).await?;
         warn_of_waiting_sagas(plan);
         warn_of_askers(plan);
+        warn_of_skipped_periods(plan);
         self.warn_of_released_keys(plan).await?;
         self.warn_of_earlier_edit(plan).await?;
         self.warn_of_extra_runs(plan).await
@@ -163,6 +165,22 @@ pub(super) fn warn_of_announcements(plan: &mut Plan, count: u64) {
     }
 }
 
+/// A filter for timers also takes the next periods of schedules.
+fn warn_of_skipped_periods(plan: &mut Plan) {
+    if !matches!(plan.action, Action::Cancel(_)) || plan.schedule().is_some() {
+        return;
+    }
+    let names = plan
+        .messages
+        .iter()
+        .filter_map(|message| message.name.as_deref()?.strip_prefix(SCHEDULE_PREFIX));
+    let warning = |name| {
+        format!("Schedule `{name}` skips its next period, and continues with the one after it.")
+    };
+    let warnings = Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(warning));
+    plan.warnings.extend(warnings);
+}
+
 fn warn_of_askers(plan: &mut Plan) {
     let count = plan
         .messages
@@ -206,7 +224,7 @@ fn warn_of_waiting_sagas(plan: &mut Plan) {
         Action::Cancel(_) | Action::Discard(_) | Action::Erase(_) | Action::RemoveSubject(_) => {
             " A saga that waits for such a message stays open. Only a step without an outcome gives the saga the failure `cancelled`."
         }
-        Action::Reschedule(..) => {
+        Action::Reschedule(_, delay) if !delay.is_zero() => {
             " A deadline that comes later than its saga has set it is reported as stalled."
         }
         _ => "",

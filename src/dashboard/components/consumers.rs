@@ -129,7 +129,7 @@ pub(in crate::dashboard) fn facts(
             Some(0) => "No message waits for it. ",
             Some(backlog) => {
                 "It has " @if consumer.is_backlog_capped() { "at least " }
-                a href=(links::to_messages(urls, MessageState::Waiting, name)) { (counted(backlog, "message")) }
+                a href=(urls.with("/messages", &[("consumer", name)])) { (counted(backlog, "message")) }
                 " to handle"
                 @if consumer.retrying > 0 {
                     ", " a href=(links::to_messages(urls, MessageState::Retrying, name)) {

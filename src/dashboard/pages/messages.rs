@@ -45,9 +45,7 @@ pub(in crate::dashboard) async fn get(
         // The address names no state, so the first state that has messages is chosen. A redirect puts that state into
         // the address. Otherwise a periodic reload could choose another state, and replace the list that the operator
         // is reading.
-        let state = MessageState::UNFINISHED
-            .into_iter()
-            .find(|state| has_messages(&frame.overview, *state));
+        let state = first_filled(&app, &frame.overview, &filter).await;
         let state = state.unwrap_or(MessageState::Retrying).to_string();
         let list = filter.link(frame.urls(), "/messages", &[("state", &state)]);
         return Redirect::to(&list).into_response();
@@ -71,6 +69,30 @@ pub(in crate::dashboard) async fn get(
         })
     };
     frame.show(load).await
+}
+
+async fn first_filled(app: &App, overview: &Overview, filter: &Filter) -> Option<MessageState> {
+    let mut wanted = filter.for_all_pages();
+    wanted.limit = 1;
+    if filter.is_empty() {
+        return MessageState::UNFINISHED
+            .into_iter()
+            .find(|state| has_messages(overview, *state));
+    }
+    for state in [
+        MessageState::Retrying,
+        MessageState::Running,
+        MessageState::Blocked,
+    ] {
+        if app
+            .promptly(app.admin.messages(state, &wanted))
+            .await
+            .is_ok_and(|found| !found.is_empty())
+        {
+            return Some(state);
+        }
+    }
+    Some(MessageState::Waiting)
 }
 
 fn has_messages(overview: &Overview, state: MessageState) -> bool {
@@ -226,7 +248,7 @@ fn schedules_table(frame: &Frame, schedules: &[ScheduleSummary]) -> Markup {
                     tr {
                         td.text { code { (schedule.name) } }
                         td { @match schedule.last_run_at { Some(at) => (ago(at)), None => "never" } }
-                        td { @match schedule.next_run_at { Some(at) => (due(at)), None => "not set" } }
+                        td { @match schedule.next_run_at { Some(at) => (due(at)), None => "not set: cancelled, or due" } }
                         td { @if !schedule.timers.is_empty() { (button(&frame.user, &schedule.run_now(), "Run now")) } }
                     }
                 }
@@ -310,7 +332,7 @@ fn details(urls: &Urls, message: &PendingMessage) -> Markup {
             }
             (MessageState::Scheduled, _) => {
                 @if let Some(at) = message.next_attempt_at { (due(at)) }
-                @if let Some(name) = &message.name { br; small.soft { code { (name) } } }
+                @if let Some(name) = &message.name { br; small.soft.key { code { (name) } } }
             }
             _ => {}
         }

@@ -44,7 +44,7 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
                     h1 { (title) }
                     @if plan.is_empty() {
                         p {
-                            "The messages are gone, or in another state. "
+                            @if plan.warnings().is_empty() { "The messages are gone, or in another state. " }
                             a href=(urls.to_untrusted(back)) { "Go back" }
                         }
                     } @else {
@@ -53,7 +53,7 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
                     @if let Some(filter) = plan.filter() { p #filter { "The filter: " b { (filter) } "." } }
                     ul.warnings {
                         @for warning in plan.warnings() { li { i.mark.late {} " " (prose(warning)) } }
-                        @if !plan.missing().is_empty() {
+                        @if !plan.missing().is_empty() && (!plan.is_empty() || plan.warnings().is_empty()) {
                             @let missing = counted(plan.missing().len() as u64, "message");
                             li { i.mark.none {} " Gone or in another state: " (missing) "." }
                         }
@@ -165,6 +165,9 @@ fn effect(plan: &Plan) -> String {
         Action::RetryNow(_) => "Their next attempt starts now.",
         Action::DeadLetterNow(_) => {
             "They get no further attempt, and stay dead letters until you replay or discard them."
+        }
+        Action::Reschedule(_, delay) if delay.is_zero() && plan.schedule().is_some() => {
+            "The schedule publishes one more event now. This cannot be undone."
         }
         Action::Reschedule(_, delay) if delay.is_zero() => {
             "They are published now. This cannot be undone."

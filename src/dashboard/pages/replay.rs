@@ -68,6 +68,7 @@ fn page(frame: &Frame, id: i64, replay: Option<&Replay>, messages: &[ReplayedMes
                             td.text {
                                 @match &message.outcome {
                                     ReplayOutcome::Done => { i.mark {} " done" }
+                                    ReplayOutcome::Cancelled => { i.mark.none {} " cancelled" }
                                     ReplayOutcome::Failed(error) => { i.mark.dead {} " failed again: " (error) }
                                     _ => { i.mark.none {} " not known yet" }
                                 }
