@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use outbox::{
     Bus, HandlerError, PublishOptions,
-    admin::{Action, MessageRef},
+    admin::{Action, MessageFilter, MessageRef, MessageState},
     dashboard::{Access, AccessError, Role},
     handler, handlers,
 };
 use outbox_tests::{Database, Proxy, eventually};
+use uuid::Uuid;
 
 use super::{
     client::{Client, TOKEN, empty_service},
@@ -32,6 +33,20 @@ async fn order_many(bus: &Bus, count: i64, options: impl Fn() -> PublishOptions)
         .unwrap();
     }
     tx.commit().await.unwrap();
+}
+
+async fn order_with_key(bus: &Bus, key: &str) -> Uuid {
+    let tx = bus.begin().await.unwrap();
+    let order = OrderPlaced {
+        number: 0,
+        customer: Some(key.to_owned()),
+    };
+    let id = bus
+        .publish_with(&tx, &order, PublishOptions::new())
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    id
 }
 
 fn rows(html: &str) -> Vec<&str> {
@@ -68,12 +83,19 @@ async fn a_tenant_behind_a_large_backlog_is_listed_cancelled_and_restored() {
         PublishOptions::new().header("tenant", "small")
     })
     .await;
+    let last = order_with_key(&bus, "far").await;
     let relay = bus.runtime().start().await.unwrap();
     eventually("an empty outbox", DEADLINE, async || {
         bus.admin().backlog().await.unwrap().pending == 0
     })
     .await;
     relay.stop().await.unwrap();
+
+    let by_key = bus.admin().with_key("far").await.unwrap().messages;
+    assert_eq!(
+        Vec::from_iter(by_key.iter().map(|message| (message.id, message.state))),
+        [(last, MessageState::Waiting)]
+    );
 
     let mut ann = Client::as_admin(bus.admin()).await;
     let list = "/messages?state=waiting&tenant=small";
@@ -263,4 +285,54 @@ async fn a_page_does_not_wait_for_a_database_that_is_down() {
         [page.status, change.has("my reason").status],
         [StatusCode::SERVICE_UNAVAILABLE; 2]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handled_message_does_not_hide_that_of_another_tenant_with_its_id() {
+    let (bus, _db) = empty_service().await;
+    let id = Uuid::now_v7();
+    let order_of = async |tenant: &str| {
+        order_many(&bus, 1, || {
+            PublishOptions::new().id(id).header("tenant", tenant)
+        })
+        .await
+    };
+    let running = bus
+        .runtime()
+        .consumer(handlers![accept])
+        .start()
+        .await
+        .unwrap();
+    order_of("first").await;
+    eventually("the first order", DEADLINE, async || {
+        bus.status(id).await.unwrap().of("orders").state == MessageState::Handled
+    })
+    .await;
+    running.stop().await.unwrap();
+    order_of("second").await;
+
+    let mut filter = MessageFilter::default();
+    filter.tenant = Some("second".to_owned());
+    assert_eq!(
+        bus.admin()
+            .messages(MessageState::Waiting, &filter)
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    assert_eq!(
+        bus.admin()
+            .plan(Action::Cancel(filter.into()))
+            .await
+            .unwrap()
+            .messages()
+            .len(),
+        1
+    );
+}
+
+#[handler(consumer = "orders")]
+async fn accept(_: OrderPlaced) -> Result<(), HandlerError> {
+    Ok(())
 }

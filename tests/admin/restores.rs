@@ -14,7 +14,7 @@ use super::{
     client::{Client, empty_service},
     confirmations::order_with,
 };
-use crate::support::shop::{DEADLINE, OrderPlaced, Script, Shop, shipping};
+use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
 
 const MONTH: Duration = Duration::from_hours(30 * 24);
 
@@ -68,12 +68,12 @@ on_every_database! {
         let successor = order_with(&shop, 2, "ann", named("replaced")).await;
 
         let plan = bus.admin().plan(Action::Restore(MessageFilter::default().into())).await.unwrap();
-        assert!(plan.warnings().concat().contains("2 cancelled messages that cannot continue"), "{plan:?}");
+        assert!(plan.warnings().concat().contains("leaves out 2 cancelled messages"), "{plan:?}");
         cancel_by_name(bus, "late").await;
         let outcome = bus.admin().apply(&plan, "ann", "").await.unwrap();
-        assert_eq!(outcome.summary, "3 messages restored; 3 cancelled messages could not continue, and became dead");
+        assert_eq!(outcome.summary, "no messages restored, 1 not found or no longer restorable");
         for id in timers {
-            assert_eq!(state_and_time(bus, id).await.0, MessageState::Dead);
+            assert_eq!(state_and_time(bus, id).await.0, MessageState::Cancelled);
         }
         assert_eq!(state_and_time(bus, successor).await.0, MessageState::Scheduled);
         assert!(cancel_by_name(bus, "replaced").await);
@@ -97,28 +97,64 @@ on_every_database! {
         running.stop().await.unwrap();
     }
 
-    /// JetStream still has the cancelled order, so the consumer gets it from there, and as a replay.
+    /// JetStream still has the cancelled orders. If they ran from there, too, order 2 would be both dead and shipped.
     async fn a_restored_job_waits_again_and_runs_once(db: TestDatabase) {
         let shop = Shop::open(db).await;
         let admin = shop.bus.admin().broker(shop.broker.clone());
-        let script = Script::always_ship();
+        let script = Script::new(|number, starts| if (number, starts) == (2, 0) { Act::Reject } else { Act::Ship });
         let (relay, consumer) = (shop.relay(), shop.consumer(&script, shipping()));
         shop.order(0).await;
         shop.await_effects([0]).await;
         consumer.stop().await;
-        let id = MessageRef::from(shop.order(1).await);
+        let ids = [shop.order(1).await, shop.order(2).await, shop.order(3).await];
         shop.await_empty("outbox_event").await;
 
-        for (action, state) in [(Action::Cancel as fn(_) -> _, MessageState::Cancelled), (Action::Restore, MessageState::Waiting)] {
-            admin.run(action(id.clone().into()), "ann", "").await.unwrap();
-            assert_eq!(admin.history(&id).await.unwrap().state(), state);
+        let state = async |id| shop.bus.status(id).await.unwrap().of("shipping").clone();
+        for (action, expected) in [(Action::Cancel as fn(_) -> _, MessageState::Cancelled), (Action::Restore, MessageState::Waiting)] {
+            for id in ids {
+                admin.run(action(MessageRef::from(id).into()), "ann", "").await.unwrap();
+                assert_eq!(admin.history(&id.into()).await.unwrap().state(), expected);
+                assert_eq!(state(id).await.is_cancellation_requested, expected == MessageState::Cancelled);
+            }
         }
+        admin.run(Action::Cancel(MessageRef::from(ids[2]).into()), "ann", "").await.unwrap();
         let consumer = shop.consumer(&script, shipping());
-        shop.await_effects([0, 1]).await;
-        shop.await_empty("outbox_dead_letter WHERE state <> 'deleted'").await;
-        assert_eq!(script.starts(1), 1);
+        shop.await_empty("outbox_dead_letter WHERE state = 'replaying'").await;
+        shop.await_settled("shipping").await;
+        assert_eq!([1, 2, 3].map(|number| script.starts(number)), [1, 1, 0]);
+        assert_eq!(shop.effects().await, [0, 1]);
+        for (id, expected) in ids.into_iter().zip([MessageState::Handled, MessageState::Dead, MessageState::Cancelled]) {
+            assert_eq!(state(id).await.state, expected);
+        }
+
+        // The dead letter is one like any other.
+        for (action, expected) in [(Action::Discard as fn(_) -> _, MessageState::Discarded), (Action::Restore, MessageState::Dead)] {
+            run(&shop.bus, action, ids[1]).await;
+            assert_eq!(state(ids[1]).await.state, expected);
+        }
+        run(&shop.bus, Action::Replay, ids[1]).await;
+        shop.await_effects([0, 1, 2]).await;
         relay.stop().await;
         consumer.stop().await;
+    }
+
+    async fn a_restore_does_not_undo_the_cancellation_of_the_application(db: TestDatabase) {
+        let shop = Shop::open(db).await;
+        let admin = shop.bus.admin().broker(shop.broker.clone());
+        let (relay, consumer) = (shop.relay(), shop.consumer(&Script::always_ship(), shipping()));
+        shop.order(0).await;
+        shop.await_effects([0]).await;
+        consumer.stop().await;
+        let id = shop.order(1).await;
+        shop.await_empty("outbox_event").await;
+        admin.run(Action::Cancel(MessageRef::from(id).into()), "ann", "").await.unwrap();
+        let tx = shop.bus.begin().await.unwrap();
+        let _ = shop.bus.cancel(&tx, id).await.unwrap();
+        tx.commit().await.unwrap();
+
+        let plan = admin.plan(Action::Restore(MessageRef::from(id).into())).await.unwrap();
+        assert!(plan.is_empty() && plan.warnings().concat().contains("the application has cancelled"), "{plan:?}");
+        relay.stop().await;
     }
 }
 

@@ -35,7 +35,7 @@ pub enum Action {
     /// Undoes a discard or a cancellation. A discarded message becomes a dead letter again, which no longer blocks its key. A
     /// cancelled timer gets its name and its due time back, and another cancelled message waits for its consumer again.
     ///
-    /// A cancelled message that cannot continue becomes a dead letter. The plan's warnings say why.
+    /// A cancelled message that cannot continue stays cancelled, or becomes a dead letter. The plan's warnings say which, and why.
     Restore(Selection),
     /// Deletes discarded messages, the payloads that they had before an edit, and their originals in the stream. This cannot
     /// be undone. Ids can also name dead letters, and messages that were edited or erased before.

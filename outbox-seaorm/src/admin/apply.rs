@@ -622,6 +622,7 @@ fn summarize(plan: &Plan, outcome: &Outcome) -> String {
     if !outcome.skipped.is_empty() {
         let reason = match plan.action {
             Action::Cancel(_) => "not found or already ended",
+            Action::Restore(_) => "not found or no longer restorable",
             _ => "not found",
         };
         parts.push(format!("{} {reason}", outcome.skipped.len()));

@@ -168,7 +168,7 @@ impl Admin {
                     .extend(self.add_heads(&mut candidates, consumer, &DEPTHS).await?);
             }
             candidates.retain(|message| message.matches(matcher));
-            result.messages = self.keep_in_state(candidates, state, most).await?;
+            result.messages = self.keep_in_state(candidates, state, filter, most).await?;
 
             if !is_cut || result.messages.len() == most {
                 return Ok(result);

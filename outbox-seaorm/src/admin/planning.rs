@@ -10,7 +10,6 @@ use outbox_core::{
     Broker,
     internal::{counted, one_line},
     store::HeldReason,
-    tenant,
 };
 
 use super::{
@@ -183,7 +182,7 @@ impl Admin {
             return Ok(selected);
         };
 
-        let only_tenant = filter.tenant.as_deref().map(tenant::id);
+        let only_tenant = filter.tenant_id();
         for message in &mut selected.messages {
             message.only_tenant = only_tenant;
         }
@@ -358,7 +357,7 @@ impl Admin {
                         .collect();
                     for id in ids.iter().filter(|id| named.insert((*id).clone())) {
                         let mut remains = Vec::from_iter(self.plan_remains(id).await?);
-                        self.set_planned_states(&mut remains).await?;
+                        self.set_planned_states(&mut remains, None).await?;
                         selected.messages.extend(remains);
                     }
                 }
@@ -441,7 +440,10 @@ impl Admin {
         }
         selected.warnings.extend(resumption.warnings);
         for message in messages {
-            let location = match resumption.resumed.contains(&message.dead_letter.id.into()) {
+            if resumption.left_out.contains(&message.dead_letter.id) {
+                continue;
+            }
+            let location = match resumption.resumed.contains(&message.dead_letter.id) {
                 true => MessageLocation::Resumable,
                 false => MessageLocation::Discarded,
             };
@@ -568,7 +570,7 @@ impl Admin {
                         || wanted.contains(&MessageRef::from(message.message_id))
                 });
                 // A retry that runs is selected, too.
-                self.set_states(&mut messages).await?;
+                self.set_states(&mut messages, None).await?;
                 messages.retain(|message| message.state.is_unfinished());
                 for id in ids {
                     let held = self.find_held(id).await?;

@@ -2,16 +2,20 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use outbox_core::{broker::WireMessage, internal::counted};
+use outbox_core::{
+    broker::{DeadLetterId, WireMessage},
+    internal::counted,
+    tenant, wire,
+};
+use uuid::Uuid;
 
 use super::{
     discarded::DiscardedMessage,
     error::AdminError,
     handle::Admin,
     plan::{ChangeResult, MessageLocation, PlannedMessage},
-    selection::MessageRef,
     sql,
-    summary::LoadedMessage,
+    summary::{DeadLetterSummary, LoadedMessage},
 };
 use crate::{
     dead_letter::{replay::schedule, resolve},
@@ -25,8 +29,33 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Resumption {
     /// The messages that are scheduled or wait again.
-    pub(super) resumed: HashSet<MessageRef>,
+    pub(super) resumed: HashSet<DeadLetterId>,
+    /// The messages that stay cancelled.
+    pub(super) left_out: HashSet<DeadLetterId>,
     pub(super) warnings: Vec<String>,
+}
+
+/// What a restore does with one cancelled message. The texts are for the operator.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Verdict {
+    StaysCancelled(&'static str),
+    BecomesDead(&'static str),
+    Continues(Option<&'static str>),
+}
+
+impl Verdict {
+    fn warning(self, count: u64) -> Option<String> {
+        let messages = counted(count, "cancelled message");
+        Some(match self {
+            Self::StaysCancelled(why) => format!("This leaves out {messages}, because {why}."),
+            Self::BecomesDead(why) => {
+                format!(
+                    "This has {messages} that cannot continue, because {why}. Such a message becomes a dead letter, which you can replay."
+                )
+            }
+            Self::Continues(remark) => format!("This has {messages} that {}.", remark?),
+        })
+    }
 }
 
 impl Admin {
@@ -39,74 +68,85 @@ impl Admin {
                 .iter()
                 .filter(|message| message.state == MessageState::Cancelled),
         );
-        let ids = cancelled
-            .iter()
-            .filter_map(|message| message.dead_letter.message_id);
-        let records = Records::read(
-            self.store(),
-            ids.map(|id| MessageIds { id, log_id: None }).collect(),
-            None,
-        )
-        .await?;
-        let consumers = Vec::from_iter(
-            cancelled
-                .iter()
-                .filter_map(|message| message.dead_letter.consumer.as_deref()),
-        );
+        let letters = cancelled.iter().map(|message| &message.dead_letter);
+        let mut ids_by_tenant: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for letter in letters.clone() {
+            let ids = letter.message_id.map(|id| MessageIds { id, log_id: None });
+            ids_by_tenant
+                .entry(tenant_of(letter))
+                .or_default()
+                .extend(ids);
+        }
+        let mut records = BTreeMap::new();
+        for (tenant, ids) in ids_by_tenant {
+            records.insert(tenant, Records::read(self.store(), ids, tenant).await?);
+        }
+        let consumers = Vec::from_iter(letters.filter_map(|letter| letter.consumer.as_deref()));
         let removed = self.removed_consumers(consumers.into_iter()).await?;
+        let processes = self.own_processes().await?;
+        let has_old_process = processes
+            .iter()
+            .any(|process| process.is_live() && !process.description.records_subjects);
 
         let mut resumption = Resumption::default();
-        let mut remarks: BTreeMap<_, u64> = BTreeMap::new();
+        let mut counts: BTreeMap<_, u64> = BTreeMap::new();
         for message in cancelled {
             let letter = &message.dead_letter;
-            let obstacle = match &letter.consumer {
+            let own = records.get(&tenant_of(letter)).zip(letter.message_id);
+            let verdict = match &letter.consumer {
+                _ if own.is_some_and(|(records, id)| records.is_republished(id)) => {
+                    Verdict::StaysCancelled("the id was published again")
+                }
+                _ if own.is_some_and(|(records, id)| records.is_cancelled_by_application(id)) => {
+                    Verdict::StaysCancelled("the application has cancelled the id, too")
+                }
                 _ if letter
                     .head
                     .as_deref()
                     .is_some_and(WireMessage::is_failed_request) =>
                 {
-                    Some("the asker has got the failure")
+                    Verdict::BecomesDead("the asker has got the failure")
                 }
-                _ if letter
-                    .message_id
-                    .is_some_and(|id| records.is_republished(id)) =>
-                {
-                    Some("the id was published again")
+                Some(name) if removed.contains(name) => {
+                    Verdict::BecomesDead("the consumer was removed")
                 }
-                Some(name) => removed.contains(name).then_some("the consumer was removed"),
-                None if message.due_at.is_none() => Some("release 0.1 has not kept the due time"),
-                None => self
-                    .has_lost_name(message)
-                    .await?
-                    .then_some("the application has cancelled or replaced the timer since"),
+                Some(_) if has_old_process => Verdict::StaysCancelled(
+                    "a process of release 0.1 still runs, and would cancel it again",
+                ),
+                Some(_) => Verdict::Continues(
+                    letter
+                        .key
+                        .as_ref()
+                        .map(|_| "can run after later messages of the same key"),
+                ),
+                None => self.verdict_of_timer(message).await?,
             };
-            let remark = match obstacle {
-                Some(why) => Some(format!(
-                    "cannot continue, because {why}. Such a message becomes a dead letter, and a replay runs it at once"
-                )),
-                None if message.due_at.is_some_and(|at| at.elapsed().is_ok()) => {
-                    Some("will be published at once, because the due time has passed".to_owned())
-                }
-                None if letter.consumer.is_some() && letter.key.is_some() => {
-                    Some("can run after later messages of the same key".to_owned())
-                }
-                None => None,
-            };
-            resumption
-                .resumed
-                .extend(obstacle.is_none().then(|| letter.id.into()));
-            if let Some(remark) = remark {
-                *remarks.entry(remark).or_default() += 1;
+            match verdict {
+                Verdict::StaysCancelled(_) => resumption.left_out.extend([letter.id]),
+                Verdict::Continues(_) => resumption.resumed.extend([letter.id]),
+                Verdict::BecomesDead(_) => {}
             }
+            *counts.entry(verdict).or_default() += 1;
         }
-        let warning = |(remark, count)| {
-            format!(
-                "This restore has {} that {remark}.",
-                counted(count, "cancelled message")
-            )
-        };
-        resumption.warnings = remarks.into_iter().map(warning).collect();
+        resumption.warnings = counts
+            .into_iter()
+            .filter_map(|(verdict, count)| verdict.warning(count))
+            .collect();
         Ok(resumption)
+    }
+
+    async fn verdict_of_timer(&self, timer: &DiscardedMessage) -> Result<Verdict, AdminError> {
+        Ok(match timer.due_at {
+            None => Verdict::BecomesDead("release 0.1 has not kept the due time"),
+            Some(_) if self.has_lost_name(timer).await? => Verdict::StaysCancelled(
+                "the application or its schedule has cancelled or replaced the timer since",
+            ),
+            Some(at) => Verdict::Continues(
+                at.elapsed()
+                    .is_ok()
+                    .then_some("will be published at once, because the due time has passed"),
+            ),
+        })
     }
 
     async fn has_lost_name(&self, timer: &DiscardedMessage) -> Result<bool, AdminError> {
@@ -133,7 +173,7 @@ impl Admin {
         let is_dead = match stored {
             LoadedMessage::Letter(number, letter) if resumes => {
                 let is_restored =
-                    resolve::restore(store, *number, letter, schedule::assignments(store, None))
+                    resolve::resume(store, *number, letter, schedule::assignments(store, None))
                         .await?;
                 schedule::notify(store, &letter.consumer);
                 return Ok(is_restored.into());
@@ -141,10 +181,10 @@ impl Admin {
             LoadedMessage::Letter(number, letter) => {
                 resolve::restore(store, *number, letter, resolve::dead_again(store)).await?
             }
-            LoadedMessage::Event(row)
-                if resumes && sql::changes::schedule_again(store, row, entry).await? =>
-            {
-                return Ok(ChangeResult::Changed);
+            LoadedMessage::Event(row) if resumes => {
+                return Ok(sql::changes::schedule_again(store, row, entry)
+                    .await?
+                    .into());
             }
             LoadedMessage::Event(row) => sql::changes::restore(store, row, entry).await?,
         };
@@ -153,4 +193,10 @@ impl Admin {
             _ => is_dead.into(),
         })
     }
+}
+
+fn tenant_of(letter: &DeadLetterSummary) -> Option<Uuid> {
+    wire::stated_tenant(&letter.head.as_ref()?.headers)
+        .as_deref()
+        .map(tenant::id)
 }

@@ -157,6 +157,11 @@ pub struct MessageFilter {
 }
 
 impl MessageFilter {
+    /// Returns the hash by which rows name the filter's tenant.
+    pub(super) fn tenant_id(&self) -> Option<Uuid> {
+        self.tenant.as_deref().map(outbox_core::tenant::id)
+    }
+
     /// Creates a filter for the messages of one consumer. To narrow the filter further, set its fields.
     pub fn for_consumer(name: impl Into<String>) -> Self {
         Self {

@@ -1,8 +1,12 @@
 //! Gives the messages that a search has found their states, and names the places of these states.
 
 use serde::Serialize;
+use uuid::Uuid;
 
-use super::{error::AdminError, handle::Admin, pending::PendingMessage, plan::PlannedMessage};
+use super::{
+    error::AdminError, handle::Admin, pending::PendingMessage, plan::PlannedMessage,
+    selection::MessageFilter,
+};
 use crate::job::{MessageState, records::Records};
 
 /// The fewest messages whose records are read together, while a list is not full.
@@ -65,15 +69,17 @@ impl PlacedState {
 }
 
 impl Admin {
-    /// Replaces the state that follows from each message's place with the message's state.
+    /// Replaces the state that follows from each message's place with the message's state. The records of other tenants than
+    /// `tenant` do not count.
     pub(super) async fn set_states(
         &self,
         messages: &mut [PendingMessage],
+        tenant: Option<Uuid>,
     ) -> Result<(), AdminError> {
         let records = Records::read(
             self.store(),
             messages.iter().map(PendingMessage::ids).collect(),
-            None,
+            tenant,
         )
         .await?;
         for message in messages {
@@ -86,11 +92,12 @@ impl Admin {
     pub(super) async fn set_planned_states(
         &self,
         messages: &mut [PlannedMessage],
+        tenant: Option<Uuid>,
     ) -> Result<Records, AdminError> {
         let records = Records::read(
             self.store(),
             messages.iter().filter_map(PlannedMessage::ids).collect(),
-            None,
+            tenant,
         )
         .await?;
         for message in messages {
@@ -106,13 +113,14 @@ impl Admin {
         &self,
         candidates: Vec<PendingMessage>,
         state: MessageState,
+        filter: &MessageFilter,
         most: usize,
     ) -> Result<Vec<PendingMessage>, AdminError> {
         let mut candidates = candidates.into_iter().peekable();
         let mut kept = Vec::new();
         while kept.len() < most && candidates.peek().is_some() {
             let mut page = Vec::from_iter(candidates.by_ref().take((most - kept.len()).max(PAGE)));
-            self.set_states(&mut page).await?;
+            self.set_states(&mut page, filter.tenant_id()).await?;
             kept.extend(page.into_iter().filter(|message| message.state == state));
         }
         kept.truncate(most);

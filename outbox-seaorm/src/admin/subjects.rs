@@ -239,7 +239,7 @@ impl Admin {
         .await?;
 
         // A dead letter that blocks its key is still in the queue.
-        self.set_planned_states(&mut messages).await?;
+        self.set_planned_states(&mut messages, None).await?;
         messages.retain(|message| message.state.is_unfinished());
         Ok(messages)
     }

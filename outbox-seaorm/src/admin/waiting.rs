@@ -81,7 +81,7 @@ impl Admin {
 
             candidates.sort_by_key(|message| message.since);
             result.messages = self
-                .keep_in_state(candidates, MessageState::Waiting, most)
+                .keep_in_state(candidates, MessageState::Waiting, filter, most)
                 .await?;
             // A full list already shows that more messages can wait.
             if result.messages.len() == most {

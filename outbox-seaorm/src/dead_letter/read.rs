@@ -119,10 +119,12 @@ pub(crate) async fn list_replaying(
     store: &SeaOrm,
     after: u64,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
+    // The message of a letter without this time is in its consumer's queue, and is found there.
+    let is_outside_queue = unindexed(&sql!("replay_at IS NOT NULL"));
     select(
         store,
         "replaying",
-        sql!("number > ${after} ORDER BY number"),
+        sql!("number > ${after} AND {is_outside_queue} ORDER BY number"),
         PAGE,
     )
     .await

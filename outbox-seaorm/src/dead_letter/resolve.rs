@@ -8,6 +8,7 @@ use outbox_core::{
     broker::{DeadLetter, DeadReason, Replayed},
     error::StoreError,
     store::MessageKey,
+    wire::AFTER_CANCELLATION,
 };
 use sea_orm::Statement;
 use uuid::Uuid;
@@ -19,7 +20,7 @@ use crate::{
         dialect::{Fragment, sql},
         system_transaction::SystemTransaction,
     },
-    inbox::{discard, failures, subscriptions},
+    inbox::{checkpoint, discard, failures, subscriptions},
     outbox::{cancellation, request_failure::CancelledRequest},
     queue::{
         claims,
@@ -238,6 +239,47 @@ pub(crate) async fn restore(
         .collect();
     match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
         Some(locked) => locked.update(changes).await,
+        None => Ok(false),
+    }
+}
+
+/// Works like [`restore`] for a cancelled message that continues. The broker or the queue can still have its original. So the marks
+/// stay and hit the original, and the letter follows them, as a message does that is published after a cancellation.
+pub(crate) async fn resume(
+    store: &SeaOrm,
+    number: u64,
+    letter: &DeadLetter,
+    changes: Fragment,
+) -> Result<bool, StoreError> {
+    let recorded = subscriptions::read(store).await?;
+    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
+    let Some(cancelled) = key(letter) else {
+        return Ok(false);
+    };
+    let Some(mark) = cancellation::latest_of_operators(store, inbox, cancelled).await? else {
+        return restore(store, number, letter, changes).await;
+    };
+    let restored = cancelled.after(mark);
+    let mut headers = letter.message.headers.clone();
+    headers.append(AFTER_CANCELLATION, mark.to_string());
+    let follow = vec![
+        cancellation::record_restore(store, inbox, restored),
+        checkpoint::hand_over(store, inbox, cancelled, restored),
+    ];
+    match LockedLetter::begin(
+        store,
+        &letter.consumer,
+        number,
+        "state = 'discarded'",
+        follow,
+    )
+    .await?
+    {
+        Some(locked) => {
+            locked
+                .update(sql!("{changes}, headers = ${lines(&headers)}"))
+                .await
+        }
         None => Ok(false),
     }
 }

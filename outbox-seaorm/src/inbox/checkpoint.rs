@@ -254,6 +254,18 @@ pub(super) fn after_cancellation(
     .map(|change| store.statement(change))
 }
 
+/// Returns the UPDATE that gives the checkpoint of a `cancelled` job to its `restored` copy.
+pub(crate) fn hand_over(
+    store: &SeaOrm,
+    consumer: &str,
+    cancelled: MessageKey,
+    restored: MessageKey,
+) -> Statement {
+    store.statement(sql!(
+        "UPDATE {store.tables().job} SET attempt_id = ${restored.id_in_source()}, owner = NULL WHERE {is_row_of(store, consumer, cancelled)}"
+    ))
+}
+
 pub(super) async fn delete(store: &SeaOrm, claim: &CheckpointClaim) -> Result<(), StoreError> {
     let delete = sql!(
         "DELETE FROM {store.tables().job} WHERE {is_row_of(store, &claim.consumer, claim.message)}"

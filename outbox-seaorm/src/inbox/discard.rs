@@ -47,9 +47,14 @@ pub(super) fn with_reason(
     let consumer = store.service.qualify(consumer);
     let fingerprint = message.fingerprint();
     let and_own = tenant::and_fits("inbox_tenant", message.tenant());
+    // The row can be that of the cancelled message which this one follows.
+    let or_followed = match message.after_cancellation() {
+        Some(_) if reason == DISCARDED => format!(" OR discarded = {CANCELLED}"),
+        _ => String::new(),
+    };
     let mark_unfinished = sql!(
         "UPDATE {inbox} SET discarded = {reason} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
-         AND consumer = ${consumer} AND fingerprint = ${fingerprint}{and_own} AND unfinished = 1"
+         AND consumer = ${consumer} AND fingerprint = ${fingerprint}{and_own} AND (unfinished = 1{or_followed})"
     );
     let [by_id, by_source] = [message.id(), message.id_in_source()].map(|id| {
         sql!(

@@ -77,6 +77,7 @@ impl MessageRows {
         let followed = self.republished().map(|job| job.attempt_id);
         self.jobs.iter().any(|job| {
             job.row.kind == kind
+                && job.row.owner.is_none()
                 && Some(job.row.attempt_id) > followed
                 && (job.consumer == ALL_CONSUMERS || inboxes.contains(&&*job.consumer))
         })
@@ -85,9 +86,14 @@ impl MessageRows {
     /// Returns the ids under which the attempt log can have the message, besides the one that follows from its source.
     fn further_log_ids(&self) -> Vec<Uuid> {
         let checkpoints = self.jobs.iter().filter(|job| job.row.kind == CHECKPOINT);
+        let marks = self.jobs.iter().filter(|job| job.row.kind == MARK);
+        let restored = marks.filter_map(|job| job.row.owner);
         match self.republished().and_then(|job| job.owner) {
             Some(own) => vec![own],
-            None => checkpoints.map(|job| job.row.attempt_id).collect(),
+            None => checkpoints
+                .map(|job| job.row.attempt_id)
+                .chain(restored)
+                .collect(),
         }
     }
 }
@@ -194,8 +200,9 @@ impl Records {
         let rows = self.by_id.get(&copy.id).unwrap_or(&none);
         let inboxes = self.inboxes(copy);
         let is_republished = rows.republished().is_some();
-        // The rows without an effect can be those of an earlier message with this id.
-        let is_outdated = is_republished && !rows.is_cancelled_by(MARK, &inboxes);
+        // A row without an effect can be that of an earlier message with this id, or that of a restored message's original.
+        let is_outdated =
+            is_republished && !rows.is_cancelled_by(MARK, &inboxes) || self.is_replaying(copy);
         let own_rows = rows
             .inbox
             .iter()
@@ -264,6 +271,12 @@ impl Records {
             .get(&id)
             .and_then(MessageRows::republished)
             .is_some()
+    }
+
+    pub(crate) fn is_cancelled_by_application(&self, id: Uuid) -> bool {
+        self.by_id
+            .get(&id)
+            .is_some_and(|rows| rows.is_cancelled_by(MARK, &[]))
     }
 
     pub(crate) fn is_replaying(&self, copy: MessageCopy<'_>) -> bool {

@@ -145,7 +145,7 @@ async fn delayed_retries(
     Ok(retries)
 }
 
-/// Returns the cancellation after which a message of `retries` was published, by the message's id in the attempt log.
+/// Returns the cancellation after which a message of `retries` was published or restored, by the message's id in the attempt log.
 async fn followed_cancellations(
     store: &SeaOrm,
     retries: &[DelayedRetry],
@@ -154,9 +154,11 @@ async fn followed_cancellations(
         return Ok(HashMap::new());
     }
     let ids = Fragment::list(padded(retries).map(|retry| retry.message_id));
-    let is_republished = unindexed(&sql!("kind = '{REPUBLISHED}'"));
+    let is_followed = unindexed(&sql!(
+        "kind IN ('{REPUBLISHED}', '{MARK}') AND owner IS NOT NULL"
+    ));
     let select = sql!(
-        "SELECT owner, attempt_id FROM {store.tables().job} WHERE message_id IN ({ids}) AND {is_republished}"
+        "SELECT owner, attempt_id FROM {store.tables().job} WHERE message_id IN ({ids}) AND {is_followed} ORDER BY attempt_id"
     );
     let rows = store.fetch(REDELIVER, store.statement(select), |row| {
         Ok((row.get("owner")?, row.get("attempt_id")?))

@@ -2,7 +2,7 @@
 //!
 //! | `kind` | the row says |
 //! |---|---|
-//! | `mark` | the consumer must cancel the message. `is_delivered` is set when no retry of the message can still be waiting |
+//! | `mark` | the consumer must cancel the message. `is_delivered` is set when no retry of the message can still be waiting. After a restore, `owner` is the id of the restored copy in the attempt log |
 //! | `timer` | the message was a timer, and was cancelled before its time. Only the message's status reads this |
 //! | `republished` | a message with this id was published after the cancellation. `owner` is its id in the attempt log |
 //!
@@ -265,6 +265,41 @@ pub(crate) async fn forget_timer(store: &Db, row: &OutboxRow) -> Result<(), Stor
         store.execute(FORGET, store.statement(delete)).await?;
     }
     Ok(())
+}
+
+/// Returns the condition for the marks that operators have written for `message` in one consumer.
+fn is_operators_mark(store: &Db, consumer: &str, message: MessageKey) -> Fragment {
+    let and_own = tenant::and_fits("job_tenant", message.tenant());
+    let is_own_mark = unindexed(&sql!(
+        "consumer = ${store.service.qualify(consumer)} AND kind = '{MARK}'"
+    ));
+    sql!("message_id = ${message.id()} AND {is_own_mark}{and_own}")
+}
+
+/// Returns the latest of the cancellations that operators have written for `message` in one consumer.
+pub(crate) async fn latest_of_operators(
+    store: &Db,
+    consumer: &str,
+    message: MessageKey,
+) -> Result<Option<Uuid>, StoreError> {
+    let select = sql!(
+        "SELECT attempt_id FROM {store.tables().job} WHERE {is_operators_mark(store, consumer, message)} ORDER BY attempt_id DESC LIMIT 1"
+    );
+    store
+        .fetch_one(
+            "restore a cancelled message",
+            store.statement(select),
+            |row| row.get("attempt_id"),
+        )
+        .await
+}
+
+/// Returns the UPDATE that records that `restored` follows the operators' marks. They still hit its original.
+pub(crate) fn record_restore(store: &Db, consumer: &str, restored: MessageKey) -> Statement {
+    store.statement(sql!(
+        "UPDATE {store.tables().job} SET owner = ${restored.id_in_source()} \
+         WHERE {is_operators_mark(store, consumer, restored)} AND attempt_id <= ${restored.after_cancellation()}"
+    ))
 }
 
 /// Returns the DELETE of the marks that operators have written for one consumer.

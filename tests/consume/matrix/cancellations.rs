@@ -182,7 +182,10 @@ async fn an_operator_cancels_a_backlog_while_no_process_runs(cell: Cell) {
             4
         );
     } else {
-        assert_eq!(outcome.summary, "cancellation requested for 2 messages");
+        assert_eq!(
+            outcome.summary,
+            "cancellation requested for 2 messages; 2 messages cannot be restored"
+        );
     }
     world.finish(world.start().await, [1, 4, 5, 6], &[]).await;
     assert_eq!(world.status(&jobs[2]).await.state, MessageState::Cancelled);

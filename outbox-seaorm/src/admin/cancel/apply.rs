@@ -71,7 +71,7 @@ impl Admin {
         let records = Records::read(
             store,
             messages.iter().filter_map(PlannedMessage::ids).collect(),
-            None,
+            tenant,
         )
         .await?;
         let result = |message: &PlannedMessage| {

@@ -304,7 +304,7 @@ impl Admin {
                 .warnings
                 .extend(self.warning_of_timers(filter, &search.consumers).await?),
         }
-        self.finish_search(search, wanted.state()).await
+        self.finish_search(search, &wanted).await
     }
 
     /// Searches the held events, the outbox and the replays.
@@ -482,11 +482,11 @@ impl Admin {
         }))
     }
 
-    /// Leaves out the messages that their consumer has finished or that are not in `state`, and sorts the others.
+    /// Leaves out the messages that their consumer has finished or that are in another state than the wanted one, and sorts the others.
     async fn finish_search(
         &self,
         search: CancelSearch,
-        state: Option<MessageState>,
+        wanted: &WantedMessages<'_>,
     ) -> Result<CancellableMessages, AdminError> {
         let mut found = Vec::from_iter(search.found.into_values());
         found.sort_by_key(|dated| (dated.since, dated.position));
@@ -494,14 +494,21 @@ impl Admin {
             .into_iter()
             .map(|dated| (dated.since, dated.message))
             .unzip();
-        let records = self.set_planned_states(&mut messages).await?;
+        let records = self
+            .set_planned_states(
+                &mut messages,
+                wanted.filter().and_then(MessageFilter::tenant_id),
+            )
+            .await?;
 
         let mut cancellable = CancellableMessages {
             warnings: Vec::from_iter(search.warnings),
             ..CancellableMessages::default()
         };
         for (since, mut message) in times.into_iter().zip(messages) {
-            if !message.state.is_unfinished() || state.is_some_and(|only| only != message.state) {
+            if !message.state.is_unfinished()
+                || wanted.state().is_some_and(|only| only != message.state)
+            {
                 continue;
             }
             // An earlier message with the id has the inbox row and the discarded letter. A replay has a letter, too.
@@ -524,7 +531,7 @@ impl Admin {
             .count() as u64;
         if count > 0 {
             cancellable.warnings.push(format!(
-                "The consumers cancel {}, which cannot be restored: running messages, requests, replays, and those that have not \
+                "The consumers cancel {}, which cannot be restored: running messages, requests, replayed or restored messages, and those that have not \
                  arrived. A running handler ends within ten seconds, unless it finishes earlier.",
                 counted(count, "message")
             ));

@@ -25,7 +25,9 @@ use crate::{
 
 const READ: &str = "look for messages in the queues";
 /// The most messages per queue that a search covers.
-const SEARCHED: usize = 10_000;
+const SEARCHED: usize = 100_000;
+/// The most messages per queue in which a search finds a key that no header of outbox has.
+const PARSED: usize = 10_000;
 /// The most messages that one statement of a [visit] reads.
 const PAGE: usize = 1000;
 
@@ -44,15 +46,21 @@ pub(crate) async fn find(
     store: &SeaOrm,
     wanted: &MessageQuery,
 ) -> Result<SearchResult<QueuedMessage>, StoreError> {
-    let prefilter = match wanted {
-        // The key of another program's message need not be in a header, so each row is parsed.
-        MessageQuery::Key(_) => prefilter::all(),
-        _ => prefilter::of(wanted),
-    };
+    let by_header = prefilter::of(wanted);
     let mut result = SearchResult::default();
     for queue in filled_queues(store).await? {
         let oldest = queue.messages_from(store, queue.row.low_seq);
-        let rows = queue.read(store, &oldest, SEARCHED, &prefilter).await?;
+        let mut rows = queue.read(store, &oldest, SEARCHED, &by_header).await?;
+        if let MessageQuery::Key(_) = wanted {
+            // The key of another program's message need not be in a header, so these rows are parsed.
+            rows.extend(
+                queue
+                    .read(store, &oldest, PARSED, &prefilter::all())
+                    .await?,
+            );
+            rows.sort_by_key(|row| row.seq);
+            rows.dedup_by_key(|row| row.seq);
+        }
         let found = rows.into_iter().filter_map(|row| row.found);
         result
             .messages
