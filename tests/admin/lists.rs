@@ -35,7 +35,7 @@ async fn order_many(bus: &Bus, count: i64, options: impl Fn() -> PublishOptions)
     tx.commit().await.unwrap();
 }
 
-async fn order_with_key(bus: &Bus, key: &str) -> Uuid {
+pub(super) async fn order_with_key(bus: &Bus, key: &str) -> Uuid {
     let tx = bus.begin().await.unwrap();
     let order = OrderPlaced {
         number: 0,

@@ -1,10 +1,17 @@
 //! A restore undoes a cancellation exactly, or says that it cannot.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
 
 use outbox::{
-    Bus, PublishOptions, Schedule,
+    Bus, HandlerError, PublishOptions, Schedule, State,
     admin::{Action, MessageFilter, MessageRef, MessageState, Outcome, SagaRef, Selection},
+    handler, handlers,
 };
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
 use sea_orm::ConnectionTrait;
@@ -13,6 +20,7 @@ use uuid::Uuid;
 use super::{
     client::{Client, empty_service},
     confirmations::order_with,
+    lists::order_with_key,
 };
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, Script, Shop, shipping};
 
@@ -252,4 +260,46 @@ async fn the_page_of_a_saga_shows_the_state_of_its_deadline() {
         .has(">scheduled<")
         .has("in 2 h 5");
     running.stop().await.unwrap();
+}
+
+/// The queue keeps the cancelled order, and the restored one must not count as its replacement or its duplicate.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_job_runs_once_with_the_latest_per_key() {
+    let (bus, _db) = empty_service().await;
+    let starts = Arc::new(AtomicU32::new(0));
+    let start = async || {
+        bus.runtime()
+            .state(Arc::clone(&starts))
+            .consumer(handlers![count].latest_per_key(outbox::Replace::AnyPayload))
+            .start()
+            .await
+            .unwrap()
+    };
+    start().await.stop().await.unwrap();
+    let id = order_with_key(&bus, "ann").await;
+    let relay = bus.runtime().start().await.unwrap();
+    eventually("an empty outbox", DEADLINE, async || {
+        bus.admin().backlog().await.unwrap().pending == 0
+    })
+    .await;
+    relay.stop().await.unwrap();
+
+    run(&bus, Action::Cancel, id).await;
+    assert_eq!(
+        run(&bus, Action::Restore, id).await.summary,
+        "1 message restored"
+    );
+    let running = start().await;
+    eventually("the order", DEADLINE, async || {
+        state_and_time(&bus, id).await.0 == MessageState::Handled
+    })
+    .await;
+    running.stop().await.unwrap();
+    assert_eq!(starts.load(Ordering::SeqCst), 1);
+}
+
+#[handler(consumer = "shipping")]
+async fn count(_: OrderPlaced, starts: State<Arc<AtomicU32>>) -> Result<(), HandlerError> {
+    starts.fetch_add(1, Ordering::SeqCst);
+    Ok(())
 }

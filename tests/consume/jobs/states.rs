@@ -395,7 +395,8 @@ async fn run(cell: Cell, consumer: fn() -> Consumer) {
             .description
     })
     .await;
-    experiment.has_key_limit = worker.limits().into_iter().next().is_some();
+    experiment.has_key_limit =
+        worker.limits().into_iter().next().is_some() && !worker.latest_per_key && !worker.ordered;
     let relay = experiment.start(experiment.bus.runtime()).await;
 
     for _ in 0..STEPS {
@@ -434,7 +435,9 @@ async fn run(cell: Cell, consumer: fn() -> Consumer) {
 
 on_each_broker!(
     each_view_has_the_state_of_the_model,
-    each_view_has_the_state_of_the_model_with_a_key_limit
+    each_view_has_the_state_of_the_model_with_a_key_limit,
+    each_view_has_the_state_of_the_model_in_order,
+    each_view_has_the_state_of_the_model_with_the_latest_per_key
 );
 
 async fn each_view_has_the_state_of_the_model(cell: Cell) {
@@ -443,4 +446,15 @@ async fn each_view_has_the_state_of_the_model(cell: Cell) {
 
 async fn each_view_has_the_state_of_the_model_with_a_key_limit(cell: Cell) {
     run(cell, || handlers![follow_fate].concurrency_per_key(1)).await;
+}
+
+async fn each_view_has_the_state_of_the_model_in_order(cell: Cell) {
+    run(cell, || handlers![follow_fate].ordered()).await;
+}
+
+async fn each_view_has_the_state_of_the_model_with_the_latest_per_key(cell: Cell) {
+    run(cell, || {
+        handlers![follow_fate].latest_per_key(outbox::Replace::AnyPayload)
+    })
+    .await;
 }
