@@ -365,15 +365,19 @@ async fn the_payload_and_the_progress_of_a_job_are_shown_to_its_own_service(cell
     let admin = world.admin();
     let mut filter = with_key("7");
     filter.subject = Some("shop.jobs.*".to_owned());
-    let listed = eventually("the long job", DEADLINE, async || {
-        admin
-            .messages(MessageState::Running, &filter)
-            .await
-            .unwrap()
-            .pop()
-    })
+    let listed = eventually(
+        "the second checkpoint of the long job",
+        DEADLINE,
+        async || {
+            let listed = admin
+                .messages(MessageState::Running, &filter)
+                .await
+                .unwrap()
+                .pop()?;
+            (listed.progress.as_ref()?.checkpoints == 2).then_some(listed)
+        },
+    )
     .await;
-    assert_eq!(listed.progress.unwrap().checkpoints, 2);
     world.publish(from_ref(&waiting)).await;
 
     let found = admin.with_key("7").await.unwrap().messages;
