@@ -37,13 +37,13 @@ pub(super) struct Resumption {
 
 /// What a restore does with one cancelled message. The texts are for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
+enum RestoreVerdict {
     StaysCancelled(&'static str),
     BecomesDead(&'static str),
     Continues(Option<&'static str>),
 }
 
-impl Verdict {
+impl RestoreVerdict {
     fn warning(self, count: u64) -> Option<String> {
         let messages = counted(count, "cancelled message");
         Some(match self {
@@ -95,25 +95,25 @@ impl Admin {
             let own = records.get(&tenant_of(letter)).zip(letter.message_id);
             let verdict = match &letter.consumer {
                 _ if own.is_some_and(|(records, id)| records.is_republished(id)) => {
-                    Verdict::StaysCancelled("the id was published again")
+                    RestoreVerdict::StaysCancelled("the id was published again")
                 }
                 _ if own.is_some_and(|(records, id)| records.is_cancelled_by_application(id)) => {
-                    Verdict::StaysCancelled("the application has cancelled the id, too")
+                    RestoreVerdict::StaysCancelled("the application has cancelled the id, too")
                 }
                 _ if letter
                     .head
                     .as_deref()
                     .is_some_and(WireMessage::is_failed_request) =>
                 {
-                    Verdict::BecomesDead("the asker has got the failure")
+                    RestoreVerdict::BecomesDead("the asker has got the failure")
                 }
                 Some(name) if removed.contains(name) => {
-                    Verdict::BecomesDead("the consumer was removed")
+                    RestoreVerdict::BecomesDead("the consumer was removed")
                 }
-                Some(_) if has_old_process => Verdict::StaysCancelled(
+                Some(_) if has_old_process => RestoreVerdict::StaysCancelled(
                     "a process of release 0.1 still runs, and would cancel it again",
                 ),
-                Some(_) => Verdict::Continues(
+                Some(_) => RestoreVerdict::Continues(
                     letter
                         .key
                         .as_ref()
@@ -122,9 +122,9 @@ impl Admin {
                 None => self.verdict_of_timer(message).await?,
             };
             match verdict {
-                Verdict::StaysCancelled(_) => resumption.left_out.extend([letter.id]),
-                Verdict::Continues(_) => resumption.resumed.extend([letter.id]),
-                Verdict::BecomesDead(_) => {}
+                RestoreVerdict::StaysCancelled(_) => resumption.left_out.extend([letter.id]),
+                RestoreVerdict::Continues(_) => resumption.resumed.extend([letter.id]),
+                RestoreVerdict::BecomesDead(_) => {}
             }
             *counts.entry(verdict).or_default() += 1;
         }
@@ -135,13 +135,16 @@ impl Admin {
         Ok(resumption)
     }
 
-    async fn verdict_of_timer(&self, timer: &DiscardedMessage) -> Result<Verdict, AdminError> {
+    async fn verdict_of_timer(
+        &self,
+        timer: &DiscardedMessage,
+    ) -> Result<RestoreVerdict, AdminError> {
         Ok(match timer.due_at {
-            None => Verdict::BecomesDead("release 0.1 has not kept the due time"),
-            Some(_) if self.has_lost_name(timer).await? => Verdict::StaysCancelled(
+            None => RestoreVerdict::BecomesDead("release 0.1 has not kept the due time"),
+            Some(_) if self.has_lost_name(timer).await? => RestoreVerdict::StaysCancelled(
                 "the application or its schedule has cancelled or replaced the timer since",
             ),
-            Some(at) => Verdict::Continues(
+            Some(at) => RestoreVerdict::Continues(
                 at.elapsed()
                     .is_ok()
                     .then_some("will be published at once, because the due time has passed"),
