@@ -11,6 +11,7 @@ mod operators;
 mod progress;
 mod rate;
 mod replays;
+#[cfg(feature = "all")]
 mod states;
 mod status;
 pub(super) mod support;
