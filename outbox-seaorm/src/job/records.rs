@@ -222,11 +222,20 @@ impl Records {
             .running_in
             .iter()
             .any(|name| Some(&**name) == copy.consumer);
+        let has_checkpoint = rows
+            .jobs
+            .iter()
+            .any(|job| job.row.kind == CHECKPOINT && inboxes.contains(&&*job.consumer));
         let facts = Facts {
-            place: if place == MessageState::Discarded && is_republished {
-                MessageState::Unknown
-            } else {
-                place
+            place: match place {
+                MessageState::Discarded if is_republished => MessageState::Unknown,
+                // A job that has begun and not ended is still in its broker, also if no search has found it there.
+                MessageState::Published | MessageState::Unknown
+                    if has_checkpoint && !is_republished && self.letter(copy).is_none() =>
+                {
+                    MessageState::Waiting
+                }
+                _ => place,
             },
             inbox,
             letter: self.letter(copy),
