@@ -164,7 +164,7 @@ impl StoredSaga {
 /// Returns the columns that [`read`] reads. `state` is the expression for the column of that name.
 fn columns(store: &SeaOrm, state: &str) -> String {
     format!(
-        "name, saga_key, status, run, {state} AS state, journal, {} AS started, {} AS changed",
+        "id, name, saga_key, status, run, {state} AS state, journal, {} AS started, {} AS changed",
         store.micros("started_at"),
         store.micros("status_at")
     )
@@ -176,6 +176,7 @@ fn read(row: SqlRow<'_>) -> Result<Option<StoredSaga>, DbErr> {
         run,
         state,
         journal,
+        ..
     }) = SagaRow::read(row)?
     else {
         return Ok(None);

@@ -14,7 +14,8 @@
 //! | `replied`, `failed` | is a caller's request with its first outcome | `state` is the payload, and `journal` its format |
 //!
 //! The rows that belong to a saga have its `name` and `saga_key`. A key can start again, so each start gets a new `run`,
-//! which the saga's steps and taken requests also have. `status_at` is the time at which the row got its status.
+//! which the saga's steps and taken requests also have. A saga from before release 0.1 has no `run`, and uses its `id`.
+//! `status_at` is the time at which the row got its status.
 
 use std::time::SystemTime;
 
@@ -23,7 +24,7 @@ use outbox_core::{error::StoreError, internal::SagaAddress};
 use sea_orm::DbErr;
 use uuid::Uuid;
 
-use super::journal::Journal;
+use super::{early_journal, journal::Journal};
 pub(super) use crate::outbox::requests::{LOCKED, REQUESTED, UNAWAITED};
 use crate::{
     SeaOrm,
@@ -100,13 +101,15 @@ pub(super) async fn insert_new(
 pub(super) struct SagaRow {
     pub(super) is_ended: bool,
     pub(super) run: Uuid,
+    /// A build before release 0.1 has started the run. The requests of that build name no asker, and neither do their outcomes.
+    pub(super) is_early: bool,
     /// This is `None` if an operator has erased the state.
     pub(super) state: Option<Bytes>,
     pub(super) journal: Journal,
 }
 
 impl SagaRow {
-    pub(super) const COLUMNS: &str = "status, run, state, journal";
+    pub(super) const COLUMNS: &str = "id, status, run, state, journal";
 
     /// Reads [`COLUMNS`](Self::COLUMNS). Returns `None` if the saga has not started.
     pub(super) fn read(row: SqlRow<'_>) -> Result<Option<Self>, DbErr> {
@@ -120,11 +123,15 @@ impl SagaRow {
                 "the column `journal` of a saga was changed by hand, and cannot be read".to_owned(),
             )
         };
+        let run: Option<Uuid> = row.get("run")?;
         Ok(Some(Self {
             is_ended: status != OPEN,
-            run: row.get("run")?,
+            run: run.map_or_else(|| row.get("id"), Ok)?,
+            is_early: run.is_none(),
             state: row.get("state")?,
-            journal: serde_json::from_slice(&journal).map_err(unreadable)?,
+            journal: serde_json::from_slice(&journal)
+                .or_else(|_| early_journal::read(&journal))
+                .map_err(unreadable)?,
         }))
     }
 }
