@@ -94,6 +94,19 @@ impl SchemaSql for MySql {
         )
     }
 
+    fn replace_index(
+        &self,
+        _tables: &Tables,
+        table: &Table,
+        name: &str,
+        columns: &str,
+    ) -> Vec<String> {
+        let quoted = self.name_rules().quote(name);
+        vec![format!(
+            "ALTER TABLE {table} DROP INDEX {quoted}, ADD INDEX {quoted} ({columns}), LOCK = NONE"
+        )]
+    }
+
     fn list_tables(&self) -> &'static str {
         "SELECT CAST(table_schema AS CHAR) AS schema_name, CAST(DATABASE() AS CHAR) AS own, CAST(table_name AS CHAR) AS name \
              FROM information_schema.tables WHERE table_name LIKE '%outbox%' ORDER BY 1, 3"
