@@ -196,7 +196,7 @@ mod relays {
 #[test]
 fn the_pages_show_the_tested_code() {
     for page in [
-        include_str!("../../docs/guide/services.md"),
+        include_str!("../../docs/guide/tenants.md"),
         include_str!("../../docs/guide/recipes.md"),
         include_str!("../../docs/production/scaling.md"),
     ] {

@@ -6,9 +6,8 @@ use std::{fs, process::Command};
 
 use crate::{report::Report, traffic::driver::Outcome};
 
-const PAGES: [&str; 5] = [
+const PAGES: [&str; 4] = [
     "docs/evaluate/benchmarks.md",
-    "docs/evaluate/scale.md",
     "docs/guide/requests.md",
     "docs/production/scaling.md",
     "examples/bench/README.md",

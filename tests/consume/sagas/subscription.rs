@@ -1,4 +1,4 @@
-//! Runs the saga of `docs/guide/long-sagas.md`.
+//! Runs the saga of `docs/guide/sagas.md`.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ mod guide {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_subscription_of_the_guide_bills_only_an_approved_price() {
     const MONTH: Duration = Duration::from_hours(30 * 24);
-    let page = include_str!("../../../docs/guide/long-sagas.md");
+    let page = include_str!("../../../docs/guide/sagas.md");
     assert_eq!(not_quoted(page, include_str!("subscription.rs")), [""; 0]);
 
     let db = Database::Sqlite.fresh().await;
