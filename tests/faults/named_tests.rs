@@ -34,11 +34,10 @@ fn every_test_of_the_guarantees_exists() {
     let tests = BTreeMap::from_iter(lines.filter_map(|line| line.split_once(": ")));
     assert_eq!(labels, tests.keys().copied().collect());
 
-    let table = guarantees
-        .lines()
-        .skip_while(|line| !line.starts_with("| promise"))
-        .skip(2);
-    let promises = Vec::from_iter(table.take_while(|line| line.starts_with('|')));
+    let tables = guarantees
+        .split("\n\n")
+        .filter(|block| block.starts_with("| promise"));
+    let promises = Vec::from_iter(tables.flat_map(|table| table.lines().skip(2)));
     assert!(!promises.is_empty());
     for promise in promises {
         assert!(promise.contains(MARKER), "no test: {promise}");
