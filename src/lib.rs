@@ -262,6 +262,7 @@ pub mod __private {
 #[doc = include_str!("../docs/guide/test.md")]
 #[doc = include_str!("../docs/guide/timers.md")]
 #[doc = include_str!("../docs/production/dashboard.md")]
+#[doc = include_str!("../docs/production/monitoring.md")]
 #[doc = include_str!("../docs/production/scaling.md")]
 #[doc = include_str!("../docs/reference/commands.md")]
 #[doc = include_str!("../docs/production/database.md")]
