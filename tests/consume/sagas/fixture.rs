@@ -37,13 +37,13 @@ pub(in crate::consume) use on_direct_brokers;
 /// Whether the test has removed the cause of the failures that it has planned.
 pub(super) type Repaired = watch::Receiver<bool>;
 
-pub(super) struct Stage {
+pub(super) struct Fixture {
     pub(super) world: World,
     repaired: watch::Sender<bool>,
     relay: Running,
 }
 
-impl Stage {
+impl Fixture {
     pub(super) async fn open(cell: Cell) -> Self {
         let world = World::open(cell).await;
         let relay = Bus::new("relay", world.bus.store().clone()).runtime();

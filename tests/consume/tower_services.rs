@@ -19,7 +19,7 @@ use tower::{Layer, ServiceExt, layer::util::Identity};
 
 use super::{
     cell::{Cell, Mode},
-    service::{
+    job_service::{
         Job, Mail, Step, jobs, sql, third_has, work, work_in_batches, work_without_transaction,
     },
     world::World,

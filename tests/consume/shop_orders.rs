@@ -1,4 +1,4 @@
-//! Consumers: one effect per message, retries, and dead letters.
+//! The consumers of the shop on JetStream: one effect per message, retries, and dead letters.
 
 use std::{
     sync::{Arc, Mutex},

@@ -112,7 +112,7 @@ async fn ship(
 }
 
 /// A service that has shipped its first order, and an operator who saw that all is well.
-pub(super) struct Scene {
+pub(super) struct Fixture {
     pub(super) db: TestDatabase,
     pub(super) role: String,
     /// How the service reaches the database.
@@ -129,7 +129,7 @@ pub(super) struct Scene {
     _postgres: Postgres,
 }
 
-impl Scene {
+impl Fixture {
     pub(super) async fn open(broker: Broker) -> Self {
         Self::open_with(broker, false).await
     }
@@ -162,7 +162,7 @@ impl Scene {
         execute(&pool, tables).await;
         let bus = Bus::new("shop", pool.clone());
         bus.migrate().await.unwrap();
-        let mut scene = Self {
+        let mut fixture = Self {
             producer: Bus::new("shop", db.connect(1).await),
             app: App {
                 pool,
@@ -179,11 +179,11 @@ impl Scene {
             cli,
             _postgres: postgres,
         };
-        scene.service = Some(scene.start(scene.runtime()));
-        order(&scene.producer, 0).await;
-        scene.await_shipped(1).await;
-        scene.await_well().await;
-        scene
+        fixture.service = Some(fixture.start(fixture.runtime()));
+        order(&fixture.producer, 0).await;
+        fixture.await_shipped(1).await;
+        fixture.await_well().await;
+        fixture
     }
 
     pub(super) async fn await_shipped(&self, count: i64) {
