@@ -35,7 +35,7 @@ struct Refused {
 #[handler(consumer = "refusals")]
 async fn refuse(
     _: Refused,
-    quote: Saga<Quote>,
+    mut quote: Saga<Quote>,
     tx: &DatabaseTransaction,
     cx: Context,
 ) -> Result<(), HandlerError> {

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use outbox::{
     Bus, Consumer, Context, Dead, HandlerError, IntegrationEvent, ReplyTo, SeaOrm, State, handler,
     handlers, replies,
-    saga::{MaybeEnded, NewSaga, Saga, SagaState},
+    saga::{MaybeEnded, NewSaga, Saga, SagaEntry, SagaState},
     store::{Clock, ManualClock},
 };
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction};
@@ -202,7 +202,11 @@ async fn overdue(
     finish(meal, tx, "overdue").await
 }
 
-async fn finish(meal: Saga<Meal>, tx: &DatabaseTransaction, how: &str) -> Result<(), HandlerError> {
+async fn finish(
+    mut meal: Saga<Meal>,
+    tx: &DatabaseTransaction,
+    how: &str,
+) -> Result<(), HandlerError> {
     record(tx, &format!("{}: {how}", meal.name)).await?;
     meal.complete();
     Ok(())
@@ -226,16 +230,16 @@ async fn cook(order: Cook, build: State<Build>) -> Result<Cooked, HandlerError> 
 async fn ask(
     _: AskQuote,
     asker: ReplyTo<AskQuote>,
-    quote: NewSaga<Quote>,
+    quote: SagaEntry<Quote>,
 ) -> Result<(), HandlerError> {
-    let _ = quote.start(Quote { asker });
+    let _ = quote.or_start(|| Quote { asker });
     Ok(())
 }
 
 #[handler(consumer = "quotes")]
 async fn answer(
     priced: Priced,
-    quote: Saga<Quote>,
+    mut quote: Saga<Quote>,
     tx: &DatabaseTransaction,
     cx: Context,
 ) -> Result<(), HandlerError> {
