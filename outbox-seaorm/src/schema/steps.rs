@@ -8,7 +8,7 @@ use super::{
 };
 use crate::db::{
     clock::Clock,
-    dialect::{self, Dialect, StepSql},
+    dialect::{self, Dialect, StepSql, literal, sql},
     tables::{Table, TableNaming, Tables},
 };
 
@@ -85,10 +85,10 @@ fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -
 
 /// Returns the step that records in `outbox_migration` that `table` has reached `version`.
 fn record_version(dialect: &dyn Dialect, tables: &Tables, table: &Table, version: i64) -> StepSql {
-    let name = &table.name;
+    let name = literal::name(&table.name);
     let now = dialect.now(&Clock::Database);
-    let row = format!("(table_name, version, applied_at) SELECT '{name}', {version}, {now}");
-    let condition = format!("table_name = '{name}' AND version = {version}");
+    let row = sql!("(table_name, version, applied_at) SELECT {name}, {version}, {now}").into_text();
+    let condition = sql!("table_name = {name} AND version = {version}").into_text();
     vec![insert_missing(dialect, &tables.migration, &row, &condition)].into()
 }
 

@@ -60,6 +60,12 @@ impl Fragment {
         joined
     }
 
+    /// Returns the text of SQL without parameters, for a script or for several statements in one round trip.
+    pub(crate) fn into_text(self) -> String {
+        debug_assert!(self.values.is_empty(), "a text cannot carry values");
+        self.sql
+    }
+
     /// Wraps each parameter in a subquery, which hides its value from PostgreSQL's planner.
     pub(crate) fn with_hidden_values(mut self) -> Self {
         self.sql = self.sql.replace('?', "(SELECT ?)");

@@ -3,6 +3,24 @@
 use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
+use super::fragment::Fragment;
+
+/// Returns the literal for the name of a service, a target or a table. It is the same on all databases.
+pub(crate) fn name(name: &str) -> Fragment {
+    Fragment {
+        sql: format!("'{}'", safe_name(name)),
+        values: Vec::new(),
+    }
+}
+
+/// Replaces each character that is not valid in a name with `~`. The result needs no escapes.
+pub(crate) fn safe_name(name: &str) -> String {
+    name.replace(
+        |c| !matches!(c, 'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_'),
+        "~",
+    )
+}
+
 /// Returns the literal for a UUID.
 pub(crate) fn id(backend: DbBackend, id: Uuid) -> String {
     match backend {
