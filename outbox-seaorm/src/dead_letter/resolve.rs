@@ -61,7 +61,7 @@ impl<'a> LockedLetter<'a> {
         store: &'a SeaOrm,
         consumer: &str,
         number: u64,
-        condition: &str,
+        condition: &Fragment,
         inbox: Vec<Statement>,
     ) -> Result<Option<Self>, StoreError> {
         let queue = Queue::named(store, store.service.qualify(consumer));
@@ -187,7 +187,7 @@ pub(crate) async fn delete_twin(
         store,
         consumer,
         number,
-        "state IN ('dead', 'replaying')",
+        &sql!("state IN ('dead', 'replaying')"),
         vec![],
     )
     .await?
@@ -208,8 +208,14 @@ pub(crate) async fn discard(
 ) -> Result<bool, StoreError> {
     let mut changes = sql!("state = 'discarded', entry = ${entry}, discarded_at = {store.now()}");
     let inbox = suppress(store, letter).await?;
-    let Some(locked) =
-        LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await?
+    let Some(locked) = LockedLetter::begin(
+        store,
+        &letter.consumer,
+        number,
+        &sql!("state = 'dead'"),
+        inbox,
+    )
+    .await?
     else {
         return Ok(false);
     };
@@ -237,7 +243,15 @@ pub(crate) async fn restore(
         .into_iter()
         .flat_map(|key| discard::undo(store, inbox, key))
         .collect();
-    match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
+    match LockedLetter::begin(
+        store,
+        &letter.consumer,
+        number,
+        &sql!("state = 'discarded'"),
+        undo,
+    )
+    .await?
+    {
         Some(locked) => locked.update(changes).await,
         None => Ok(false),
     }
@@ -270,7 +284,7 @@ pub(crate) async fn resume(
         store,
         &letter.consumer,
         number,
-        "state = 'discarded'",
+        &sql!("state = 'discarded'"),
         follow,
     )
     .await?
@@ -292,10 +306,10 @@ pub(crate) async fn erase(
     letter: &DeadLetter,
     failure: Option<CancelledRequest>,
 ) -> Result<bool, StoreError> {
-    let condition = "state IN ('dead', 'discarded')";
+    let condition = sql!("state IN ('dead', 'discarded')");
     let inbox = suppress(store, letter).await?;
     let Some(locked) =
-        LockedLetter::begin(store, &letter.consumer, number, condition, inbox).await?
+        LockedLetter::begin(store, &letter.consumer, number, &condition, inbox).await?
     else {
         return Ok(false);
     };
@@ -323,8 +337,8 @@ pub(crate) async fn release(
     let update = sql!(
         "UPDATE {store.tables().dead_letter} SET blocking_seq = NULL WHERE number = ${number}"
     );
-    let condition = "state = 'dead' AND blocking_seq IS NOT NULL";
-    match LockedLetter::begin(store, consumer, number, condition, vec![]).await? {
+    let condition = sql!("state = 'dead' AND blocking_seq IS NOT NULL");
+    match LockedLetter::begin(store, consumer, number, &condition, vec![]).await? {
         Some(locked) => locked.commit(update).await,
         None => Ok(false),
     }
@@ -344,7 +358,7 @@ pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(
         let store = &queue.store;
         let consumer = store.service.unqualify(&queue.name).unwrap_or(&queue.name);
         keep_failures(store, &[replay]).await;
-        let condition = format!("paced_by = 0 AND replays = {}", replay.count);
+        let condition = sql!("paced_by = 0 AND replays = {replay.count}");
         if let Some(locked) =
             LockedLetter::begin(store, consumer, replay.number, &condition, vec![]).await?
         {
@@ -363,7 +377,7 @@ pub(crate) fn edit(
     entry: i64,
 ) -> [Statement; 2] {
     let table = &store.tables().dead_letter;
-    let kept = format!(
+    let kept = sql!(
         "service, consumer, {CONTENT}, origin_stream, origin_seq, reason, error, attempts, deliveries, dead_at, replays"
     );
     let keep = sql!(

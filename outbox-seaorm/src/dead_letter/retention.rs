@@ -79,9 +79,9 @@ async fn delete_in_pages(
 }
 
 /// Returns the SQL expression for the time before which a discarded message has expired.
-pub(crate) fn expired_before(store: &SeaOrm) -> String {
+pub(crate) fn expired_before(store: &SeaOrm) -> Fragment {
     store.dialect().add_micros(
         &store.statement_time(),
-        &format!("(-{})", duration_micros(RESTORABLE_FOR)),
+        &sql!("(-{duration_micros(RESTORABLE_FOR)})"),
     )
 }

@@ -1,14 +1,12 @@
 //! Writes the inbox rows of discarded and cancelled messages, so that a later copy counts as a duplicate.
 
-use std::fmt::Display;
-
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
 use crate::{
     db::{
         Db,
-        dialect::{Column, Items, sql},
+        dialect::{Column, Fragment, Items, SqlPiece, sql},
         tenant,
     },
     outbox::cancellation,
@@ -21,8 +19,8 @@ pub(crate) const CANCELLED: i32 = 3;
 
 /// Returns the condition for the row of a message that has ended without an effect. A message that follows a cancellation of
 /// its id takes such a row over, and so does another tenant's message.
-pub(crate) fn can_yield() -> String {
-    format!("(discarded = {CANCELLED} OR discarded = {DISCARDED} AND unfinished = 0)")
+pub(crate) fn can_yield() -> Fragment {
+    sql!("(discarded = {CANCELLED} OR discarded = {DISCARDED} AND unfinished = 0)")
 }
 
 /// Returns the statements that record a message as discarded. They must run in their order:
@@ -49,8 +47,8 @@ pub(super) fn with_reason(
     let and_own = tenant::and_fits("inbox_tenant", message.tenant());
     // The row can be that of the cancelled message which this one follows.
     let or_followed = match message.after_cancellation() {
-        Some(_) if reason == DISCARDED => format!(" OR discarded = {CANCELLED}"),
-        _ => String::new(),
+        Some(_) if reason == DISCARDED => sql!(" OR discarded = {CANCELLED}"),
+        _ => Fragment::default(),
     };
     let mark_unfinished = sql!(
         "UPDATE {inbox} SET discarded = {reason} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
@@ -73,7 +71,7 @@ pub(crate) fn insert_all(
     store: &Db,
     consumer: &str,
     mut messages: &[MessageKey],
-    reason: impl Display,
+    reason: impl SqlPiece,
 ) -> Vec<Statement> {
     let mut statements = Vec::new();
     while !messages.is_empty() {
@@ -85,7 +83,7 @@ pub(crate) fn insert_all(
             Column::new("message_id", Items::Ids(ids.collect())),
             Column::new("fingerprint", Items::Ids(fingerprints.collect())),
             Column::new("consumer", Items::Texts(consumers)),
-            Column::constant("discarded", reason.to_string()),
+            Column::constant("discarded", &reason),
             Column::constant("processed_at", store.now()),
         ];
         columns.extend(tenant::column(

@@ -74,7 +74,7 @@ pub(super) async fn prune(
 async fn old_rows(
     store: &SeaOrm,
     table: &Table,
-    column: &str,
+    column: &'static str,
     age: Duration,
     limit: u32,
     reached: Option<&PruneCursor>,
@@ -84,12 +84,12 @@ async fn old_rows(
     } = store.tables();
     // The inbox remembers a message for as long as the message's dead letter exists.
     let not_dead = if table == inbox {
-        format!(
+        sql!(
             "AND NOT EXISTS (SELECT 1 FROM {dead_letter} AS letter \
              WHERE letter.consumer = expired.consumer AND letter.fingerprint = expired.fingerprint)"
         )
     } else {
-        String::new()
+        Fragment::default()
     };
     let start = PruneCursor {
         written_at: SystemTime::UNIX_EPOCH,

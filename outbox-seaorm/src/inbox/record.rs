@@ -660,22 +660,20 @@ async fn guard_and_insert(
 fn literal_insert(store: &SeaOrm, writer: &InboxWriter, row: NewInboxRow) -> String {
     let backend = store.dialect().backend();
     let (tenant_column, tenant) = match row.tenant {
-        Some(tenant) => (
-            ", inbox_tenant",
-            format!(", {}", literal::id(backend, tenant)),
-        ),
-        None => ("", String::new()),
+        Some(tenant) => (", inbox_tenant", sql!(", {literal::id(backend, tenant)}")),
+        None => ("", Fragment::default()),
     };
-    format!(
+    let now = store.now();
+    let inbox = &store.tables().inbox;
+    let id = literal::id(backend, row.id);
+    let fingerprint = literal::id(backend, row.fingerprint);
+    let consumer = literal::text(backend, &store.service.qualify(writer.consumer()));
+    let unfinished = initial_unfinished(store);
+    let insert = sql!(
         "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at{tenant_column}) \
-         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now}{tenant})",
-        now = store.now(),
-        inbox = store.tables().inbox,
-        id = literal::id(backend, row.id),
-        fingerprint = literal::id(backend, row.fingerprint),
-        consumer = literal::text(backend, &store.service.qualify(writer.consumer())),
-        unfinished = initial_unfinished(store),
-    )
+         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now}{tenant})"
+    );
+    insert.into_text()
 }
 
 /// Returns the statement that makes the rows with these `ids` outlive the rows that are being recorded now.

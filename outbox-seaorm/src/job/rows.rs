@@ -83,7 +83,7 @@ impl RowReader<'_> {
         let store = self.store;
         let due_at = store.micros("next_attempt_at");
         let and_own = and_fits("attempt_tenant", self.tenant);
-        let select = |column: &str, ids: Fragment| {
+        let select = |column: &'static str, ids: Fragment| {
             sql!(
                 "SELECT {column} AS message_id, consumer, attempts, last_error, event_id, {due_at} AS due, \
                  CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS is_running FROM {store.tables().attempt} \

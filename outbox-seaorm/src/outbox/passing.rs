@@ -144,11 +144,8 @@ pub(super) async fn behind(
 }
 
 /// Returns the condition that the held row `alias` blocks `key`.
-fn blocks(store: &SeaOrm, alias: &str, target: &str, key: &str) -> Fragment {
-    let key = Fragment {
-        sql: store.dialect().ordering_key("?"),
-        values: vec![ordering_key::parameter(key)],
-    };
+fn blocks(store: &SeaOrm, alias: &'static str, target: &str, key: &str) -> Fragment {
+    let key = store.dialect().ordering_key(&ordering_key::parameter(key));
     sql!("{alias}.target = ${target} AND {alias}.blocks_key = 1 AND {alias}.ordering_key = {key}")
 }
 

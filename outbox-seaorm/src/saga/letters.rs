@@ -137,10 +137,7 @@ pub(super) async fn is_given_up_elsewhere(
 
 /// Replays the letters that died because a build could not read their saga, if this build can. Returns their number.
 pub(crate) async fn replay_readable(store: &SeaOrm, rows: &SagaRows) -> Result<u64, StoreError> {
-    let is_unreadable = format!(
-        "state = 'dead' AND reason = '{}'",
-        DeadReason::UnreadableState
-    );
+    let is_unreadable = sql!("state = 'dead' AND reason = '{DeadReason::UnreadableState}'");
     let mut replayed = 0;
     for consumer in &rows.consumers {
         let condition = sql!("consumer = ${store.service.qualify(consumer)} AND {is_unreadable}");

@@ -16,7 +16,7 @@ use super::row::{self, AWAITED, OPEN, REQUESTED};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, padded, sql},
+        dialect::{Fragment, literal, padded, sql},
         index_scan::{count_limit, distinct, unindexed},
     },
     outbox::requests::own_request_id,
@@ -113,7 +113,7 @@ pub(crate) async fn awaited_steps(
 
 async fn unanswered(
     store: &SeaOrm,
-    status: &str,
+    status: &'static str,
     min_age: Duration,
 ) -> Result<Vec<UnansweredRequests>, StoreError> {
     let age = store.age("MIN(due_at)");
@@ -204,9 +204,10 @@ async fn discarded_steps(store: &SeaOrm) -> Result<Vec<Uuid>, StoreError> {
     let mut steps = Vec::new();
     for rows in latest {
         // The pattern matches `ce-inreplyto` too.
+        let pattern = literal::containing_name("replyto: ", service);
         let select = sql!(
             "SELECT message_id, headers FROM (SELECT message_id, headers FROM {rows} {count_limit(store)}) AS latest \
-             WHERE headers LIKE '%replyto: {service}%'"
+             WHERE headers LIKE {pattern}"
         );
         let requests = store.fetch(FIND, store.statement(select), |row| {
             let discarded = WireMessage {

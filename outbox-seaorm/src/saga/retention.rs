@@ -146,8 +146,10 @@ async fn delete_all(store: &SeaOrm, condition: Fragment, spared: Spared) -> Resu
             }
         }
         if !ids.is_empty() {
-            let delete_by_ids = Fragment::list(padded(&ids))
-                .inside(|ids| store.dialect().delete_by_ids(table, ids, &own));
+            let delete_by_ids =
+                store
+                    .dialect()
+                    .delete_by_ids(table, &Fragment::list(padded(&ids)), &own);
             // The condition is repeated, because a key can have started again, and a step can have got its outcome.
             let delete = sql!("{delete_by_ids} AND {condition}");
             store.execute(PRUNE, store.statement(delete)).await?;

@@ -60,14 +60,14 @@ pub(super) fn saga_id(saga: &SagaAddress) -> Uuid {
 }
 
 /// Returns the SQL after `FROM` for the service's rows with `status`. `index` is the suffix of the index that reads them.
-pub(super) fn with_status(store: &SeaOrm, index: &str, status: &str) -> Fragment {
+pub(super) fn with_status(store: &SeaOrm, index: &'static str, status: &'static str) -> Fragment {
     let table = &store.tables().saga;
     let is_own = store.service.owns("service");
     sql!("{table}{store.dialect().by_index(table, index)} WHERE {is_own} AND status = '{status}'")
 }
 
 /// Lists the names of the service's rows with `status`.
-pub(super) async fn names(store: &SeaOrm, status: &str) -> Result<Vec<String>, StoreError> {
+pub(super) async fn names(store: &SeaOrm, status: &'static str) -> Result<Vec<String>, StoreError> {
     let rows = with_status(store, "status", status);
     distinct(store, "list the names of sagas and requests", "name", &rows).await
 }
@@ -145,7 +145,7 @@ pub(super) async fn lock(
 ) -> Result<LockedSaga, StoreError> {
     let store = tx.store;
     let select = sql!(
-        "SELECT {SagaRow::COLUMNS}, {store.dialect().micros(&store.now())} AS locked_at FROM {store.tables().saga} \
+        "SELECT {SagaRow::COLUMNS}, {store.now_micros()} AS locked_at FROM {store.tables().saga} \
          WHERE id = ${saga_id(saga)}{store.dialect().for_update()}"
     );
     let found = tx.fetch(store.statement(select), |row| {
@@ -209,7 +209,7 @@ pub(super) async fn update(
         changes.push(sql!("status = '{status}', status_at = {store.now()}"));
     }
     let changes = Fragment::join(changes, ", ");
-    let in_transaction = store.dialect().fail_outside_transaction("1");
+    let in_transaction = store.dialect().fail_outside_transaction(&sql!("1"));
     let update = sql!(
         "UPDATE {store.tables().saga} SET {changes} WHERE {in_transaction} = 1 AND id = ${saga_id(saga)}"
     );

@@ -84,7 +84,7 @@ pub(super) async fn attach(
     tx: CallerTransaction<'_>,
     requests: &[Uuid],
     run: Uuid,
-    status: &str,
+    status: &'static str,
 ) -> Result<u64, StoreError> {
     let store = tx.store;
     let mut attached = 0;

@@ -62,10 +62,10 @@ pub(crate) async fn replay(
     Ok(total)
 }
 
-fn lacks_handler() -> String {
+fn lacks_handler() -> Fragment {
     let removed = DeadReason::HandlerRemoved;
     let unknown = DeadReason::UnknownType;
-    format!("reason IN ('{removed}', '{unknown}')")
+    sql!("reason IN ('{removed}', '{unknown}')")
 }
 
 /// Replays the letters of one consumer in the order of their numbers. That keeps the order of each key, because the
@@ -121,7 +121,7 @@ async fn replay_page(
     if with_handler.is_empty() {
         return Ok(0);
     }
-    let is_unhandled = format!("state = 'dead' AND {}", lacks_handler());
+    let is_unhandled = sql!("state = 'dead' AND {lacks_handler()}");
     let count = make_due(store, &with_handler, &is_unhandled).await?;
     schedule::notify(store, &consumer.name);
     Ok(count)
@@ -158,7 +158,7 @@ fn has_handler(consumer: &ConsumerDescription, message: &WireMessage) -> bool {
 pub(crate) async fn make_due(
     store: &SeaOrm,
     numbers: &[i64],
-    condition: &str,
+    condition: &Fragment,
 ) -> Result<u64, StoreError> {
     let condition = unindexed(&sql!("{condition}"));
     let update = sql!(

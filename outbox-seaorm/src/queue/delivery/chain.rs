@@ -15,7 +15,7 @@ use outbox_core::{
 use super::series::{self, MAX_COMPARED_PAYLOAD};
 use crate::{
     db::{
-        dialect::{Fragment, Items, sql},
+        dialect::{Fragment, Items, SqlPiece, sql},
         page::{self, PAGE_BYTES, message_size},
         system_transaction::SystemTransaction,
     },
@@ -149,7 +149,7 @@ pub(super) async fn scan(
     let size = if queue.scans_payloads() {
         message_size(&queue.store)
     } else {
-        "LENGTH(headers)".to_owned()
+        sql!("LENGTH(headers)")
     };
     let share = PAGE_BYTES / seqs.len().max(1);
     let small = sql!("{queue.has_seq(seqs)} AND {size} <= ${share as u64}");
@@ -187,11 +187,11 @@ async fn scan_where(
     let columns = if queue.scans_payloads() {
         message::columns(store)
     } else if compares_payloads {
-        format!(
+        sql!(
             "subject, headers, origin_stream, CASE WHEN {size} <= {MAX_COMPARED_PAYLOAD} THEN payload END AS payload"
         )
     } else {
-        "subject, headers, origin_stream".to_owned()
+        sql!("subject, headers, origin_stream")
     };
     let sql = sql!(
         "SELECT seq, CAST({size} AS {store.dialect().bigint_type()}) AS size, {columns} \
@@ -260,7 +260,7 @@ pub(super) fn members_where(queue: &Queue, chain: &Fragment, condition: &Fragmen
 
 /// Returns a subquery for [`evaluate`] that evaluates the SQL expression `value` for the first claim of a chain.
 /// In `value`, that claim is called `claim`.
-pub(super) fn of_first_claim(queue: &Queue, value: &str) -> Fragment {
+pub(super) fn of_first_claim(queue: &Queue, value: impl SqlPiece) -> Fragment {
     let members = members(queue, &sql!("wanted.chain"));
     sql!(
         "(SELECT {value} FROM {members} AND claim.seq >= wanted.from_seq ORDER BY claim.chain, claim.seq LIMIT 1)"

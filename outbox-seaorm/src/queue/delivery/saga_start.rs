@@ -88,12 +88,10 @@ async fn of_waiting_first(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
-    value: &str,
+    value: &'static str,
 ) -> Result<Vec<(i64, i64)>, StoreError> {
-    let if_waiting = format!(
-        "CASE WHEN {} THEN {value} END",
-        claims::awaits_start("claim.job_hash")
-    );
+    let awaits_start = claims::awaits_start("claim.job_hash");
+    let if_waiting = sql!("CASE WHEN {awaits_start} THEN {value} END");
     chain::evaluate(
         queue,
         tx,

@@ -111,7 +111,7 @@ impl SchemaSql for MySql {
         let sql = format!(
             "SELECT table_name AS table_name, column_name AS column_name, NULL AS other_schema \
              FROM information_schema.columns WHERE table_schema = {} AND table_name IN ({})",
-            self.database_name(tables),
+            self.database_name(tables).into_text(),
             tables.literals()
         );
         statement(sql, vec![])
@@ -154,7 +154,7 @@ impl SchemaSql for MySql {
 fn catalog_query(view: &str, tables: &Tables, table: &Table) -> String {
     format!(
         "SELECT 1 FROM information_schema.{view} WHERE table_schema = {} AND table_name = '{}'",
-        MySql.database_name(tables),
+        MySql.database_name(tables).into_text(),
         table.name
     )
 }
