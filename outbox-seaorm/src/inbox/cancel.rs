@@ -7,7 +7,9 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::{checkpoint, coalesce::CoalescedStep, discard, read_beside::read_beside};
+use super::{
+    checkpoint, coalesce::CoalescedStep, discard, outcome::InboxOutcome, read_beside::read_beside,
+};
 use crate::{
     SeaOrm,
     db::{
@@ -108,7 +110,7 @@ pub(super) async fn record(
 ) -> Result<bool, StoreError> {
     let tx = SystemTransaction::begin(store, RECORD).await?;
     let mut written = 0;
-    for statement in discard::with_reason(store, consumer, message, discard::CANCELLED) {
+    for statement in discard::with_outcome(store, consumer, message, InboxOutcome::Cancelled) {
         written += tx.execute(statement).await?;
     }
     if written == 0 {

@@ -8,7 +8,7 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::checkpoint::CHECKPOINT;
+use super::{checkpoint::CHECKPOINT, outcome::InboxOutcome};
 use crate::{
     SeaOrm,
     db::{
@@ -155,7 +155,7 @@ pub(crate) async fn forget_handled(
 ) -> Result<(), StoreError> {
     let inbox = store.service.qualify(inbox);
     let is_handled = sql!(
-        "discarded = 0 AND processed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
+        "discarded = {InboxOutcome::Handled} AND processed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
     );
     delete_in_pages(
         store,

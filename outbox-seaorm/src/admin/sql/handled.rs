@@ -7,6 +7,7 @@ use outbox_core::{error::StoreError, store::RuntimeStore};
 use crate::{
     SeaOrm,
     db::{clock::time_micros, dialect::sql},
+    inbox::outcome::InboxOutcome,
     state::handled_counts::BUCKET,
 };
 
@@ -25,7 +26,7 @@ pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreEr
            SELECT consumer, discarded, {processed_at} AS micros FROM {store.tables().inbox} \
            WHERE processed_at BETWEEN {store.time_at(since)} AND {store.time_at(now)} \
            ORDER BY processed_at DESC LIMIT {Throughput::LIMIT}\
-         ) AS latest WHERE discarded = 0 GROUP BY 1, 2"
+         ) AS latest WHERE discarded = {InboxOutcome::Handled} GROUP BY 1, 2"
     );
     let statement = store.statement(sql);
     let counts = store
@@ -81,7 +82,8 @@ pub(crate) async fn latest_rows(
     let processed_at = store.micros_or_zero("processed_at");
     let sql = sql!(
         "SELECT COUNT(*) AS count, MIN(micros) AS oldest, \
-         MAX(CASE WHEN consumer = ${store.service.qualify(consumer)} AND discarded = 0 THEN micros END) AS last_handled FROM (\
+         MAX(CASE WHEN consumer = ${store.service.qualify(consumer)} \
+         AND discarded = {InboxOutcome::Handled} THEN micros END) AS last_handled FROM (\
            SELECT consumer, discarded, {processed_at} AS micros FROM {store.tables().inbox} \
            ORDER BY processed_at DESC LIMIT {limit}\
          ) AS latest"

@@ -22,7 +22,7 @@ use crate::{
         tables::Tables,
     },
     dead_letter::read,
-    inbox::{discard::CANCELLED, replaced::REPLACED},
+    inbox::outcome::InboxOutcome,
     outbox::held,
     queue::{message, prefilter},
 };
@@ -152,9 +152,12 @@ async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>
 
     let processed_at = store.micros("processed_at");
     let sql = sql!(
-        "SELECT consumer, {processed_at} AS handled_at, CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled, failed_attempts, last_failure FROM {inbox} \
-         WHERE message_id = ${id} AND (discarded = 0 AND unfinished = 0 OR discarded IN ({REPLACED}, {CANCELLED})) \
+        "SELECT consumer, {processed_at} AS handled_at, \
+         CASE WHEN discarded = {InboxOutcome::Replaced} THEN 1 ELSE 0 END AS is_replaced, \
+         CASE WHEN discarded = {InboxOutcome::Cancelled} THEN 1 ELSE 0 END AS is_cancelled, failed_attempts, last_failure \
+         FROM {inbox} \
+         WHERE message_id = ${id} AND (discarded = {InboxOutcome::Handled} \
+         AND unfinished = 0 OR discarded IN ({InboxOutcome::Replaced}, {InboxOutcome::Cancelled})) \
          ORDER BY consumer"
     );
     let handled = store.fetch(TRACE, store.statement(sql), |row| {
