@@ -13,6 +13,7 @@ use sea_orm::Statement;
 
 use super::{
     consumer_queue::Queue,
+    saga_mark::SagaMark,
     watermark::{look_up, own_row},
 };
 use crate::db::{
@@ -21,20 +22,12 @@ use crate::db::{
     dialect::{Column, Fragment, Items, SqlPiece, sql},
 };
 
-/// The highest mark of a saga. A saga's messages never replace each other, so their column `job_hash` carries marks
-/// instead. `delivery/saga_start.rs` describes them.
-pub(crate) const MAX_MARK: i64 = 1 << 24;
-
-/// Returns the SQL condition that the claim with this column `job_hash` waits for the start of its saga.
-pub(crate) fn awaits_start(job_hash: &'static str) -> Fragment {
-    sql!("{job_hash} BETWEEN -{MAX_MARK} AND -1")
-}
-
 /// The columns that tie a claim to its [chain](super::delivery::chain).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ChainLink {
     pub(crate) chain: i64,
-    /// The hash that is equal for messages that can replace each other. A replay has none.
+    /// The hash that is equal for messages that can replace each other. A replay has none. A saga's message has a
+    /// [`SagaMark`] instead.
     pub(crate) job_hash: Option<i64>,
 }
 
@@ -175,7 +168,7 @@ fn for_ack_wait(queue: &Queue) -> Fragment {
 pub(crate) fn deliver(queue: &Queue, seqs: &[i64]) -> Statement {
     let mut changes = sql!("state = 'active', deliveries = deliveries + 1, {for_ack_wait(queue)}");
     if queue.orders_sagas() {
-        let has_waited = awaits_start("job_hash");
+        let has_waited = SagaMark::awaits_start("job_hash");
         changes = sql!("{changes}, job_hash = CASE WHEN {has_waited} THEN NULL ELSE job_hash END");
     }
     update(queue, seqs, &changes, "state <> 'dead'")
@@ -217,18 +210,18 @@ pub(crate) fn release(queue: &Queue, seqs: &[i64]) -> Statement {
 
 /// Returns the statement that marks a claim as waiting for the start of the saga with this `mark`, and makes it due after
 /// `delay`.
-pub(crate) fn await_start(queue: &Queue, seq: i64, mark: i64, delay: Duration) -> Statement {
+pub(crate) fn await_start(queue: &Queue, seq: i64, mark: SagaMark, delay: Duration) -> Statement {
     let store = &queue.store;
     let delay = duration_micros(delay);
     let due_at = store.later(delay);
-    let changes = sql!("due_at = {due_at}, running_until = NULL, job_hash = -{mark}");
+    let changes = sql!("due_at = {due_at}, running_until = NULL, job_hash = {mark.of_waiting()}");
     update(queue, &[seq], &changes, "state = 'active'")
 }
 
 /// Returns the statement that makes the claims due now that wait for the start of their saga.
 pub(crate) fn end_wait_for_start(queue: &Queue, seqs: &[i64]) -> Statement {
     let changes = sql!("due_at = {queue.store.now()}, job_hash = NULL");
-    let is_waiting = awaits_start("job_hash");
+    let is_waiting = SagaMark::awaits_start("job_hash");
     let condition = sql!("state = 'active' AND {is_waiting}");
     update(queue, seqs, &changes, &condition)
 }

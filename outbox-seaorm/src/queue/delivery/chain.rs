@@ -20,9 +20,10 @@ use crate::{
         system_transaction::SystemTransaction,
     },
     queue::{
-        claims::{ChainLink, MAX_MARK},
+        claims::ChainLink,
         consumer_queue::{MessageSize, Queue},
         message::{self, LETTERS},
+        saga_mark::SagaMark,
         watermark::{self, low_seq},
     },
     state::stored::StoredMessage,
@@ -57,9 +58,9 @@ pub(crate) fn of_letter(consumer: &str, message: &WireMessage) -> Option<i64> {
     }
 }
 
-/// Returns the number by which claims name a saga, from 1 to [`MAX_MARK`].
-pub(super) fn saga_mark(name: &str) -> i64 {
-    hash(&[name]).rem_euclid(MAX_MARK) + 1
+/// Returns the mark by which claims name a saga.
+pub(super) fn saga_mark(name: &str) -> SagaMark {
+    SagaMark::from_hash(hash(&[name]))
 }
 
 /// Computes FNV-1a. The hash is stored in claims, so all versions of a program must compute the same value. The hasher
@@ -218,7 +219,7 @@ async fn scan_where(
                     .sagas
                     .handler(&message)
                     .filter(|handler| handler.can_start);
-                return start.map(|handler| saga_mark(handler.saga));
+                return start.map(|handler| saga_mark(handler.saga).of_start());
             }
             // Each other consumer with chains stores the series' hash, so that a later deploy with `latest_per_key` finds it.
             series::hash(&message, payload.as_deref(), limit).filter(|_| !is_replay)
