@@ -16,8 +16,9 @@ use crate::{
     SeaOrm,
     db::{
         clock::time_micros,
-        dialect::{Fragment, literal, sql},
+        dialect::{Fragment, sql},
         error::refused,
+        header_facts::HeaderFact,
         packet::{self, PacketLimit},
         rows::SqlRow,
         system_transaction::SystemTransaction,
@@ -113,7 +114,7 @@ pub(crate) async fn store(
         row.overwrite(number, &is_outdated).await?;
         // Or the letter is that of an equal message, which was cancelled before this one was published.
         if let Some(cancellation) = key.and_then(|key| key.after_cancellation()) {
-            let is_cancelled = sql!("headers NOT LIKE {literal::containing(cancellation)}");
+            let is_cancelled = HeaderFact::DoesNotFollow(cancellation).condition();
             row.overwrite(number, &is_cancelled).await?;
         }
     }

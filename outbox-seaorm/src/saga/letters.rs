@@ -16,6 +16,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, sql},
+        header_facts::HeaderFact,
         index_scan::unindexed,
     },
     dead_letter::replay::{schedule, unhandled::make_due},
@@ -97,9 +98,9 @@ pub(super) async fn needed_keys(store: &SeaOrm) -> Result<HashSet<String>, Store
 /// would neither run nor fail again, so it needs the first outcome.
 pub(super) async fn needed_requests(store: &SeaOrm) -> Result<HashSet<Uuid>, StoreError> {
     let service = store.service.name().unwrap_or_default();
-    let asker = format!("%ce-replyto: {service}\n%");
+    let is_own = HeaderFact::IsRequestOf(service).condition();
     let select = sql!(
-        "SELECT message_id FROM {store.tables().dead_letter} WHERE message_id IS NOT NULL AND headers LIKE ${asker}"
+        "SELECT message_id FROM {store.tables().dead_letter} WHERE message_id IS NOT NULL AND {is_own}"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(own_request_id(store, row.get("message_id")?))

@@ -16,7 +16,8 @@ use super::row::{self, AWAITED, OPEN, REQUESTED};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, literal, padded, sql},
+        dialect::{Fragment, padded, sql},
+        header_facts::HeaderFact,
         index_scan::{count_limit, distinct, unindexed},
     },
     outbox::requests::own_request_id,
@@ -201,13 +202,12 @@ async fn discarded_steps(store: &SeaOrm) -> Result<Vec<Uuid>, StoreError> {
             "{tables.held} WHERE target = ${target} AND reason = 'discarded' ORDER BY due_at DESC"
         ));
     }
+    let is_own = HeaderFact::IsRequestOrOutcomeOf(service).condition();
     let mut steps = Vec::new();
     for rows in latest {
-        // The pattern matches `ce-inreplyto` too.
-        let pattern = literal::containing_name("replyto: ", service);
         let select = sql!(
             "SELECT message_id, headers FROM (SELECT message_id, headers FROM {rows} {count_limit(store)}) AS latest \
-             WHERE headers LIKE {pattern}"
+             WHERE {is_own}"
         );
         let requests = store.fetch(FIND, store.statement(select), |row| {
             let discarded = WireMessage {

@@ -15,6 +15,7 @@ use crate::{
     db::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
+        header_facts::{HeaderFact, like_pattern},
         index_scan::unindexed,
     },
     dead_letter::copies,
@@ -132,20 +133,16 @@ async fn replay_page(
 /// Without the filter, a process that still lacks the handler would read all those letters each time. [`has_handler`]
 /// makes the exact decision.
 fn candidates(consumer: &ConsumerDescription) -> Fragment {
-    // The wildcards of subjects, and the escape character of `LIKE`, become `%`. That can only find too many rows,
-    // never too few.
-    let pattern = |text: &str| text.replace(['*', '>', '\\'], "%");
     let by_subject = consumer
         .subjects
         .iter()
-        .map(|subject| sql!("subject LIKE ${pattern(subject)}"));
+        .map(|subject| sql!("subject LIKE ${like_pattern(subject)}"));
     // The event's type is searched too, because a stream can store a message under another subject.
     let by_type = consumer
         .handlers
         .iter()
         .filter_map(|handler| handler.event_type.as_deref())
-        .map(|event_type| format!("%: {}\n%", pattern(event_type)))
-        .map(|header| sql!("headers LIKE ${header}"));
+        .map(|event_type| HeaderFact::HasType(event_type).condition());
     Fragment::join(by_subject.chain(by_type), " OR ")
 }
 
