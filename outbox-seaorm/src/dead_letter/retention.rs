@@ -9,6 +9,7 @@ use crate::{
     db::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
     },
     outbox::{held, timer_names},
 };
@@ -19,7 +20,6 @@ use crate::{
 pub const RESTORABLE_FOR: Duration = Duration::from_hours(7 * 24);
 
 const PRUNE: &str = "delete discarded messages";
-const PAGE: usize = 512;
 
 /// Deletes the service's discarded rows that are older than [`RESTORABLE_FOR`].
 pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
@@ -63,7 +63,7 @@ async fn delete_in_pages(
     id: &'static str,
     expired: &Fragment,
 ) -> Result<(), StoreError> {
-    let select = store.statement(sql!("SELECT {id} {expired} LIMIT {PAGE}"));
+    let select = store.statement(sql!("SELECT {id} {expired} LIMIT {MAX_IDS}"));
     loop {
         let page: Vec<i64> = store
             .fetch(PRUNE, select.clone(), |row| row.get(id))

@@ -15,6 +15,7 @@ use crate::{
     db::{
         dialect::{Fragment, Query, padded, sql},
         handler_transaction::ResetOnDrop,
+        id_pages::MAX_IDS,
         system_transaction::SystemTransaction,
     },
     outbox::{cancellation, insert::insert},
@@ -23,8 +24,6 @@ use crate::{
 
 const FIND: &str = "look for cancellations";
 const RECORD: &str = "record a cancelled message";
-/// The most ids in one query.
-const PAGE: usize = 512;
 
 /// A handler's transaction with its inbox rows, before the handler's call.
 pub(super) struct RecordedTransaction<'a> {
@@ -80,7 +79,7 @@ pub(super) async fn marked(
     messages: &[MessageKey],
 ) -> Result<Vec<MessageKey>, StoreError> {
     let mut marked = Vec::new();
-    for page in messages.chunks(PAGE) {
+    for page in messages.chunks(MAX_IDS) {
         let ids = Fragment::list(padded(page).map(MessageKey::id));
         let select = sql!(
             "SELECT message_id, attempt_id, job_tenant FROM {cancellation::marks(store, consumer, &ids)}"

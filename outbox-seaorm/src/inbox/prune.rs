@@ -13,6 +13,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, InboxKey, padded, sql},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
         tables::{Table, Tables},
     },
@@ -20,8 +21,6 @@ use crate::{
 
 const PRUNE: &str = "prune the inbox";
 const FORGET: &str = "delete the rows of a removed consumer";
-/// The most rows of a removed consumer that one statement deletes.
-const PAGE: usize = 512;
 
 /// Reads up to `limit` rows older than `age` from the inbox, and as many from the attempt log. Deletes those that
 /// belong to `consumers`. `pruned` remembers where the next call continues.
@@ -195,7 +194,7 @@ async fn delete_in_pages(
     loop {
         let page = store.statement(sql!(
             "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${from} AND {condition} \
-             ORDER BY message_id LIMIT {PAGE}"
+             ORDER BY message_id LIMIT {MAX_IDS}"
         ));
         let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
         let Some(last) = ids.last() else {

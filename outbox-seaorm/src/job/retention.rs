@@ -13,6 +13,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     inbox::checkpoint::CHECKPOINT,
@@ -21,7 +22,6 @@ use crate::{
 };
 
 const PRUNE: &str = "prune checkpoints and cancellations";
-const PAGE: usize = 512;
 /// The largest expected difference between the clocks of broker and database.
 const CLOCK_SKEW: Duration = Duration::from_mins(10);
 
@@ -78,7 +78,7 @@ pub(crate) async fn prune(
 async fn first_page(store: &SeaOrm, condition: &Fragment) -> Result<Vec<Uuid>, StoreError> {
     let is_own = store.service.owns("service");
     let select = sql!(
-        "SELECT message_id FROM {store.tables().job} WHERE {is_own} AND {condition} LIMIT {PAGE}"
+        "SELECT message_id FROM {store.tables().job} WHERE {is_own} AND {condition} LIMIT {MAX_IDS}"
     );
     store
         .fetch(PRUNE, store.statement(select), |row| row.get("message_id"))
@@ -98,7 +98,7 @@ async fn delete_all(store: &SeaOrm, condition: &Fragment) -> Result<(), StoreErr
             "DELETE FROM {store.tables().job} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND {still_applies}"
         );
         store.execute(PRUNE, store.statement(delete)).await?;
-        if ids.len() < PAGE {
+        if ids.len() < MAX_IDS {
             return Ok(());
         }
     }

@@ -12,14 +12,13 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, literal, message_of, padded, sql},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
 };
 
 const LIST: &str = "read held rows";
 const NEXT_DUE: &str = "read when the next held row is due";
-/// The most rows that one query reads by their ids.
-const PAGE: usize = 512;
 
 /// Returns the columns that [`rows::held`] reads. The held table must have the alias `h`.
 pub(crate) fn columns(store: &SeaOrm) -> Fragment {
@@ -42,7 +41,7 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
     loop {
         let ids = matching_ids(store, filter).await?;
         let mut found = Vec::new();
-        for page in ids.chunks(PAGE) {
+        for page in ids.chunks(MAX_IDS) {
             let select = sql!(
                 "SELECT {columns(store)} FROM {store.tables().held} AS h \
                  WHERE id IN ({Fragment::list(padded(page))}) AND {unindexed(&has_reason(filter))}"
@@ -168,7 +167,7 @@ pub(crate) async fn due_times(
     let due_at = store.micros("due_at");
     let is_own = store.service.owns("service");
     let mut times = Vec::new();
-    for page in ids.chunks(PAGE) {
+    for page in ids.chunks(MAX_IDS) {
         let select = sql!(
             "SELECT message_id, {due_at} AS due FROM {store.tables().held} \
              WHERE message_id IN ({Fragment::list(padded(page))}) AND reason = 'scheduled' AND {is_own}"

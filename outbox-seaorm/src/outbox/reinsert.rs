@@ -10,6 +10,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -62,7 +63,7 @@ pub(super) async fn reinsert(
     let claimed = claim(&tx, &lease.target, scheduled).await?;
     let mut rows = rows.to_vec();
     rows.retain(|row| claimed.contains(&row.id) || !scheduled.contains(&row.id));
-    for chunk in rows.chunks(512) {
+    for chunk in rows.chunks(MAX_IDS) {
         let mut in_use = seqs_in_use(store, &tx, table, chunk).await?;
         // Two rows of the chunk can have the same old `seq`. The first one reserves it.
         let mut reserve = |seq| last_generated.is_none_or(|last| seq <= last) && in_use.insert(seq);

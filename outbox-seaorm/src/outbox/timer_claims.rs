@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::timer_names;
 use crate::db::{
     dialect::{Fragment, padded, sql},
+    id_pages::MAX_IDS,
     system_transaction::SystemTransaction,
 };
 
@@ -32,7 +33,7 @@ pub(super) async fn claim(
     let store = tx.db;
     let dialect = store.dialect();
     let mut claimed = HashSet::new();
-    for chunk in ids.chunks(512) {
+    for chunk in ids.chunks(MAX_IDS) {
         let sql = sql!(
             "SELECT id, service, timer_name, CASE WHEN due_at <= {store.now()} THEN 1 ELSE 0 END AS due \
              FROM {store.tables().held}{dialect.by_primary_key()} \

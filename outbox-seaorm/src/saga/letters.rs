@@ -17,6 +17,7 @@ use crate::{
     db::{
         dialect::{Fragment, sql},
         header_facts::HeaderFact,
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     dead_letter::replay::{schedule, unhandled::make_due},
@@ -26,7 +27,6 @@ use crate::{
 };
 
 const READ: &str = "read the dead letters of sagas";
-const PAGE: usize = 512;
 
 /// A dead letter without its payload.
 struct LetterHeaders {
@@ -64,7 +64,7 @@ async fn next_page(
 ) -> Result<Vec<LetterHeaders>, StoreError> {
     let select = sql!(
         "SELECT number, reason, subject, headers FROM {store.tables().dead_letter} \
-         WHERE {condition} AND number > ${after} ORDER BY number LIMIT {PAGE}"
+         WHERE {condition} AND number > ${after} ORDER BY number LIMIT {MAX_IDS}"
     );
     let page = store.fetch(READ, store.statement(select), |row| {
         Ok(LetterHeaders {

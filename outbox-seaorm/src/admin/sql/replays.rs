@@ -21,6 +21,7 @@ use crate::{
     db::{
         clock::Clock,
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         rows::SqlRow,
         system_transaction::SystemTransaction,
         tables::Table,
@@ -374,8 +375,9 @@ async fn withdraw_rows(
         prefix,
     } = withdrawal;
     let tables = store.tables();
-    let select =
-        sql!("SELECT {id} FROM {table} WHERE {condition} LIMIT 512{store.dialect().for_update()}");
+    let select = sql!(
+        "SELECT {id} FROM {table} WHERE {condition} LIMIT {MAX_IDS}{store.dialect().for_update()}"
+    );
     loop {
         let tx = SystemTransaction::begin(store, WRITE).await?;
         let ids: Vec<i64> = tx

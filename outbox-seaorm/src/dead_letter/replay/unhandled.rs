@@ -16,6 +16,7 @@ use crate::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
         header_facts::{HeaderFact, like_pattern},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     dead_letter::copies,
@@ -24,9 +25,8 @@ use crate::{
 
 const REPLAY: &str = "replay the dead letters of a missing handler";
 
-const PAGE: usize = 512;
 /// The most numbers of letters that one search returns. Each search reads all letters of missing handlers.
-const MAX_FOUND: usize = 64 * PAGE;
+const MAX_FOUND: usize = 64 * MAX_IDS;
 
 /// Replays the letters that died for lack of a handler, if one of `consumers` now has that handler.
 ///
@@ -95,7 +95,7 @@ async fn replay_of(
             return Ok(count);
         };
         after = last;
-        for page in found.chunks(PAGE) {
+        for page in found.chunks(MAX_IDS) {
             count += replay_page(store, consumer, page).await?;
         }
     }
