@@ -13,7 +13,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, InboxKey, padded, sql},
-        id_pages::MAX_IDS,
+        id_pages::{LastPage, MAX_IDS, delete_in_pages},
         index_scan::unindexed,
         tables::{Table, Tables},
     },
@@ -126,7 +126,7 @@ pub(crate) async fn forget_consumer(store: &SeaOrm, consumer: &str) -> Result<()
 }
 
 pub(crate) async fn forget_attempts(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
-    delete_in_pages(
+    delete_rows(
         store,
         &store.tables().attempt,
         &store.service.qualify(consumer),
@@ -140,7 +140,7 @@ pub(crate) async fn forget_inbox(store: &SeaOrm, inbox: &str) -> Result<(), Stor
     let tables = store.tables();
     let inbox = store.service.qualify(inbox);
     for table in [&tables.inbox, &tables.job] {
-        delete_in_pages(store, table, &inbox, &sql!("1 = 1")).await?;
+        delete_rows(store, table, &inbox, &sql!("1 = 1")).await?;
     }
     forget_versions(store, &inbox).await
 }
@@ -156,7 +156,7 @@ pub(crate) async fn forget_handled(
     let is_handled = sql!(
         "discarded = {InboxOutcome::Handled} AND processed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
     );
-    delete_in_pages(
+    delete_rows(
         store,
         &store.tables().inbox,
         &inbox,
@@ -184,26 +184,24 @@ async fn forget_versions(store: &SeaOrm, inbox: &str) -> Result<(), StoreError> 
 }
 
 /// Deletes the rows of `consumer` that meet `condition` from a table with the column `message_id`.
-async fn delete_in_pages(
+async fn delete_rows(
     store: &SeaOrm,
     table: &Table,
     consumer: &str,
     condition: &Fragment,
 ) -> Result<(), StoreError> {
-    let mut from = Uuid::nil();
-    loop {
-        let page = store.statement(sql!(
-            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${from} AND {condition} \
-             ORDER BY message_id LIMIT {MAX_IDS}"
-        ));
-        let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
-        let Some(last) = ids.last() else {
-            return Ok(());
-        };
-        from = *last;
-        let delete = sql!(
-            "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND consumer = ${consumer}"
-        );
-        store.execute(FORGET, store.statement(delete)).await?;
-    }
+    let select = |after: Option<Uuid>| {
+        sql!(
+            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${after.unwrap_or_default()} \
+             AND {condition} ORDER BY message_id LIMIT {MAX_IDS}"
+        )
+    };
+    let delete = |_, ids: &[Uuid]| {
+        sql!(
+            "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(ids))}) AND consumer = ${consumer}"
+        )
+    };
+    delete_in_pages(store, FORGET, LastPage::Empty, select, delete)
+        .await
+        .map(drop)
 }
