@@ -237,24 +237,12 @@ pub(crate) async fn restore(
     letter: &DeadLetter,
     changes: Fragment,
 ) -> Result<bool, StoreError> {
-    let recorded = subscriptions::read(store).await?;
-    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
+    let inbox = inbox_of(store, letter).await?;
     let undo = key(letter)
         .into_iter()
-        .flat_map(|key| discard::undo(store, inbox, key))
+        .flat_map(|key| discard::undo(store, &inbox, key))
         .collect();
-    match LockedLetter::begin(
-        store,
-        &letter.consumer,
-        number,
-        &sql!("state = 'discarded'"),
-        undo,
-    )
-    .await?
-    {
-        Some(locked) => locked.update(changes).await,
-        None => Ok(false),
-    }
+    update_discarded(store, number, letter, undo, changes).await
 }
 
 /// Works like [`restore`] for a cancelled message that continues. The broker or the queue can still have its original. So the marks
@@ -265,8 +253,7 @@ pub(crate) async fn resume(
     letter: &DeadLetter,
     changes: Fragment,
 ) -> Result<bool, StoreError> {
-    let recorded = subscriptions::read(store).await?;
-    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
+    let inbox = &inbox_of(store, letter).await?;
     let Some(cancelled) = key(letter) else {
         return Ok(false);
     };
@@ -280,20 +267,37 @@ pub(crate) async fn resume(
         cancellation::record_restore(store, inbox, restored),
         checkpoint::hand_over(store, inbox, cancelled, restored),
     ];
+    let changes = sql!("{changes}, headers = ${lines(&headers)}");
+    update_discarded(store, number, letter, follow, changes).await
+}
+
+/// Returns the name of the inbox that has the row of the letter's message.
+async fn inbox_of(store: &SeaOrm, letter: &DeadLetter) -> Result<String, StoreError> {
+    let recorded = subscriptions::read(store).await?;
+    Ok(recorded
+        .inbox(&letter.consumer, &letter.message.subject)
+        .to_owned())
+}
+
+/// Applies `changes` to a discarded letter, in one transaction with the statements `inbox`. Returns `false` if the letter is
+/// missing or not discarded.
+async fn update_discarded(
+    store: &SeaOrm,
+    number: u64,
+    letter: &DeadLetter,
+    inbox: Vec<Statement>,
+    changes: Fragment,
+) -> Result<bool, StoreError> {
     match LockedLetter::begin(
         store,
         &letter.consumer,
         number,
         &sql!("state = 'discarded'"),
-        follow,
+        inbox,
     )
     .await?
     {
-        Some(locked) => {
-            locked
-                .update(sql!("{changes}, headers = ${lines(&headers)}"))
-                .await
-        }
+        Some(locked) => locked.update(changes).await,
         None => Ok(false),
     }
 }
