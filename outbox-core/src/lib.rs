@@ -126,7 +126,7 @@ pub mod internal {
         problem::{Circumstance, retries, stage, subjects},
         runtime::{HandledMessages, ReadServiceState, ServiceNeeds, ServiceState},
         telemetry::Chain,
-        text::{counted, one_line, rough},
+        text::{counted, inflected, one_line, rough},
     };
 }
 
