@@ -167,8 +167,6 @@ pub mod store {
 
 #[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]
 mod causes;
-#[cfg(any(feature = "commands", feature = "dashboard", feature = "testing"))]
-mod hex;
 
 #[cfg(feature = "commands")]
 #[cfg_attr(docsrs, doc(cfg(feature = "commands")))]
