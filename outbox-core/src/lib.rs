@@ -120,7 +120,7 @@ pub mod internal {
         name::check as check_name,
         position::{
             MAX_REREAD,
-            checkpoint::{Checkpoint, RecordedPosition},
+            baseline::{Baseline, RecordedPosition},
             notices,
         },
         problem::{Circumstance, retries, stage, subjects},

@@ -85,7 +85,7 @@ impl Recovery {
                     count,
                     ..Loss::default()
                 };
-                loss::save_checkpoint(store, old, &new).await
+                loss::save_baseline(store, old, &new).await
             }
         }
     }

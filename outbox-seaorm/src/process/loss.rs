@@ -83,12 +83,12 @@ pub(super) async fn broker_retries(
         .await
 }
 
-/// Saves a consumer's new checkpoint, and adds the losses of `new`. A checkpoint is the last observation of the broker,
+/// Saves a consumer's new baseline, and adds the losses of `new`. A baseline is the last observation of the broker,
 /// with which the next observation is compared to find lost messages.
 ///
-/// Returns `false`, and saves nothing, if the stored checkpoint is no longer `old`. Another process has then saved its
+/// Returns `false`, and saves nothing, if the stored baseline is no longer `old`. Another process has then saved its
 /// observation first, and the same loss must not be counted twice.
-pub(crate) async fn save_checkpoint(
+pub(crate) async fn save_baseline(
     store: &SeaOrm,
     old: Option<&str>,
     new: &Loss,

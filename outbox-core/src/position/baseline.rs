@@ -1,6 +1,6 @@
 //! This module defines the JSON that the database keeps about a consumer on JetStream.
 //!
-//! The position is a part of the checkpoint, which version 0.1 also writes. That version drops the position with each
+//! The position is a part of the baseline, which version 0.1 also writes. That version drops the position with each
 //! write, so a position never outlives the work of a build that does not advance it.
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,7 +15,7 @@ use crate::{
 
 /// The last observation of a consumer's streams, and the consumer's position.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Checkpoint {
+pub struct Baseline {
     /// The time of the observation, in seconds since 1970.
     pub(crate) at: u64,
     /// The next observation is compared with these windows to find lost messages.
@@ -57,14 +57,14 @@ pub(crate) fn now() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
-impl Checkpoint {
-    /// Parses a consumer's row. The text of another broker counts as an empty checkpoint.
+impl Baseline {
+    /// Parses a consumer's row. The text of another broker counts as an empty baseline.
     #[must_use]
     pub fn of(row: Option<&Loss>) -> Self {
         let json = row.map_or("", |row| &row.checkpoint);
-        let mut checkpoint: Self = serde_json::from_str(json).unwrap_or_default();
-        checkpoint.position = Some(checkpoint.position());
-        checkpoint
+        let mut baseline: Self = serde_json::from_str(json).unwrap_or_default();
+        baseline.position = Some(baseline.position());
+        baseline
     }
 
     /// Returns the recorded position.

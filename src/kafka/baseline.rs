@@ -7,7 +7,7 @@ use super::{offsets::Offsets, skipped::SkippedRecords};
 
 /// The state of a consumer group at the previous check. The database keeps it as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct GroupCheckpoint {
+pub(super) struct GroupBaseline {
     pub(super) offsets: Offsets,
     #[serde(default)]
     pub(super) skipped: SkippedRecords,
@@ -20,19 +20,19 @@ pub(super) struct GroupCheckpoint {
     pub(super) has_position: bool,
 }
 
-impl GroupCheckpoint {
-    /// Returns the checkpoint of a consumer. `has_expired` is also set if the consumer was idle for long enough. Missing
+impl GroupBaseline {
+    /// Returns the baseline of a consumer. `has_expired` is also set if the consumer was idle for long enough. Missing
     /// offsets then mean that Kafka has forgotten them, and not that the group is new.
     ///
     /// A recent inbox row does not end an expiry that a check has found. The handlers add such rows for the messages
     /// that were already in the queue.
     pub(super) fn of(spec: &SourceSpec) -> Self {
-        let mut checkpoint = Self::parse(spec.checkpoint.as_deref());
-        checkpoint.has_expired |= spec.idle_for > Some(Periods::current().position_expiry);
-        checkpoint
+        let mut baseline = Self::parse(spec.checkpoint.as_deref());
+        baseline.has_expired |= spec.idle_for > Some(Periods::current().position_expiry);
+        baseline
     }
 
-    /// Parses a saved checkpoint. The text of another broker's adapter counts as an empty checkpoint.
+    /// Parses a saved baseline. The text of another broker's adapter counts as an empty baseline.
     pub(super) fn parse(json: Option<&str>) -> Self {
         let json = json.unwrap_or_default();
         // Earlier builds have saved only the offsets.
