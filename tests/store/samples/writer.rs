@@ -65,6 +65,7 @@ mod jobs {
 
     #[handler(consumer = "imports")]
     async fn import(job: Import, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
+        assert_eq!(cx.checkpoint::<u64>().await?, None);
         let tx = bus.begin().await?;
         record(&*tx, &format!("{}: chunk 1", job.name)).await?;
         cx.save_checkpoint(&tx, &1_u64).await?;
