@@ -120,7 +120,7 @@ async fn dump(db: &DatabaseConnection) {
             DbBackend::MySql => format!(
                 "SELECT CAST(CONCAT(column_name, ' ', IF(data_type LIKE '%blob' OR data_type LIKE '%binary', \
                  CONCAT('COALESCE(CONCAT(''X'', QUOTE(HEX(`', column_name, '`))), ''NULL'')'), CONCAT('QUOTE(`', column_name, '`)'))) AS CHAR) \
-                 FROM information_schema.columns WHERE table_schema = DATABASE() AND table_name = '{table}' ORDER BY ordinal_position"
+                 FROM information_schema.columns WHERE table_schema = DATABASE() AND extra NOT LIKE '%GENERATED' AND table_name = '{table}' ORDER BY ordinal_position"
             ),
             _ => format!("SELECT name || ' quote(' || name || ')' FROM pragma_table_info('{table}')"),
         })
