@@ -1,4 +1,4 @@
-CREATE TEMP TABLE outbox_guard (now CONSTRAINT "outbox needs SQLite 3.42 or newer" CHECK (now IS NOT NULL));
+CREATE TABLE IF NOT EXISTS outbox_guard (now CONSTRAINT "outbox needs SQLite 3.42 or newer" CHECK (now IS NOT NULL));
 
 INSERT INTO outbox_guard VALUES (unixepoch('subsec'));
 

@@ -110,7 +110,7 @@ impl SchemaSql for Sqlite {
     /// Before SQLite 3.42, `unixepoch('subsec')` is NULL. The error of a constraint is the only one with a chosen text.
     fn script_guard(&self) -> &'static [&'static str] {
         &[
-            r#"CREATE TEMP TABLE outbox_guard (now CONSTRAINT "outbox needs SQLite 3.42 or newer" CHECK (now IS NOT NULL))"#,
+            r#"CREATE TABLE IF NOT EXISTS outbox_guard (now CONSTRAINT "outbox needs SQLite 3.42 or newer" CHECK (now IS NOT NULL))"#,
             "INSERT INTO outbox_guard VALUES (unixepoch('subsec'))",
             "DROP TABLE outbox_guard",
         ]
