@@ -120,13 +120,13 @@ pub mod internal {
         name::check as check_name,
         position::{
             MAX_REREAD,
-            checkpoint::{Checkpoint, RecordedPosition},
+            baseline::{Baseline, RecordedPosition},
             notices,
         },
         problem::{Circumstance, retries, stage, subjects},
         runtime::{HandledMessages, ReadServiceState, ServiceNeeds, ServiceState},
         telemetry::Chain,
-        text::{counted, one_line, rough},
+        text::{counted, inflected, one_line, rough},
     };
 }
 

@@ -6,8 +6,14 @@ use std::time::Duration;
 /// Returns the count with its noun, such as "1 event" or "2 events".
 #[must_use]
 pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {}", inflected(count, noun))
+}
+
+/// Returns the form of the noun that follows `count`, such as "event" or "events".
+#[must_use]
+pub fn inflected(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {noun}{plural}")
+    format!("{noun}{plural}")
 }
 
 /// Returns the duration, rounded down, such as "12 s", "3 min", "2 h 59 min" or "5 days".

@@ -26,8 +26,8 @@ fn build_fragment(template: &LitStr) -> Result<TokenStream> {
         // With the template's span, the expression sees the caller's variables.
         let expression: Expr = LitStr::new(code, template.span()).parse()?;
         steps.push(match text.strip_suffix('$') {
-            Some(text) => quote!(#fragment.push(#text); #fragment.bind(&(#expression));),
-            None => quote!(#fragment.push(#text); #fragment.push(&(#expression));),
+            Some(text) => quote!(#fragment.push(&#text); #fragment.bind(&(#expression));),
+            None => quote!(#fragment.push(&#text); #fragment.push(&(#expression));),
         });
         rest = after;
     }
@@ -35,7 +35,7 @@ fn build_fragment(template: &LitStr) -> Result<TokenStream> {
     Ok(quote!({
         let mut #fragment = #caller::db::dialect::Fragment::default();
         #(#steps)*
-        #fragment.push(#rest);
+        #fragment.push(&#rest);
         #fragment
     }))
 }

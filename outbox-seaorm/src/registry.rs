@@ -6,12 +6,16 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{Process, ProcessDescription, ProcessStatus},
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 use uuid::Uuid;
 
 use crate::{
     Clock, SeaOrm,
-    db::{Upsert, text::clip},
+    db::{
+        Upsert,
+        dialect::{literal, sql},
+        text::clip,
+    },
 };
 
 const WRITE: &str = "record a runtime";
@@ -31,24 +35,23 @@ pub(crate) async fn heartbeat(
         .first()
         .filter(|problem| problem.error().is_some() || !problem.is_notice())
         .map(ToString::to_string);
-    let update_sql = format!(
-        "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(?, last_error), status = ? WHERE id = ?"
+    let error = clip(error.as_deref());
+    let status = json(status)?;
+    let update = sql!(
+        "UPDATE {table} SET heartbeat_at = {now}, last_error = COALESCE(${error}, last_error), status = ${status} \
+         WHERE id = ${id}"
     );
-    let insert_sql = format!(
-        "INSERT INTO {table} (last_error, status, id, service, description, pool_id, max_connections, started_at, heartbeat_at) \
-         VALUES (?, ?, ?, ?, ?, ?, ?, {now}, {now})"
-    );
-    let mut values: Vec<Value> = vec![clip(error.as_deref()).into(), json(status)?, id.into()];
-    let update = store.sql(&update_sql, values.clone());
-    values.extend([store.service.name().into(), json(description)?]);
+    let description = json(description)?;
     let pools = &store.connections;
     // Behind a pooler, the process's connections do not count against the server's limit.
-    let at_server = (!pools.is_pooled()).then(|| i64::from(pools.usage().max));
-    values.extend([pools.id.into(), at_server.into()]);
-    let insert = store.sql(&insert_sql, values);
+    let at_server = (!pools.is_pooled()).then(|| pools.usage().max);
+    let insert = sql!(
+        "INSERT INTO {table} (last_error, status, id, service, description, pool_id, max_connections, started_at, heartbeat_at) \
+         VALUES (${error}, ${status}, ${id}, ${store.service.name()}, ${description}, ${pools.id}, ${at_server}, {now}, {now})"
+    );
     let upsert = Upsert {
-        update,
-        insert,
+        update: store.statement(update),
+        insert: store.statement(insert),
         key: "id",
     };
     store.upsert(WRITE, &upsert).await.map(drop)
@@ -61,23 +64,18 @@ pub(crate) async fn mark_stopped(
 ) -> Result<(), StoreError> {
     let table = &store.tables().process;
     let now = store.dialect().now(&Clock::Database);
-    let sql = format!(
-        "UPDATE {table} SET heartbeat_at = {now}, stopped_at = {now}, status = ? WHERE id = ?"
+    let status = json(status)?;
+    let sql = sql!(
+        "UPDATE {table} SET heartbeat_at = {now}, stopped_at = {now}, status = ${status} WHERE id = ${id}"
     );
-    store
-        .execute(WRITE, store.sql(&sql, vec![json(status)?, id.into()]))
-        .await
-        .map(drop)
+    store.execute(WRITE, store.statement(sql)).await.map(drop)
 }
 
 pub(crate) async fn delete_process(store: &SeaOrm, id: Uuid) -> Result<(), StoreError> {
     let table = &store.tables().process;
     let own = store.service.owns("service");
-    let sql = format!("DELETE FROM {table} WHERE id = ? AND {own}");
-    store
-        .execute(WRITE, store.sql(&sql, vec![id.into()]))
-        .await
-        .map(drop)
+    let sql = sql!("DELETE FROM {table} WHERE id = ${id} AND {own}");
+    store.execute(WRITE, store.statement(sql)).await.map(drop)
 }
 
 /// Chooses the processes whose status [`list`] reads. A status is a JSON document, which most callers do not need.
@@ -92,29 +90,24 @@ pub(crate) enum Statuses {
 
 /// Returns the processes of all services, in the order of their starts.
 pub(crate) async fn list(store: &SeaOrm, statuses: Statuses) -> Result<Vec<Process>, StoreError> {
+    let is_own = store.service.owns("service");
     let status = match statuses {
-        Statuses::OfOwnService => format!(
-            "CASE WHEN {} THEN status END",
-            store.service.owns("service")
-        ),
-        Statuses::Naming(id) => format!(
-            "CASE WHEN {} AND status LIKE '%{id}%' THEN status END",
-            store.service.owns("service")
-        ),
+        Statuses::OfOwnService => sql!("CASE WHEN {is_own} THEN status END"),
+        Statuses::Naming(id) => {
+            sql!("CASE WHEN {is_own} AND status LIKE {literal::containing(id)} THEN status END")
+        }
         // `NULLIF('', '')` is a NULL of the type text. A bare `NULL` would have no type.
-        Statuses::Omitted => "NULLIF('', '')".to_owned(),
+        Statuses::Omitted => sql!("NULLIF('', '')"),
     };
-    let sql = format!(
-        "SELECT id, service, description, {status} AS status, last_error, {} AS started, {} - {} AS heartbeat_age, \
-             CASE WHEN stopped_at IS NULL THEN 0 ELSE 1 END AS stopped FROM {} ORDER BY started_at, id",
-        store.micros("started_at"),
-        store
-            .dialect()
-            .micros(&store.dialect().now(&Clock::Database)),
-        store.micros("heartbeat_at"),
-        store.tables().process
+    let now = store.micros_or_zero(store.dialect().now(&Clock::Database));
+    let started_at = store.micros("started_at");
+    let heartbeat_at = store.micros("heartbeat_at");
+    let sql = sql!(
+        "SELECT id, service, description, {status} AS status, last_error, {started_at} AS started, \
+         {now} - {heartbeat_at} AS heartbeat_age, \
+             CASE WHEN stopped_at IS NULL THEN 0 ELSE 1 END AS stopped FROM {store.tables().process} ORDER BY started_at, id"
     );
-    let processes = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+    let processes = store.fetch(READ, store.statement(sql), |row| {
         let description = serde_json::from_str(&row.get::<String>("description")?);
         let mut process = Process::new(
             row.get("id")?,
@@ -139,15 +132,14 @@ pub(crate) async fn set_description(
     id: Uuid,
     description: &ProcessDescription,
 ) -> Result<(), StoreError> {
-    let sql = format!(
-        "UPDATE {} SET description = ? WHERE id = ?",
-        store.tables().process
-    );
-    let statement = store.sql(&sql, vec![json(description)?, id.into()]);
+    let description = json(description)?;
+    let sql =
+        sql!("UPDATE {store.tables().process} SET description = ${description} WHERE id = ${id}");
+    let statement = store.statement(sql);
     store.execute(WRITE, statement).await.map(drop)
 }
 
-fn json(value: &impl serde::Serialize) -> Result<Value, StoreError> {
-    let json = serde_json::to_string(value).map(Value::from);
+fn json(value: &impl serde::Serialize) -> Result<String, StoreError> {
+    let json = serde_json::to_string(value);
     json.map_err(|error| StoreError::new(StoreErrorKind::Other, WRITE, error))
 }

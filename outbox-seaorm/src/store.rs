@@ -20,7 +20,10 @@ use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use crate::{
-    db::{Db, batches::Batches, error::refused, guard, opaque::Opaque, service::ServiceScope},
+    db::{
+        Db, batches::Batches, dialect::Fragment, error::refused, guard, opaque::Opaque,
+        service::ServiceScope,
+    },
     state::{
         appended::Appended, background::Background, handled_counts::HandledCounts,
         in_flight::InFlightToken, job_usage::JobUsage, notices::Notices, notifier::Notifier,
@@ -181,7 +184,7 @@ impl SeaOrm {
     /// text, so a query with this comment is then planned anew.
     ///
     /// A plan that was made for an almost empty held table would read the whole table for each key.
-    pub(crate) fn plan_hint(&self) -> String {
+    pub(crate) fn plan_hint(&self) -> Fragment {
         let held = self.inner.held.load(Ordering::Relaxed);
         self.dialect().replan_comment(held)
     }

@@ -134,7 +134,7 @@ async fn show_content(
     let digits = content
         .text()
         .is_none()
-        .then(|| crate::hex::encode(&content.payload));
+        .then(|| hex::encode(&content.payload));
     if let Some(digits) = &digits {
         object["payload_hex"] = json!(digits);
     }

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
+use outbox_core::internal::inflected;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use uuid::Uuid;
 
@@ -38,8 +39,7 @@ pub(super) fn capped(value: Option<u64>) -> String {
 
 /// Formats a count with its noun, such as "1 dead letter" or "2,000 dead letters".
 pub(super) fn counted(count: u64, noun: &str) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{} {noun}{plural}", number(count))
+    format!("{} {}", number(count), inflected(count, noun))
 }
 
 pub(super) fn rfc3339(at: SystemTime) -> String {

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
-    checkpoint::GroupCheckpoint,
+    baseline::GroupBaseline,
     client::{ClientCallbacks, Detached},
     offsets::{Offsets, PartitionOffsets, UnreadRecord},
     position::GroupPosition,
@@ -260,12 +260,12 @@ impl ConsumerGroup {
         )
     }
 
-    /// Counts the group's unread records and members, and finds the records that were lost since `checkpoint`.
+    /// Counts the group's unread records and members, and finds the records that were lost since `baseline`.
     pub(super) fn backlog(
         &self,
         topics: &BTreeSet<String>,
         spec: &SourceSpec,
-        mut checkpoint: GroupCheckpoint,
+        mut baseline: GroupBaseline,
     ) -> Result<SourceBacklog, BrokerError> {
         self.call("read the offsets", |client| {
             let partitions = partitions(client, topics)?;
@@ -289,9 +289,9 @@ impl ConsumerGroup {
             let members = self.members(client, &partitions.readable);
             let open_transaction = self.open_transaction(&offsets);
             let pending = offsets.pending();
-            checkpoint.has_expired &= offsets.reads_from_beginning();
-            let deleted = checkpoint.offsets.advance(offsets);
-            let missed = checkpoint.skipped.take_missed(spec);
+            baseline.has_expired &= offsets.reads_from_beginning();
+            let deleted = baseline.offsets.advance(offsets);
+            let missed = baseline.skipped.take_missed(spec);
             let readers = match members {
                 GroupMembers::Counted(count) => Some(count),
                 _ => None,
@@ -307,7 +307,7 @@ impl ConsumerGroup {
                 .into_iter()
                 .chain(missed)
                 .reduce(|one, other| format!("{one}; {other}"));
-            backlog.checkpoint = checkpoint.to_json();
+            backlog.checkpoint = baseline.to_json();
             Ok(backlog)
         })
     }

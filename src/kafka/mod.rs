@@ -1,6 +1,6 @@
 //! The adapter for Kafka, and its settings.
 
-mod checkpoint;
+mod baseline;
 mod client;
 mod compaction;
 mod group;

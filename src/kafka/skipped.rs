@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{self, SkippedRecord};
 
-/// The most event types that each list has, so that the checkpoint stays small.
+/// The most event types that each list has, so that the baseline stays small.
 const MAX_TYPES: usize = 100;
 /// The most bytes of an event type or a subject in a list.
 const MAX_NAME: usize = 160;

@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use super::{
     Kafka,
-    checkpoint::GroupCheckpoint,
+    baseline::GroupBaseline,
     client::{ClientCallbacks, Detached, blocking},
     group::ConsumerGroup,
     position::GroupPosition,
@@ -127,7 +127,7 @@ impl SourceBroker for Kafka {
             .context
             .has_reset
             .store(false, Ordering::Relaxed);
-        if GroupCheckpoint::of(spec).has_expired {
+        if GroupBaseline::of(spec).has_expired {
             self.on_group(spec, ConsumerGroup::refuse_expired).await?;
         }
         // A consumer that starts at the beginning needs no set-up. Kafka keeps records for all groups, and a group
@@ -153,7 +153,7 @@ impl SourceBroker for Kafka {
         limit: Option<Duration>,
     ) -> Result<Rewound, BrokerError> {
         let stored = GroupPosition::parse(spec.position.as_deref());
-        let Some(stored) = stored.filter(|_| GroupCheckpoint::of(spec).has_position) else {
+        let Some(stored) = stored.filter(|_| GroupBaseline::of(spec).has_position) else {
             return Ok(Rewound::NotNeeded);
         };
         self.on_group(spec, move |group, topics| {
@@ -164,9 +164,9 @@ impl SourceBroker for Kafka {
 
     async fn backlog(&self, spec: &SourceSpec) -> Result<SourceBacklog, BrokerError> {
         let owned = spec.clone();
-        let checkpoint = GroupCheckpoint::of(spec);
+        let baseline = GroupBaseline::of(spec);
         self.on_group(spec, move |group, topics| {
-            group.backlog(topics, &owned, checkpoint)
+            group.backlog(topics, &owned, baseline)
         })
         .await
     }
@@ -250,16 +250,16 @@ impl Source for KafkaSource {
     }
 
     fn amend_checkpoint(&self, saved: Option<&str>) -> Option<String> {
-        let mut checkpoint = GroupCheckpoint::parse(saved);
-        let before = checkpoint.skipped.clone();
+        let mut baseline = GroupBaseline::parse(saved);
+        let before = baseline.skipped.clone();
         if !self.skipped.is_empty() {
-            checkpoint.skipped.merge(&self.skipped);
+            baseline.skipped.merge(&self.skipped);
         }
-        if checkpoint.skipped == before && checkpoint.has_position {
+        if baseline.skipped == before && baseline.has_position {
             return None;
         }
-        checkpoint.has_position = true;
-        checkpoint.to_json()
+        baseline.has_position = true;
+        baseline.to_json()
     }
 
     async fn ack(&mut self) -> Result<(), BrokerError> {

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::field_types::{self, FieldTypes};
-use crate::{IntegrationEvent, codec::Codec, hex};
+use crate::{IntegrationEvent, codec::Codec};
 
 /// The folder of the examples, relative to the user's crate.
 const FOLDER: &str = "tests/golden";
@@ -165,7 +165,7 @@ fn read<E: IntegrationEvent>(version: u16, example: &Value) -> Result<(), String
     let payload = if is_json::<E>(version) {
         example.to_string().into_bytes()
     } else {
-        let payload = example.as_str().and_then(hex::decode);
+        let payload = example.as_str().and_then(|text| hex::decode(text).ok());
         payload.ok_or("the example does not consist of hexadecimal digits")?
     };
     if version < E::VERSION {

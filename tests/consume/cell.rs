@@ -4,7 +4,7 @@ use outbox::{Consumer, handlers};
 use outbox_tests::{Database, of_database};
 
 use super::{
-    service::{redo, redo_in_batches, work, work_in_batches, work_without_transaction},
+    job_service::{redo, redo_in_batches, work, work_in_batches, work_without_transaction},
     sqlx_service,
 };
 

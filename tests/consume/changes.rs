@@ -5,7 +5,7 @@ use outbox_tests::{Database, Operate, eventually};
 
 use super::{
     cell::{Broker, Cell, Library, Mode},
-    service::{Step, jobs, of_one_key},
+    job_service::{Step, jobs, of_one_key},
     world::{World, problems},
 };
 use crate::support::shop::DEADLINE;

@@ -9,7 +9,7 @@ use outbox_tests::{Child, connect};
 
 use super::{
     cell::Cell,
-    service::Probe,
+    job_service::Probe,
     source::{Client, with_client},
     world::World,
 };

@@ -11,7 +11,7 @@ use tower::timeout::TimeoutLayer;
 
 use super::{
     cell::{Cell, Mode},
-    service::{Mail, Step, jobs, send},
+    job_service::{Mail, Step, jobs, send},
     world::{World, problems},
 };
 use crate::support::shop::DEADLINE;

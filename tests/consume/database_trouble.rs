@@ -11,7 +11,7 @@ use sea_orm::ConnectionTrait;
 
 use super::{
     cell::{Cell, Mode},
-    service::{Step, jobs, sql},
+    job_service::{Step, jobs, sql},
     world::World,
 };
 use crate::support::{server::Server, shop::DEADLINE};

@@ -14,8 +14,8 @@ use outbox_tests::{Database, Operate, eventually, read_stream, test_on};
 
 use super::{
     cell::{Broker, Cell, Library, Mode},
+    job_service::{Job, Step, jobs},
     publish::message,
-    service::{Job, Step, jobs},
     world::World,
 };
 use crate::support::shop::DEADLINE;

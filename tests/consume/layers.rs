@@ -28,7 +28,7 @@ async fn a_layer_sees_the_time_out_of_a_handler() {
 
     use super::{
         cell::{Cell, Mode},
-        service::{Step, jobs},
+        job_service::{Step, jobs},
         world::World,
     };
 

@@ -9,7 +9,7 @@ use sea_orm::{ConnectionTrait, TransactionTrait};
 use super::{
     cell::{Cell, Mode, on_servers},
     child::{serve_if_spawned, spawn},
-    service::{Step, jobs, sql},
+    job_service::{Step, jobs, sql},
     world::World,
 };
 use crate::support::shop::{DEADLINE, numbers};

@@ -7,7 +7,7 @@ use outbox_tests::{Database, test_on};
 
 use super::{
     cell::{Broker, Cell, Library, Mode},
-    service::of_one_key,
+    job_service::of_one_key,
     world::World,
 };
 

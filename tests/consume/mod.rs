@@ -7,7 +7,6 @@ mod child;
 mod clock;
 #[cfg(feature = "all")]
 mod connections;
-mod consuming;
 mod database_broker;
 mod database_trouble;
 mod dlq;
@@ -18,6 +17,7 @@ mod error_texts;
 pub(crate) mod formats;
 mod idempotency_keys;
 pub(crate) mod isolation;
+mod job_service;
 mod jobs;
 mod layers;
 #[cfg(feature = "all")]
@@ -37,9 +37,8 @@ pub(crate) mod sagas;
 mod second_transaction;
 #[cfg(feature = "all")]
 mod server_limits;
-mod service;
-mod services;
 mod shared_constraints;
+mod shop_orders;
 mod side_paths;
 #[cfg_attr(not(any(feature = "kafka", feature = "rabbitmq")), allow(unused))]
 mod source;
@@ -52,4 +51,5 @@ mod stream_limits;
 #[cfg(feature = "all")]
 mod streams;
 mod tenants;
+mod tower_services;
 mod world;

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::{
     cell::{Broker, Cell, Library, Mode},
-    service::{Step, of_one_key},
+    job_service::{Step, of_one_key},
     world::{World, problems},
 };
 use crate::support::shop::DEADLINE;

@@ -13,7 +13,7 @@ use outbox_tests::Database;
 
 use super::{
     cell::{Broker, Cell, Library, Mode},
-    service::{Job, Step, jobs, third_has},
+    job_service::{Job, Step, jobs, third_has},
     world::World,
 };
 use crate::support::shop::await_count;

@@ -10,7 +10,7 @@ use outbox_tests::{Database, Operate, eventually};
 
 use super::{
     cell::{Cell, Mode, matrix, on_servers},
-    service::{Job, Step, jobs, of_one_key, redos},
+    job_service::{Job, Step, jobs, of_one_key, redos},
     world::World,
 };
 use crate::support::shop::DEADLINE;

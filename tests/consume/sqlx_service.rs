@@ -8,7 +8,7 @@ outbox_tests::per_database! {
 
     use crate::consume::{
         cell::Mode,
-        service::{Job, JobTransaction, Probe, redo, redo_in_batches, run_job},
+        job_service::{Job, JobTransaction, Probe, redo, redo_in_batches, run_job},
     };
 
     impl JobTransaction for &mut Transaction<'_, Db> {

@@ -14,7 +14,7 @@ use outbox_tests::{Database, Operate, chain, eventually};
 
 use super::{
     cell::{Broker, Cell, Mode},
-    service::{Step, jobs, of_one_key},
+    job_service::{Step, jobs, of_one_key},
     world::World,
 };
 use crate::support::shop::DEADLINE;

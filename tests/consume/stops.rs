@@ -8,7 +8,7 @@ use outbox_tests::{Database, connect};
 use super::{
     cell::{Cell, Mode},
     child::{database_if_spawned, spawn},
-    service::{Job, Probe, jobs},
+    job_service::{Job, Probe, jobs},
     world::World,
 };
 use crate::support::shop::DEADLINE;

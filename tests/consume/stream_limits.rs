@@ -8,7 +8,7 @@ use outbox_tests::{Database, Operate, eventually};
 
 use super::{
     cell::{Broker, Cell, Library, Mode},
-    service::{Step, jobs, redos},
+    job_service::{Step, jobs, redos},
     world::World,
 };
 use crate::support::shop::DEADLINE;

@@ -9,7 +9,7 @@ use outbox_tests::{Database, Operate, create_stream, eventually, nats_cluster};
 
 use super::{
     cell::{Broker, Cell, Mode},
-    service::{Job, Redo, Step, jobs, of_one_key, redos},
+    job_service::{Job, Redo, Step, jobs, of_one_key, redos},
     world::{World, problems},
 };
 use crate::support::shop::DEADLINE;

@@ -16,7 +16,7 @@ use sea_orm::ConnectionTrait;
 use super::{
     cell::{Broker, Cell, Mode},
     clock::DelayedNaks,
-    service::{Job, Probe},
+    job_service::{Job, Probe},
     source::Source,
 };
 use crate::support::shop::{DEADLINE, await_count, connect, numbers};

@@ -1,6 +1,10 @@
-//! The tests that the documentation of the guarantees names exist.
+//! Each promise of the manual has tests, and these tests exist.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 fn sources(directory: &Path, text: &mut String) {
     let entries = fs::read_dir(directory).expect("read the tests' directory");
@@ -13,41 +17,40 @@ fn sources(directory: &Path, text: &mut String) {
     }
 }
 
-/// The names between backticks in each footnote, by the footnote's label.
-fn footnotes(page: &str) -> BTreeMap<&str, Vec<&str>> {
-    let lines = page.lines().filter_map(|line| line.strip_prefix("[^"));
-    let notes = lines.filter_map(|line| line.split_once("]: "));
-    notes
-        .map(|(label, text)| (label, text.split('`').skip(1).step_by(2).collect()))
-        .collect()
-}
+const MARKER: &str = "<!--tests:";
 
 #[test]
 fn every_test_of_the_guarantees_exists() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = [
-        "reference/guarantees",
-        "reference/failures",
-        "production/dashboard",
-    ]
-    .map(|name| fs::read_to_string(root.join(format!("../docs/{name}.md"))).expect("read the page"))
-    .concat();
+    let guarantees = include_str!("../../docs/reference/guarantees.md");
+    let pages = [
+        guarantees,
+        include_str!("../../docs/production/dashboard.md"),
+    ];
+    let markers = pages.iter().flat_map(|page| page.split(MARKER).skip(1));
+    let labels = BTreeSet::from_iter(markers.map(|rest| rest.split_once("-->").unwrap().0));
+    let lines = include_str!("../guarantees.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
+    let tests = BTreeMap::from_iter(lines.filter_map(|line| line.split_once(": ")));
+    assert_eq!(labels, tests.keys().copied().collect());
+
+    let tables = guarantees
+        .split("\n\n")
+        .filter(|block| block.starts_with("| promise"));
+    let promises = Vec::from_iter(tables.flat_map(|table| table.lines().skip(2)));
+    assert!(!promises.is_empty());
+    for promise in promises {
+        assert!(promise.contains(MARKER), "no test: {promise}");
+    }
+
     let mut code = String::new();
     for folder in [".", "../outbox-core/src"] {
-        sources(&root.join(folder), &mut code);
+        sources(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
+            &mut code,
+        );
     }
-    let notes = footnotes(&page);
-    for row in page.lines().filter(|line| line.starts_with("| ")) {
-        for reference in row.split("[^").skip(1) {
-            let label = reference.split(']').next().unwrap_or_default();
-            let names = notes.get(label);
-            assert!(
-                names.is_some_and(|names| !names.is_empty()),
-                "{label}: no test"
-            );
-        }
-    }
-    let names: Vec<&str> = notes.into_values().flatten().collect();
+    let names = Vec::from_iter(tests.values().flat_map(|names| names.split_whitespace()));
     assert!(names.len() > 60, "{names:?}");
     let exists = |name: &&str| {
         code.contains(&format!("fn {name}")) || code.contains(&format!("mod {name} "))

@@ -195,9 +195,12 @@ mod relays {
 
 #[test]
 fn the_pages_show_the_tested_code() {
+    // The recipes before this heading have no SQL, and are only compiled.
+    let recipes = include_str!("../../docs/guide/recipes.md");
+    let (_, recipes) = recipes.split_once("## A circuit breaker per host").unwrap();
     for page in [
-        include_str!("../../docs/guide/services.md"),
-        include_str!("../../docs/guide/recipes.md"),
+        include_str!("../../docs/guide/tenants.md"),
+        recipes,
         include_str!("../../docs/production/scaling.md"),
     ] {
         let tests = concat!(

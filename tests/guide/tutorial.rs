@@ -1,6 +1,7 @@
-//! Types the tutorial from top to bottom. Each `cargo` command builds the files as they are at that step.
+//! Types both parts of the tutorial from top to bottom. Each `cargo` command builds the files as they are at that step.
 
 use std::{
+    collections::HashMap,
     env, fs,
     io::{Read, Write},
     net::TcpStream,
@@ -8,9 +9,9 @@ use std::{
     process::Command,
 };
 
-use outbox_tests::{Child, Rustc, WorkDir, eventually, free_port};
+use outbox_tests::{Child, Database, NatsServer, Rustc, WorkDir, eventually, free_port};
 
-use super::DEADLINE;
+use super::{DEADLINE, ids, shows};
 
 /// Applies a block of code to the file that the text before it has named last.
 fn edit(path: &Path, text: &str, language: &str, code: &str) {
@@ -52,19 +53,21 @@ fn build(folder: &Path, verb: &str) -> String {
     } else {
         let crates = [
             "anyhow",
+            "async_nats",
             "axum",
             "clap",
             "outbox",
             "sea_orm",
             "serde",
             "tokio",
+            "tower",
             "tracing_subscriber",
         ];
         let mut rustc = Rustc::of_this_build().command(&crates);
         rustc
-            .args(["-Dwarnings", "src/main.rs"])
+            .args(["-Dwarnings", "src/main.rs", "-o", verb])
             .args((verb == "test").then_some("--test"));
-        (rustc, format!("{cd} exec ./main"))
+        (rustc, format!("{cd} exec ./{verb}"))
     };
     assert!(command.current_dir(folder).status().unwrap().success());
     run
@@ -84,78 +87,116 @@ fn curl(method: &str, url: &str, body: &str) -> String {
     answer
 }
 
-/// Runs a command until it prints the expected text. `cargo run` replaces the running shop.
-async fn enter(folder: &Path, line: &str, expected: &str, shop: &mut Option<Child>) {
-    let words: Vec<_> = line.split(' ').collect();
-    let program = if words[0] == "cargo" {
-        build(folder, words[1])
-    } else {
-        String::new()
-    };
-    if line == "cargo run" {
-        if let Some(shop) = shop {
-            shop.terminate();
-            shop.exit(DEADLINE).await;
-        }
-        shop.insert(Child::spawn("/bin/sh", &["-c", &program], &[]))
-            .line_with(expected, DEADLINE)
-            .await;
-        return;
-    }
-    eventually(line, DEADLINE, async || {
-        let printed = match words[..] {
-            ["curl", url] => curl("GET", url, ""),
-            ["curl", "--data", body, url] => curl("POST", url, body),
-            _ => {
-                let arguments = line.split_once(" -- ").unwrap_or_default().1;
-                let output = Command::new("sh")
-                    .args(["-c", &format!("{program} {arguments} 2>&1")])
-                    .output();
-                String::from_utf8(output.unwrap().stdout).unwrap()
+/// The reader's project and terminals.
+struct Reader {
+    // Fields drop in order: the shop ends before its folder goes.
+    shop: Option<Child>,
+    dir: WorkDir,
+    variables: Vec<(&'static str, String)>,
+    /// For `run` and `test`, the command that starts the build of the current files.
+    builds: HashMap<String, String>,
+}
+
+impl Reader {
+    async fn follow(&mut self, page: &str) {
+        let mut file = "";
+        for [text, block] in page.split("```").collect::<Vec<_>>().as_chunks().0 {
+            let (language, code) = block.split_once('\n').unwrap();
+            match language {
+                // The test provides the folder and the servers.
+                "sh" => assert!(code == "cargo new shop\ncd shop\n" || is_script(code)),
+                "console" => {
+                    for command in code.split("$ ").skip(1) {
+                        let (line, expected) = command.split_once('\n').unwrap();
+                        self.enter(line, expected).await;
+                    }
+                }
+                "text" => {
+                    let shop = self.shop.as_ref().unwrap();
+                    eventually(code, DEADLINE, async || shows(&shop.printed(), code)).await;
+                }
+                _ => {
+                    file = text.rsplit('`').nth(1).unwrap_or(file);
+                    edit(&self.dir.path().join(file), text, language, code);
+                    self.builds.clear();
+                }
             }
-        };
-        if printed.contains(expected) {
-            Ok(())
-        } else {
-            Err(printed)
         }
-    })
-    .await;
+    }
+
+    /// Runs a command until it prints the expected text. `cargo run` replaces the running shop.
+    async fn enter(&mut self, line: &str, expected: &str) {
+        let words: Vec<_> = line.split(' ').collect();
+        let program = match words[..] {
+            ["cargo", verb, ..] => {
+                let built = self.builds.entry(verb.to_owned());
+                built.or_insert_with(|| build(self.dir.path(), verb))
+            }
+            _ => "",
+        };
+        let variables = self.variables.iter();
+        let variables: Vec<_> = variables.map(|(name, url)| (*name, &url[..])).collect();
+        if line == "cargo run" {
+            if let Some(shop) = &self.shop {
+                shop.terminate();
+                shop.exit(DEADLINE).await;
+            }
+            let shop = Child::spawn("/bin/sh", &["-c", program], &variables);
+            shop.line_with(expected.trim(), DEADLINE).await;
+            self.shop = Some(shop);
+            return;
+        }
+        eventually(line, DEADLINE, async || {
+            let printed = match words[..] {
+                ["curl", url] => curl("GET", url, ""),
+                ["curl", "--data", body, url] => curl("POST", url, body),
+                _ => {
+                    let arguments = line.split_once(" -- ").unwrap_or_default().1;
+                    let output = Command::new("sh")
+                        .args(["-c", &format!("{program} {arguments} 2>&1")])
+                        .envs(variables.iter().copied())
+                        .output();
+                    String::from_utf8(output.unwrap().stdout).unwrap()
+                }
+            };
+            shows(&printed, expected)
+        })
+        .await;
+    }
+}
+
+fn is_script(line: &str) -> bool {
+    Path::new(line.trim()).is_file()
 }
 
 #[tokio::test]
 async fn the_tutorial_can_be_typed_from_top_to_bottom() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let page = fs::read_to_string(root.join("docs/start/tutorial.md")).unwrap();
-    let page = page
-        .replace(":3000", &format!(":{}", free_port()))
-        .replace("../outbox", root.to_str().unwrap());
+    let port = format!(":{}", free_port());
+    let read = |page| {
+        let page = fs::read_to_string(root.join(page)).unwrap();
+        let page = page.replace(":3000", &port);
+        page.replace("../outbox", root.to_str().unwrap())
+    };
     let dir = WorkDir::new("tutorial");
-    let folder = dir.path();
-    fs::create_dir(folder.join("src")).unwrap();
-    fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
-    let (mut file, mut shop) = ("", None);
-    for [text, block] in page.split("```").collect::<Vec<_>>().as_chunks().0 {
-        let (language, code) = block.split_once('\n').unwrap();
-        match language {
-            "sh" => assert_eq!(code, "cargo new shop\ncd shop\n"),
-            "console" => {
-                for command in code.split("$ ").skip(1) {
-                    let (line, expected) = command.split_once('\n').unwrap();
-                    enter(
-                        folder,
-                        line,
-                        expected.trim_start_matches('.').trim(),
-                        &mut shop,
-                    )
-                    .await;
-                }
-            }
-            _ => {
-                file = text.rsplit('`').nth(1).unwrap_or(file);
-                edit(&folder.join(file), text, language, code);
-            }
-        }
-    }
-    assert!(shop.is_some());
+    fs::create_dir(dir.path().join("src")).unwrap();
+    fs::copy(root.join("Cargo.lock"), dir.path().join("Cargo.lock")).unwrap();
+    let mut reader = Reader {
+        shop: None,
+        dir,
+        variables: Vec::new(),
+        builds: HashMap::new(),
+    };
+    reader.follow(&read("docs/start/tutorial.md")).await;
+    assert!(reader.shop.is_some());
+
+    let db = Database::Postgres.fresh().await;
+    let server = NatsServer::start().await;
+    reader.variables = vec![
+        ("DATABASE_URL", db.url.clone()),
+        ("NATS_URL", server.nats().url().to_owned()),
+    ];
+    reader.follow(&read("docs/start/jetstream.md")).await;
+    let sql = "SELECT shipments::bigint FROM orders ORDER BY id";
+    assert_eq!(ids(&db, sql).await, [1, 1]);
 }

@@ -9,7 +9,7 @@ use sea_orm::{ConnectionTrait, DbBackend, Statement};
 
 use crate::support::shop::{OrderPlaced, Shop};
 
-/// The options of the outbox event router in `docs/brokers/debezium.md`.
+/// The options of the outbox event router in `docs/brokers/kafka.md`.
 fn options() -> BTreeMap<String, String> {
     let block = block("properties").replace("\\\n  ", "");
     let option = |line: &str| {
@@ -21,7 +21,7 @@ fn options() -> BTreeMap<String, String> {
 
 /// The first block of code in this language in the section on Debezium.
 fn block(language: &str) -> &'static str {
-    let page = include_str!("../../docs/brokers/debezium.md");
+    let page = include_str!("../../docs/brokers/kafka.md");
     let (_, section) = page.split_once("# Debezium as the relay").unwrap();
     let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
     block.split_once("```").expect("its end").0
@@ -117,7 +117,7 @@ async fn the_outbox_event_router_finds_its_columns() {
 
 /// The statement with which the page deletes published rows.
 pub(crate) fn cleaning_job() -> &'static str {
-    let mut blocks = include_str!("../../docs/brokers/debezium.md").split("```");
+    let mut blocks = include_str!("../../docs/brokers/kafka.md").split("```");
     let job = blocks.find_map(|block| {
         block
             .strip_prefix("sql\n")

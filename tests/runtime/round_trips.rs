@@ -49,12 +49,12 @@ async fn file_note_quickly(_: NoteWritten, tx: &AnyTransaction) -> Result<(), Ha
     Ok(())
 }
 
-struct Scene {
+struct Fixture {
     shop: Shop,
     tap: PostgresTap,
 }
 
-impl Scene {
+impl Fixture {
     async fn open() -> Self {
         set_periods(|periods| *periods = Periods::DEFAULT);
         let shop = Shop::open(Database::Postgres.fresh().await).await;
@@ -112,10 +112,10 @@ async fn with_consumer(runtime: Runtime) -> Running {
 /// The application has 4, the store has 1, and the handler has 5.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_process_takes_ten() {
-    let scene = Scene::open().await;
-    let bus = scene.process().await;
+    let fixture = Fixture::open().await;
+    let bus = fixture.process().await;
     let _running = with_consumer(bus.runtime()).await;
-    let trace = scene.trace(&bus, &NOTE).await;
+    let trace = fixture.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 10, "{trace:#?}");
 
     // A transaction that lends its handle pays for that alone.
@@ -128,29 +128,29 @@ async fn one_process_takes_ten() {
         author: Some("ada".to_owned()),
         ..NOTE
     };
-    let trace = scene.trace(&bus, &with_key).await;
+    let trace = fixture.trace(&bus, &with_key).await;
     assert_eq!(trace.len(), 10, "{trace:#?}");
 }
 
 /// The handler has 3 in place of 5.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_with_sqlx_takes_eight() {
-    let scene = Scene::open().await;
-    let bus = scene.process().await;
+    let fixture = Fixture::open().await;
+    let bus = fixture.process().await;
     let runtime = bus.runtime().consumer(handlers![file_note_with_sqlx]);
     let _running = runtime.start().await.unwrap();
-    let trace = scene.trace(&bus, &NOTE).await;
+    let trace = fixture.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 8, "{trace:#?}");
 }
 
 /// Two notifications, the relay's read and the fetch are added.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_is_not_the_leader_takes_fourteen() {
-    let scene = Scene::open().await;
-    let _leader = scene.process().await.runtime().start().await.unwrap();
-    let bus = scene.process().await;
+    let fixture = Fixture::open().await;
+    let _leader = fixture.process().await.runtime().start().await.unwrap();
+    let bus = fixture.process().await;
     let _worker = with_consumer(bus.runtime().without_relay()).await;
-    let trace = scene.trace(&bus, &NOTE).await;
+    let trace = fixture.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 14, "{trace:#?}");
 
     // A frozen client could stall a large result, so that is read without the queue's lock.
@@ -158,49 +158,49 @@ async fn a_worker_that_is_not_the_leader_takes_fourteen() {
         text: "x".repeat(100_000),
         ..NOTE
     };
-    let trace = scene.trace(&bus, &large).await;
+    let trace = fixture.trace(&bus, &large).await;
     assert_eq!(trace.len(), 15, "{trace:#?}");
 }
 
 /// The relay's read replaces the store.
 #[tokio::test(flavor = "multi_thread")]
 async fn jetstream_takes_ten() {
-    let scene = Scene::open().await;
-    let bus = scene.process().await;
-    let _running = with_consumer(bus.runtime().broker(scene.shop.broker.clone())).await;
-    let trace = scene.trace(&bus, &NOTE).await;
+    let fixture = Fixture::open().await;
+    let bus = fixture.process().await;
+    let _running = with_consumer(bus.runtime().broker(fixture.shop.broker.clone())).await;
+    let trace = fixture.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 10, "{trace:#?}");
 }
 
 /// The handler has 3, and runs SeaORM's queries.
 #[tokio::test(flavor = "multi_thread")]
 async fn jetstream_with_any_transaction_takes_eight() {
-    let scene = Scene::open().await;
-    let bus = scene.process().await;
-    let runtime = bus.runtime().broker(scene.shop.broker.clone());
+    let fixture = Fixture::open().await;
+    let bus = fixture.process().await;
+    let runtime = bus.runtime().broker(fixture.shop.broker.clone());
     let _running = runtime
         .consumer(handlers![file_note_quickly])
         .start()
         .await
         .unwrap();
-    let trace = scene.trace(&bus, &NOTE).await;
+    let trace = fixture.trace(&bus, &NOTE).await;
     assert_eq!(trace.len(), 8, "{trace:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settling_takes_one() {
-    let scene = Scene::open().await;
-    let bus = scene.process().await;
+    let fixture = Fixture::open().await;
+    let bus = fixture.process().await;
     let _running = with_consumer(bus.runtime()).await;
     bus.transaction(async |tx| Ok::<_, outbox::BoxError>(bus.publish(tx, &NOTE).await?))
         .await
         .unwrap();
     eventually("the effect", DEADLINE, async || {
-        scene.shop.count("effects").await == 1
+        fixture.shop.count("effects").await == 1
     })
     .await;
-    scene.shop.await_empty("outbox_queue_message").await;
-    let trace = scene.tap.take();
+    fixture.shop.await_empty("outbox_queue_message").await;
+    let trace = fixture.tap.take();
     let is_settling = |sql: &&String| {
         !sql.starts_with("PREPARE") && sql.contains("DELETE FROM \"outbox_queue_message\"")
     };
@@ -215,10 +215,10 @@ async fn settling_takes_one() {
 /// A shared pool gets no notifications, as on MySQL and behind a pooler. The publisher, the leader and the worker are three processes.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_notifications_polls_follow_the_traffic() {
-    let scene = Scene::open().await;
+    let fixture = Fixture::open().await;
     set_periods(|periods| periods.flow = Duration::from_secs(6));
     let polling = async || {
-        let store = outbox::SeaOrm::builder(connect(scene.tap.url(), 10).await.unwrap());
+        let store = outbox::SeaOrm::builder(connect(fixture.tap.url(), 10).await.unwrap());
         Bus::new("shop", store.share_connections().build().unwrap())
     };
     let _leader = polling().await.runtime().start().await.unwrap();
@@ -229,9 +229,9 @@ async fn without_notifications_polls_follow_the_traffic() {
     // The polls per second of the leader and of the worker.
     let rates = async || {
         let began = std::time::Instant::now();
-        let _ = scene.tap.take();
+        let _ = fixture.tap.take();
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let trace = scene.tap.take();
+        let trace = fixture.tap.take();
         let rate = |words: &str| {
             let polls = trace
                 .iter()
@@ -243,7 +243,7 @@ async fn without_notifications_polls_follow_the_traffic() {
             rate("AS read_at FROM \"outbox_queue\" WHERE"),
         ]
     };
-    let bus = &scene.shop.bus;
+    let bus = &fixture.shop.bus;
     for _ in 0..2 {
         eventually("frequent polls", DEADLINE, async || {
             bus.transaction(async |tx| Ok::<_, outbox::BoxError>(bus.publish(tx, &NOTE).await?))

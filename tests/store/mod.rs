@@ -31,6 +31,8 @@ mod pools;
 pub(crate) mod queues;
 #[cfg(feature = "all")]
 mod read;
+#[cfg(feature = "all")]
+mod samples;
 pub(crate) mod support;
 #[cfg(feature = "all")]
 mod upstream;

@@ -6,13 +6,7 @@ use std::{fs, process::Command};
 
 use crate::{report::Report, traffic::driver::Outcome};
 
-const PAGES: [&str; 5] = [
-    "docs/evaluate/benchmarks.md",
-    "docs/evaluate/scale.md",
-    "docs/guide/requests.md",
-    "docs/production/scaling.md",
-    "examples/bench/README.md",
-];
+const PAGES: [&str; 2] = ["docs/evaluate/benchmarks.md", "examples/bench/README.md"];
 const END: &str = "<!-- end -->";
 
 /// Returns the name of the current commit, with `-dirty` if a file has changed.

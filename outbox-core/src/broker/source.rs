@@ -141,8 +141,8 @@ pub trait Source: Send + 'static {
         None
     }
 
-    /// Adds what this source has skipped to the saved [checkpoint](SourceSpec::checkpoint). Returns `None` if the
-    /// checkpoint needs no change, as the default does.
+    /// Adds what this source has skipped to the saved [baseline](SourceSpec::checkpoint). Returns `None` if the
+    /// baseline needs no change, as the default does.
     ///
     /// The store saves the result before it calls [`ack`](Self::ack). So [`backlog`](SourceBroker::backlog) can report
     /// a loss when a later release has a handler for the skipped messages.
@@ -204,7 +204,7 @@ pub struct SourceSpec {
     /// After a long time, the broker can have forgotten the consumer's position, and the inbox can have forgotten the
     /// handled messages. The adapter must then not deliver the old messages again, because they would be handled twice.
     pub idle_for: Option<Duration>,
-    /// The [checkpoint](SourceBacklog::checkpoint) that an earlier call of `backlog` has returned, such as Kafka's
+    /// The [baseline](SourceBacklog::checkpoint) that an earlier call of `backlog` has returned, such as Kafka's
     /// offsets at that time. `backlog` compares it with the broker's present state to find messages that were deleted
     /// unread.
     ///
@@ -243,7 +243,7 @@ pub struct SourceBacklog {
     /// Why the consumer misses messages although no call fails, such as a missing topic. The health report shows the
     /// text.
     pub problem: Option<String>,
-    /// A description of the messages that the broker has deleted since the [checkpoint](SourceSpec::checkpoint),
+    /// A description of the messages that the broker has deleted since the [baseline](SourceSpec::checkpoint),
     /// perhaps before the consumer read them. The store records the loss before its next call of `declare`. The health
     /// report shows the loss until an operator acknowledges it.
     pub loss: Option<String>,

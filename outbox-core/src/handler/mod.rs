@@ -23,6 +23,7 @@ mod sink;
 #[cfg(feature = "sea-orm")]
 mod sqlx_guard;
 mod state;
+mod stored_request;
 mod timer;
 mod transaction;
 mod versions;

@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ArgumentRole, BeforeCommit, Context, HandlerArgument, HandlerCall, HandlerError,
-    LoadedArgument, SagaCall,
+    LoadedArgument, SagaCall, stored_request::StoredRequest,
 };
 use crate::{
     bus::{PublishOptions, Publishing},
     message::{
         event::IntegrationEvent,
         request::{Request, ReturnAddress},
-        taken_request::{RequestFailure, TakenRequest},
+        taken_request::RequestFailure,
     },
     store::{PublishTx, Store},
 };
@@ -87,7 +87,7 @@ impl<Q: Request<Reply = R>, R: IntegrationEvent> HandlerOutput<Q> for R {
 #[derive(Serialize, Deserialize)]
 #[serde(transparent, bound = "")]
 pub struct ReplyTo<Q> {
-    request: TakenRequest,
+    request: StoredRequest,
     #[serde(skip)]
     event: PhantomData<fn() -> Q>,
 }
@@ -105,7 +105,11 @@ impl<Q: Request> ReplyTo<Q> {
         tx: impl PublishTx<'a, S>,
         reply: &Q::Reply,
     ) -> Publishing<'a> {
-        cx.publish_with(tx, reply, PublishOptions::new().answering(&self.request))
+        cx.publish_with(
+            tx,
+            reply,
+            PublishOptions::new().answering(&self.request.taken::<Q>(cx)),
+        )
     }
 
     /// Fails the request in the handler's transaction `tx`. There is no dead letter.
@@ -122,7 +126,11 @@ impl<Q: Request> ReplyTo<Q> {
         tx: impl PublishTx<'a, S>,
         why: impl Into<String>,
     ) -> Publishing<'a> {
-        cx.fail_request(tx, &self.request, RequestFailure::OnPurpose(why.into()))
+        cx.fail_request(
+            tx,
+            &self.request.taken::<Q>(cx),
+            RequestFailure::OnPurpose(why.into()),
+        )
     }
 }
 
@@ -138,7 +146,7 @@ impl<'a, Q: Request> HandlerArgument<'a> for ReplyTo<Q> {
         });
         ready(request.map(|request| {
             Some(LoadedArgument::new(Self {
-                request,
+                request: StoredRequest::Taken(Box::new(request)),
                 event: PhantomData,
             }))
         }))
@@ -157,7 +165,7 @@ impl<Q> Clone for ReplyTo<Q> {
 impl<Q> fmt::Debug for ReplyTo<Q> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("ReplyTo")
-            .field(&self.request.address)
+            .field(&self.request.address())
             .finish()
     }
 }

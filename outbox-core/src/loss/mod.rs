@@ -1,7 +1,7 @@
 //! This module reports the messages that a broker has lost before their consumer handled them.
 //!
 //! A broker with streams does not announce a loss. So [`observe`] compares each observation of a consumer with the
-//! previous one, which the database keeps as a checkpoint.
+//! previous one, which the database keeps as a baseline.
 
 pub mod expiry;
 mod positions;
@@ -19,7 +19,7 @@ use crate::{
     },
     error::BoxError,
     periods::Periods,
-    position::checkpoint::{self, Checkpoint},
+    position::baseline::{self, Baseline},
     problem::{Problem, ProblemKind},
     store::{Loss, RuntimeStore},
     text::counted,
@@ -68,8 +68,8 @@ pub(crate) async fn record_before_reading(
     Ok(())
 }
 
-/// Compares the consumer's `progress` with `stored`, the checkpoint of the previous observation. Returns the record to
-/// save, which has the next checkpoint and any loss since `stored`. Returns `None` if there is no loss, and too little
+/// Compares the consumer's `progress` with `stored`, the baseline of the previous observation. Returns the record to
+/// save, which has the next baseline and any loss since `stored`. Returns `None` if there is no loss, and too little
 /// has changed to justify a write.
 ///
 /// Read `stored` from the database before you ask the broker for `progress`, so that `stored` is the earlier
@@ -81,8 +81,8 @@ pub async fn observe(
     progress: &[ConsumerProgress],
     activity: ReadActivity,
 ) -> Result<Option<Loss>, BrokerError> {
-    let mut last = Checkpoint::of(stored);
-    let at = checkpoint::now();
+    let mut last = Baseline::of(stored);
+    let at = baseline::now();
     let elapsed = Duration::from_secs(at.saturating_sub(last.at) + 1);
     let own_progress = progress.iter().find(|progress| progress.name == consumer);
     let present = own_progress.map_or(&[][..], |progress| &progress.windows);
@@ -157,11 +157,11 @@ fn describe(then: &StreamWindow, event: &str) -> String {
     )
 }
 
-/// The current observation of a consumer's streams. Each stream's earlier observation in the stored checkpoint is
+/// The current observation of a consumer's streams. Each stream's earlier observation in the stored baseline is
 /// compared with it.
 struct WindowComparison<'a> {
     present: &'a [StreamWindow],
-    /// Whether the consumer now reads a stream that the checkpoint does not have.
+    /// Whether the consumer now reads a stream that the baseline does not have.
     has_new_stream: bool,
     elapsed: Duration,
     activity: ReadActivity,
@@ -171,7 +171,7 @@ struct WindowComparison<'a> {
 enum StreamVerdict {
     /// The stream has lost nothing, or the consumer no longer reads this stream.
     NoLoss,
-    /// The stream or the durable consumer is missing, and can come back. The next checkpoint keeps the stream's old
+    /// The stream or the durable consumer is missing, and can come back. The next baseline keeps the stream's old
     /// observation, so that the comparison can be repeated.
     Undecided,
     /// The stream has lost messages, or may have. `event` continues a sentence that begins with the stream's name.
@@ -181,7 +181,7 @@ enum StreamVerdict {
 }
 
 impl WindowComparison<'_> {
-    /// Compares the checkpoint's window `then` with the present state of its stream.
+    /// Compares the baseline's window `then` with the present state of its stream.
     async fn compare(
         &self,
         broker: &dyn SubscribingBroker,

@@ -6,7 +6,7 @@
 use crate::{
     broker::{BrokerError, StreamWindow, SubscribingBroker},
     periods::Periods,
-    position::checkpoint::{self, RepairableLoss},
+    position::baseline::{self, RepairableLoss},
     store::Loss,
 };
 
@@ -30,7 +30,7 @@ impl Repair {
         new: Vec<(StreamWindow, String)>,
     ) -> Result<Self, BrokerError> {
         let reported = stored.and_then(|stored| stored.reason.as_ref());
-        let now = checkpoint::now();
+        let now = baseline::now();
         let earlier = earlier.filter(|earlier| {
             Some(&earlier.reason) == reported
                 && now < earlier.at + Periods::current().rollout.as_secs()

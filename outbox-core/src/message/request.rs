@@ -64,6 +64,13 @@ pub struct ReturnAddress {
 }
 
 impl ReturnAddress {
+    pub(crate) fn new(asker: String, request: Uuid) -> Self {
+        Self {
+            asker,
+            request: request.to_string(),
+        }
+    }
+
     /// Returns the address for the outcome of `request`.
     pub(crate) fn of_request<T>(request: &Envelope<T>) -> Self {
         let id = request.attribute("id");

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::{
-    checkpoint::{Checkpoint, RecordedPosition},
+    baseline::{Baseline, RecordedPosition},
     notices,
     observation::{Observation, positions},
 };
@@ -372,14 +372,14 @@ impl<S: RuntimeStore> PositionKeeper<S> {
         let old = observed.row.as_ref();
         let new = Loss {
             consumer: consumer.to_owned(),
-            checkpoint: Checkpoint::of(old).with_position(streams, rewind),
+            checkpoint: Baseline::of(old).with_position(streams, rewind),
             server: Some(observed.server.clone()),
             ..Loss::default()
         };
         if !self.bus.store().save_position(old, &new).await? {
             return Ok(None);
         }
-        let recorded = Checkpoint::of(Some(&new)).position();
+        let recorded = Baseline::of(Some(&new)).position();
         let revision = recorded.revision;
         self.custody
             .lock()

@@ -14,7 +14,7 @@
 //! A rewind gets an id in the database first. The broker then replaces each durable without that id, so that any number of
 //! processes can do the same rewind.
 
-pub(crate) mod checkpoint;
+pub(crate) mod baseline;
 mod keeper;
 pub mod notices;
 mod observation;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::checkpoint::{Checkpoint, RecordedPosition};
+use super::baseline::{Baseline, RecordedPosition};
 use crate::{
     broker::{BrokerError, ConsumerSpec, ReadPosition, Resume, StreamChange, SubscribingBroker},
     error::BoxError,
@@ -66,7 +66,7 @@ impl Observation {
     ) -> Self {
         let row = rows.iter().find(|row| row.consumer == consumer).cloned();
         Self {
-            recorded: Checkpoint::of(row.as_ref()).position(),
+            recorded: Baseline::of(row.as_ref()).position(),
             row,
             server,
             present,

@@ -82,7 +82,7 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
                 .map(|spec| &spec.name)
                 .chain(unattended.keys())
             {
-                self.update_checkpoint(&*broker, name, &mut losses, &progress)
+                self.update_baseline(&*broker, name, &mut losses, &progress)
                     .await?;
             }
         }
@@ -156,9 +156,9 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
             .collect())
     }
 
-    /// Looks for lost messages by comparing a consumer's progress with its checkpoint, the previous observation in the
-    /// database. Saves the progress as the next checkpoint, and reports a new loss.
-    async fn update_checkpoint(
+    /// Looks for lost messages by comparing a consumer's progress with its baseline, the previous observation in the
+    /// database. Saves the progress as the next baseline, and reports a new loss.
+    async fn update_baseline(
         &self,
         broker: &dyn SubscribingBroker,
         consumer: &String,

@@ -26,7 +26,7 @@ use crate::{
     error::BoxError,
     pauses::Pauses,
     periods::Periods,
-    position::{PositionKeeper, checkpoint::Checkpoint},
+    position::{PositionKeeper, baseline::Baseline},
     problem::Problem,
     store::{ConsumerDescription, HandlerDescription, PruneProgress, RuntimeStore, SagaRows},
 };
@@ -306,7 +306,7 @@ impl<S: RuntimeStore> Maintenance<S> {
             let rows = store.losses().await?;
             let own = rows.iter().filter(|row| consumers.contains(&&row.consumer));
             oldest = own
-                .filter_map(|row| Checkpoint::of(Some(row)).position().reach(CLOCK_SKEW))
+                .filter_map(|row| Baseline::of(Some(row)).position().reach(CLOCK_SKEW))
                 .max();
         }
         let is_elsewhere = |name: &String| self.durable.iter().all(|spec| spec.name != *name);

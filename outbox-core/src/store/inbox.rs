@@ -176,7 +176,7 @@ pub trait InboxStore: Store {
     #[doc(hidden)]
     fn is_partial_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool;
 
-    /// Returns the cause if an `error` of `checkpoint` or `commit_recorded` shows that the handler's transaction has
+    /// Returns the cause if an `error` of `renew_guard` or `commit_recorded` shows that the handler's transaction has
     /// ended, so that its last statements have committed one by one.
     #[doc(hidden)]
     fn shows_ended_transaction(&self, error: &StoreError) -> Option<EarlyEnd>;
@@ -391,7 +391,7 @@ pub trait InboxStore: Store {
     ///
     /// `TransactionLost` if the check fails. Otherwise as [`record`](super::InboxStore::record).
     #[doc(hidden)]
-    async fn checkpoint(
+    async fn renew_guard(
         &self,
         tx: &Self::Tx,
         writer: &InboxWriter,
@@ -403,7 +403,7 @@ pub trait InboxStore: Store {
     ///
     /// # Errors
     ///
-    /// As [`checkpoint`](Self::checkpoint).
+    /// As [`renew_guard`](Self::renew_guard).
     #[doc(hidden)]
     async fn unrecord(
         &self,

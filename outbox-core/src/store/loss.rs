@@ -10,7 +10,7 @@ pub struct Loss {
     /// The consumer's name.
     pub consumer: String,
     /// The consumer's position in the broker at the last observation, as text. The next observation is compared with
-    /// this checkpoint to find messages that the broker has deleted in between.
+    /// this baseline to find messages that the broker has deleted in between.
     pub checkpoint: String,
     /// The description of the latest loss. `None` if there is no loss.
     pub reason: Option<String>,

@@ -92,7 +92,7 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     async fn current_time(&self) -> Result<SystemTime, StoreError>;
 
     /// Returns the service's rows of `outbox_loss`. Each row has the last observation of a consumer's broker, called
-    /// the checkpoint. A row also describes a loss of messages, if one was found.
+    /// the baseline. A row also describes a loss of messages, if one was found.
     async fn losses(&self) -> Result<Vec<Loss>, StoreError>;
 
     /// Replaces `old`, the saved observation of a consumer's broker, with `new.checkpoint`. If `new.reason` is set,
@@ -103,7 +103,7 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Identifies the server that answers now.
     async fn database_server(&self) -> Result<DatabaseServer, StoreError>;
 
-    /// Replaces the checkpoint of `old` by that of `new`, records `new.server`, and ends a rewind that was due. Returns
+    /// Replaces the baseline of `old` by that of `new`, records `new.server`, and ends a rewind that was due. Returns
     /// `false` and changes nothing if the row has changed since `old`, or if the server is not `new.server`.
     async fn save_position(&self, old: Option<&Loss>, new: &Loss) -> Result<bool, StoreError>;
 

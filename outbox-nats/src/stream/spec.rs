@@ -22,7 +22,8 @@ use crate::{
 /// # extern crate outbox_nats as outbox;
 /// use outbox::StreamSpec;
 ///
-/// let stream = StreamSpec::new("SHOP", ["shop.>"]).max_age(Duration::from_secs(30 * 86_400));
+/// // Five days are less than the default retention of the inbox.
+/// let stream = StreamSpec::new("SHOP", ["shop.>"]).max_age(Duration::from_hours(5 * 24));
 /// # let _ = stream;
 /// ```
 #[derive(Debug, Clone, PartialEq)]

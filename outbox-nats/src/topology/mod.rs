@@ -13,7 +13,7 @@ pub enum Topology {
     Ensure,
     /// Like `Ensure`, but also changes all other settings on the server to those in the code, and removes the
     /// subjects of a stream that the code no longer has. Each change is logged with the old and the new value. A consumer
-    /// keeps a subject while a running process has a handler for it.
+    /// keeps a subject until an operator runs `outbox remove-subject`.
     Apply,
     /// Changes no setting. If a stream or consumer is missing or differs, that is an error, and `outbox provision` corrects it.
     /// A consumer can have further subjects, and can return to its recorded position. One that `outbox provision` has prepared

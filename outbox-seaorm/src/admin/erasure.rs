@@ -20,13 +20,13 @@ use super::{
     summary::LoadedMessage,
 };
 use crate::{
+    db::id_pages::MAX_IDS,
     dead_letter::{read, resolve},
     inbox::failures,
     job::MessageState,
     queue::{self, consumer_queue::Queue, message::STREAM},
 };
 
-const PAGE: usize = 512;
 const REPEAT: &str = "Repeat the erasure with the message's id";
 
 /// The message in a stream from which a consumer's dead letter was made.
@@ -158,7 +158,7 @@ impl Admin {
         let mut remarks = BTreeSet::new();
         // After a failure, each further request to the broker could wait for its time-out.
         let mut has_failed = false;
-        for page in originals.chunks(PAGE) {
+        for page in originals.chunks(MAX_IDS) {
             remarks.extend(self.erase_in_queues(page).await?);
             let mut unneeded = Vec::new();
             for original in page {

@@ -1,7 +1,7 @@
 //! Reads how many messages the broker has lost for a consumer, and records an operator's acknowledgement.
 //!
-//! A checkpoint is an observation of the consumer's messages in the broker. A loss is found by comparing the broker
-//! with the last checkpoint, which `outbox_loss` stores.
+//! A baseline is an observation of the consumer's messages in the broker. A loss is found by comparing the broker
+//! with the last baseline, which `outbox_loss` stores.
 
 use outbox_core::{
     broker::ConsumerProgress,
@@ -105,7 +105,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let store = self.store();
         // The plan can include lost messages that no process has recorded yet. They are recorded first, with a new
-        // checkpoint (the observation of the broker). Otherwise the next comparison with the old checkpoint would
+        // baseline (the observation of the broker). Otherwise the next comparison with the old baseline would
         // report these messages again.
         let CurrentLoss { total, unsaved } = self.current_loss(name).await?;
         if let Some(unsaved) = unsaved {

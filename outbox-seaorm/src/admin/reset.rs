@@ -7,7 +7,7 @@ use outbox_core::{
         Broker, ConsumerProgress, ConsumerSpec, History, PublishingBroker, ReadPosition,
         RecordedStart, Resume, StartAt, SubscribingBroker,
     },
-    internal::{Checkpoint, counted, rough},
+    internal::{Baseline, counted, rough},
     periods::Periods,
     store::{Component, Loss, QueueStore},
 };
@@ -183,7 +183,7 @@ impl Admin {
         for consumer in broker.consumers().await? {
             // A restored database has its own positions.
             let row = position::row(self.store(), &consumer.name).await?;
-            if Checkpoint::of(row.as_ref()).position().streams.is_empty() {
+            if Baseline::of(row.as_ref()).position().streams.is_empty() {
                 self.save_positions(&consumer.name, &consumer.positions, None)
                     .await?;
             }
@@ -202,7 +202,7 @@ impl Admin {
             let old = position::row(store, consumer).await?;
             let new = Loss {
                 consumer: consumer.to_owned(),
-                checkpoint: Checkpoint::of(old.as_ref())
+                checkpoint: Baseline::of(old.as_ref())
                     .without_observation()
                     .with_position(positions.to_vec(), rewind),
                 server: Some(position::server(store).await?),

@@ -8,7 +8,7 @@ use outbox_core::{
     store::Component,
     store::OperatorState,
 };
-use sea_orm::{DbErr, Statement, Value};
+use sea_orm::{DbErr, Statement};
 use uuid::Uuid;
 
 use super::entry::{AuditEntry, AuditKey, AuditState, AuditedMessage, ChangeState};
@@ -16,7 +16,6 @@ use crate::{
     SeaOrm,
     db::{
         Upsert,
-        clock::duration_micros,
         dialect::{Fragment, padded, sql},
         error::refused,
         rows::SqlRow,
@@ -34,9 +33,9 @@ const PAGE: i64 = 1000;
 const RETENTION: Duration = Duration::from_hours(366 * 24);
 
 /// Cuts `text` to the `most` characters that its column allows. Also removes NUL characters, which PostgreSQL refuses.
-fn column_text(text: &str, most: usize) -> Value {
+fn column_text(text: &str, most: usize) -> String {
     let text = text.chars().filter(|c| *c != '\0');
-    text.take(most).collect::<String>().into()
+    text.take(most).collect()
 }
 
 const fn state_name(state: ChangeState) -> &'static str {
@@ -56,13 +55,11 @@ pub(crate) struct StartedEntry {
 impl SeaOrm {
     /// Returns the tables for a `FROM` clause that reads the audited messages of this service. `outbox_audit_message`
     /// has the alias `m`, and is joined with `outbox_audit_log`, which has the alias `j`.
-    pub(crate) fn own_audited_messages(&self) -> String {
+    pub(crate) fn own_audited_messages(&self) -> Fragment {
         let tables = self.tables();
-        format!(
-            "{} AS m JOIN {} AS j ON j.id = m.entry AND {}",
-            tables.audit_message,
-            tables.audit_log,
-            self.service.owns("j.service")
+        let is_own = self.service.owns("j.service");
+        sql!(
+            "{tables.audit_message} AS m JOIN {tables.audit_log} AS j ON j.id = m.entry AND {is_own}"
         )
     }
 
@@ -97,21 +94,17 @@ impl SeaOrm {
         reason: &str,
     ) -> Result<StartedEntry, StoreError> {
         let table = &self.tables().audit_log;
-        let sql = format!(
+        let operator = column_text(operator, 255);
+        let action = column_text(action, 64);
+        let subject = column_text(subject, 255);
+        let reason = column_text(reason, 10_000);
+        let sql = sql!(
             "INSERT INTO {table} (request, service, at, operator, action, subject, reason, state, result) \
-             VALUES (?, {}, {}, ?, ?, ?, ?, 'started', '')",
-            self.service.literal(),
-            self.now()
+             VALUES (${request}, {self.service.literal()}, {self.now()}, ${operator}, ${action}, ${subject}, ${reason}, \
+             'started', '')"
         );
-        let values = vec![
-            request.into(),
-            column_text(operator, 255),
-            column_text(action, 64),
-            column_text(subject, 255),
-            column_text(reason, 10_000),
-        ];
         let is_new = self
-            .insert_new(WRITE, self.sql(&sql, values), "request")
+            .insert_new(WRITE, self.statement(sql), "request")
             .await?;
         let started = self
             .entry_of(request)
@@ -138,12 +131,10 @@ impl SeaOrm {
             AuditState::Done => "done",
             AuditState::Failed => "failed",
         };
-        let sql = format!(
-            "UPDATE {} SET state = ?, result = ? WHERE id = ?",
-            self.tables().audit_log
+        let sql = sql!(
+            "UPDATE {self.tables().audit_log} SET state = ${state}, result = ${column_text(result, 10_000)} WHERE id = ${entry}"
         );
-        let values = vec![state.into(), column_text(result, 10_000), entry.into()];
-        self.execute(WRITE, self.sql(&sql, values)).await.map(drop)
+        self.execute(WRITE, self.statement(sql)).await.map(drop)
     }
 
     /// Lists the entries below the number `before`, the latest first.
@@ -152,14 +143,13 @@ impl SeaOrm {
         before: i64,
         limit: u32,
     ) -> Result<Vec<AuditEntry>, StoreError> {
-        let sql = format!(
-            "SELECT {} FROM {} AS j WHERE j.id < ? AND {} ORDER BY j.id DESC LIMIT ?",
-            entry_columns(self, "j.at"),
-            self.tables().audit_log,
-            self.service.owns("j.service")
+        let columns = entry_columns(self, "j.at");
+        let is_own = self.service.owns("j.service");
+        let sql = sql!(
+            "SELECT {columns} FROM {self.tables().audit_log} AS j WHERE j.id < ${before} AND {is_own} \
+             ORDER BY j.id DESC LIMIT ${limit}"
         );
-        let values = vec![before.into(), i64::from(limit).into()];
-        self.fetch(READ, self.sql(&sql, values), entry).await
+        self.fetch(READ, self.statement(sql), entry).await
     }
 
     /// Inserts one row per message into `outbox_audit_message`. Each message's key names the action's entry.
@@ -167,32 +157,29 @@ impl SeaOrm {
         &self,
         mut messages: &[AuditedMessage],
     ) -> Result<(), StoreError> {
-        let row = format!("(?, ?, ?, ?, ?, ?, ?, {})", self.now());
+        let now = self.now();
+        let row = |message: &AuditedMessage| {
+            let AuditKey { entry, position } = message.key;
+            let reference = column_text(&message.reference, 255);
+            let consumer = message
+                .consumer
+                .as_deref()
+                .map(|name| self.service.qualify(name));
+            sql!(
+                "(${entry}, ${position}, ${reference}, ${message.message_id}, ${message.attempt_id}, ${consumer}, \
+                 ${state_name(message.state)}, {now})"
+            )
+        };
         while let Some(size) = messages.len().checked_ilog2().map(|log| 1 << log.min(7)) {
             // Each statement inserts a power of two of rows, up to 128. Each count of rows needs another SQL text, and
             // drivers keep a prepared statement per text. Powers of two need only eight texts.
             let (chunk, rest) = messages.split_at(size);
-            let sql = format!(
-                "INSERT INTO {} (entry, ordinal, reference, message_id, attempt_id, consumer, state, at) VALUES {}",
-                self.tables().audit_message,
-                vec![row.as_str(); size].join(", ")
+            let rows = Fragment::join(chunk.iter().map(row), ", ");
+            let sql = sql!(
+                "INSERT INTO {self.tables().audit_message} (entry, ordinal, reference, message_id, attempt_id, consumer, \
+                 state, at) VALUES {rows}"
             );
-            let values = chunk.iter().flat_map(|message| {
-                let consumer = message
-                    .consumer
-                    .as_deref()
-                    .map(|name| self.service.qualify(name));
-                [
-                    message.key.entry.into(),
-                    message.key.position.into(),
-                    column_text(&message.reference, 255),
-                    message.message_id.into(),
-                    message.attempt_id.into(),
-                    consumer.into(),
-                    state_name(message.state).into(),
-                ]
-            });
-            self.insert_new(WRITE, self.sql(&sql, values.collect()), "entry, ordinal")
+            self.insert_new(WRITE, self.statement(sql), "entry, ordinal")
                 .await?;
             messages = rest;
         }
@@ -205,13 +192,11 @@ impl SeaOrm {
         &self,
         reference: &str,
     ) -> Result<Option<Uuid>, StoreError> {
-        let sql = format!(
-            "SELECT m.message_id FROM {} WHERE m.reference = ? ORDER BY m.entry DESC LIMIT 1",
-            self.own_audited_messages()
+        let sql = sql!(
+            "SELECT m.message_id FROM {self.own_audited_messages()} WHERE m.reference = ${reference} \
+             ORDER BY m.entry DESC LIMIT 1"
         );
-        let found = self.fetch_one(READ, self.sql(&sql, vec![reference.into()]), |row| {
-            row.get("message_id")
-        });
+        let found = self.fetch_one(READ, self.statement(sql), |row| row.get("message_id"));
         Ok(found.await?.flatten())
     }
 
@@ -246,33 +231,36 @@ impl SeaOrm {
         // A relay publishes the events of all services in the database, so the row of its pause names no service.
         let service = match component {
             Component::Consumer(_) => self.service.literal(),
-            _ => "NULL".to_owned(),
+            _ => sql!("NULL"),
         };
-        let statement = |sql: String| self.sql(&sql, vec![entry.into(), key.clone()]);
+        let update = sql!("UPDATE {table} SET entry = ${entry} WHERE component = ${key}");
+        let insert = sql!(
+            "INSERT INTO {table} (entry, component, service) VALUES (${entry}, ${key}, {service})"
+        );
         let upsert = Upsert {
             key: "component",
-            update: statement(format!("UPDATE {table} SET entry = ? WHERE component = ?")),
-            insert: statement(format!(
-                "INSERT INTO {table} (entry, component, service) VALUES (?, ?, {service})"
-            )),
+            update: self.statement(update),
+            insert: self.statement(insert),
         };
         self.upsert(PAUSE, &upsert).await.map(drop)
     }
 
     /// Ends the pause of a consumer or a relay.
     pub(crate) async fn resume(&self, component: &Component) -> Result<(), StoreError> {
-        let sql = format!("DELETE FROM {} WHERE component = ?", self.tables().pause);
-        let delete = self.sql(&sql, vec![self.pause_key(component)]);
+        let sql = sql!(
+            "DELETE FROM {self.tables().pause} WHERE component = ${self.pause_key(component)}"
+        );
+        let delete = self.statement(sql);
         self.execute(PAUSE, delete).await.map(drop)
     }
 
     /// Returns the key of a component's row in the table of pauses. The key of a consumer includes the service.
-    fn pause_key(&self, component: &Component) -> Value {
+    fn pause_key(&self, component: &Component) -> String {
         match component {
-            Component::Consumer(name) => Component::Consumer(self.service.qualify(name))
-                .to_string()
-                .into(),
-            shared => shared.to_string().into(),
+            Component::Consumer(name) => {
+                Component::Consumer(self.service.qualify(name)).to_string()
+            }
+            shared => shared.to_string(),
         }
     }
 
@@ -335,32 +323,29 @@ impl SeaOrm {
     pub(crate) async fn prune_audit_log(&self) -> Result<(), StoreError> {
         let log = &self.tables().audit_log;
         let messages = &self.tables().audit_message;
-        let sql = format!(
-            "SELECT id FROM {log} WHERE at < {} AND {} AND id NOT IN (SELECT entry FROM {}) ORDER BY at LIMIT ?",
-            self.dialect().add_micros(&self.statement_time(), "?"),
-            self.service.owns("service"),
-            self.tables().pause
+        let is_own = self.service.owns("service");
+        let sql = sql!(
+            "SELECT id FROM {log} WHERE at < {self.ago(RETENTION)} AND {is_own} AND id NOT IN (SELECT entry \
+             FROM {self.tables().pause}) ORDER BY at LIMIT ${PAGE}"
         );
-        let values = vec![(-duration_micros(RETENTION)).into(), PAGE.into()];
         let old: Vec<i64> = self
-            .fetch(PRUNE, self.sql(&sql, values), |row| row.get("id"))
+            .fetch(PRUNE, self.statement(sql), |row| row.get("id"))
             .await?;
         for id in old {
             // A replay can have a million messages, so each statement deletes only a page of them.
-            let select_last = self.sql(
-                &format!("SELECT MAX(ordinal) AS ordinal FROM {messages} WHERE entry = ?"),
-                vec![id.into()],
-            );
+            let select_last = self.statement(sql!(
+                "SELECT MAX(ordinal) AS ordinal FROM {messages} WHERE entry = ${id}"
+            ));
             let last = self
                 .fetch_one(PRUNE, select_last, |row| row.get::<Option<i64>>("ordinal"))
                 .await?;
-            let sql = format!("DELETE FROM {messages} WHERE entry = ? AND ordinal > ?");
             for page in (0..=last.flatten().unwrap_or(0) / PAGE).rev() {
-                self.execute(PRUNE, self.sql(&sql, vec![id.into(), (page * PAGE).into()]))
-                    .await?;
+                let delete =
+                    sql!("DELETE FROM {messages} WHERE entry = ${id} AND ordinal > ${page * PAGE}");
+                self.execute(PRUNE, self.statement(delete)).await?;
             }
-            let sql = format!("DELETE FROM {log} WHERE id = ?");
-            self.execute(PRUNE, self.sql(&sql, vec![id.into()])).await?;
+            let sql = sql!("DELETE FROM {log} WHERE id = ${id}");
+            self.execute(PRUNE, self.statement(sql)).await?;
         }
         Ok(())
     }
@@ -368,10 +353,9 @@ impl SeaOrm {
 
 /// Returns the `SELECT` list that [`entry`] reads. The query must give `outbox_audit_log` the alias `j`. `time` is the
 /// column to use as the entry's time.
-pub(crate) fn entry_columns(store: &SeaOrm, time: &str) -> String {
-    format!(
-        "j.id AS id, {} AS written, j.operator, j.action, j.subject, j.reason, j.state AS entry_state, j.result",
-        store.micros(time)
+pub(crate) fn entry_columns(store: &SeaOrm, time: &'static str) -> Fragment {
+    sql!(
+        "j.id AS id, {store.micros(time)} AS written, j.operator, j.action, j.subject, j.reason, j.state AS entry_state, j.result"
     )
 }
 

@@ -4,7 +4,7 @@ use std::sync::Once;
 
 use outbox_core::error::StoreError;
 
-use super::{Db, clock::Clock, pools::ConnectionUsage};
+use super::{Db, clock::Clock, dialect::sql, pools::ConnectionUsage};
 
 const READ: &str = "read the database's connection limit";
 const REMEDY: &str =
@@ -64,7 +64,7 @@ async fn read_limits(db: &Db) -> Result<Vec<ConnectionLimit>, StoreError> {
     let Some(sessions) = db.dialect().sessions() else {
         return Ok(Vec::new());
     };
-    let query = db.sql(sessions.connection_limits(), vec![]);
+    let query = db.statement(sql!("{sessions.connection_limits()}"));
     let mut limits = db
         .fetch(READ, query, |row| {
             Ok(ConnectionLimit {
@@ -92,14 +92,12 @@ fn warn_if_exceeded(limit: &ConnectionLimit, maxima: &[i64]) {
 
 /// Reads, for each running process that uses no pooler, the most connections that the process can need.
 async fn maxima(db: &Db) -> Result<Vec<i64>, StoreError> {
-    let dialect = db.dialect();
-    let sql = format!(
-        "SELECT DISTINCT pool_id, max_connections FROM {} \
-         WHERE max_connections > 0 AND stopped_at IS NULL AND {} - {} < {HEARTBEAT_EXPIRY_MICROS}",
-        db.tables().process,
-        dialect.micros(&dialect.now(&Clock::Database)),
-        dialect.micros("heartbeat_at")
+    let now = db.micros_or_zero(db.dialect().now(&Clock::Database));
+    let heartbeat_at = db.micros_or_zero("heartbeat_at");
+    let sql = sql!(
+        "SELECT DISTINCT pool_id, max_connections FROM {db.tables().process} \
+         WHERE max_connections > 0 AND stopped_at IS NULL AND {now} - {heartbeat_at} < {HEARTBEAT_EXPIRY_MICROS}"
     );
-    db.fetch(READ, db.sql(&sql, vec![]), |row| row.get("max_connections"))
+    db.fetch(READ, db.statement(sql), |row| row.get("max_connections"))
         .await
 }

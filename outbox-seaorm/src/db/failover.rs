@@ -10,7 +10,11 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
 };
 
-use super::{Db, dialect::sql, error::refused};
+use super::{
+    Db,
+    dialect::{Fragment, sql},
+    error::refused,
+};
 
 const IDENTIFY: &str = "identify the database's server";
 
@@ -32,13 +36,13 @@ impl Db {
     }
 
     /// Returns an SQL condition that is true on the server `expected`, and fails on each other one.
-    pub(crate) fn is_on_server(&self, expected: Option<ServerMark>) -> String {
+    pub(crate) fn is_on_server(&self, expected: Option<ServerMark>) -> Fragment {
         match self.dialect().server_mark().zip(expected) {
             Some((mark, ServerMark(expected))) => self.dialect().or_fail(
-                &format!("{mark} = {expected}"),
+                &sql!("{mark} = {expected}"),
                 "the database has restarted or failed over",
             ),
-            None => "1 = 1".to_owned(),
+            None => sql!("1 = 1"),
         }
     }
 

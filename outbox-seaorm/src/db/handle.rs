@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{
     clock::{Clock, ManualClock, duration_micros, time_micros},
-    dialect::{self, Dialect, Fragment},
+    dialect::{Dialect, Fragment, SqlPiece, sql},
     error::{DatabaseError, cause, failed, is_untranslatable, overdue, refused},
     guard,
     pools::Pools,
@@ -68,18 +68,23 @@ impl Db {
     }
 
     /// Returns the SQL expression for the present time.
-    pub(crate) fn now(&self) -> String {
+    pub(crate) fn now(&self) -> Fragment {
         self.dialect.now(&self.clock)
     }
 
+    /// Returns the expression for the present time in microseconds since 1970.
+    pub(crate) fn now_micros(&self) -> Fragment {
+        self.micros_or_zero(self.now())
+    }
+
     /// Returns the expression for the start of the statement. Unlike [`now`](Self::now), it can limit an index scan.
-    pub(crate) fn statement_time(&self) -> String {
+    pub(crate) fn statement_time(&self) -> Fragment {
         self.dialect.statement_time(&self.clock)
     }
 
-    /// Returns the expression for the present time plus a delay. The delay is a `?` parameter, in microseconds.
-    pub(crate) fn later(&self) -> String {
-        self.dialect().add_micros(&self.now(), "?")
+    /// Returns the expression for the present time plus the SQL expression `micros`, in microseconds.
+    pub(crate) fn later(&self, micros: impl SqlPiece) -> Fragment {
+        self.dialect().add_micros(&self.now(), &sql!("{micros}"))
     }
 
     /// Returns the expression for the present time plus `delay`.
@@ -87,23 +92,18 @@ impl Db {
         self.shifted(&self.now(), duration_micros(delay))
     }
 
-    /// Returns the expression for the SQL expression `time` plus `micros` microseconds.
-    pub(crate) fn shifted(&self, time: &str, micros: i64) -> Fragment {
-        Fragment::around(&micros, |micros| self.dialect().add_micros(time, micros))
-    }
-
-    /// Returns the expression that turns a parameter into a time. The parameter gives microseconds since 1970.
-    pub(crate) fn time_parameter(&self) -> String {
-        self.time_of("?")
+    /// Returns the expression for `time` plus `micros` microseconds.
+    pub(crate) fn shifted(&self, time: &Fragment, micros: i64) -> Fragment {
+        self.dialect().add_micros(time, &sql!("${micros}"))
     }
 
     /// Returns the expression for the time that is `micros` microseconds after 1970.
     pub(crate) fn time_at(&self, micros: i64) -> Fragment {
-        Fragment::around(&micros, |micros| self.time_of(micros))
+        self.time_of(&sql!("${micros}"))
     }
 
     /// Converts the SQL expression `micros`, in microseconds since 1970, to a time.
-    pub(crate) fn time_of(&self, micros: &str) -> String {
+    pub(crate) fn time_of(&self, micros: &Fragment) -> Fragment {
         let epoch = Clock::Manual(ManualClock::new(SystemTime::UNIX_EPOCH));
         self.dialect()
             .add_micros(&self.dialect().now(&epoch), micros)
@@ -111,7 +111,7 @@ impl Db {
 
     /// Returns the expression for `time`. Its value is NULL for `None`.
     pub(crate) fn timestamp(&self, time: impl Into<Option<SystemTime>>) -> Fragment {
-        Fragment::around(&time.into().map(time_micros), |micros| self.time_of(micros))
+        self.time_of(&sql!("${time.into().map(time_micros)}"))
     }
 
     /// Returns the expression for the time `age` before the start of the statement. It can limit an index scan.
@@ -120,20 +120,18 @@ impl Db {
     }
 
     /// Returns the expression for `time` in microseconds since 1970. Its value is NULL if `time` is NULL.
-    pub(crate) fn micros(&self, time: &str) -> String {
-        format!(
-            "CASE WHEN {time} IS NOT NULL THEN {} END",
-            self.dialect().micros(time)
-        )
+    pub(crate) fn micros(&self, time: impl SqlPiece) -> Fragment {
+        sql!("CASE WHEN {time} IS NOT NULL THEN {self.micros_or_zero(&time)} END")
+    }
+
+    /// Works like [`micros`](Self::micros), but the value is 0 if `time` is NULL.
+    pub(crate) fn micros_or_zero(&self, time: impl SqlPiece) -> Fragment {
+        self.dialect().micros(&sql!("{time}"))
     }
 
     /// Returns the expression for the microseconds since `time`. Its value is NULL if `time` is NULL.
-    pub(crate) fn age(&self, time: &str) -> String {
-        format!(
-            "({} - {})",
-            self.dialect().micros(&self.now()),
-            self.micros(time)
-        )
+    pub(crate) fn age(&self, time: impl SqlPiece) -> Fragment {
+        sql!("({self.now_micros()} - {self.micros(time)})")
     }
 
     /// Returns the outbox table of `target`.
@@ -151,14 +149,9 @@ impl Db {
         })
     }
 
-    /// Builds a statement from SQL that all databases understand, with `?` for parameters.
-    pub(crate) fn sql(&self, sql: &str, values: Vec<Value>) -> Statement {
-        dialect::portable(self.dialect().backend(), sql, values)
-    }
-
     /// Builds a statement from SQL that all databases understand.
     pub(crate) fn statement(&self, fragment: Fragment) -> Statement {
-        self.sql(&fragment.sql, fragment.values)
+        fragment.into_statement(self.dialect().backend())
     }
 
     /// Runs a statement outside any transaction, on the system pool, and [`with_ascii_fallback`].
@@ -235,14 +228,14 @@ impl Db {
     pub(crate) async fn fetch_shared<T>(
         &self,
         operation: &'static str,
-        sql: &str,
+        sql: &Fragment,
         name: &str,
         after: Instant,
         read: impl FnMut(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<SharedRow<T>, StoreError> {
         let query = || {
             let db = self.clone();
-            let statement = self.sql(sql, vec![]);
+            let statement = self.statement(sql.clone());
             async move {
                 let rows = db.query(operation, statement).await?;
                 let names = read_all(&rows, |row| row.get::<String>("name"))

@@ -8,8 +8,8 @@ use super::{
 };
 
 /// Returns the clause that ends the scan of an index after [`Backlog::COUNT_LIMIT`] rows.
-pub(crate) fn count_limit(db: &Db) -> String {
-    db.dialect().scan_limit(&Backlog::COUNT_LIMIT.to_string())
+pub(crate) fn count_limit(db: &Db) -> Fragment {
+    db.dialect().scan_limit(&sql!("{Backlog::COUNT_LIMIT}"))
 }
 
 /// Returns `condition` in a form that no index can serve. The planner must then use the statement's other conditions.

@@ -16,6 +16,8 @@ pub(crate) mod failover;
 pub(crate) mod guard;
 mod handle;
 pub(crate) mod handler_transaction;
+pub(crate) mod header_facts;
+pub(crate) mod id_pages;
 pub(crate) mod index_scan;
 pub(crate) mod keyed_events;
 pub(crate) mod last_statements;

@@ -10,13 +10,9 @@ use super::{
 pub(crate) const PAGE_BYTES: usize = WireMessage::PAGE_BYTES;
 
 /// Returns the SQL expression for the size of a row's headers and payload.
-pub(crate) fn message_size(db: &Db) -> String {
+pub(crate) fn message_size(db: &Db) -> Fragment {
     let dialect = db.dialect();
-    format!(
-        "CAST(LENGTH(headers) + {} AS {})",
-        dialect.payload_size(),
-        dialect.bigint_type()
-    )
+    sql!("CAST(LENGTH(headers) + {dialect.payload_size()} AS {dialect.bigint_type()})")
 }
 
 /// Divides `items` into pages of at most `max_bytes`, and keeps their order.

@@ -11,6 +11,7 @@ use sea_orm::{ConnectionTrait, DatabaseConnection};
 use super::{
     Db,
     code::POOLER_ADVICE,
+    dialect::sql,
     error::{failed, refused},
 };
 
@@ -42,7 +43,9 @@ pub(crate) async fn check(
     if !pools.is_pooled() {
         return Ok(());
     }
-    let prepared = connection.query_all_raw(db.sql(MARKER, vec![])).await;
+    let prepared = connection
+        .query_all_raw(db.statement(sql!("{MARKER}")))
+        .await;
     prepared.map_err(|error| failed(operation, &error))?;
     let found = pools.monitor.query(TIMEOUT, &sql).await;
     if found.map_err(|error| failed(operation, &error))?.is_empty() {

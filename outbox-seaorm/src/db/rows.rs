@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use sea_orm::{DbErr, QueryResult, Value};
+use sea_orm::{DbErr, QueryResult};
 use uuid::Uuid;
 
 use super::clock::{moment, to_duration};
@@ -125,9 +125,4 @@ impl FromColumn for Duration {
     fn decode(row: &QueryResult, column: &str) -> Result<Option<Self>, DbErr> {
         Ok(i64::decode(row, column)?.map(to_duration))
     }
-}
-
-/// Converts a count to a parameter. The parameter is signed, because not every database has unsigned integers.
-pub(crate) fn signed(count: u64) -> Value {
-    i64::try_from(count).unwrap_or(i64::MAX).into()
 }

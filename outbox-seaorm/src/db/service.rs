@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use super::dialect::{Fragment, literal, sql};
+
 /// The service to which a `SeaOrm` value belongs. The scope prefixes the names of consumers with the service's name,
 /// and builds the SQL conditions that select the service's rows.
 ///
@@ -10,14 +12,10 @@ use std::sync::Arc;
 pub(crate) struct ServiceScope(Option<Arc<str>>);
 
 impl ServiceScope {
-    /// Creates the scope of the service `name`. The name is written into statements without escapes. To prevent SQL
-    /// injection, `~` replaces each character that is not valid in a service's name.
+    /// Creates the scope of the service `name`. The name is written into statements as a [literal](literal::name), so `~`
+    /// replaces each character that is not valid in a service's name.
     pub(crate) fn new(name: &str) -> Self {
-        let safe = |c: char| match c {
-            'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' => c,
-            _ => '~',
-        };
-        Self(Some(name.chars().map(safe).collect::<String>().into()))
+        Self(Some(literal::safe_name(name).into()))
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
@@ -25,9 +23,8 @@ impl ServiceScope {
     }
 
     /// Returns the service's name as an SQL literal, or `NULL` if there is no service.
-    pub(crate) fn literal(&self) -> String {
-        self.name()
-            .map_or_else(|| "NULL".to_owned(), |name| format!("'{name}'"))
+    pub(crate) fn literal(&self) -> Fragment {
+        self.name().map_or_else(|| sql!("NULL"), literal::name)
     }
 
     /// Returns the name that a consumer has in the tables, such as `shop.mails`.
@@ -47,14 +44,16 @@ impl ServiceScope {
     }
 
     /// Returns the condition that `column` has the name of this service.
-    pub(crate) fn owns(&self, column: &str) -> String {
-        self.name()
-            .map_or_else(|| "1 = 1".to_owned(), |name| format!("{column} = '{name}'"))
+    pub(crate) fn owns(&self, column: &'static str) -> Fragment {
+        self.name().map_or_else(
+            || sql!("1 = 1"),
+            |name| sql!("{column} = {literal::name(name)}"),
+        )
     }
 
     /// Returns the condition that a row belongs to this service or to none. An event that was inserted by SQL has no
     /// service, and neither has the pause of a relay.
-    pub(crate) fn sees(&self, column: &str) -> String {
-        format!("({} OR {column} IS NULL)", self.owns(column))
+    pub(crate) fn sees(&self, column: &'static str) -> Fragment {
+        sql!("({self.owns(column)} OR {column} IS NULL)")
     }
 }

@@ -22,21 +22,25 @@ pub(crate) fn column(
     let items = Items::Ids(tenants.map(Option::unwrap_or_default).collect());
     let nil = literal::id(backend, Uuid::nil());
     Some(Column::around(name, items, |tenant| {
-        format!("NULLIF({tenant}, {nil})")
+        sql!("NULLIF({tenant}, {nil})")
     }))
 }
 
 /// Returns `AND` with the condition that a row belongs to no other tenant. The text is empty without a tenant.
-pub(crate) fn and_fits(column: &str, tenant: Option<Uuid>) -> Fragment {
+pub(crate) fn and_fits(column: &'static str, tenant: Option<Uuid>) -> Fragment {
     let condition = tenant.map(|tenant| sql!(" AND COALESCE({column}, ${tenant}) = ${tenant}"));
     condition.unwrap_or_else(|| sql!(""))
 }
 
 /// Works like [`and_fits`], without parameters.
-pub(crate) fn and_fits_literal(backend: DbBackend, column: &str, tenant: Option<Uuid>) -> String {
+pub(crate) fn and_fits_literal(
+    backend: DbBackend,
+    column: &'static str,
+    tenant: Option<Uuid>,
+) -> Fragment {
     let tenant = tenant.map(|tenant| literal::id(backend, tenant));
     tenant
-        .map(|tenant| format!(" AND COALESCE({column}, {tenant}) = {tenant}"))
+        .map(|tenant| sql!(" AND COALESCE({column}, {tenant}) = {tenant}"))
         .unwrap_or_default()
 }
 

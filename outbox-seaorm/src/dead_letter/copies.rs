@@ -10,7 +10,11 @@ use outbox_core::{
 };
 
 use super::read;
-use crate::{SeaOrm, db::dialect::sql, queue::broker_error};
+use crate::{
+    SeaOrm,
+    db::dialect::{Fragment, sql},
+    queue::broker_error,
+};
 
 const UPDATE: &str = "update the copies of dead letters";
 const PAGE: usize = 100;
@@ -19,11 +23,8 @@ const PAGE: usize = 100;
 const IS_WANTED: &str = "CASE WHEN state = 'dead' OR paced_by > 0 THEN 1 ELSE 0 END";
 
 /// Returns the SQL assignment that marks a row's copy as outdated.
-pub(super) fn outdate(store: &SeaOrm) -> String {
-    format!(
-        "copy_outdated_at = CASE WHEN has_copy = 1 THEN {} END",
-        store.now()
-    )
+pub(super) fn outdate(store: &SeaOrm) -> Fragment {
+    sql!("copy_outdated_at = CASE WHEN has_copy = 1 THEN {store.now()} END")
 }
 
 /// Updates all outdated copies of this service in the DLQ, one page of letters at a time.
@@ -115,7 +116,7 @@ struct CopyTarget {
 async fn load(
     store: &SeaOrm,
     number: u64,
-    condition: &str,
+    condition: &'static str,
 ) -> Result<Option<CopyTarget>, BrokerError> {
     let select = sql!(
         "SELECT {read::columns(store)}, {IS_WANTED} AS is_wanted FROM {store.tables().dead_letter} \

@@ -63,7 +63,8 @@ pub(crate) async fn retry_delay(
     id: Uuid,
 ) -> Result<Option<Duration>, StoreError> {
     let now = store.now();
-    let [due, present] = ["next_attempt_at", &now].map(|time| store.dialect().micros(time));
+    let due = store.micros_or_zero("next_attempt_at");
+    let present = store.micros_or_zero(&now);
     let select = sql!(
         "SELECT {due} - {present} AS delay FROM {store.tables().attempt} WHERE message_id = ${id} \
          AND consumer = ${store.service.qualify(consumer)} AND next_attempt_at > {now} AND request IS NULL"

@@ -31,13 +31,12 @@ const SEARCHED_FOR_KEY: u64 = 100_000;
 const SEARCHED_FOR_EFFECTS: u64 = 10_000;
 
 /// Returns the columns that [`letter`] reads.
-pub(crate) fn columns(store: &SeaOrm) -> String {
-    format!(
-        "{}, number, consumer, reason, error, first_error, attempts, deliveries, replays, \
-         {} AS first_failed, {} AS died",
-        message::columns(store),
-        store.micros("first_failed_at"),
-        store.micros("dead_at")
+pub(crate) fn columns(store: &SeaOrm) -> Fragment {
+    let first_failed_at = store.micros("first_failed_at");
+    let dead_at = store.micros("dead_at");
+    sql!(
+        "{message::columns(store)}, number, consumer, reason, error, first_error, attempts, deliveries, replays, \
+         {first_failed_at} AS first_failed, {dead_at} AS died"
     )
 }
 
@@ -67,7 +66,7 @@ pub(crate) fn letter(store: &SeaOrm, row: SqlRow<'_>) -> Result<(u64, DeadLetter
 }
 
 /// Returns the SQL after `FROM` for the service's letters in `state` that meet `condition`.
-fn own_letters(store: &SeaOrm, state: &str, condition: &Fragment) -> Fragment {
+fn own_letters(store: &SeaOrm, state: &'static str, condition: &Fragment) -> Fragment {
     let is_own = store.service.owns("service");
     sql!("{store.tables().dead_letter} WHERE {is_own} AND state = '{state}' AND {condition}")
 }
@@ -76,7 +75,7 @@ fn own_letters(store: &SeaOrm, state: &str, condition: &Fragment) -> Fragment {
 /// `ORDER BY`.
 async fn select(
     store: &SeaOrm,
-    state: &str,
+    state: &'static str,
     condition: Fragment,
     most: usize,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
@@ -93,7 +92,7 @@ async fn select_heads(
     store: &SeaOrm,
     letters: Fragment,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
-    let columns = message::without_payload(&columns(store));
+    let columns = message::without_payload(columns(store));
     let select = sql!("SELECT {columns} FROM {letters} LIMIT {MAX_FOUND}");
     store
         .fetch(LIST, store.statement(select), |row| letter(store, row))
@@ -131,7 +130,7 @@ pub(crate) async fn list_replaying(
 }
 
 /// Returns the condition for the service's letters in `state`, for a query that another index should serve.
-pub(crate) fn is_own_unindexed(store: &SeaOrm, state: &str) -> Fragment {
+pub(crate) fn is_own_unindexed(store: &SeaOrm, state: &'static str) -> Fragment {
     let is_own = store.service.owns("service");
     unindexed(&sql!("{is_own} AND state = '{state}'"))
 }
@@ -139,7 +138,7 @@ pub(crate) fn is_own_unindexed(store: &SeaOrm, state: &str) -> Fragment {
 /// Finds the letters of the message `id` that are in `state`, the latest first. Their payloads are left out.
 pub(crate) async fn heads_of_message(
     store: &SeaOrm,
-    state: &str,
+    state: &'static str,
     id: Uuid,
 ) -> Result<Vec<(u64, DeadLetter)>, StoreError> {
     // With `ORDER BY number`, the planner could read the whole primary key.
@@ -155,7 +154,7 @@ pub(crate) async fn heads_of_message(
 /// that do not match.
 pub(crate) async fn search(
     store: &SeaOrm,
-    state: &str,
+    state: &'static str,
     wanted: &MessageQuery,
 ) -> Result<SearchResult<(u64, DeadLetter)>, StoreError> {
     let mut result = SearchResult::default();
@@ -185,7 +184,7 @@ pub(crate) async fn search(
 /// Returns the highest number of a letter in `state` that is not among the latest `count`.
 async fn number_before_latest(
     store: &SeaOrm,
-    state: &str,
+    state: &'static str,
     count: u64,
 ) -> Result<Option<u64>, StoreError> {
     let is_own = store.service.owns("service");

@@ -61,7 +61,7 @@ impl<'a> LockedLetter<'a> {
         store: &'a SeaOrm,
         consumer: &str,
         number: u64,
-        condition: &str,
+        condition: &Fragment,
         inbox: Vec<Statement>,
     ) -> Result<Option<Self>, StoreError> {
         let queue = Queue::named(store, store.service.qualify(consumer));
@@ -187,7 +187,7 @@ pub(crate) async fn delete_twin(
         store,
         consumer,
         number,
-        "state IN ('dead', 'replaying')",
+        &sql!("state IN ('dead', 'replaying')"),
         vec![],
     )
     .await?
@@ -208,8 +208,14 @@ pub(crate) async fn discard(
 ) -> Result<bool, StoreError> {
     let mut changes = sql!("state = 'discarded', entry = ${entry}, discarded_at = {store.now()}");
     let inbox = suppress(store, letter).await?;
-    let Some(locked) =
-        LockedLetter::begin(store, &letter.consumer, number, "state = 'dead'", inbox).await?
+    let Some(locked) = LockedLetter::begin(
+        store,
+        &letter.consumer,
+        number,
+        &sql!("state = 'dead'"),
+        inbox,
+    )
+    .await?
     else {
         return Ok(false);
     };
@@ -231,16 +237,12 @@ pub(crate) async fn restore(
     letter: &DeadLetter,
     changes: Fragment,
 ) -> Result<bool, StoreError> {
-    let recorded = subscriptions::read(store).await?;
-    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
+    let inbox = inbox_of(store, letter).await?;
     let undo = key(letter)
         .into_iter()
-        .flat_map(|key| discard::undo(store, inbox, key))
+        .flat_map(|key| discard::undo(store, &inbox, key))
         .collect();
-    match LockedLetter::begin(store, &letter.consumer, number, "state = 'discarded'", undo).await? {
-        Some(locked) => locked.update(changes).await,
-        None => Ok(false),
-    }
+    update_discarded(store, number, letter, undo, changes).await
 }
 
 /// Works like [`restore`] for a cancelled message that continues. The broker or the queue can still have its original. So the marks
@@ -251,8 +253,7 @@ pub(crate) async fn resume(
     letter: &DeadLetter,
     changes: Fragment,
 ) -> Result<bool, StoreError> {
-    let recorded = subscriptions::read(store).await?;
-    let inbox = recorded.inbox(&letter.consumer, &letter.message.subject);
+    let inbox = &inbox_of(store, letter).await?;
     let Some(cancelled) = key(letter) else {
         return Ok(false);
     };
@@ -266,20 +267,37 @@ pub(crate) async fn resume(
         cancellation::record_restore(store, inbox, restored),
         checkpoint::hand_over(store, inbox, cancelled, restored),
     ];
+    let changes = sql!("{changes}, headers = ${lines(&headers)}");
+    update_discarded(store, number, letter, follow, changes).await
+}
+
+/// Returns the name of the inbox that has the row of the letter's message.
+async fn inbox_of(store: &SeaOrm, letter: &DeadLetter) -> Result<String, StoreError> {
+    let recorded = subscriptions::read(store).await?;
+    Ok(recorded
+        .inbox(&letter.consumer, &letter.message.subject)
+        .to_owned())
+}
+
+/// Applies `changes` to a discarded letter, in one transaction with the statements `inbox`. Returns `false` if the letter is
+/// missing or not discarded.
+async fn update_discarded(
+    store: &SeaOrm,
+    number: u64,
+    letter: &DeadLetter,
+    inbox: Vec<Statement>,
+    changes: Fragment,
+) -> Result<bool, StoreError> {
     match LockedLetter::begin(
         store,
         &letter.consumer,
         number,
-        "state = 'discarded'",
-        follow,
+        &sql!("state = 'discarded'"),
+        inbox,
     )
     .await?
     {
-        Some(locked) => {
-            locked
-                .update(sql!("{changes}, headers = ${lines(&headers)}"))
-                .await
-        }
+        Some(locked) => locked.update(changes).await,
         None => Ok(false),
     }
 }
@@ -292,10 +310,10 @@ pub(crate) async fn erase(
     letter: &DeadLetter,
     failure: Option<CancelledRequest>,
 ) -> Result<bool, StoreError> {
-    let condition = "state IN ('dead', 'discarded')";
+    let condition = sql!("state IN ('dead', 'discarded')");
     let inbox = suppress(store, letter).await?;
     let Some(locked) =
-        LockedLetter::begin(store, &letter.consumer, number, condition, inbox).await?
+        LockedLetter::begin(store, &letter.consumer, number, &condition, inbox).await?
     else {
         return Ok(false);
     };
@@ -323,8 +341,8 @@ pub(crate) async fn release(
     let update = sql!(
         "UPDATE {store.tables().dead_letter} SET blocking_seq = NULL WHERE number = ${number}"
     );
-    let condition = "state = 'dead' AND blocking_seq IS NOT NULL";
-    match LockedLetter::begin(store, consumer, number, condition, vec![]).await? {
+    let condition = sql!("state = 'dead' AND blocking_seq IS NOT NULL");
+    match LockedLetter::begin(store, consumer, number, &condition, vec![]).await? {
         Some(locked) => locked.commit(update).await,
         None => Ok(false),
     }
@@ -344,7 +362,7 @@ pub(crate) fn handled(queue: &Queue, replay: Replayed) -> BoxFuture<'_, Result<(
         let store = &queue.store;
         let consumer = store.service.unqualify(&queue.name).unwrap_or(&queue.name);
         keep_failures(store, &[replay]).await;
-        let condition = format!("paced_by = 0 AND replays = {}", replay.count);
+        let condition = sql!("paced_by = 0 AND replays = {replay.count}");
         if let Some(locked) =
             LockedLetter::begin(store, consumer, replay.number, &condition, vec![]).await?
         {
@@ -363,7 +381,7 @@ pub(crate) fn edit(
     entry: i64,
 ) -> [Statement; 2] {
     let table = &store.tables().dead_letter;
-    let kept = format!(
+    let kept = sql!(
         "service, consumer, {CONTENT}, origin_stream, origin_seq, reason, error, attempts, deliveries, dead_at, replays"
     );
     let keep = sql!(

@@ -9,6 +9,7 @@ use crate::{
     db::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
+        id_pages::{LastPage, MAX_IDS, delete_in_pages},
     },
     outbox::{held, timer_names},
 };
@@ -19,7 +20,6 @@ use crate::{
 pub const RESTORABLE_FOR: Duration = Duration::from_hours(7 * 24);
 
 const PRUNE: &str = "delete discarded messages";
-const PAGE: usize = 512;
 
 /// Deletes the service's discarded rows that are older than [`RESTORABLE_FOR`].
 pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
@@ -29,13 +29,13 @@ pub(crate) async fn prune(store: &SeaOrm) -> Result<(), StoreError> {
         "FROM {tables.dead_letter} WHERE {is_own} AND state IN ('discarded', 'superseded', 'deleted') \
          AND discarded_at < {expired_before(store)}"
     );
-    delete_in_pages(store, "number", &expired_letters).await?;
+    delete_expired(store, "number", &expired_letters).await?;
     let expired_events = sql!(
         "FROM {tables.held} WHERE {held::own(store)} AND reason IN ('discarded', 'superseded') \
          AND due_at < {expired_before(store)}"
     );
     delete_names(store, &expired_events).await?;
-    delete_in_pages(store, "id", &expired_events).await
+    delete_expired(store, "id", &expired_events).await
 }
 
 /// Deletes the names that still lead to the cancelled timers among `expired`.
@@ -58,30 +58,24 @@ async fn delete_names(store: &SeaOrm, expired: &Fragment) -> Result<(), StoreErr
 }
 
 /// Deletes the rows that the clause `FROM .. WHERE ..` selects. `id` is the primary key of their table.
-async fn delete_in_pages(
+async fn delete_expired(
     store: &SeaOrm,
     id: &'static str,
     expired: &Fragment,
 ) -> Result<(), StoreError> {
-    let select = store.statement(sql!("SELECT {id} {expired} LIMIT {PAGE}"));
-    loop {
-        let page: Vec<i64> = store
-            .fetch(PRUNE, select.clone(), |row| row.get(id))
-            .await?;
-        if page.is_empty() {
-            return Ok(());
-        }
-        let ids = Fragment::list(padded(&page));
-        // The deletion repeats the condition, because an operator can have restored a row meanwhile.
-        let delete = sql!("DELETE {expired} AND {id} IN ({ids})");
-        store.execute(PRUNE, store.statement(delete)).await?;
-    }
+    let select = |_| sql!("SELECT {id} AS id {expired} LIMIT {MAX_IDS}");
+    // The deletion repeats the condition, because an operator can have restored a row meanwhile.
+    let delete =
+        |_, ids: &[i64]| sql!("DELETE {expired} AND {id} IN ({Fragment::list(padded(ids))})");
+    delete_in_pages(store, PRUNE, LastPage::Empty, select, delete)
+        .await
+        .map(drop)
 }
 
 /// Returns the SQL expression for the time before which a discarded message has expired.
-pub(crate) fn expired_before(store: &SeaOrm) -> String {
+pub(crate) fn expired_before(store: &SeaOrm) -> Fragment {
     store.dialect().add_micros(
         &store.statement_time(),
-        &format!("(-{})", duration_micros(RESTORABLE_FOR)),
+        &sql!("(-{duration_micros(RESTORABLE_FOR)})"),
     )
 }

@@ -35,7 +35,7 @@ pub(crate) async fn unexpected(
     let reasons = DeadReason::ALL
         .into_iter()
         .filter(|reason| !reason.can_be_tolerated());
-    let reasons = Vec::from_iter(reasons.map(|reason| format!("'{reason}'"))).join(", ");
+    let reasons = Fragment::join(reasons.map(|reason| sql!("'{reason}'")), ", ");
     let is_of_tolerant = sql!("state = 'dead' AND consumer IN ({Fragment::list(&tolerant)})");
     let mut parts = vec![sql!(
         "{table}{by_reason} WHERE reason IN ({reasons}) AND {unindexed(&is_of_tolerant)}"

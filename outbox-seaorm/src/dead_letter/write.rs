@@ -18,6 +18,7 @@ use crate::{
         clock::time_micros,
         dialect::{Fragment, sql},
         error::refused,
+        header_facts::HeaderFact,
         packet::{self, PacketLimit},
         rows::SqlRow,
         system_transaction::SystemTransaction,
@@ -74,7 +75,7 @@ pub(crate) async fn store(
         request,
     };
     if let Some(number) = replayed {
-        let is_same_replay = format!("paced_by = 0 AND replays = {}", letter.replays);
+        let is_same_replay = sql!("paced_by = 0 AND replays = {letter.replays}");
         row.overwrite(number, &is_same_replay).await?;
         return Ok(number);
     }
@@ -105,16 +106,15 @@ pub(crate) async fn store(
         // brought the handler back and that handler has now failed.
         let removed = DeadReason::HandlerRemoved;
         let excluded = DeadReason::SubjectExcluded;
-        let is_outdated = format!(
-            "(state = 'deleted' OR state = 'dead' AND reason IN ('{removed}', '{excluded}'))"
-        );
+        let is_outdated =
+            sql!("(state = 'deleted' OR state = 'dead' AND reason IN ('{removed}', '{excluded}'))");
         let number = row.find_number(fingerprint).await?;
         // A queue finds the letter of its blocking message by the origin.
         row.columns.extend(origin_columns(store, &letter.origin));
         row.overwrite(number, &is_outdated).await?;
         // Or the letter is that of an equal message, which was cancelled before this one was published.
         if let Some(cancellation) = key.and_then(|key| key.after_cancellation()) {
-            let is_cancelled = format!("headers NOT LIKE '%{cancellation}%'");
+            let is_cancelled = HeaderFact::DoesNotFollow(cancellation).condition();
             row.overwrite(number, &is_cancelled).await?;
         }
     }
@@ -160,8 +160,10 @@ pub(crate) fn insert_discarded(
 
 /// Returns the INSERT of `rows`, which all have the same columns.
 fn insert_rows(store: &SeaOrm, rows: &[Vec<LetterColumn>]) -> Statement {
-    let names =
-        Vec::from_iter(rows.first().into_iter().flatten().map(|column| column.name)).join(", ");
+    let names = Fragment::join(
+        rows.first().into_iter().flatten().map(|column| column.name),
+        ", ",
+    );
     let values = rows.iter().map(|row| {
         let values = Fragment::join(row.iter().map(|column| column.value.clone()), ", ");
         sql!("({values})")
@@ -212,7 +214,7 @@ impl LetterRow<'_> {
     }
 
     /// Writes this failure into the existing letter `number` and makes that letter dead, if it meets `condition`.
-    async fn overwrite(&self, number: u64, condition: &str) -> Result<(), StoreError> {
+    async fn overwrite(&self, number: u64, condition: &Fragment) -> Result<(), StoreError> {
         let store = self.store;
         let table = &store.tables().dead_letter;
         let mut changes: Vec<_> = self
@@ -248,7 +250,7 @@ impl LetterRow<'_> {
     async fn find<T: Send>(
         &self,
         fingerprint: Uuid,
-        column: &str,
+        column: &'static str,
         read: fn(SqlRow<'_>) -> Result<T, DbErr>,
     ) -> Result<T, StoreError> {
         let store = self.store;

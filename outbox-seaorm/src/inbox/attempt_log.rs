@@ -244,9 +244,7 @@ fn record_open(store: &SeaOrm, consumer: &str, id: Uuid, attempt: &OpenAttempt) 
     // has waited for this row's lock has read the clock before the wait. For that statement the stored time would be in
     // the future, so it would refuse its own attempt.
     let exclusive_for = Some(attempt.exclusive_for).filter(|time| !time.is_zero());
-    let exclusive_until = Fragment::around(&exclusive_for.map(duration_micros), |micros| {
-        store.dialect().add_micros(&now, micros)
-    });
+    let exclusive_until = store.later(sql!("${exclusive_for.map(duration_micros)}"));
     let update = sql!(
         "UPDATE {table} SET open_starts = CASE WHEN last_start = ${own} THEN open_starts ELSE open_starts + 1 END, \
          isolated_starts = CASE WHEN last_start = ${own} THEN isolated_starts ELSE isolated_starts + ${isolated} END, \
@@ -335,8 +333,9 @@ fn record_end(store: &SeaOrm, consumer: &str, id: Uuid, end: &AttemptEnd) -> Ups
     let own = end.attempt_id;
     let error = clip(end.error.as_deref());
     let is_first_wait = end.charge == Charge::Wait(1);
-    let waiting_since = if is_first_wait { &now } else { "NULL" };
-    let failed_at = if end.error.is_some() { &now } else { "NULL" };
+    let null = sql!("NULL");
+    let waiting_since = if is_first_wait { &now } else { &null };
+    let failed_at = if end.error.is_some() { &now } else { &null };
     // A NULL parameter or expression leaves its column as it is.
     let update = sql!(
         "UPDATE {table} SET attempts = attempts + ${attempts}, waits = COALESCE(${waits}, waits), \

@@ -7,12 +7,15 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::{checkpoint, coalesce::CoalescedStep, discard, read_beside::read_beside};
+use super::{
+    checkpoint, coalesce::CoalescedStep, discard, outcome::InboxOutcome, read_beside::read_beside,
+};
 use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, Query, padded, sql},
         handler_transaction::ResetOnDrop,
+        id_pages::MAX_IDS,
         system_transaction::SystemTransaction,
     },
     outbox::{cancellation, insert::insert},
@@ -21,8 +24,6 @@ use crate::{
 
 const FIND: &str = "look for cancellations";
 const RECORD: &str = "record a cancelled message";
-/// The most ids in one query.
-const PAGE: usize = 512;
 
 /// A handler's transaction with its inbox rows, before the handler's call.
 pub(super) struct RecordedTransaction<'a> {
@@ -78,7 +79,7 @@ pub(super) async fn marked(
     messages: &[MessageKey],
 ) -> Result<Vec<MessageKey>, StoreError> {
     let mut marked = Vec::new();
-    for page in messages.chunks(PAGE) {
+    for page in messages.chunks(MAX_IDS) {
         let ids = Fragment::list(padded(page).map(MessageKey::id));
         let select = sql!(
             "SELECT message_id, attempt_id, job_tenant FROM {cancellation::marks(store, consumer, &ids)}"
@@ -108,7 +109,7 @@ pub(super) async fn record(
 ) -> Result<bool, StoreError> {
     let tx = SystemTransaction::begin(store, RECORD).await?;
     let mut written = 0;
-    for statement in discard::with_reason(store, consumer, message, discard::CANCELLED) {
+    for statement in discard::with_outcome(store, consumer, message, InboxOutcome::Cancelled) {
         written += tx.execute(statement).await?;
     }
     if written == 0 {

@@ -195,7 +195,7 @@ pub(super) async fn write(
     {
         limit_idle_time(tx).await?;
         // MariaDB has no other way to notice that the transaction has ended.
-        let one = store.dialect().fail_outside_transaction("1");
+        let one = store.dialect().fail_outside_transaction(&sql!("1"));
         let update = sql!(
             "UPDATE {store.tables().job} SET progress = ${value}, saves = saves + {one}, changed_at = {store.now()}, \
              progress_number = CASE WHEN progress_number > ${number} THEN progress_number ELSE ${number} END \

@@ -236,7 +236,7 @@ fn open_attempt_columns(store: &SeaOrm, starts: Vec<Uuid>, exclusive_for: Durati
     vec![
         Column::new("last_start", Items::Ids(starts)),
         Column::around("exclusive_until", Items::Numbers(durations), |micros| {
-            store.dialect().add_micros(&store.now(), micros)
+            store.later(micros)
         }),
         Column::constant("changed_at", store.now()),
         Column::constant("open_starts", "1"),

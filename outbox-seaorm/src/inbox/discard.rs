@@ -1,28 +1,24 @@
 //! Writes the inbox rows of discarded and cancelled messages, so that a later copy counts as a duplicate.
 
-use std::fmt::Display;
-
 use outbox_core::store::MessageKey;
 use sea_orm::Statement;
 
+use super::outcome::InboxOutcome;
 use crate::{
     db::{
         Db,
-        dialect::{Column, Items, sql},
+        dialect::{Column, Fragment, Items, sql},
         tenant,
     },
     outbox::cancellation,
 };
 
-/// The value of the column `discarded` for a message that an operator has discarded.
-pub(crate) const DISCARDED: i32 = 1;
-/// The value of the column `discarded` for a cancelled message.
-pub(crate) const CANCELLED: i32 = 3;
-
 /// Returns the condition for the row of a message that has ended without an effect. A message that follows a cancellation of
 /// its id takes such a row over, and so does another tenant's message.
-pub(crate) fn can_yield() -> String {
-    format!("(discarded = {CANCELLED} OR discarded = {DISCARDED} AND unfinished = 0)")
+pub(crate) fn can_yield() -> Fragment {
+    sql!(
+        "(discarded = {InboxOutcome::Cancelled} OR discarded = {InboxOutcome::Discarded} AND unfinished = 0)"
+    )
 }
 
 /// Returns the statements that record a message as discarded. They must run in their order:
@@ -31,15 +27,15 @@ pub(crate) fn can_yield() -> String {
 /// 2. The second inserts a row under the message's id, unless that id is taken.
 /// 3. If another message has taken the id, the third inserts a row under [`MessageKey::id_in_source`].
 pub(crate) fn statements(store: &Db, consumer: &str, message: MessageKey) -> [Statement; 3] {
-    with_reason(store, consumer, message, DISCARDED)
+    with_outcome(store, consumer, message, InboxOutcome::Discarded)
 }
 
-/// Works like [`statements`], with `reason` as the value of the column `discarded`.
-pub(super) fn with_reason(
+/// Works like [`statements`], with this `outcome`.
+pub(super) fn with_outcome(
     store: &Db,
     consumer: &str,
     message: MessageKey,
-    reason: i32,
+    outcome: InboxOutcome,
 ) -> [Statement; 3] {
     let inbox = &store.tables().inbox;
     let now = store.now();
@@ -49,17 +45,19 @@ pub(super) fn with_reason(
     let and_own = tenant::and_fits("inbox_tenant", message.tenant());
     // The row can be that of the cancelled message which this one follows.
     let or_followed = match message.after_cancellation() {
-        Some(_) if reason == DISCARDED => format!(" OR discarded = {CANCELLED}"),
-        _ => String::new(),
+        Some(_) if outcome == InboxOutcome::Discarded => {
+            sql!(" OR discarded = {InboxOutcome::Cancelled}")
+        }
+        _ => Fragment::default(),
     };
     let mark_unfinished = sql!(
-        "UPDATE {inbox} SET discarded = {reason} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
+        "UPDATE {inbox} SET discarded = {outcome} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
          AND consumer = ${consumer} AND fingerprint = ${fingerprint}{and_own} AND (unfinished = 1{or_followed})"
     );
     let [by_id, by_source] = [message.id(), message.id_in_source()].map(|id| {
         sql!(
             "INSERT INTO {inbox} (message_id, consumer, fingerprint, inbox_tenant, discarded, processed_at) \
-             SELECT ${id}, ${consumer}, ${fingerprint}, ${message.tenant()}, {reason}, {now}{dual} WHERE NOT EXISTS (\
+             SELECT ${id}, ${consumer}, ${fingerprint}, ${message.tenant()}, {outcome}, {now}{dual} WHERE NOT EXISTS (\
                SELECT 1 FROM {inbox} WHERE message_id IN (${message.id()}, ${id}) AND consumer = ${consumer} \
                AND (message_id = ${id} OR fingerprint = ${fingerprint}{and_own})\
              )"
@@ -68,12 +66,12 @@ pub(super) fn with_reason(
     [mark_unfinished, by_id, by_source].map(|change| store.statement(change))
 }
 
-/// Returns plain INSERTs of one row per message, with `reason` as the value of the column `discarded`.
+/// Returns plain INSERTs of one row per message, with this `outcome`.
 pub(crate) fn insert_all(
     store: &Db,
     consumer: &str,
     mut messages: &[MessageKey],
-    reason: impl Display,
+    outcome: InboxOutcome,
 ) -> Vec<Statement> {
     let mut statements = Vec::new();
     while !messages.is_empty() {
@@ -85,7 +83,7 @@ pub(crate) fn insert_all(
             Column::new("message_id", Items::Ids(ids.collect())),
             Column::new("fingerprint", Items::Ids(fingerprints.collect())),
             Column::new("consumer", Items::Texts(consumers)),
-            Column::constant("discarded", reason.to_string()),
+            Column::constant("discarded", outcome),
             Column::constant("processed_at", store.now()),
         ];
         columns.extend(tenant::column(
@@ -112,11 +110,12 @@ pub(crate) fn undo(store: &Db, consumer: &str, message: MessageKey) -> [Statemen
     let and_own = tenant::and_fits("inbox_tenant", message.tenant());
     let own = sql!(
         "message_id IN (${message.id()}, ${message.id_in_source()}) AND consumer = ${store.service.qualify(consumer)} \
-         AND fingerprint = ${message.fingerprint()}{and_own} AND discarded IN ({DISCARDED}, {CANCELLED})"
+         AND fingerprint = ${message.fingerprint()}{and_own} AND discarded IN ({InboxOutcome::Discarded}, \
+         {InboxOutcome::Cancelled})"
     );
     [
         store.statement(sql!(
-            "UPDATE {inbox} SET discarded = 0 WHERE {own} AND unfinished = 1"
+            "UPDATE {inbox} SET discarded = {InboxOutcome::Handled} WHERE {own} AND unfinished = 1"
         )),
         store.statement(sql!("DELETE FROM {inbox} WHERE {own}")),
         cancellation::unmark(store, consumer, &[message.id()], message.tenant()),

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Column, literal},
+        dialect::{Column, Fragment, literal, sql},
         guard::RELEASE,
     },
 };
@@ -31,8 +31,8 @@ pub(crate) fn is_prevented(store: &SeaOrm) -> bool {
 /// Returns the column `unfinished` for a row that is finished at once. Its INSERT fails on another [server](crate::db::failover).
 pub(super) fn finished_on(store: &SeaOrm, server: Option<ServerMark>) -> Column {
     let value = match server {
-        Some(_) => format!("CASE WHEN {} THEN 0 END", store.is_on_server(server)),
-        None => "0".to_owned(),
+        Some(_) => sql!("CASE WHEN {store.is_on_server(server)} THEN 0 END"),
+        None => sql!("0"),
     };
     Column::constant("unfinished", value)
 }
@@ -51,10 +51,8 @@ pub(crate) fn after_begin(store: &SeaOrm, writer: &InboxWriter) -> String {
         .idle_limit()
         .and_then(|idle| dialect.limit_idle(idle, session_limit));
     let check_server = writer.server().map(|server| {
-        format!(
-            "SELECT 1 FROM (SELECT 1) AS one WHERE NOT ({})",
-            store.is_on_server(Some(server))
-        )
+        sql!("SELECT 1 FROM (SELECT 1) AS one WHERE NOT ({store.is_on_server(Some(server))})")
+            .into_text()
     });
     let mut statements = Vec::new();
     statements.extend(check_server.as_deref());
@@ -87,12 +85,12 @@ pub(crate) fn finish_rows(store: &SeaOrm, writer: &InboxWriter) -> String {
     let inbox = &store.tables().inbox;
     let hint = store.dialect().finish_rows_hint();
     let update = |ids: &[Uuid]| {
-        let ids: Vec<_> = ids.iter().map(|id| literal::id(backend, *id)).collect();
-        format!(
-            "; UPDATE {inbox}{hint} SET unfinished = 0 WHERE message_id IN ({}) AND consumer = {}",
-            ids.join(", "),
-            literal::text(backend, &store.service.qualify(writer.consumer()))
-        )
+        let ids = Fragment::join(ids.iter().map(|id| literal::id(backend, *id)), ", ");
+        let consumer = literal::text(backend, &store.service.qualify(writer.consumer()));
+        let update = sql!(
+            "; UPDATE {inbox}{hint} SET unfinished = 0 WHERE message_id IN ({ids}) AND consumer = {consumer}"
+        );
+        update.into_text()
     };
     writer
         .take_unfinished()

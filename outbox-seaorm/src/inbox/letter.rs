@@ -1,12 +1,13 @@
 //! Looks for the dead letter of a message, before a copy of that message reaches a handler.
 
-use outbox_core::{error::StoreError, internal::ANSWERS, store::MessageKey, wire::ANNOUNCEMENT};
+use outbox_core::{error::StoreError, store::MessageKey, wire::ANNOUNCEMENT};
 
 use super::read_beside::read_beside;
 use crate::{
     SeaOrm,
     db::{
         dialect::{Query, sql},
+        header_facts::HeaderFact,
         index_scan::unindexed,
         tenant,
     },
@@ -24,7 +25,7 @@ pub(super) async fn is_announced(
 ) -> Result<bool, StoreError> {
     // Only one handler of a service answers a request, so a letter in another consumer is from before a move.
     let of_service = store.service.owns("service");
-    let answers = format!("%{ANSWERS}: true%");
+    let is_answered = HeaderFact::IsAnswered.condition();
     let is_own = unindexed(&sql!(
         "{of_service} AND fingerprint IN (${message.fingerprint()}, ${message.of_own_tenant().fingerprint()})"
     ));
@@ -32,7 +33,7 @@ pub(super) async fn is_announced(
     let id = message.published_id();
     let select = sql!(
         "SELECT headers FROM {store.tables().dead_letter} WHERE message_id BETWEEN ${id} AND ${id} AND {is_own} \
-         AND (consumer = ${store.service.qualify(consumer)} OR headers LIKE ${answers}) ORDER BY message_id"
+         AND (consumer = ${store.service.qualify(consumer)} OR {is_answered}) ORDER BY message_id"
     );
     let headers = read_beside(store, tx, LOOK_UP, select, |row| {
         row.get::<String>("headers")

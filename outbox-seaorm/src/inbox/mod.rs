@@ -11,6 +11,7 @@ pub(crate) mod failures;
 mod handler_commit;
 mod letter;
 mod look_up;
+pub(crate) mod outcome;
 pub(crate) mod prune;
 pub(crate) mod read_beside;
 mod record;

@@ -8,11 +8,12 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::checkpoint::CHECKPOINT;
+use super::{checkpoint::CHECKPOINT, outcome::InboxOutcome};
 use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, InboxKey, padded, sql},
+        id_pages::{LastPage, MAX_IDS, delete_in_pages},
         index_scan::unindexed,
         tables::{Table, Tables},
     },
@@ -20,8 +21,6 @@ use crate::{
 
 const PRUNE: &str = "prune the inbox";
 const FORGET: &str = "delete the rows of a removed consumer";
-/// The most rows of a removed consumer that one statement deletes.
-const PAGE: usize = 512;
 
 /// Reads up to `limit` rows older than `age` from the inbox, and as many from the attempt log. Deletes those that
 /// belong to `consumers`. `pruned` remembers where the next call continues.
@@ -74,7 +73,7 @@ pub(super) async fn prune(
 async fn old_rows(
     store: &SeaOrm,
     table: &Table,
-    column: &str,
+    column: &'static str,
     age: Duration,
     limit: u32,
     reached: Option<&PruneCursor>,
@@ -84,12 +83,12 @@ async fn old_rows(
     } = store.tables();
     // The inbox remembers a message for as long as the message's dead letter exists.
     let not_dead = if table == inbox {
-        format!(
+        sql!(
             "AND NOT EXISTS (SELECT 1 FROM {dead_letter} AS letter \
              WHERE letter.consumer = expired.consumer AND letter.fingerprint = expired.fingerprint)"
         )
     } else {
-        String::new()
+        Fragment::default()
     };
     let start = PruneCursor {
         written_at: SystemTime::UNIX_EPOCH,
@@ -127,7 +126,7 @@ pub(crate) async fn forget_consumer(store: &SeaOrm, consumer: &str) -> Result<()
 }
 
 pub(crate) async fn forget_attempts(store: &SeaOrm, consumer: &str) -> Result<(), StoreError> {
-    delete_in_pages(
+    delete_rows(
         store,
         &store.tables().attempt,
         &store.service.qualify(consumer),
@@ -141,7 +140,7 @@ pub(crate) async fn forget_inbox(store: &SeaOrm, inbox: &str) -> Result<(), Stor
     let tables = store.tables();
     let inbox = store.service.qualify(inbox);
     for table in [&tables.inbox, &tables.job] {
-        delete_in_pages(store, table, &inbox, &sql!("1 = 1")).await?;
+        delete_rows(store, table, &inbox, &sql!("1 = 1")).await?;
     }
     forget_versions(store, &inbox).await
 }
@@ -155,9 +154,9 @@ pub(crate) async fn forget_handled(
 ) -> Result<(), StoreError> {
     let inbox = store.service.qualify(inbox);
     let is_handled = sql!(
-        "discarded = 0 AND processed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
+        "discarded = {InboxOutcome::Handled} AND processed_at >= {store.timestamp(since.unwrap_or(SystemTime::UNIX_EPOCH))}"
     );
-    delete_in_pages(
+    delete_rows(
         store,
         &store.tables().inbox,
         &inbox,
@@ -185,26 +184,24 @@ async fn forget_versions(store: &SeaOrm, inbox: &str) -> Result<(), StoreError> 
 }
 
 /// Deletes the rows of `consumer` that meet `condition` from a table with the column `message_id`.
-async fn delete_in_pages(
+async fn delete_rows(
     store: &SeaOrm,
     table: &Table,
     consumer: &str,
     condition: &Fragment,
 ) -> Result<(), StoreError> {
-    let mut from = Uuid::nil();
-    loop {
-        let page = store.statement(sql!(
-            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${from} AND {condition} \
-             ORDER BY message_id LIMIT {PAGE}"
-        ));
-        let ids: Vec<Uuid> = store.fetch(FORGET, page, |row| row.get("id")).await?;
-        let Some(last) = ids.last() else {
-            return Ok(());
-        };
-        from = *last;
-        let delete = sql!(
-            "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND consumer = ${consumer}"
-        );
-        store.execute(FORGET, store.statement(delete)).await?;
-    }
+    let select = |after: Option<Uuid>| {
+        sql!(
+            "SELECT message_id AS id FROM {table} WHERE consumer = ${consumer} AND message_id >= ${after.unwrap_or_default()} \
+             AND {condition} ORDER BY message_id LIMIT {MAX_IDS}"
+        )
+    };
+    let delete = |_, ids: &[Uuid]| {
+        sql!(
+            "DELETE FROM {table} WHERE message_id IN ({Fragment::list(padded(ids))}) AND consumer = ${consumer}"
+        )
+    };
+    delete_in_pages(store, FORGET, LastPage::Empty, select, delete)
+        .await
+        .map(drop)
 }

@@ -26,6 +26,7 @@ use super::{
     cancel::{self, RecordedTransaction},
     discard::can_yield,
     handler_commit,
+    outcome::InboxOutcome,
 };
 use crate::{
     AnyTransaction, SeaOrm,
@@ -78,7 +79,7 @@ pub(super) fn existing_rows(
     ids: impl IntoIterator<Item = Uuid>,
 ) -> Fragment {
     sql!(
-        "message_id, fingerprint, CASE WHEN discarded = 0 THEN unfinished ELSE 0 END AS unfinished, \
+        "message_id, fingerprint, CASE WHEN discarded = {InboxOutcome::Handled} THEN unfinished ELSE 0 END AS unfinished, \
          CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield, inbox_tenant \
          FROM {store.tables().inbox} \
          WHERE consumer = ${store.service.qualify(consumer)} AND message_id IN ({Fragment::list(ids)})"
@@ -461,7 +462,8 @@ async fn take_over(
         tenant,
     } = later.row;
     let update = sql!(
-        "UPDATE {store.tables().inbox} SET fingerprint = ${fingerprint}, inbox_tenant = ${tenant}, discarded = 0, \
+        "UPDATE {store.tables().inbox} SET fingerprint = ${fingerprint}, inbox_tenant = ${tenant}, \
+         discarded = {InboxOutcome::Handled}, \
          unfinished = {initial_unfinished(store)}, processed_at = {store.now()} \
          WHERE message_id = ${id} AND consumer = ${store.service.qualify(writer.consumer())} AND {can_yield()}"
     );
@@ -660,22 +662,20 @@ async fn guard_and_insert(
 fn literal_insert(store: &SeaOrm, writer: &InboxWriter, row: NewInboxRow) -> String {
     let backend = store.dialect().backend();
     let (tenant_column, tenant) = match row.tenant {
-        Some(tenant) => (
-            ", inbox_tenant",
-            format!(", {}", literal::id(backend, tenant)),
-        ),
-        None => ("", String::new()),
+        Some(tenant) => (", inbox_tenant", sql!(", {literal::id(backend, tenant)}")),
+        None => ("", Fragment::default()),
     };
-    format!(
+    let now = store.now();
+    let inbox = &store.tables().inbox;
+    let id = literal::id(backend, row.id);
+    let fingerprint = literal::id(backend, row.fingerprint);
+    let consumer = literal::text(backend, &store.service.qualify(writer.consumer()));
+    let unfinished = initial_unfinished(store);
+    let insert = sql!(
         "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at{tenant_column}) \
-         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now}{tenant})",
-        now = store.now(),
-        inbox = store.tables().inbox,
-        id = literal::id(backend, row.id),
-        fingerprint = literal::id(backend, row.fingerprint),
-        consumer = literal::text(backend, &store.service.qualify(writer.consumer())),
-        unfinished = initial_unfinished(store),
-    )
+         VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now}{tenant})"
+    );
+    insert.into_text()
 }
 
 /// Returns the statement that makes the rows with these `ids` outlive the rows that are being recorded now.

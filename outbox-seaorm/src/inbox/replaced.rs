@@ -2,14 +2,10 @@
 
 use outbox_core::{error::StoreError, store::MessageKey};
 
-use super::discard;
+use super::{discard, outcome::InboxOutcome};
 use crate::db::Db;
 
 const RECORD: &str = "record replaced messages in the inbox";
-
-/// The value of the column `discarded` for a replaced message. It is 0 for a handled message, and 1 for a message that
-/// an operator has discarded.
-pub(crate) const REPLACED: &str = "2";
 
 /// Inserts the rows of `messages`. If one of the ids is taken, MySQL and SQLite also leave out other rows.
 pub(super) async fn record(
@@ -21,7 +17,7 @@ pub(super) async fn record(
     // The rows go in ascending order, as those of handlers do. That prevents deadlocks.
     messages.sort_by_key(MessageKey::id);
     messages.dedup_by_key(|message| message.id());
-    for insert in discard::insert_all(store, consumer, &messages, REPLACED) {
+    for insert in discard::insert_all(store, consumer, &messages, InboxOutcome::Replaced) {
         store
             .insert_new(RECORD, insert, "message_id, consumer")
             .await?;

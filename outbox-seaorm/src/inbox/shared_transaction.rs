@@ -52,7 +52,7 @@ pub(super) async fn begin_shared(
 /// earlier handlers as [finished](handler_commit), restores the search path and the role, limits later waits for locks to
 /// `lock_wait` where the database can,
 /// and records the `next` message.
-pub(super) async fn checkpoint(
+pub(super) async fn renew_guard(
     store: &SeaOrm,
     tx: &AnyTransaction,
     writer: &InboxWriter,
@@ -81,7 +81,7 @@ pub(super) async fn checkpoint(
         None => tx.execute_unprepared(&sql).await.map(|_| None),
     };
     Failpoint::after(|| format!("{CHECK}: SAVEPOINT")).passed();
-    checked.map_err(|error| checkpoint_failed(&error))
+    checked.map_err(|error| renewal_failed(&error))
 }
 
 /// Deletes the rows of messages that were recorded in advance, and whose handlers have not run.
@@ -92,7 +92,7 @@ pub(super) async fn unrecord(
     skipped: &[MessageKey],
 ) -> Result<(), StoreError> {
     // The transaction is checked first. If a handler has ended it, the DELETE could remove rows of another process.
-    store.checkpoint(tx, writer, None, None).await?;
+    store.renew_guard(tx, writer, None, None).await?;
     let ids = Fragment::list(padded(skipped).map(MessageKey::id));
     let ids_in_source = Fragment::list(padded(skipped).map(MessageKey::id_in_source));
     let fingerprints = Fragment::list(padded(skipped).map(MessageKey::fingerprint));
@@ -104,9 +104,9 @@ pub(super) async fn unrecord(
     deleted.map(drop).map_err(|error| failed(RECORD, &error))
 }
 
-/// Converts an error of [`checkpoint`], the check between two handlers. Unless it is an outage or a conflict, the error
+/// Converts an error of [`renew_guard`], the check between two handlers. Unless it is an outage or a conflict, the error
 /// shows that the transaction is lost.
-fn checkpoint_failed(error: &DbErr) -> StoreError {
+fn renewal_failed(error: &DbErr) -> StoreError {
     match kind(error) {
         Some(StoreErrorKind::Unavailable | StoreErrorKind::Busy) => failed(CHECK, error),
         _ => StoreError::new(

@@ -341,14 +341,14 @@ impl InboxStore for SeaOrm {
         Ok((for_handler(self, writer, tx), recorded))
     }
 
-    async fn checkpoint(
+    async fn renew_guard(
         &self,
         tx: &AnyTransaction,
         writer: &InboxWriter,
         next: Option<MessageKey>,
         lock_wait: Option<Duration>,
     ) -> Result<Option<Recorded>, StoreError> {
-        shared_transaction::checkpoint(self, tx, writer, next, lock_wait).await
+        shared_transaction::renew_guard(self, tx, writer, next, lock_wait).await
     }
 
     async fn unrecord(

@@ -85,7 +85,7 @@ impl Recovery {
                     count,
                     ..Loss::default()
                 };
-                loss::save_checkpoint(store, old, &new).await
+                loss::save_baseline(store, old, &new).await
             }
         }
     }
@@ -98,10 +98,8 @@ pub(super) struct KnownOrigins(HashSet<(u64, SystemTime)>);
 impl KnownOrigins {
     pub(super) async fn read(store: &SeaOrm, queue: &str) -> Result<Self, StoreError> {
         let tables = store.tables();
-        let columns = format!(
-            "origin_stream, origin_seq, {} AS stored_micros",
-            store.micros("stored_at")
-        );
+        let stored_at = store.micros("stored_at");
+        let columns = sql!("origin_stream, origin_seq, {stored_at} AS stored_micros");
         let select = sql!(
             "SELECT {columns} FROM {tables.queue_message} WHERE queue = ${queue} \
              UNION ALL SELECT {columns} FROM {tables.dead_letter} WHERE consumer = ${queue} AND state IN ('dead', 'replaying') \

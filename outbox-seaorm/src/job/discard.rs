@@ -28,7 +28,7 @@ use crate::{
         tables::Table,
     },
     dead_letter::{read, write},
-    inbox::discard,
+    inbox::{discard, outcome::InboxOutcome},
     outbox::cancellation::{self, MARK},
 };
 
@@ -145,7 +145,7 @@ impl OperatorCancellation<'_> {
         messages.retain(|key| !has_started(&open_attempts, key) && !ended.contains(&key.id()));
         // The rows go in ascending order, as those of handlers do. That prevents deadlocks.
         messages.sort_by_key(MessageKey::id);
-        let statements = discard::insert_all(store, self.inbox, &messages, discard::CANCELLED);
+        let statements = discard::insert_all(store, self.inbox, &messages, InboxOutcome::Cancelled);
         self.commit(statements).await
     }
 

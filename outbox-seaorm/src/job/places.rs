@@ -48,7 +48,7 @@ pub(super) async fn of_event(
 ) -> Result<Vec<EventRow>, StoreError> {
     const COLUMNS: &str = "message_id, event_type, subject, headers";
     let tables = store.tables();
-    let limit = store.dialect().scan_limit(&SEARCHED.to_string());
+    let limit = store.dialect().scan_limit(&sql!("{SEARCHED}"));
     let is_visible = store.service.sees("service");
     let due_at = store.micros("due_at");
     let held = sql!("reason, attempts, last_error, {due_at} AS due, {COLUMNS} FROM {tables.held}");
@@ -66,7 +66,7 @@ pub(super) async fn of_event(
             .iter()
             .map(|rows| sql!("SELECT * FROM (SELECT {rows}) AS w WHERE message_id = ${id}")),
     );
-    let latest = |place: &str, rows: Fragment| {
+    let latest = |place: &'static str, rows: Fragment| {
         sql!(
             "SELECT '{place}', 0, NULL, NULL, {COLUMNS} FROM (SELECT {COLUMNS}, service FROM {rows} DESC {limit}) AS w WHERE message_id = ${id} AND {is_visible}"
         )
@@ -108,7 +108,7 @@ pub(super) async fn in_queues(
 ) -> Result<Vec<BacklogEntry>, StoreError> {
     let tables = store.tables();
     let is_own = store.service.owns("service");
-    let columns = message::without_payload(&message::columns(store));
+    let columns = message::without_payload(message::columns(store));
     let filled = sql!(
         "SELECT name, low_seq, last_seq FROM {tables.queue} WHERE {is_own} AND last_seq >= low_seq"
     );

@@ -10,14 +10,13 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     inbox::checkpoint::CHECKPOINT,
 };
 
 const READ: &str = "read the progress of jobs";
-/// The most ids in one query.
-const PAGE: usize = 512;
 
 /// How far a job with [checkpoints](outbox_core::Context::save_checkpoint) has come.
 ///
@@ -39,7 +38,7 @@ pub(crate) async fn read(
 ) -> Result<BTreeMap<(Uuid, String), JobProgress>, StoreError> {
     let saved_at = store.micros("changed_at");
     let mut found = BTreeMap::new();
-    for page in ids.chunks(PAGE) {
+    for page in ids.chunks(MAX_IDS) {
         let select = sql!(
             "SELECT message_id, consumer, saves, {saved_at} AS saved FROM {checkpoints(store, page)}"
         );

@@ -18,13 +18,11 @@ use super::{
 };
 use crate::{
     SeaOrm,
+    db::id_pages::MAX_IDS,
     inbox::{checkpoint::CHECKPOINT, subscriptions},
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED, TIMER},
     registry::{self, Statuses},
 };
-
-/// The most ids in one statement.
-const PAGE: usize = 512;
 
 /// A message whose records are read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +137,7 @@ impl Records {
                 rows.running_in.push(call.consumer.clone());
             }
         }
-        for page in messages.chunks(PAGE) {
+        for page in messages.chunks(MAX_IDS) {
             records.add_page(store, page).await?;
         }
         records.subscriptions = subscriptions::read(store).await?;

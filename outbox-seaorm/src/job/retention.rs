@@ -13,6 +13,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::{LastPage, MAX_IDS, delete_in_pages},
         index_scan::unindexed,
     },
     inbox::checkpoint::CHECKPOINT,
@@ -21,7 +22,6 @@ use crate::{
 };
 
 const PRUNE: &str = "prune checkpoints and cancellations";
-const PAGE: usize = 512;
 /// The largest expected difference between the clocks of broker and database.
 const CLOCK_SKEW: Duration = Duration::from_mins(10);
 
@@ -52,10 +52,8 @@ pub(crate) async fn prune(
              AND (SELECT 1 FROM {tables.dead_letter} AS letter WHERE letter.message_id = {job}.message_id LIMIT 1) IS NULL"
         )
     };
-    if first_page(store, &is_older_than(retention))
-        .await?
-        .is_empty()
-    {
+    let expired = store.statement(first_page(store, &is_older_than(retention)));
+    if store.query(PRUNE, expired).await?.is_empty() {
         return Ok(());
     }
     // A message that still waits needs its mark, also in a consumer of another runtime.
@@ -75,31 +73,24 @@ pub(crate) async fn prune(
     Ok(delete_all(store, &is_older_than(age)).await?)
 }
 
-async fn first_page(store: &SeaOrm, condition: &Fragment) -> Result<Vec<Uuid>, StoreError> {
+fn first_page(store: &SeaOrm, condition: &Fragment) -> Fragment {
     let is_own = store.service.owns("service");
-    let select = sql!(
-        "SELECT message_id FROM {store.tables().job} WHERE {is_own} AND {condition} LIMIT {PAGE}"
-    );
-    store
-        .fetch(PRUNE, store.statement(select), |row| row.get("message_id"))
-        .await
+    sql!(
+        "SELECT message_id AS id FROM {store.tables().job} WHERE {is_own} AND {condition} LIMIT {MAX_IDS}"
+    )
 }
 
 /// Deletes the service's rows that meet `condition`. They are read without locks, so that MySQL locks no running job.
 async fn delete_all(store: &SeaOrm, condition: &Fragment) -> Result<(), StoreError> {
     let is_own = store.service.owns("service");
-    loop {
-        let ids = first_page(store, condition).await?;
-        if ids.is_empty() {
-            return Ok(());
-        }
-        let still_applies = unindexed(&sql!("{is_own} AND {condition}"));
-        let delete = sql!(
-            "DELETE FROM {store.tables().job} WHERE message_id IN ({Fragment::list(padded(&ids))}) AND {still_applies}"
-        );
-        store.execute(PRUNE, store.statement(delete)).await?;
-        if ids.len() < PAGE {
-            return Ok(());
-        }
-    }
+    let still_applies = unindexed(&sql!("{is_own} AND {condition}"));
+    let select = |_| first_page(store, condition);
+    let delete = |_, ids: &[Uuid]| {
+        sql!(
+            "DELETE FROM {store.tables().job} WHERE message_id IN ({Fragment::list(padded(ids))}) AND {still_applies}"
+        )
+    };
+    delete_in_pages(store, PRUNE, LastPage::NotFull, select, delete)
+        .await
+        .map(drop)
 }

@@ -18,6 +18,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     dead_letter::replay::delivery,
@@ -27,7 +28,6 @@ use crate::{
 };
 
 const REDELIVER: &str = "redeliver cancelled messages";
-const PAGE: usize = 512;
 /// A running attempt can still fail after its mark. By this time, each process has interrupted such an attempt.
 const FAILURES_END: Duration = Duration::from_secs(30);
 
@@ -61,7 +61,7 @@ pub(crate) async fn redeliver_cancelled(
     loop {
         let select = sql!(
             "SELECT message_id, consumer, attempt_id, CASE WHEN {is_old} THEN 1 ELSE 0 END AS is_old FROM {table} WHERE {is_pending} \
-             ORDER BY changed_at LIMIT {PAGE} OFFSET ${recent}"
+             ORDER BY changed_at LIMIT {MAX_IDS} OFFSET ${recent}"
         );
         let page = store.fetch(REDELIVER, store.statement(select), |row| {
             Ok(RecentMark {
@@ -97,7 +97,7 @@ pub(crate) async fn redeliver_cancelled(
             );
             store.execute(REDELIVER, store.statement(update)).await?;
         }
-        if page.len() < PAGE {
+        if page.len() < MAX_IDS {
             return Ok(());
         }
         recent += (page.len() - old.len()) as i64;

@@ -15,10 +15,7 @@ use crate::{
         rows::SqlRow,
         tenant::{and_fits, differs_in},
     },
-    inbox::{
-        discard::{CANCELLED, can_yield},
-        replaced::REPLACED,
-    },
+    inbox::{discard::can_yield, outcome::InboxOutcome},
 };
 
 pub(super) const READ: &str = "read the state of messages";
@@ -83,7 +80,7 @@ impl RowReader<'_> {
         let store = self.store;
         let due_at = store.micros("next_attempt_at");
         let and_own = and_fits("attempt_tenant", self.tenant);
-        let select = |column: &str, ids: Fragment| {
+        let select = |column: &'static str, ids: Fragment| {
             sql!(
                 "SELECT {column} AS message_id, consumer, attempts, last_error, event_id, {due_at} AS due, \
                  CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS is_running FROM {store.tables().attempt} \
@@ -151,11 +148,12 @@ impl RowReader<'_> {
     pub(super) async fn inbox(&self) -> Result<Vec<Owned<EndedMessage>>, StoreError> {
         let and_own = and_fits("inbox_tenant", self.tenant);
         let select = sql!(
-            "SELECT message_id, consumer, CASE WHEN discarded = 0 THEN 1 ELSE 0 END AS is_handled, \
-             CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-             CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled, \
+            "SELECT message_id, consumer, CASE WHEN discarded = {InboxOutcome::Handled} THEN 1 ELSE 0 END AS is_handled, \
+             CASE WHEN discarded = {InboxOutcome::Replaced} THEN 1 ELSE 0 END AS is_replaced, \
+             CASE WHEN discarded = {InboxOutcome::Cancelled} THEN 1 ELSE 0 END AS is_cancelled, \
              CASE WHEN {can_yield()} THEN 1 ELSE 0 END AS can_yield \
-             FROM {self.store.tables().inbox} WHERE message_id IN ({self.list()}){and_own} AND (unfinished = 0 OR discarded <> 0)"
+             FROM {self.store.tables().inbox} WHERE message_id IN ({self.list()}){and_own} \
+             AND (unfinished = 0 OR discarded <> {InboxOutcome::Handled})"
         );
         self.fetch(select, |row| {
             let end = if row.get("is_handled")? {

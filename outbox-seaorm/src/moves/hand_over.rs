@@ -10,7 +10,7 @@ use outbox_core::{
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Items, sql},
+        dialect::{Fragment, Items, sql},
         system_transaction::SystemTransaction,
     },
     dead_letter::resolve::WILL_BLOCK,
@@ -72,7 +72,12 @@ pub(super) async fn copy_queue(
         );
     }
     let tables = store.tables();
-    let content = format!("message.{}", CONTENT.replace(", ", ", message."));
+    // A replay gets the origin of its letter, by which the letter's twin finds it.
+    let content = CONTENT.split(", ").map(|column| match column {
+        "stored_at" => sql!("COALESCE(letter.stored_at, message.stored_at)"),
+        _ => sql!("message.{column}"),
+    });
+    let content = Fragment::join(content, ", ");
     for page in seqs.chunks(PAGE) {
         let new_seqs = Vec::from_iter((new.last_seq + 1..).take(page.len()));
         new.last_seq += i64::try_from(page.len()).unwrap_or_default();
@@ -81,11 +86,6 @@ pub(super) async fn copy_queue(
             ("new_seq", Items::Numbers(new_seqs)),
         ];
         let pairs = store.dialect().parameter_rows("pair", &columns);
-        // A replay gets the origin of its letter, by which the letter's twin finds it.
-        let content = content.replace(
-            "message.stored_at",
-            "COALESCE(letter.stored_at, message.stored_at)",
-        );
         let insert = sql!(
             "INSERT INTO {tables.queue_message} (queue, seq, origin_stream, origin_seq, {CONTENT}) \
              SELECT ${to}, pair.new_seq, COALESCE(letter.origin_stream, message.origin_stream), \
@@ -160,7 +160,7 @@ pub(super) async fn copy_letters(
     let store = tx.db;
     let table = &store.tables().dead_letter;
     let [from, to] = [&planned.from, &planned.to].map(|name| store.service.qualify(name));
-    let kept = format!(
+    let kept = sql!(
         "service, fingerprint, {CONTENT}, origin_stream, origin_seq, reason, error, first_error, attempts, deliveries, \
          first_failed_at, dead_at, replays, has_copy"
     );

@@ -15,7 +15,7 @@ pub(crate) mod letters;
 
 use outbox_core::{
     error::StoreError,
-    internal::Checkpoint,
+    internal::Baseline,
     store::{Move, SubjectRecord, Subscribed},
 };
 
@@ -52,7 +52,7 @@ pub(crate) async fn record(
     }
     let mut new = new.clone();
     for planned in moves {
-        let positions = Checkpoint::of(rows.iter().find(|row| row.consumer == planned.from))
+        let positions = Baseline::of(rows.iter().find(|row| row.consumer == planned.from))
             .position()
             .streams;
         for entry in &mut new.0 {

@@ -38,8 +38,9 @@ pub(super) async fn send(store: &SeaOrm, notification: Notification) -> Result<(
     if payload.len() >= PAYLOAD_LIMIT {
         payload.truncate(notifier.sender.len());
     }
-    let values = vec![notification.channel().into(), payload.into()];
-    let statement = store.sql("SELECT pg_notify(?, ?)", values);
+    let statement = store.statement(sql!(
+        "SELECT pg_notify(${notification.channel()}, ${payload})"
+    ));
     store.query(SEND, statement).await.map(drop)
 }
 

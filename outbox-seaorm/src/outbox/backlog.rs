@@ -10,6 +10,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::{moment, to_duration},
+        dialect::{Fragment, literal, sql},
         tables::Table,
     },
 };
@@ -46,24 +47,24 @@ fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
     let lease = &store.tables().lease;
     let dialect = store.dialect();
     let now = store.now();
-    let age = |time| format!("{} - {}", dialect.micros(&now), dialect.micros(time));
+    let age = |time: &'static str| sql!("{store.now_micros()} - {store.micros_or_zero(time)}");
     let limit = Backlog::COUNT_LIMIT;
-    let held_limit = dialect.scan_limit(&limit.to_string());
+    let held_limit = dialect.scan_limit(&sql!("{limit}"));
 
     let leader =
-        format!("FROM {lease} WHERE name = ? AND owner IS NOT NULL AND leased_until > {now}");
+        sql!("FROM {lease} WHERE name = ${target} AND owner IS NOT NULL AND leased_until > {now}");
 
     // The database keeps deleted rows while an old snapshot needs them, and a scan would have to pass them. So the
     // query starts at `first_seq`, the lowest `seq` that the leader still expects to have a row. The row with the
     // lowest `seq` counts as the oldest one, which is nearly true and needs no index on the time.
     let waiting =
-        format!("FROM {table} WHERE seq >= COALESCE((SELECT first_seq {leader}), 0) ORDER BY seq");
+        sql!("FROM {table} WHERE seq >= COALESCE((SELECT first_seq {leader}), 0) ORDER BY seq");
+    let outbox_age = age("occurred_at");
     // The query also selects `attempts`. With only `seq`, MySQL scans the whole primary key if its statistics say that
     // the table is empty.
-    let mut parts = vec![format!(
+    let mut parts = vec![sql!(
         "SELECT 'outbox' AS name, (SELECT COUNT(*) FROM (SELECT seq, attempts {waiting} LIMIT {limit}) AS w) AS number, \
-         (SELECT {} {waiting} LIMIT 1) AS age, '' AS holder",
-        age("occurred_at")
+         (SELECT {outbox_age} {waiting} LIMIT 1) AS age, '' AS holder"
     )];
     for reason in HeldReason::ALL {
         let since = match reason {
@@ -71,31 +72,26 @@ fn query(store: &SeaOrm, table: &Table, target: &str) -> Statement {
             _ => "occurred_at",
         };
         // Dead events are counted per service. All other held events wait for the relay, which all services share.
-        let selections = match (reason, store.service.name()) {
+        let selections = match (reason, store.service.name().map(literal::name)) {
             (HeldReason::Dead, Some(service)) => vec![
                 // With `=`, PostgreSQL could read the primary key in place of the index of dead rows.
-                format!(
-                    "AND service BETWEEN '{service}' AND '{service}' ORDER BY service, reason, id"
-                ),
-                "AND service IS NULL ORDER BY service, reason, id".to_owned(),
+                sql!("AND service BETWEEN {service} AND {service} ORDER BY service, reason, id"),
+                sql!("AND service IS NULL ORDER BY service, reason, id"),
             ],
-            _ => vec!["ORDER BY due_at".to_owned()],
+            _ => vec![sql!("ORDER BY due_at")],
         };
         parts.extend(selections.into_iter().map(|selection| {
-            format!(
-                "SELECT '{reason}', COUNT(*), {}, '' FROM (\
-                   SELECT {since} AS since FROM {held} WHERE target = ? AND reason = '{reason}' {selection} {held_limit}\
-                 ) AS w",
-                age("MIN(since)")
-            )
+let oldest_age = age("MIN(since)");
+            sql!("SELECT '{reason}', COUNT(*), {oldest_age}, '' FROM (\
+                   SELECT {since} AS since FROM {held} WHERE target = ${target} AND reason = '{reason}' {selection} {held_limit}\
+                 ) AS w")
         }));
     }
-    parts.push(format!(
-        "SELECT 'relay', per_minute, {}, COALESCE(holder, '') {leader}",
-        dialect.micros(&format!("COALESCE(taken_at, {now})"))
+    let taken_at = store.micros_or_zero(sql!("COALESCE(taken_at, {now})"));
+    parts.push(sql!(
+        "SELECT 'relay', per_minute, {taken_at}, COALESCE(holder, '') {leader}"
     ));
-    let values = vec![target.into(); parts.len() + 1];
-    store.sql(&parts.join(" UNION ALL "), values)
+    store.statement(Fragment::join(parts, " UNION ALL "))
 }
 
 fn summarize(rows: Vec<BacklogRow>) -> Backlog {

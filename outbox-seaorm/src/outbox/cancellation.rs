@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::caller_transaction::CallerTransaction;
 use crate::db::{
     Db,
-    dialect::{Column, Fragment, Items, exported, literal, padded, sql},
+    dialect::{Column, Fragment, Items, SqlPiece, exported, literal, padded, sql},
     index_scan::unindexed,
     rows::SqlRow,
     tables::Table,
@@ -134,8 +134,8 @@ pub(super) fn following_statement(
     record: &OutboxRecord,
 ) -> SqlStatement {
     let backend = store.dialect().backend();
-    let query = |line: &str, id: &str| {
-        latest_query(store, line, &sql!("{id}"), tenant_of(record), CANCELLATIONS).sql
+    let query = |line: &Fragment, id: &Fragment| {
+        latest_query(store, line, id, tenant_of(record), CANCELLATIONS)
     };
     let header = (AFTER_CANCELLATION, "attempt_id");
     let append = || exported::append_header(backend, &mut columns, header, query);
@@ -152,7 +152,7 @@ async fn latest(
     tx: CallerTransaction<'_>,
     id: Uuid,
     tenant: Option<Uuid>,
-    kinds: &[&str],
+    kinds: &[&'static str],
 ) -> Result<Option<Uuid>, StoreError> {
     let store = tx.store;
     let select = || {
@@ -181,12 +181,12 @@ async fn latest(
 /// Returns the query for the `expression` of the latest cancellation of a message. `id` is the SQL of the message's id.
 fn latest_query(
     store: &Db,
-    expression: &str,
+    expression: impl SqlPiece,
     id: &Fragment,
     tenant: Option<Uuid>,
-    kinds: &[&str],
+    kinds: &[&'static str],
 ) -> Fragment {
-    let kinds = kinds.join("', '");
+    let kinds = Fragment::join(kinds, "', '");
     let is_own = store.service.owns("service");
     let and_own = tenant::and_fits_literal(store.dialect().backend(), "job_tenant", tenant);
     let is_cancellation = unindexed(&sql!("{is_own} AND kind IN ('{kinds}'){and_own}"));
@@ -208,7 +208,7 @@ pub(crate) fn insert_all(
     store: &Db,
     consumer: &str,
     ids: &[Uuid],
-    kind: &str,
+    kind: &'static str,
     tenant: Option<Uuid>,
 ) -> Statement {
     let columns = columns(store, consumer, ids, kind, Uuid::now_v7(), tenant);
@@ -221,7 +221,7 @@ fn columns(
     store: &Db,
     consumer: &str,
     ids: &[Uuid],
-    kind: &str,
+    kind: &'static str,
     cancellation: Uuid,
     tenant: Option<Uuid>,
 ) -> Vec<Column> {
@@ -229,7 +229,7 @@ fn columns(
     let mut columns = vec![
         Column::new("message_id", Items::Ids(ids.to_vec())),
         Column::new("consumer", Items::Texts(consumers)),
-        Column::constant("kind", format!("'{kind}'")),
+        Column::constant("kind", sql!("'{kind}'")),
         Column::new("attempt_id", Items::Ids(vec![cancellation; ids.len()])),
         Column::constant("service", store.service.literal()),
         Column::constant("changed_at", store.now()),

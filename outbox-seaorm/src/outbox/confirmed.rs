@@ -7,14 +7,14 @@ use outbox_core::{
     error::StoreError,
     store::{ConfirmedRow, Lease},
 };
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 use uuid::Uuid;
 
 use super::reinsert::{Origin, ReturningRow, reinsert};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, Items, MESSAGE, OutboxKey, sql},
+        dialect::{Items, MESSAGE, OutboxKey, message_of, sql},
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -70,11 +70,9 @@ pub(super) async fn keep(
 /// If the database can, the statement also deletes them from the outbox.
 fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&ConfirmedRow]) -> Statement {
     let dialect = store.dialect();
-    let range = [rows.first(), rows.last()];
-    let Fragment {
-        sql: rows,
-        mut values,
-    } = dialect.parameter_rows(
+    let first = rows.first().map(|row| row.seq);
+    let last = rows.last().map(|row| row.seq);
+    let rows = dialect.parameter_rows(
         "sent",
         &[
             (
@@ -92,31 +90,27 @@ fn copy(store: &SeaOrm, table: &Table, target: &str, rows: &[&ConfirmedRow]) -> 
             ),
         ],
     );
-    let insert = format!(
-        "INSERT INTO {} (stream, stream_seq, seq, {MESSAGE}, occurred_at, service, confirmed_at, target)",
-        store.tables().confirmed
+    let insert = sql!(
+        "INSERT INTO {store.tables().confirmed} (stream, stream_seq, seq, {MESSAGE}, occurred_at, service, confirmed_at, target)"
     );
-    let message = MESSAGE.replace(", ", ", t.");
-    let columns =
-        format!("sent.stream, sent.stream_seq, t.seq, t.{message}, t.occurred_at, t.service");
+    let message = message_of("t");
+    let columns = sql!("sent.stream, sent.stream_seq, t.seq, {message}, t.occurred_at, t.service");
     let same = "t.seq = sent.seq AND t.message_id = sent.id";
     let now = store.now();
     if dialect.inserts_deleted_rows() {
         // As in `delete_outbox_rows`, the range makes the database use the index.
-        values.extend(range.map(|row| Value::from(row.map(|row| row.seq))));
-        values.push(target.into());
-        let sql = format!(
+        let sql = sql!(
             "WITH moved AS (\
-               DELETE FROM {table} AS t USING {rows} WHERE {same} AND t.seq BETWEEN ? AND ? RETURNING {columns}\
-             ) {insert} SELECT moved.*, {now}, ? FROM moved"
+               DELETE FROM {table} AS t USING {rows} WHERE {same} AND t.seq BETWEEN ${first} AND ${last} RETURNING {columns}\
+             ) {insert} SELECT moved.*, {now}, ${target} FROM moved"
         );
-        return store.sql(&sql, values);
+        return store.statement(sql);
     }
-    values.insert(0, target.into());
     let join = dialect.rows_first_join();
-    let sql =
-        format!("{insert} SELECT {columns}, {now}, ? FROM {rows} {join} {table} AS t ON {same}");
-    store.sql(&sql, values)
+    let sql = sql!(
+        "{insert} SELECT {columns}, {now}, ${target} FROM {rows} {join} {table} AS t ON {same}"
+    );
+    store.statement(sql)
 }
 
 fn number(sequence: u64) -> i64 {
@@ -162,14 +156,13 @@ pub(super) async fn prune(
 /// Returns the broker's streams that have events in `outbox_confirmed`. One index lookup per stream is cheaper than
 /// `DISTINCT` over all events.
 pub(super) async fn streams(store: &SeaOrm, target: &str) -> Result<Vec<String>, StoreError> {
-    let sql = format!(
-        "SELECT MIN(stream) AS stream FROM {} WHERE target = ? AND stream > ?",
-        store.tables().confirmed
-    );
     let mut streams: Vec<String> = Vec::new();
     loop {
         let last = streams.last().cloned().unwrap_or_default();
-        let statement = store.sql(&sql, vec![target.into(), last.into()]);
+        let select = sql!(
+            "SELECT MIN(stream) AS stream FROM {store.tables().confirmed} WHERE target = ${target} AND stream > ${last}"
+        );
+        let statement = store.statement(select);
         let found = store
             .fetch_one(FIND, statement, |row| row.get("stream"))
             .await?;
@@ -188,14 +181,13 @@ pub(super) async fn last(
     stream: &str,
     up_to: u64,
 ) -> Result<Option<(u64, Uuid)>, StoreError> {
-    let sql = format!(
-        "SELECT stream_seq, message_id FROM {} WHERE target = ? AND stream = ? AND stream_seq <= ? \
-         ORDER BY stream_seq DESC LIMIT 1",
-        store.tables().confirmed
+    let sql = sql!(
+        "SELECT stream_seq, message_id FROM {store.tables().confirmed} \
+         WHERE target = ${target} AND stream = ${stream} AND stream_seq <= ${up_to} \
+         ORDER BY stream_seq DESC LIMIT 1"
     );
-    let values = vec![target.into(), stream.into(), number(up_to).into()];
     store
-        .fetch_one(FIND, store.sql(&sql, values), |row| {
+        .fetch_one(FIND, store.statement(sql), |row| {
             Ok((row.get("stream_seq")?, row.get("message_id")?))
         })
         .await
@@ -211,17 +203,12 @@ pub(super) async fn return_to_outbox(
     limit: u32,
 ) -> Result<Vec<(Uuid, u64)>, StoreError> {
     let confirmed = &store.tables().confirmed;
-    let sql = format!(
-        "SELECT id, seq, message_id, stream_seq FROM {confirmed} WHERE target = ? AND stream = ? AND stream_seq >= ? ORDER BY stream_seq LIMIT ?"
+    let sql = sql!(
+        "SELECT id, seq, message_id, stream_seq FROM {confirmed} \
+         WHERE target = ${lease.target} AND stream = ${stream} AND stream_seq >= ${from} ORDER BY stream_seq LIMIT ${limit}"
     );
-    let values = vec![
-        lease.target.as_str().into(),
-        stream.into(),
-        number(from).into(),
-        i64::from(limit).into(),
-    ];
     let rows = store
-        .fetch(RETURN, store.sql(&sql, values), |row| {
+        .fetch(RETURN, store.statement(sql), |row| {
             let returning = ReturningRow {
                 id: row.get("id")?,
                 old_seq: row.get("seq")?,
@@ -236,7 +223,7 @@ pub(super) async fn return_to_outbox(
         })
         .await?;
     let (rows, events): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-    let columns = format!("{MESSAGE}, occurred_at, service");
+    let columns = sql!("{MESSAGE}, occurred_at, service");
     let origin = Origin {
         table: confirmed,
         values: columns.clone(),

@@ -11,29 +11,25 @@ use super::{requeue::TIMED, rows};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, MESSAGE, padded, sql},
+        dialect::{Fragment, literal, message_of, padded, sql},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
 };
 
 const LIST: &str = "read held rows";
 const NEXT_DUE: &str = "read when the next held row is due";
-/// The most rows that one query reads by their ids.
-const PAGE: usize = 512;
 
 /// Returns the columns that [`rows::held`] reads. The held table must have the alias `h`.
-pub(crate) fn columns(store: &SeaOrm) -> String {
-    let dialect = store.dialect();
-    format!(
-        "h.seq, h.{}, {} AS occurred_micros, h.id, h.target, h.timer_name, h.reason, h.blocks_key, h.attempts, {} - \
-         {} AS due_in, h.first_error, \
-         h.last_error, {} AS held_micros, {} AS changed_micros",
-        MESSAGE.replace(", ", ", h."),
-        dialect.micros("h.occurred_at"),
-        dialect.micros("h.due_at"),
-        dialect.micros(&store.now()),
-        dialect.micros("h.held_at"),
-        dialect.micros("h.changed_at"),
+pub(crate) fn columns(store: &SeaOrm) -> Fragment {
+    let message = message_of("h");
+    let [occurred_at, due_at, held_at, changed_at] =
+        ["h.occurred_at", "h.due_at", "h.held_at", "h.changed_at"]
+            .map(|time| store.micros_or_zero(time));
+    sql!(
+        "h.seq, {message}, {occurred_at} AS occurred_micros, h.id, h.target, h.timer_name, h.reason, h.blocks_key, \
+         h.attempts, {due_at} - {store.now_micros()} AS due_in, h.first_error, h.last_error, {held_at} AS held_micros, \
+         {changed_at} AS changed_micros"
     )
 }
 
@@ -45,7 +41,7 @@ pub(crate) async fn held(store: &SeaOrm, filter: &HeldFilter) -> Result<Vec<Held
     loop {
         let ids = matching_ids(store, filter).await?;
         let mut found = Vec::new();
-        for page in ids.chunks(PAGE) {
+        for page in ids.chunks(MAX_IDS) {
             let select = sql!(
                 "SELECT {columns(store)} FROM {store.tables().held} AS h \
                  WHERE id IN ({Fragment::list(padded(page))}) AND {unindexed(&has_reason(filter))}"
@@ -108,12 +104,15 @@ fn candidates(store: &SeaOrm, filter: &HeldFilter) -> Fragment {
         Some(_) => filter.limit.into(),
         None => Backlog::COUNT_LIMIT.max(filter.limit.into()),
     };
-    let limit = Fragment::around(&rows, |rows| dialect.scan_limit(rows));
-    match (filter.reasons.as_slice(), store.service.name()) {
+    let limit = dialect.scan_limit(&sql!("${rows}"));
+    match (
+        filter.reasons.as_slice(),
+        store.service.name().map(literal::name),
+    ) {
         ([HeldReason::Dead], Some(service)) => {
             // With `=`, PostgreSQL could read the primary key in place of the index of dead rows.
             let owners = [
-                sql!("service BETWEEN '{service}' AND '{service}'"),
+                sql!("service BETWEEN {service} AND {service}"),
                 sql!("service IS NULL"),
             ];
             let mut parts = Vec::new();
@@ -150,13 +149,12 @@ fn has_reason(filter: &HeldFilter) -> Fragment {
 
 /// Returns the service's held row `id`, unless it was discarded or superseded.
 pub(crate) async fn row(store: &SeaOrm, id: i64) -> Result<Option<HeldRow>, StoreError> {
-    let sql = format!(
-        "SELECT {} FROM {} AS h WHERE h.id = ? AND h.reason NOT IN ('discarded', 'superseded') AND {}",
-        columns(store),
-        store.tables().held,
-        store.service.sees("h.service")
+    let is_visible = store.service.sees("h.service");
+    let sql = sql!(
+        "SELECT {columns(store)} FROM {store.tables().held} AS h \
+         WHERE h.id = ${id} AND h.reason NOT IN ('discarded', 'superseded') AND {is_visible}"
     );
-    let statement = store.sql(&sql, vec![id.into()]);
+    let statement = store.statement(sql);
     store.fetch_one(LIST, statement, rows::held).await
 }
 
@@ -169,7 +167,7 @@ pub(crate) async fn due_times(
     let due_at = store.micros("due_at");
     let is_own = store.service.owns("service");
     let mut times = Vec::new();
-    for page in ids.chunks(PAGE) {
+    for page in ids.chunks(MAX_IDS) {
         let select = sql!(
             "SELECT message_id, {due_at} AS due FROM {store.tables().held} \
              WHERE message_id IN ({Fragment::list(padded(page))}) AND reason = 'scheduled' AND {is_own}"
@@ -197,17 +195,17 @@ pub(crate) async fn dead_blockers(store: &SeaOrm, limit: u32) -> Result<Vec<i64>
 /// Returns the time until the next retrying or scheduled event of `target` is due. `None` if there is no such event.
 pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Duration>, StoreError> {
     let held = &store.tables().held;
-    let next = |reason: &str| {
-        format!("SELECT MIN(due_at) AS due_at FROM {held} WHERE target = ? AND reason = '{reason}'")
+    let next = |reason: &'static str| {
+        sql!(
+            "SELECT MIN(due_at) AS due_at FROM {held} WHERE target = ${target} AND reason = '{reason}'"
+        )
     };
-    let micros = |time| store.dialect().micros(time);
-    let sql = format!(
-        "SELECT {} - {} AS due_in FROM ({}) AS d WHERE due_at IS NOT NULL ORDER BY 1 LIMIT 1",
-        micros("due_at"),
-        micros(&store.now()),
-        TIMED.map(next).join(" UNION ALL "),
+    let due_at = store.micros_or_zero("due_at");
+    let earliest = Fragment::join(TIMED.map(next), " UNION ALL ");
+    let sql = sql!(
+        "SELECT {due_at} - {store.now_micros()} AS due_in FROM ({earliest}) AS d WHERE due_at IS NOT NULL ORDER BY 1 LIMIT 1"
     );
-    let statement = store.sql(&sql, TIMED.map(|_| target.into()).into());
+    let statement = store.statement(sql);
     store
         .fetch_one(NEXT_DUE, statement, |row| row.get("due_in"))
         .await
@@ -215,15 +213,12 @@ pub(super) async fn next_due(store: &SeaOrm, target: &str) -> Result<Option<Dura
 
 /// Returns the SQL condition for the held rows that this service sees. The condition lists all targets although that
 /// excludes nothing: the indexes begin with `target`, and the query could not use them otherwise.
-pub(crate) fn own(store: &SeaOrm) -> String {
-    let targets: Vec<_> = store
+pub(crate) fn own(store: &SeaOrm) -> Fragment {
+    let targets = store
         .tables()
         .outboxes()
-        .map(|(target, _)| target)
-        .collect();
-    format!(
-        "target IN ('{}') AND {}",
-        targets.join("', '"),
-        store.service.sees("service")
-    )
+        .map(|(target, _)| literal::name(target));
+    let targets = Fragment::join(targets, ", ");
+    let is_visible = store.service.sees("service");
+    sql!("target IN ({targets}) AND {is_visible}")
 }

@@ -8,13 +8,13 @@ use outbox_core::{
     internal::OWN_KEY_LINE,
     store::{HoldMove, Lease},
 };
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 
 use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Fragment, Items, MESSAGE, OutboxKey},
+        dialect::{Fragment, Items, MESSAGE, OutboxKey, sql},
         system_transaction::SystemTransaction,
         tables::Table,
         text::{ascii, clip},
@@ -78,7 +78,7 @@ fn copy(
     let now = store.now();
     let number = |number: fn(&HoldMove) -> i64| Items::Numbers(moves.iter().map(number).collect());
     let text = |text: fn(&HoldMove) -> String| Items::Texts(moves.iter().map(text).collect());
-    let Fragment { sql: rows, values } = dialect.parameter_rows(
+    let rows = dialect.parameter_rows(
         "moved",
         &[
             ("seq", number(|row| row.seq)),
@@ -107,24 +107,23 @@ fn copy(
     // Other keys are copied unchanged, because SQLite's `SUBSTR` ends at a NUL byte, which could make a key valid.
     let if_too_long = "WHEN LENGTH(t.ordering_key) > 256 THEN SUBSTR(t.ordering_key, 1, 256)";
     // An announcement has its key in its headers too. Without the key in its column, it blocks no other event.
-    let if_announcement = format!(
-        "WHEN SUBSTR(t.headers, 1, {}) = '{OWN_KEY_LINE}' THEN NULL",
-        OWN_KEY_LINE.len()
-    );
-    let key = format!("CASE {if_announcement} {if_too_long} ELSE t.ordering_key END");
-    let message = MESSAGE
-        .replace(", ", ", t.")
-        .replace("t.ordering_key", &key);
-    let sql = format!(
+    let if_announcement =
+        sql!("WHEN SUBSTR(t.headers, 1, {OWN_KEY_LINE.len()}) = '{OWN_KEY_LINE}' THEN NULL");
+    let key = sql!("CASE {if_announcement} {if_too_long} ELSE t.ordering_key END");
+    let message = MESSAGE.split(", ").map(|column| match column {
+        "ordering_key" => key.clone(),
+        _ => sql!("t.{column}"),
+    });
+    let message = Fragment::join(message, ", ");
+    let due_at = store.later("moved.due_in");
+    let join = dialect.rows_first_join();
+    let sql = sql!(
         "INSERT INTO {held} (target, seq, blocks_key, {MESSAGE}, occurred_at, service, reason, due_at, attempts, \
          first_error, last_error, held_at, changed_at) \
-         SELECT ?, t.seq, {blocks_key}, t.{message}, t.occurred_at, t.service, moved.reason, {due_at}, moved.attempts, \
+         SELECT ${target}, t.seq, {blocks_key}, {message}, t.occurred_at, t.service, moved.reason, {due_at}, moved.attempts, \
          COALESCE(t.first_error, NULLIF(moved.error_text, '')), COALESCE(NULLIF(moved.error_text, ''), \
          t.first_error), {now}, {now} \
-         FROM {rows} {join} {table} AS t ON t.seq = moved.seq AND t.message_id = moved.id ORDER BY moved.seq",
-        due_at = dialect.add_micros(&now, "moved.due_in"),
-        join = dialect.rows_first_join(),
+         FROM {rows} {join} {table} AS t ON t.seq = moved.seq AND t.message_id = moved.id ORDER BY moved.seq"
     );
-    let target = std::iter::once(Value::from(target));
-    store.sql(&sql, target.chain(values).collect())
+    store.statement(sql)
 }

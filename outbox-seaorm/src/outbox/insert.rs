@@ -16,7 +16,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Column, Items, Query, exported},
+        dialect::{Column, Fragment, Items, Query, exported, sql},
         error::{failed, refused},
         packet::PacketLimit,
         rows::{SqlRow, read_all},
@@ -95,7 +95,7 @@ pub(super) async fn insert_returning(
     };
     check(record)?;
     let mut statement = dialect.insert(table, &message(store, &[record]), 1);
-    let now = dialect.micros(&store.now());
+    let now = store.now_micros().into_text();
     statement.sql += &format!(" RETURNING {seq} AS seq, {now} AS occurred_at");
     let written = tx.rows(store.connections.always_tagged(statement)).await;
     let mut rows = written
@@ -147,16 +147,15 @@ pub(super) async fn insert_copy(
     let Some(name) = &record.name else {
         return Ok(0);
     };
+    let is_own = store.service.owns("service");
     // `+ 0` and `|| ''` change no value. They keep PostgreSQL from using the indexes on `id` and `target`, so it uses
     // the more selective index on `message_id`.
-    let sql = format!(
-        "SELECT MAX(id + 0) AS id FROM {} WHERE message_id = ? AND reason = 'scheduled' AND target || '' = ? \
-         AND timer_name = ? AND {}",
-        store.tables().held,
-        store.service.owns("service")
+    let sql = sql!(
+        "SELECT MAX(id + 0) AS id FROM {store.tables().held} \
+         WHERE message_id = ${record.id} AND reason = 'scheduled' AND target || '' = ${target} \
+         AND timer_name = ${name} AND {is_own}"
     );
-    let values = vec![record.id.into(), target.into(), name.as_str().into()];
-    let found = tx.row(store.sql(&sql, values)).await;
+    let found = tx.row(store.statement(sql)).await;
     let id = found.and_then(|row| row.map_or(Ok(0), |row| SqlRow(&row).get("id")));
     id.map_err(|error| failed(INSERT, &error))
 }
@@ -223,17 +222,15 @@ fn scheduled_message(
     rows: &[&OutboxRecord],
     copies: usize,
 ) -> Vec<Column> {
-    let dialect = store.dialect();
     let mut columns = message(store, rows);
     let names = rows.iter().map(|row| row.name.clone().unwrap_or_default());
-    let name = format!("NULLIF({}, '')", dialect.ordering_key("?"));
     columns.extend(schedule(store, target, rows));
-    columns.push(Column::with(
+    columns.push(Column::around(
         "timer_name",
-        name,
         Items::Texts(names.collect()),
+        |name| key_or_null(store, name),
     ));
-    columns.push(Column::constant("copies", copies.to_string()));
+    columns.push(Column::constant("copies", copies));
     columns
 }
 
@@ -244,24 +241,20 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
         Items::Texts(rows.iter().map(|row| text(row).to_owned()).collect())
     };
     let versions = Items::Numbers(rows.iter().map(|row| row.version.into()).collect());
-    // `Items` cannot hold NULL, so an empty text stands for a missing key.
-    let key = format!("NULLIF({}, '')", dialect.ordering_key("?"));
     vec![
         Column::new(
             "message_id",
             Items::Ids(rows.iter().map(|row| row.id).collect()),
         ),
         Column::new("event_type", text(|row| &row.event_type)),
-        Column::with(
-            "event_version",
-            dialect.fail_outside_transaction("?"),
-            versions,
-        ),
+        Column::around("event_version", versions, |version| {
+            dialect.fail_outside_transaction(version)
+        }),
         Column::new("subject", text(|row| &row.subject)),
-        Column::with(
+        Column::around(
             "ordering_key",
-            key,
             text(|row| row.key.as_deref().unwrap_or_default()),
+            |key| key_or_null(store, key),
         ),
         Column::new("headers", text(|row| &row.headers)),
         Column::new(
@@ -273,6 +266,11 @@ fn message(store: &SeaOrm, rows: &[&OutboxRecord]) -> Vec<Column> {
     ]
 }
 
+/// Converts `text` to an ordering key. `Items` cannot hold NULL, so an empty text stands for a missing key.
+pub(super) fn key_or_null(store: &SeaOrm, text: &Fragment) -> Fragment {
+    sql!("NULLIF({store.dialect().ordering_key(text)}, '')")
+}
+
 /// Returns the columns that make a held row a scheduled event.
 fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7] {
     let now = store.now();
@@ -282,10 +280,10 @@ fn schedule(store: &SeaOrm, target: &str, rows: &[&OutboxRecord]) -> [Column; 7]
         Column::new("target", Items::Texts(vec![target.to_owned(); rows.len()])),
         Column::constant("reason", "'scheduled'"),
         Column::constant("blocks_key", "0"),
-        Column::with("due_at", store.later(), delays),
+        Column::around("due_at", delays, |delay| store.later(delay)),
         Column::constant("attempts", "0"),
-        Column::constant("held_at", now.as_str()),
-        Column::constant("changed_at", now.as_str()),
+        Column::constant("held_at", &now),
+        Column::constant("changed_at", &now),
     ]
 }
 

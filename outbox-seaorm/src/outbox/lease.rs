@@ -14,7 +14,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     store::{Lease, this_host},
 };
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -22,8 +22,7 @@ use crate::{
     SeaOrm,
     db::{
         batches::Batches,
-        clock::duration_micros,
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
         error::refused,
     },
     store::{CaughtUpLease, Renewal},
@@ -34,12 +33,12 @@ const RENEW: &str = "renew a lease";
 const RELEASE: &str = "release a lease";
 
 /// Returns the condition that a lease can be taken.
-fn free(store: &SeaOrm) -> String {
+fn free(store: &SeaOrm) -> Fragment {
     let now = store.now();
     // A lease that ends more than twice its length ahead was written before the clock jumped back. `2000 * lease_ms` is
     // twice the length in microseconds.
-    let far = store.dialect().add_micros(&now, "(2000 * lease_ms)");
-    format!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
+    let far = store.later("(2000 * lease_ms)");
+    sql!("(owner IS NULL OR leased_until <= {now} OR leased_until > {far})")
 }
 
 /// The result of [`read_status`].
@@ -56,11 +55,7 @@ pub(crate) async fn read_status(
     name: &str,
     after: Instant,
 ) -> Result<LeaseStatus, StoreError> {
-    let sql = format!(
-        "SELECT name FROM {} WHERE NOT {}",
-        store.tables().lease,
-        free(store)
-    );
+    let sql = sql!("SELECT name FROM {store.tables().lease} WHERE NOT {free(store)}");
     let owned = store
         .fetch_shared(ACQUIRE, &sql, name, after, |_| Ok(()))
         .await?;
@@ -85,31 +80,23 @@ pub(crate) async fn acquire(
     let now = store.now();
     let free = free(store);
 
-    let sql =
-        format!("SELECT CASE WHEN {free} THEN 1 ELSE 0 END AS free FROM {lease} WHERE name = ?");
+    let sql = sql!(
+        "SELECT CASE WHEN {free} THEN 1 ELSE 0 END AS free FROM {lease} WHERE name = ${target}"
+    );
     let is_free = store
-        .fetch_one(ACQUIRE, store.sql(&sql, vec![target.into()]), |row| {
-            row.get("free")
-        })
+        .fetch_one(ACQUIRE, store.statement(sql), |row| row.get("free"))
         .await?;
     let length_ms = i64::try_from(length.as_millis()).unwrap_or(i64::MAX / 2000);
     match is_free {
         // The row is missing.
         None => {
-            let until = store.later();
-            let sql = format!(
+            let until = store.after(length);
+            let sql = sql!(
                 "INSERT INTO {lease} (name, owner, leased_until, lease_ms, holder, taken_at) \
-                 VALUES (?, ?, {until}, ?, ?, {now})"
+                 VALUES (${target}, ${owner}, {until}, ${length_ms}, ${this_host()}, {now})"
             );
-            let values = vec![
-                target.into(),
-                owner.into(),
-                duration_micros(length).into(),
-                length_ms.into(),
-                this_host().into(),
-            ];
             if store
-                .insert_new(ACQUIRE, store.sql(&sql, values), "name")
+                .insert_new(ACQUIRE, store.statement(sql), "name")
                 .await?
             {
                 return Ok(true);
@@ -118,22 +105,15 @@ pub(crate) async fn acquire(
         Some(true) => {}
         Some(false) => return Ok(false),
     }
-    let until = store.later();
-    // After a lost connection, the INSERT or this UPDATE can run twice. `OR owner = ?` recognises a first run that has
+    let until = store.after(length);
+    // After a lost connection, the INSERT or this UPDATE can run twice. The test of `owner` recognises a first run that has
     // succeeded.
-    let sql = format!(
-        "UPDATE {lease} SET owner = ?, leased_until = {until}, lease_ms = ?, holder = ?, taken_at = {now}, per_minute = 0, \
-         first_seq = 0 WHERE name = ? AND ({free} OR owner = ?)"
+    let sql = sql!(
+        "UPDATE {lease} SET owner = ${owner}, leased_until = {until}, lease_ms = ${length_ms}, holder = ${this_host()}, \
+         taken_at = {now}, per_minute = 0, \
+         first_seq = 0 WHERE name = ${target} AND ({free} OR owner = ${owner})"
     );
-    let values = vec![
-        owner.into(),
-        duration_micros(length).into(),
-        length_ms.into(),
-        this_host().into(),
-        target.into(),
-        owner.into(),
-    ];
-    let done = store.execute(ACQUIRE, store.sql(&sql, values)).await?;
+    let done = store.execute(ACQUIRE, store.statement(sql)).await?;
     Ok(done.rows_affected() > 0)
 }
 
@@ -145,21 +125,12 @@ pub(super) fn renew_statement(store: &SeaOrm, lease: &Lease, renewal: Renewal) -
         Renewal::Plain => 0,
         Renewal::CaughtUp => 1,
     };
-    let sql = format!(
-        "UPDATE {} SET leased_until = {}, per_minute = ?, first_seq = ?, times_caught_up = times_caught_up + ? \
-         WHERE name = ? AND owner = ?",
-        store.tables().lease,
-        store.later()
+    let sql = sql!(
+        "UPDATE {store.tables().lease} SET leased_until = {store.after(lease.length)}, per_minute = ${lease.per_minute}, \
+         first_seq = ${lease.first_seq}, times_caught_up = times_caught_up + ${times_caught_up} \
+         WHERE name = ${lease.target} AND owner = ${lease.owner}"
     );
-    let values = vec![
-        duration_micros(lease.length).into(),
-        i64::from(lease.per_minute).into(),
-        lease.first_seq.into(),
-        times_caught_up.into(),
-        lease.target.as_str().into(),
-        lease.owner.into(),
-    ];
-    store.sql(&sql, values)
+    store.statement(sql)
 }
 
 /// Renews `lease`. Fails with [`Fenced`](StoreErrorKind::Fenced) if another process has taken the lease.
@@ -204,21 +175,15 @@ async fn renew_all(leases: Vec<CaughtUpLease>) -> Vec<bool> {
     let Some(CaughtUpLease { store, .. }) = leases.first() else {
         return Vec::new();
     };
-    let mut values: Vec<Value> = padded(&leases)
-        .map(|request| request.lease.target.as_str().into())
-        .collect();
-    let list = binds(values.len());
+    let names = Fragment::list(padded(&leases).map(|request| &request.lease.target));
     // No two leases have the same owner, so a list of names and a list of owners match the same rows as a list of pairs.
-    values.extend(padded(&leases).map(|request| Value::from(request.lease.owner)));
-    let sql = format!(
-        "UPDATE {}{} SET leased_until = {}, times_caught_up = times_caught_up + 1 WHERE name IN ({list}) AND owner IN ({list})",
-        store.tables().lease,
-        store.dialect().by_primary_key(),
-        store
-            .dialect()
-            .add_micros(&store.now(), "(1000 * lease_ms)")
+    let owners = Fragment::list(padded(&leases).map(|request| request.lease.owner));
+    let until = store.later("(1000 * lease_ms)");
+    let sql = sql!(
+        "UPDATE {store.tables().lease}{store.dialect().by_primary_key()} \
+         SET leased_until = {until}, times_caught_up = times_caught_up + 1 WHERE name IN ({names}) AND owner IN ({owners})"
     );
-    let done = store.execute(RENEW, store.sql(&sql, values)).await;
+    let done = store.execute(RENEW, store.statement(sql)).await;
     let all_renewed = done.is_ok_and(|done| done.rows_affected() == leases.len() as u64);
     vec![all_renewed; leases.len()]
 }
@@ -233,14 +198,9 @@ pub(super) fn lost(operation: &'static str) -> StoreError {
 
 /// Frees `lease`, so that a standby need not wait until the lease expires.
 pub(super) async fn release(store: &SeaOrm, lease: &Lease) -> Result<(), StoreError> {
-    let sql = format!(
-        "UPDATE {} SET owner = NULL, leased_until = {} WHERE name = ? AND owner = ?",
-        store.tables().lease,
-        store.now()
+    let sql = sql!(
+        "UPDATE {store.tables().lease} SET owner = NULL, leased_until = {store.now()} \
+         WHERE name = ${lease.target} AND owner = ${lease.owner}"
     );
-    let values = vec![lease.target.as_str().into(), lease.owner.into()];
-    store
-        .execute(RELEASE, store.sql(&sql, values))
-        .await
-        .map(drop)
+    store.execute(RELEASE, store.statement(sql)).await.map(drop)
 }

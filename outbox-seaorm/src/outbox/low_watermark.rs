@@ -13,6 +13,7 @@ use outbox_core::{error::StoreError, store::WatermarkProbe};
 use crate::{
     SeaOrm,
     db::{
+        dialect::sql,
         error::{DatabaseError, cause},
         tables::Table,
     },
@@ -35,7 +36,7 @@ pub(super) async fn probe(
         return Ok(None);
     };
     if let Some(last) = last.filter(|probe| !probe.passed) {
-        let query = store.sql(queries.oldest_transaction_id, vec![]);
+        let query = store.statement(sql!("{queries.oldest_transaction_id}"));
         let oldest = store.fetch_one(PROBE, query, |row| row.get("oldest"));
         let passed = oldest.await? >= Some(last.marker);
         return Ok(Some(WatermarkProbe { passed, ..last }));
@@ -44,7 +45,7 @@ pub(super) async fn probe(
     let Some(candidate) = last_number(store, table, PROBE).await? else {
         return Ok(None);
     };
-    let query = store.sql(queries.new_transaction_id, vec![]);
+    let query = store.statement(sql!("{queries.new_transaction_id}"));
     let Some(marker) = store
         .fetch_one(PROBE, query, |row| row.get("marker"))
         .await?
@@ -68,7 +69,7 @@ pub(super) async fn last_number(
     let Some(queries) = store.dialect().watermark_queries() else {
         return Ok(None);
     };
-    let statement = store.sql(queries.last_seq, vec![table.to_string().into()]);
+    let statement = store.statement((queries.last_seq)(table));
     match store
         .fetch_one(operation, statement, |row| row.get("seq"))
         .await

@@ -7,7 +7,7 @@ use sea_orm::DbErr;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{EndDetection, ProbeFailure, Query},
+        dialect::{EndDetection, ProbeFailure, Query, sql},
         error::{Code, NESTED_BEGIN, code, failed, refused},
     },
 };
@@ -85,11 +85,11 @@ async fn has_ended(store: &SeaOrm, tx: &dyn Query) -> Result<bool, DbErr> {
 }
 
 /// Returns whether the server is MariaDB. Only the store's first call runs the query `sql`.
-async fn is_mariadb(store: &SeaOrm, tx: &dyn Query, sql: &str) -> Result<bool, DbErr> {
+async fn is_mariadb(store: &SeaOrm, tx: &dyn Query, sql: &'static str) -> Result<bool, DbErr> {
     if let Some(known) = store.inner.is_mariadb.get() {
         return Ok(*known);
     }
-    let row = tx.row(store.sql(sql, vec![])).await?;
+    let row = tx.row(store.statement(sql!("{sql}"))).await?;
     Ok(*store.inner.is_mariadb.get_or_init(|| row.is_some()))
 }
 

@@ -5,9 +5,12 @@
 //! relay continues its scan of the held table behind the last key. With a changed key, the scan could repeat forever.
 
 use bytes::Bytes;
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 
-use crate::db::rows::SqlRow;
+use crate::db::{
+    dialect::{Fragment, sql},
+    rows::SqlRow,
+};
 
 const COLUMN: &str = "ordering_key";
 
@@ -33,10 +36,10 @@ pub(super) fn read(row: SqlRow<'_>) -> Result<Option<String>, DbErr> {
 }
 
 /// Converts a text of [`read`] to a parameter that has the stored bytes.
-pub(super) fn parameter(text: &str) -> Value {
+pub(super) fn parameter(text: &str) -> Fragment {
     let Some(binary) = text.strip_prefix(BINARY_PREFIX) else {
-        return text.into();
+        return sql!("${text}");
     };
     let stored: Vec<u8> = binary.chars().flat_map(u8::try_from).collect();
-    stored.into()
+    sql!("${stored}")
 }

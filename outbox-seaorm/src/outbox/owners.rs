@@ -10,7 +10,7 @@ use super::writer::Writer;
 use crate::{
     SeaOrm,
     db::{
-        dialect::{KeyedInsert, KeyedRow, Query},
+        dialect::{KeyedInsert, KeyedRow, Query, sql},
         keyed_events::KeyedEvents,
         rows::SqlRow,
         tables::Table,
@@ -67,7 +67,7 @@ impl<'a> Owners<'a> {
             }
             Self::Possible { identity, .. } => {
                 first_seq = tx.run(insert).await?.last_insert_id();
-                let query = store.sql(&format!("SELECT {identity} AS owner"), vec![]);
+                let query = store.statement(sql!("SELECT {identity} AS owner"));
                 tx.row(query).await?
             }
             Self::None | Self::Known(_) => {

@@ -14,12 +14,13 @@ use super::{
 };
 use crate::{
     SeaOrm,
-    db::dialect::{Fragment, padded, sql},
+    db::{
+        dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
+    },
 };
 
 const FIND: &str = "look for earlier rows that are held";
-/// The most rows that one query reads by their numbers.
-const PAGE: usize = 512;
 
 /// The held row for which the later events of an ordering key wait.
 #[derive(Clone, Copy)]
@@ -48,7 +49,7 @@ pub(super) async fn find(
     let outbox = store.outbox(target, FIND)?;
     let mut passing = Vec::new();
     let mut first_by_owner = HashMap::new();
-    for page in seqs.chunks(PAGE) {
+    for page in seqs.chunks(MAX_IDS) {
         // A service's own dead row is usually the first, so its long backlog is not read.
         let select = sql!(
             "SELECT t.seq, t.ordering_key, t.service, (\
@@ -144,11 +145,8 @@ pub(super) async fn behind(
 }
 
 /// Returns the condition that the held row `alias` blocks `key`.
-fn blocks(store: &SeaOrm, alias: &str, target: &str, key: &str) -> Fragment {
-    let key = Fragment {
-        sql: store.dialect().ordering_key("?"),
-        values: vec![ordering_key::parameter(key)],
-    };
+fn blocks(store: &SeaOrm, alias: &'static str, target: &str, key: &str) -> Fragment {
+    let key = store.dialect().ordering_key(&ordering_key::parameter(key));
     sql!("{alias}.target = ${target} AND {alias}.blocks_key = 1 AND {alias}.ordering_key = {key}")
 }
 

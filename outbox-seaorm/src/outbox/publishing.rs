@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     db::{
+        dialect::sql,
         driver::{AnyTransaction, SqlLibrary},
         error::{self, failed, overdue, refused},
         guard,
@@ -202,7 +203,7 @@ impl Store for SeaOrm {
         // The ping normally uses the connection that monitors the database for outages. With `share_connections` and on
         // SQLite there is no such connection, so the ping is an ordinary query.
         if connections.shared() || !self.dialect().has_server() {
-            let answer = self.query(OPERATION, self.sql("SELECT 1", vec![]));
+            let answer = self.query(OPERATION, self.statement(sql!("SELECT 1")));
             return match tokio::time::timeout(TIMEOUT, answer).await {
                 Ok(answer) => answer.map(|_| self.epoch()),
                 Err(_) => Err(refused(

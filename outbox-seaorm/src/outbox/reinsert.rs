@@ -4,13 +4,13 @@
 use std::collections::HashSet;
 
 use outbox_core::{error::StoreError, store::Lease};
-use sea_orm::Value;
 
 use super::{low_watermark::last_number, timer_claims::claim};
 use crate::{
     SeaOrm,
     db::{
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -20,9 +20,9 @@ use crate::{
 pub(super) struct Origin<'a> {
     pub(super) table: &'a Table,
     /// The columns of the outbox to fill, without `seq`.
-    pub(super) columns: String,
+    pub(super) columns: Fragment,
     /// The expressions for `columns`, over a row of `table`.
-    pub(super) values: String,
+    pub(super) values: Fragment,
     /// The `ORDER BY` for the rows that get a new `seq`.
     pub(super) order: &'static str,
     /// The ids of the rows that are scheduled events. Such a row moves only if it can be [claimed](claim).
@@ -63,7 +63,7 @@ pub(super) async fn reinsert(
     let claimed = claim(&tx, &lease.target, scheduled).await?;
     let mut rows = rows.to_vec();
     rows.retain(|row| claimed.contains(&row.id) || !scheduled.contains(&row.id));
-    for chunk in rows.chunks(512) {
+    for chunk in rows.chunks(MAX_IDS) {
         let mut in_use = seqs_in_use(store, &tx, table, chunk).await?;
         // Two rows of the chunk can have the same old `seq`. The first one reserves it.
         let mut reserve = |seq| last_generated.is_none_or(|last| seq <= last) && in_use.insert(seq);
@@ -73,34 +73,33 @@ pub(super) async fn reinsert(
         let mut copied = 0;
         if !with_old_seq.is_empty() {
             let ids = id_parameters(&with_old_seq);
-            let list = binds(ids.len());
-            let sql = format!(
-                "INSERT INTO {table} (seq, {columns}) {} SELECT seq, {values} FROM {from}{index} \
-                 WHERE id IN ({list}) ORDER BY seq",
-                store.dialect().explicit_seq_clause(),
+            let sql = sql!(
+                "INSERT INTO {table} (seq, {columns}) {store.dialect().explicit_seq_clause()} SELECT seq, {values} \
+                 FROM {from}{index} \
+                 WHERE id IN ({ids}) ORDER BY seq"
             );
-            copied += tx.execute(store.sql(&sql, ids)).await?;
+            copied += tx.execute(store.statement(sql)).await?;
         }
         if !with_new_seq.is_empty() {
             let ids = id_parameters(&with_new_seq);
-            let list = binds(ids.len());
-            let sql = format!(
-                "INSERT INTO {table} ({columns}) SELECT {values} FROM {from}{index} WHERE id IN ({list}) ORDER BY {order}"
+            let sql = sql!(
+                "INSERT INTO {table} ({columns}) SELECT {values} FROM {from}{index} WHERE id IN ({ids}) ORDER BY {order}"
             );
-            copied += tx.execute(store.sql(&sql, ids)).await?;
+            copied += tx.execute(store.statement(sql)).await?;
         }
         let ids = id_parameters(chunk);
-        let list = binds(ids.len());
-        let sql = store.dialect().delete_by_ids(from, &list, "target <> ''");
-        let deleted = tx.execute(store.sql(&sql, ids)).await?;
+        let sql = store
+            .dialect()
+            .delete_by_ids(from, &ids, &sql!("target <> ''"));
+        let deleted = tx.execute(store.statement(sql)).await?;
         tx = tx.all_moved(chunk.len() as u64, copied, deleted).await?;
     }
     tx.commit().await
 }
 
 /// Returns the ids of `rows`, as the parameters of an `IN` list.
-fn id_parameters(rows: &[ReturningRow]) -> Vec<Value> {
-    padded(rows).map(|row| row.id.into()).collect()
+fn id_parameters(rows: &[ReturningRow]) -> Fragment {
+    Fragment::list(padded(rows).map(|row| row.id))
 }
 
 /// Returns the old `seq`s of `rows` that other rows of the outbox `table` have by now.
@@ -110,19 +109,12 @@ async fn seqs_in_use(
     table: &Table,
     rows: &[ReturningRow],
 ) -> Result<HashSet<i64>, StoreError> {
-    let numbers: Vec<Value> = rows
-        .iter()
-        .filter_map(|row| row.old_seq)
-        .map(Value::from)
-        .collect();
+    let numbers: Vec<i64> = rows.iter().filter_map(|row| row.old_seq).collect();
     if numbers.is_empty() {
         return Ok(HashSet::new());
     }
-    let sql = format!(
-        "SELECT seq FROM {table} WHERE seq IN ({})",
-        binds(padded(&numbers).count())
-    );
-    let statement = store.sql(&sql, padded(&numbers).cloned().collect());
+    let sql = sql!("SELECT seq FROM {table} WHERE seq IN ({Fragment::list(padded(&numbers))})");
+    let statement = store.statement(sql);
     let found = tx.fetch(statement, |row| row.get::<i64>("seq")).await?;
     Ok(found.into_iter().collect())
 }

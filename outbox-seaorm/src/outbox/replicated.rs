@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     SeaOrm,
-    db::error::refused,
+    db::{dialect::sql, error::refused},
     outbox::select,
     replication::{
         feed::{Feed, FeedStatus, Snapshot},
@@ -133,8 +133,10 @@ impl SeaOrm {
     }
 
     async fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        let sql = "SELECT pg_current_snapshot()::text AS snapshot, (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn";
-        let found = self.fetch_one(SNAPSHOT, self.sql(sql, vec![]), |row| {
+        let sql = sql!(
+            "SELECT pg_current_snapshot()::text AS snapshot, (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn"
+        );
+        let found = self.fetch_one(SNAPSHOT, self.statement(sql), |row| {
             Ok(Snapshot::parse(
                 &row.get::<String>("snapshot")?,
                 row.get("lsn")?,
@@ -185,9 +187,11 @@ impl SeaOrm {
     async fn publications(&self) -> Result<Vec<ReplicatedOutbox>, StoreError> {
         let mut outboxes = Vec::new();
         for (target, table) in self.tables().outboxes() {
-            let sql = "SELECT t.id, EXISTS(SELECT FROM pg_publication WHERE pubname = 'outbox_' || t.id)::int AS published \
-                       FROM (SELECT to_regclass(?)::oid::bigint AS id) AS t WHERE t.id IS NOT NULL";
-            let query = self.sql(sql, vec![table.to_string().into()]);
+            let sql = sql!(
+                "SELECT t.id, EXISTS(SELECT FROM pg_publication WHERE pubname = 'outbox_' || t.id)::int AS published \
+                       FROM (SELECT to_regclass(${table.to_string()})::oid::bigint AS id) AS t WHERE t.id IS NOT NULL"
+            );
+            let query = self.statement(sql);
             let found = self.fetch_one(PREPARE, query, |row| {
                 Ok((row.get::<i64>("id")?, row.get::<bool>("published")?))
             });
@@ -196,11 +200,12 @@ impl SeaOrm {
             };
             let publication = format!("outbox_{id}");
             if !exists {
-                let create = format!(
-                    "CREATE PUBLICATION {publication} FOR TABLE {table} WITH (publish = 'insert')"
+                let create = sql!(
+                    "CREATE PUBLICATION outbox_{id} FOR TABLE {table} WITH (publish = 'insert')"
                 );
-                let created = self.execute(PREPARE, self.sql(&create, vec![])).await;
+                let created = self.execute(PREPARE, self.statement(create.clone())).await;
                 created.map_err(|error| {
+                    let create = create.into_text();
                     let message = format!("{error}; a role that may do so can run: {create}");
                     refused(error.kind(), PREPARE, message)
                 })?;

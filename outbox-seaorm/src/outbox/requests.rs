@@ -9,12 +9,12 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::{caller_transaction::CallerTransaction, cancellation};
+use super::{caller_transaction::CallerTransaction, cancellation, insert::key_or_null};
 use crate::{
     SeaOrm,
     db::{
         clock::duration_micros,
-        dialect::{Column, Items, sql},
+        dialect::{Column, Fragment, Items, sql},
         tenant,
     },
 };
@@ -146,8 +146,8 @@ pub(crate) async fn insert_or_lock(
     let columns = ["status", "service", "name", "started_at", "status_at"];
     let table = &store.tables().saga;
     let now = store.now();
-    let insert = sql!("${id}, '{LOCKED}', {store.service.literal()}, ${name}, {now}, {now}")
-        .inside(|values| store.dialect().insert_or_lock(table, &columns, values));
+    let values = sql!("${id}, '{LOCKED}', {store.service.literal()}, ${name}, {now}, {now}");
+    let insert = store.dialect().insert_or_lock(table, &columns, &values);
     tx.execute(store.statement(insert)).await
 }
 
@@ -168,10 +168,7 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
     let delays = requests
         .iter()
         .map(|request| duration_micros(request.record.delay.unwrap_or_default()));
-    let due_at =
-        |delay: &str| dialect.add_micros(&store.now(), &dialect.fail_outside_transaction(delay));
-    // `Items` cannot hold NULL, so an empty text stands for a missing key.
-    let key_or_null = |key: &str| format!("NULLIF({}, '')", dialect.ordering_key(key));
+    let due_at = |delay: &Fragment| store.later(dialect.fail_outside_transaction(delay));
     let mut columns = vec![
         Column::new("id", Items::Ids(ids.collect())),
         Column::new(
@@ -190,7 +187,7 @@ async fn insert(tx: CallerTransaction<'_>, requests: &[NewRequest<'_>]) -> Resul
         Column::around(
             "saga_key",
             texts(|request| request.saga.map_or("", |saga| &saga.key)),
-            key_or_null,
+            |key| key_or_null(store, key),
         ),
         Column::new("status", texts(|request| request.status())),
         Column::constant("started_at", store.now()),
@@ -224,7 +221,7 @@ async fn close(tx: CallerTransaction<'_>, row: Uuid) -> Result<Tracked, StoreErr
 /// Deletes a row of `outbox_saga`. Returns whether the row has existed.
 pub(crate) async fn delete(tx: CallerTransaction<'_>, id: Uuid) -> Result<bool, StoreError> {
     let store = tx.store;
-    let in_transaction = store.dialect().fail_outside_transaction("1");
+    let in_transaction = store.dialect().fail_outside_transaction(&sql!("1"));
     let delete =
         sql!("DELETE FROM {store.tables().saga} WHERE {in_transaction} = 1 AND id = ${id}");
     Ok(tx.change_rows(store.statement(delete)).await? > 0)

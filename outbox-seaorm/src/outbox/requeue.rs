@@ -4,7 +4,7 @@ use outbox_core::{
     error::StoreError,
     store::{HeldFrom, HeldReason, HeldSummary, Lease, SCHEDULE_PREFIX},
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 
 use super::{
     ordering_key,
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     SeaOrm,
     db::{
-        dialect::{Fragment, Items, MESSAGE, binds, padded},
+        dialect::{Fragment, Items, MESSAGE, padded, sql},
         rows::SqlRow,
         system_transaction::SystemTransaction,
     },
@@ -29,13 +29,13 @@ const WALK: &str = "look through the held rows";
 const LOWEST: &str = "look for earlier rows that are held";
 
 /// Returns the columns that [`summary`] reads.
-pub(super) fn columns(store: &SeaOrm) -> String {
+pub(super) fn columns(store: &SeaOrm) -> Fragment {
     let size = store.dialect().payload_size();
     let now = store.now();
-    format!(
-        "id, seq, blocks_key, ordering_key, service, subject, reason, attempts, CAST({size} AS {}) AS size, \
-         CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due",
-        store.dialect().bigint_type()
+    sql!(
+        "id, seq, blocks_key, ordering_key, service, subject, reason, attempts, \
+         CAST({size} AS {store.dialect().bigint_type()}) AS size, \
+         CASE WHEN due_at <= {now} THEN 1 ELSE 0 END AS due"
     )
 }
 
@@ -65,28 +65,20 @@ pub(super) async fn due(
 ) -> Result<Vec<HeldSummary>, StoreError> {
     let columns = columns(store);
     let held = &store.tables().held;
-    let except: Vec<Value> = except
-        .iter()
-        .map(|subject| subject.as_str().into())
-        .collect();
     let others = if except.is_empty() {
-        String::new()
+        Fragment::default()
     } else {
-        format!("AND subject NOT IN ({})", binds(padded(&except).count()))
+        sql!("AND subject NOT IN ({Fragment::list(padded(except))})")
     };
-    let select = |reason: &str| {
-        format!(
-            "SELECT {columns} FROM {held} WHERE target = ? AND reason = '{reason}' AND due_at <= {} \
-             {others} ORDER BY due_at LIMIT ?",
-            store.statement_time()
+    let select = |reason: &'static str| {
+        sql!(
+            "SELECT {columns} FROM {held} WHERE target = ${target} AND reason = '{reason}' \
+             AND due_at <= {store.statement_time()} \
+             {others} ORDER BY due_at LIMIT ${limit}"
         )
     };
-    let mut values: Vec<Value> = vec![target.into()];
-    values.extend(padded(&except).cloned());
-    values.push(i64::from(limit).into());
-    let parts = TIMED.map(|reason| format!("SELECT * FROM ({}) AS {reason}", select(reason)));
-    let both = TIMED.iter().flat_map(|_| values.clone()).collect();
-    let statement = store.sql(&parts.join(" UNION ALL "), both);
+    let parts = TIMED.map(|reason| sql!("SELECT * FROM ({select(reason)}) AS {reason}"));
+    let statement = store.statement(Fragment::join(parts, " UNION ALL "));
     let mut rows = store.fetch(DUE, statement, summary).await?;
     let lock = store.dialect().skip_locked();
     if lock.is_empty() || !rows.iter().any(is_scheduled) {
@@ -96,7 +88,8 @@ pub(super) async fn due(
     // application is cancelling it, and cannot be moved. Such rows could otherwise use up `limit` in each call, and
     // hide the rows that are due later.
     let tx = SystemTransaction::begin_volatile(store, DUE).await?;
-    let unlocked = store.sql(&(select("scheduled") + lock), values);
+    let scheduled = select("scheduled");
+    let unlocked = store.statement(sql!("{scheduled}{lock}"));
     rows.retain(|row| !is_scheduled(row));
     rows.extend(tx.fetch(unlocked, summary).await?);
     tx.rollback().await;
@@ -108,9 +101,10 @@ fn is_scheduled(row: &HeldSummary) -> bool {
 }
 
 /// Returns the held table with the alias `h`, for a query that must use the index on ordering keys.
-pub(super) fn held_by_key(store: &SeaOrm) -> String {
+pub(super) fn held_by_key(store: &SeaOrm) -> Fragment {
     let held = &store.tables().held;
-    format!("{held} AS h{}", store.dialect().by_index(held, "key"))
+    let by_key = store.dialect().by_index(held, "key");
+    sql!("{held} AS h{by_key}")
 }
 
 /// Returns the next `limit` held rows that make later events wait (`blocks_key`), in the order of ordering key and
@@ -121,25 +115,18 @@ pub(super) async fn blocking_from(
     from: &HeldFrom,
     limit: u32,
 ) -> Result<Vec<HeldSummary>, StoreError> {
-    let (start, order, value) = match from {
-        HeldFrom::Number(seq) => (
-            "ordering_key IS NULL AND seq >= ?".to_owned(),
-            "seq",
-            Value::from(*seq),
-        ),
-        HeldFrom::Key(key) => (
-            format!("ordering_key >= {}", store.dialect().ordering_key("?")),
-            "ordering_key, seq",
-            ordering_key::parameter(key),
-        ),
+    let (start, order) = match from {
+        HeldFrom::Number(seq) => (sql!("ordering_key IS NULL AND seq >= ${seq}"), "seq"),
+        HeldFrom::Key(key) => {
+            let key = store.dialect().ordering_key(&ordering_key::parameter(key));
+            (sql!("ordering_key >= {key}"), "ordering_key, seq")
+        }
     };
-    let sql = format!(
-        "SELECT {} FROM {} WHERE target = ? AND blocks_key = 1 AND {start} ORDER BY {order} LIMIT ?",
-        columns(store),
-        held_by_key(store)
+    let sql = sql!(
+        "SELECT {columns(store)} FROM {held_by_key(store)} WHERE target = ${target} AND blocks_key = 1 AND {start} \
+         ORDER BY {order} LIMIT ${limit}"
     );
-    let values = vec![target.into(), value, i64::from(limit).into()];
-    store.fetch(WALK, store.sql(&sql, values), summary).await
+    store.fetch(WALK, store.statement(sql), summary).await
 }
 
 /// Returns, for each of `keys` that is blocked, the lowest `seq` of the held rows that block the key.
@@ -151,19 +138,16 @@ pub(super) async fn lowest_blocking(
     keys: &[&str],
 ) -> Result<Vec<(String, i64)>, StoreError> {
     let keys = Items::Texts(keys.iter().map(|key| (*key).to_owned()).collect());
-    let Fragment { sql: keys, values } = store
+    let keys = store
         .dialect()
         .parameter_rows("wanted", &[("key_text", keys)]);
-    let sql = format!(
-        "SELECT wanted.key_text AS ordering_key, (SELECT h.seq FROM {} \
-         WHERE h.target = ? AND h.blocks_key = 1 AND h.ordering_key = {} \
-         ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{}",
-        held_by_key(store),
-        store.dialect().ordering_key("wanted.key_text"),
-        store.plan_hint()
+    let wanted_key = store.dialect().ordering_key(&sql!("wanted.key_text"));
+    let sql = sql!(
+        "SELECT wanted.key_text AS ordering_key, (SELECT h.seq FROM {held_by_key(store)} \
+         WHERE h.target = ${target} AND h.blocks_key = 1 AND h.ordering_key = {wanted_key} \
+         ORDER BY h.seq LIMIT 1) AS seq FROM {keys}{store.plan_hint()}"
     );
-    let target = std::iter::once(Value::from(target));
-    let statement = store.sql(&sql, target.chain(values).collect());
+    let statement = store.statement(sql);
     let lowest = store.fetch(LOWEST, statement, |row| {
         Ok(row
             .get::<Option<String>>("ordering_key")?
@@ -182,10 +166,10 @@ pub(super) async fn requeue(
     let prefix = SCHEDULE_PREFIX.len();
     let origin = Origin {
         table: &store.tables().held,
-        columns: format!("{MESSAGE}, occurred_at, attempts, first_error, service"),
+        columns: sql!("{MESSAGE}, occurred_at, attempts, first_error, service"),
         // A scheduled event gets its due time as `occurred_at`, so that its delay does not count as the relay's lag. A
         // recurring event keeps the time of its period, even if an operator has rescheduled it.
-        values: format!(
+        values: sql!(
             "{MESSAGE}, CASE WHEN reason <> 'scheduled' OR SUBSTR(timer_name, 1, {prefix}) = '{SCHEDULE_PREFIX}' \
              THEN occurred_at ELSE due_at END, \
              attempts, first_error, service"

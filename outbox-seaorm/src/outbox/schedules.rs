@@ -11,7 +11,7 @@ use outbox_core::{
     error::StoreError,
     store::{HeldRow, OutboxRecord, PeriodState, SCHEDULE_PREFIX, StoredSchedule},
 };
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 use uuid::Uuid;
 
 use super::timers::{EarlierEvent, Timers};
@@ -29,13 +29,12 @@ const READ: &str = "read the schedules";
 const CHANGE: &str = "change a schedule";
 
 pub(crate) async fn schedules(store: &SeaOrm) -> Result<Vec<StoredSchedule>, StoreError> {
-    let sql = format!(
-        "SELECT name, definition, {} AS period_micros, state FROM {} WHERE {}",
-        store.dialect().micros("period_at"),
-        store.tables().schedule,
-        store.service.owns("service")
+    let period_at = store.micros_or_zero("period_at");
+    let is_own = store.service.owns("service");
+    let sql = sql!(
+        "SELECT name, definition, {period_at} AS period_micros, state FROM {store.tables().schedule} WHERE {is_own}"
     );
-    let schedules = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+    let schedules = store.fetch(READ, store.statement(sql), |row| {
         Ok(StoredSchedule {
             name: row.get("name")?,
             definition: row.get("definition")?,
@@ -52,15 +51,12 @@ pub(crate) async fn schedules(store: &SeaOrm) -> Result<Vec<StoredSchedule>, Sto
 
 /// Inserts the row of a new schedule, which has no period yet. Returns `false` if the row exists.
 pub(crate) async fn add_schedule(store: &SeaOrm, name: &str) -> Result<bool, StoreError> {
-    let sql = format!(
-        "INSERT INTO {} (service, name, definition, period_at, state) VALUES ({}, ?, ?, {}, 'spent')",
-        store.tables().schedule,
-        store.service.literal(),
-        store.time_parameter()
+    let sql = sql!(
+        "INSERT INTO {store.tables().schedule} (service, name, definition, period_at, state) \
+         VALUES ({store.service.literal()}, ${name}, ${Uuid::nil()}, {store.time_at(0)}, 'spent')"
     );
-    let values = vec![name.into(), Uuid::nil().into(), 0_i64.into()];
     store
-        .insert_new(CHANGE, store.sql(&sql, values), "service, name")
+        .insert_new(CHANGE, store.statement(sql), "service, name")
         .await
 }
 
@@ -94,12 +90,11 @@ pub(crate) async fn set_period(
     // `timers.set` takes only a delay from now, which gives an inexact due time. The UPDATE replaces that time with the
     // exact time of the period.
     let held = &store.tables().held;
-    let time = store.time_parameter();
-    let sql = format!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ?");
-    let period = time_micros(period);
+    let time = store.timestamp(period);
     for id in ids {
-        let values = vec![period.into(), period.into(), id.into()];
-        tx.execute(store.sql(&sql, values)).await?;
+        let update =
+            sql!("UPDATE {held} SET due_at = {time}, occurred_at = {time} WHERE id = ${id}");
+        tx.execute(store.statement(update)).await?;
     }
     tx.commit().await.map(|()| true)
 }
@@ -147,8 +142,8 @@ pub(crate) async fn add_run(
     let id = Uuid::new_v5(&timer.row.id, &entry.to_be_bytes());
     let now = store.now();
     let due_at = store.after(delay);
-    let content = MESSAGE.replace("message_id, ", "");
-    let kept = format!("{content}, service, target, reason, blocks_key, attempts, copies");
+    let content = MESSAGE.trim_start_matches("message_id, ");
+    let kept = sql!("{content}, service, target, reason, blocks_key, attempts, copies");
     let copy = sql!(
         "INSERT INTO {held} (message_id, occurred_at, due_at, held_at, changed_at, {kept}) \
          SELECT ${id}, {due_at}, {due_at}, {now}, {now}, {kept} FROM {held} WHERE id = ${timer.id} AND reason = 'scheduled'"
@@ -156,7 +151,7 @@ pub(crate) async fn add_run(
     let tx = SystemTransaction::begin(store, CHANGE).await?;
     // The schedule's row is locked before the timer's, as in `set_period`.
     if let Some(name) = of_timer(timer).filter(|_| delay.is_zero()) {
-        tx.execute(record_run(store, name, &sql!("{now}"))).await?;
+        tx.execute(record_run(store, name, &now)).await?;
     }
     if tx.execute(store.statement(copy)).await? == 0 {
         tx.rollback().await;
@@ -202,18 +197,15 @@ pub(crate) async fn delete_schedule(
     store: &SeaOrm,
     old: &StoredSchedule,
 ) -> Result<bool, StoreError> {
-    let Fragment {
-        sql: condition,
-        values,
-    } = unchanged(store, old);
-    let sql = format!("DELETE FROM {} WHERE {condition}", store.tables().schedule);
-    let done = store.execute(CHANGE, store.sql(&sql, values)).await?;
+    let condition = unchanged(store, old);
+    let sql = sql!("DELETE FROM {store.tables().schedule} WHERE {condition}");
+    let done = store.execute(CHANGE, store.statement(sql)).await?;
     Ok(done.rows_affected() > 0)
 }
 
 pub(crate) async fn current_time(store: &SeaOrm) -> Result<SystemTime, StoreError> {
-    let sql = format!("SELECT {} AS micros", store.dialect().micros(&store.now()));
-    let now = store.fetch_one(READ, store.sql(&sql, vec![]), |row| row.get("micros"));
+    let sql = sql!("SELECT {store.now_micros()} AS micros");
+    let now = store.fetch_one(READ, store.statement(sql), |row| row.get("micros"));
     Ok(now.await?.unwrap_or(SystemTime::UNIX_EPOCH))
 }
 
@@ -233,37 +225,22 @@ async fn begin_change<'a>(
 }
 
 fn update(store: &SeaOrm, old: &StoredSchedule, new: &StoredSchedule) -> Statement {
-    let Fragment {
-        sql: condition,
-        values: old_values,
-    } = unchanged(store, old);
-    let sql = format!(
-        "UPDATE {} SET definition = ?, period_at = {}, state = '{}' WHERE {condition}",
-        store.tables().schedule,
-        store.time_parameter(),
-        state(new.state)
+    let condition = unchanged(store, old);
+    let sql = sql!(
+        "UPDATE {store.tables().schedule} SET definition = ${new.definition}, period_at = {store.timestamp(new.period)}, \
+         state = '{state(new.state)}' WHERE {condition}"
     );
-    let new_values: [Value; 2] = [new.definition.into(), time_micros(new.period).into()];
-    store.sql(&sql, new_values.into_iter().chain(old_values).collect())
+    store.statement(sql)
 }
 
 /// Returns the condition that the schedule's row still equals `old`.
 fn unchanged(store: &SeaOrm, old: &StoredSchedule) -> Fragment {
-    let condition = format!(
-        "{} AND name = ? AND definition = ? AND {} = ? AND state = '{}'",
-        store.service.owns("service"),
-        store.dialect().micros("period_at"),
-        state(old.state)
-    );
-    let values = vec![
-        old.name.as_str().into(),
-        old.definition.into(),
-        time_micros(old.period).into(),
-    ];
-    Fragment {
-        sql: condition,
-        values,
-    }
+    let is_own = store.service.owns("service");
+    let period_at = store.micros_or_zero("period_at");
+    sql!(
+        "{is_own} AND name = ${old.name} AND definition = ${old.definition} AND {period_at} = ${time_micros(old.period)} \
+         AND state = '{state(old.state)}'"
+    )
 }
 
 const fn state(state: PeriodState) -> &'static str {

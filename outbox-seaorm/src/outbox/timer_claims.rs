@@ -5,12 +5,12 @@
 use std::collections::{HashMap, HashSet};
 
 use outbox_core::error::StoreError;
-use sea_orm::Value;
 use uuid::Uuid;
 
 use super::timer_names;
 use crate::db::{
-    dialect::{binds, padded},
+    dialect::{Fragment, padded, sql},
+    id_pages::MAX_IDS,
     system_transaction::SystemTransaction,
 };
 
@@ -33,17 +33,13 @@ pub(super) async fn claim(
     let store = tx.db;
     let dialect = store.dialect();
     let mut claimed = HashSet::new();
-    for chunk in ids.chunks(512) {
-        let values: Vec<Value> = padded(chunk).map(|id| (*id).into()).collect();
-        let sql = format!(
-            "SELECT id, service, timer_name, CASE WHEN due_at <= {} THEN 1 ELSE 0 END AS due FROM {}{} WHERE id IN ({}){}",
-            store.now(),
-            store.tables().held,
-            dialect.by_primary_key(),
-            binds(values.len()),
-            dialect.skip_locked()
+    for chunk in ids.chunks(MAX_IDS) {
+        let sql = sql!(
+            "SELECT id, service, timer_name, CASE WHEN due_at <= {store.now()} THEN 1 ELSE 0 END AS due \
+             FROM {store.tables().held}{dialect.by_primary_key()} \
+             WHERE id IN ({Fragment::list(padded(chunk))}){dialect.skip_locked()}"
         );
-        let found = tx.fetch(store.sql(&sql, values), |row| {
+        let found = tx.fetch(store.statement(sql), |row| {
             let service: Option<String> = row.get("service")?;
             let name: Option<String> = row.get("timer_name")?;
             let name_key = name.map(|name| timer_names::key(service.as_deref(), target, &name));

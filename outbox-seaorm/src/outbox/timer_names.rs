@@ -7,13 +7,13 @@
 use std::collections::{HashMap, HashSet};
 
 use outbox_core::error::StoreError;
-use sea_orm::{Statement, Value};
+use sea_orm::Statement;
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     db::{
-        dialect::{binds, padded},
+        dialect::{Fragment, padded, sql},
         system_transaction::SystemTransaction,
     },
 };
@@ -28,8 +28,8 @@ pub(crate) fn key(service: Option<&str>, target: &str, name: &str) -> Uuid {
 /// Returns the statement that deletes a timer's name, if the name still leads to the row `held_id`.
 pub(crate) fn delete(store: &SeaOrm, key: Uuid, held_id: i64) -> Statement {
     let table = &store.tables().timer;
-    let sql = format!("DELETE FROM {table} WHERE id = ? AND held_id = ?");
-    store.sql(&sql, vec![key.into(), held_id.into()])
+    let sql = sql!("DELETE FROM {table} WHERE id = ${key} AND held_id = ${held_id}");
+    store.statement(sql)
 }
 
 /// Deletes the names of held rows that the relay has locked, without waiting. `keys` maps each row's id to its name's key.
@@ -46,10 +46,9 @@ pub(super) async fn release(
     // names, and skips the ones that another transaction has locked. The difference is the result.
     let named = find(tx, keys, keys.keys(), "").await?;
     let locked = find(tx, keys, named.iter(), dialect.skip_locked()).await?;
-    let values = key_parameters(keys, locked.iter());
-    if !values.is_empty() {
-        let sql = dialect.delete_by_ids(table, &binds(values.len()), "held_id > 0");
-        tx.execute(tx.db.sql(&sql, values)).await?;
+    if let Some(list) = key_parameters(keys, locked.iter()) {
+        let sql = dialect.delete_by_ids(table, &list, &sql!("held_id > 0"));
+        tx.execute(tx.db.statement(sql)).await?;
     }
     Ok(&named - &locked)
 }
@@ -59,19 +58,15 @@ async fn find(
     tx: &SystemTransaction<'_>,
     keys: &HashMap<i64, Uuid>,
     rows: impl Iterator<Item = &i64>,
-    lock: &str,
+    lock: &'static str,
 ) -> Result<HashSet<i64>, StoreError> {
-    let values = key_parameters(keys, rows);
-    if values.is_empty() {
+    let Some(list) = key_parameters(keys, rows) else {
         return Ok(HashSet::new());
-    }
-    let list = binds(values.len());
-    let sql = format!(
-        "SELECT id, held_id FROM {}{} WHERE id IN ({list}){lock}",
-        tx.db.tables().timer,
-        tx.db.dialect().by_primary_key()
+    };
+    let sql = sql!(
+        "SELECT id, held_id FROM {tx.db.tables().timer}{tx.db.dialect().by_primary_key()} WHERE id IN ({list}){lock}"
     );
-    let found = tx.fetch(tx.db.sql(&sql, values), |row| {
+    let found = tx.fetch(tx.db.statement(sql), |row| {
         let held_id: i64 = row.get("held_id")?;
         let key: Uuid = row.get("id")?;
         Ok((keys.get(&held_id) == Some(&key)).then_some(held_id))
@@ -79,11 +74,11 @@ async fn find(
     Ok(found.await?.into_iter().flatten().collect())
 }
 
-/// Returns the keys of the names of `rows`, as the parameters of an `IN` list.
+/// Returns the keys of the names of `rows`, as the parameters of an `IN` list. `None` if the list would be empty.
 fn key_parameters<'a>(
     keys: &HashMap<i64, Uuid>,
     rows: impl Iterator<Item = &'a i64>,
-) -> Vec<Value> {
+) -> Option<Fragment> {
     let keys: Vec<Uuid> = rows.filter_map(|row| keys.get(row).copied()).collect();
-    padded(&keys).map(|key| (*key).into()).collect()
+    (!keys.is_empty()).then(|| Fragment::list(padded(&keys)))
 }

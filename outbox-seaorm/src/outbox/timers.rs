@@ -26,7 +26,11 @@ use super::{
 use crate::{
     SeaOrm,
     db::{
-        dialect::Query, error::refused, rows::SqlRow, tables::DEFAULT_TARGET, tenant::differs_in,
+        dialect::{Query, sql},
+        error::refused,
+        rows::SqlRow,
+        tables::DEFAULT_TARGET,
+        tenant::differs_in,
     },
 };
 
@@ -114,10 +118,8 @@ impl<'a> Timers<'a> {
             }
             let id = insert_copy(self.store, self.tx, locked.target, record, targets.len()).await?;
             let table = &self.store.tables().timer;
-            let sql = format!("UPDATE {table} SET held_id = ? WHERE id = ?");
-            self.caller()
-                .execute(self.store.sql(&sql, vec![id.into(), locked.key.into()]))
-                .await?;
+            let sql = sql!("UPDATE {table} SET held_id = ${id} WHERE id = ${locked.key}");
+            self.caller().execute(self.store.statement(sql)).await?;
             ids.push(id);
         }
         Ok(ids)
@@ -172,13 +174,7 @@ impl<'a> Timers<'a> {
         let store = self.store;
         let dialect = store.dialect();
         let table = &store.tables().timer;
-        let values = format!(
-            "?, {}",
-            dialect.fail_outside_transaction(&NO_ROW.to_string())
-        );
-        let lock = dialect.insert_or_lock(table, &["held_id"], &values);
-        let lock_clause = dialect.for_update();
-        let read = format!("SELECT held_id FROM {table} WHERE id = ?{lock_clause}");
+        let no_row = dialect.fail_outside_transaction(&sql!("{NO_ROW}"));
         let mut locked_names = Vec::new();
         // Other transactions with this name wait for the row that is locked first. On MySQL, they can deadlock if that
         // row is then deleted, as is the row of each target that the event does not go to. Most events go to the
@@ -187,13 +183,13 @@ impl<'a> Timers<'a> {
         targets.sort_by_key(|target| *target != DEFAULT_TARGET);
         for target in targets {
             let key = timer_names::key(store.service.name(), target, name);
+            let lock = dialect.insert_or_lock(table, &["held_id"], &sql!("${key}, {no_row}"));
+            let read = sql!("SELECT held_id FROM {table} WHERE id = ${key}{dialect.for_update()}");
             self.caller().check_open().await?;
-            self.caller()
-                .execute(store.sql(&lock, vec![key.into()]))
-                .await?;
+            self.caller().execute(store.statement(lock)).await?;
             let found = self
                 .caller()
-                .fetch(store.sql(&read, vec![key.into()]), |row| row.get("held_id"));
+                .fetch(store.statement(read), |row| row.get("held_id"));
             let held_id = found.await?.pop().unwrap_or(NO_ROW);
             locked_names.push(LockedName {
                 target,
@@ -218,15 +214,14 @@ impl<'a> Timers<'a> {
         tenant: Option<Uuid>,
     ) -> Result<Vec<TimerRow>, StoreError> {
         let store = self.store;
-        let from = format!(
-            "FROM {} WHERE message_id = ? AND reason = 'scheduled' AND {}",
-            store.tables().held,
-            store.service.owns("service")
+        let is_own = store.service.owns("service");
+        let from = sql!(
+            "FROM {store.tables().held} WHERE message_id = ${message_id} AND reason = 'scheduled' AND {is_own}"
         );
-        let is_open = store.dialect().fail_outside_transaction("1");
-        let sql = format!("SELECT id, timer_name, headers, {is_open} AS is_open {from}");
+        let is_open = store.dialect().fail_outside_transaction(&sql!("1"));
+        let sql = sql!("SELECT id, timer_name, headers, {is_open} AS is_open {from}");
         self.caller().check_open().await?;
-        let statement = store.sql(&sql, vec![message_id.into()]);
+        let statement = store.statement(sql);
         let read = |row: SqlRow<'_>| {
             let timer = TimerRow {
                 id: row.get("id")?,
@@ -244,8 +239,8 @@ impl<'a> Timers<'a> {
             && store.dialect().reads_old_snapshot()
             && !store.connections.shared()
         {
-            let sql = format!("SELECT id, timer_name, headers {from}");
-            let statement = store.sql(&sql, vec![message_id.into()]);
+            let sql = sql!("SELECT id, timer_name, headers {from}");
+            let statement = store.statement(sql);
             rows = store.fetch(CHANGE, statement, read).await?;
         }
         let mut rows = Vec::from_iter(rows.into_iter().flatten());
@@ -275,7 +270,6 @@ impl<'a> Timers<'a> {
             return Err(refused(StoreErrorKind::Configuration, CHANGE, why));
         }
         let held = &self.store.tables().held;
-        let delete = format!("DELETE FROM {held} WHERE id = ?");
         let mut result = Cancellation::TooLate;
         for row in &locked {
             let remaining = locked
@@ -283,9 +277,8 @@ impl<'a> Timers<'a> {
                 .filter(|other| other.message_id == row.message_id)
                 .count();
             if remaining >= row.copies as usize {
-                self.caller()
-                    .execute(self.store.sql(&delete, vec![row.id.into()]))
-                    .await?;
+                let delete = sql!("DELETE FROM {held} WHERE id = ${row.id}");
+                self.caller().execute(self.store.statement(delete)).await?;
                 if let Some(failure) = &row.failure {
                     failure.publish(self.store, self.tx).await?;
                 }
@@ -303,32 +296,30 @@ impl<'a> Timers<'a> {
     ) -> Result<Vec<LockedRow>, StoreError> {
         let store = self.store;
         let held = &store.tables().held;
-        let lock = format!(
-            "SELECT message_id, event_type, event_version, subject, ordering_key, headers, target, copies, timer_name, \
-             service, reason FROM {held} WHERE id = ?{}",
-            store.dialect().for_update()
-        );
         let mut locked = Vec::new();
         for TimerRow { id, name } in rows {
-            let found = self
-                .caller()
-                .fetch(store.sql(&lock, vec![(*id).into()]), |row| {
-                    // After a TRUNCATE of the held table, a name can lead to the row of another event.
-                    let is_own = row.get::<Option<String>>("timer_name")? == *name
-                        && row.get::<Option<String>>("service")?.as_deref() == store.service.name()
-                        && row.get::<String>("reason")? != "discarded";
-                    let event = rows::outbox(row);
-                    let target: String = row.get("target")?;
-                    let locked_row = LockedRow {
-                        id: *id,
-                        message_id: event.id,
-                        copies: row.get("copies")?,
-                        is_step: SagaAddress::of_asker(&event.headers).is_some(),
-                        failure: CancelledRequest::of_row(store, &target, &event),
-                        is_of_other_tenant: differs_in(&event.headers, tenant),
-                    };
-                    Ok(is_own.then_some(locked_row))
-                });
+            let lock = sql!(
+                "SELECT message_id, event_type, event_version, subject, ordering_key, headers, target, copies, timer_name, \
+             service, reason FROM {held} WHERE id = ${id}{store.dialect().for_update()}"
+            );
+
+            let found = self.caller().fetch(store.statement(lock), |row| {
+                // After a TRUNCATE of the held table, a name can lead to the row of another event.
+                let is_own = row.get::<Option<String>>("timer_name")? == *name
+                    && row.get::<Option<String>>("service")?.as_deref() == store.service.name()
+                    && row.get::<String>("reason")? != "discarded";
+                let event = rows::outbox(row);
+                let target: String = row.get("target")?;
+                let locked_row = LockedRow {
+                    id: *id,
+                    message_id: event.id,
+                    copies: row.get("copies")?,
+                    is_step: SagaAddress::of_asker(&event.headers).is_some(),
+                    failure: CancelledRequest::of_row(store, &target, &event),
+                    is_of_other_tenant: differs_in(&event.headers, tenant),
+                };
+                Ok(is_own.then_some(locked_row))
+            });
             locked.extend(found.await?.into_iter().flatten());
         }
         Ok(locked)

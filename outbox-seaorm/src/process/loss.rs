@@ -11,7 +11,10 @@ use uuid::Uuid;
 
 use crate::{
     SeaOrm,
-    db::{clock::duration_micros, dialect::literal, rows::signed},
+    db::{
+        clock::duration_micros,
+        dialect::{Fragment, literal, sql},
+    },
     inbox::subscriptions,
 };
 
@@ -20,13 +23,12 @@ const WRITE: &str = "record lost messages";
 
 /// Returns the rows of `outbox_loss` that belong to this service's consumers.
 pub(crate) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
-    let sql = format!(
-        "SELECT consumer, checkpoint, reason, lost, {} AS lost_micros, server_identity, server_started, rewind_id, \
-         COALESCE(rewind_paused, 0) AS was_paused FROM {}",
-        store.micros("lost_at"),
-        store.tables().loss
+    let lost_at = store.micros("lost_at");
+    let sql = sql!(
+        "SELECT consumer, checkpoint, reason, lost, {lost_at} AS lost_micros, server_identity, server_started, rewind_id, \
+         COALESCE(rewind_paused, 0) AS was_paused FROM {store.tables().loss}"
     );
-    let all = store.fetch(READ, store.sql(&sql, vec![]), |row| {
+    let all = store.fetch(READ, store.statement(sql), |row| {
         let consumer: String = row.get("consumer")?;
         let Some(consumer) = store.service.unqualify(&consumer) else {
             return Ok(None);
@@ -62,74 +64,62 @@ pub(super) async fn broker_retries(
     let inboxes = recorded.inboxes(consumer).into_iter();
     let inboxes = inboxes
         .map(|inbox| literal::text(store.dialect().backend(), &store.service.qualify(inbox)));
-    let inboxes = Vec::from_iter(inboxes).join(", ");
+    let inboxes = Fragment::join(inboxes, ", ");
+    let latest = store.shifted(&store.now(), -duration_micros(min_age));
     // `receipt` identifies the delivery that has failed. If it begins with `queue` or `replay`, the database redelivers
     // the message, and not the broker. Without the `CASE`, the planner could read all letters of the consumer.
-    let sql = format!(
-        "SELECT message_id FROM {} AS a WHERE consumer = ? AND next_attempt_at IS NOT NULL AND changed_at < {} \
+    let sql = sql!(
+        "SELECT message_id FROM {tables.attempt} AS a WHERE consumer = ${store.service.qualify(consumer)} \
+         AND next_attempt_at IS NOT NULL AND changed_at < {latest} \
          AND receipt NOT LIKE 'queue %' AND receipt NOT LIKE 'replay %' \
-         AND NOT EXISTS (SELECT 1 FROM {} AS i WHERE i.consumer IN ({inboxes}) AND i.message_id IN (a.event_id, a.message_id)) \
-         AND NOT EXISTS (SELECT 1 FROM {} AS d WHERE d.message_id = a.event_id \
-         AND CASE WHEN d.consumer = a.consumer THEN 1 ELSE 0 END = 1) LIMIT 1000",
-        tables.attempt,
-        store.later(),
-        tables.inbox,
-        tables.dead_letter
+         AND NOT EXISTS (SELECT 1 FROM {tables.inbox} AS i \
+         WHERE i.consumer IN ({inboxes}) AND i.message_id IN (a.event_id, a.message_id)) \
+         AND NOT EXISTS (SELECT 1 FROM {tables.dead_letter} AS d WHERE d.message_id = a.event_id \
+         AND CASE WHEN d.consumer = a.consumer THEN 1 ELSE 0 END = 1) LIMIT 1000"
     );
-    let values = vec![
-        store.service.qualify(consumer).into(),
-        (-duration_micros(min_age)).into(),
-    ];
     let operation = "look for deleted messages that wait for a retry";
     store
-        .fetch(operation, store.sql(&sql, values), |row| {
-            row.get("message_id")
-        })
+        .fetch(operation, store.statement(sql), |row| row.get("message_id"))
         .await
 }
 
-/// Saves a consumer's new checkpoint, and adds the losses of `new`. A checkpoint is the last observation of the broker,
+/// Saves a consumer's new baseline, and adds the losses of `new`. A baseline is the last observation of the broker,
 /// with which the next observation is compared to find lost messages.
 ///
-/// Returns `false`, and saves nothing, if the stored checkpoint is no longer `old`. Another process has then saved its
+/// Returns `false`, and saves nothing, if the stored baseline is no longer `old`. Another process has then saved its
 /// observation first, and the same loss must not be counted twice.
-pub(crate) async fn save_checkpoint(
+pub(crate) async fn save_baseline(
     store: &SeaOrm,
     old: Option<&str>,
     new: &Loss,
 ) -> Result<bool, StoreError> {
     let table = &store.tables().loss;
     let now = store.now();
-    let mut values = vec![
-        new.checkpoint.as_str().into(),
-        new.reason.clone().into(),
-        signed(new.count),
-        store.service.qualify(&new.consumer).into(),
-    ];
+    let consumer = store.service.qualify(&new.consumer);
     let is_saved = if let Some(old) = old {
         let at = if new.reason.is_some() {
-            &now
+            now
         } else {
-            "lost_at"
+            sql!("lost_at")
         };
         let reason = if new.repaired.is_some() {
-            "?"
+            sql!("${new.reason}")
         } else {
-            "COALESCE(?, reason)"
+            sql!("COALESCE(${new.reason}, reason)")
         };
-        let sql = format!(
-            "UPDATE {table} SET checkpoint = ?, reason = {reason}, lost = lost + ?, lost_at = {at} \
-             WHERE consumer = ? AND checkpoint = ?"
+        let sql = sql!(
+            "UPDATE {table} SET checkpoint = ${new.checkpoint}, reason = {reason}, lost = lost + ${new.count}, lost_at = {at} \
+             WHERE consumer = ${consumer} AND checkpoint = ${old}"
         );
-        values.push(old.into());
-        let done = store.execute(WRITE, store.sql(&sql, values)).await?;
+        let done = store.execute(WRITE, store.statement(sql)).await?;
         done.rows_affected() > 0
     } else {
-        let sql = format!(
-            "INSERT INTO {table} (checkpoint, reason, lost, consumer, lost_at) VALUES (?, ?, ?, ?, {now})"
+        let sql = sql!(
+            "INSERT INTO {table} (checkpoint, reason, lost, consumer, lost_at) \
+             VALUES (${new.checkpoint}, ${new.reason}, ${new.count}, ${consumer}, {now})"
         );
         store
-            .insert_new(WRITE, store.sql(&sql, values), "consumer")
+            .insert_new(WRITE, store.statement(sql), "consumer")
             .await?
     };
     if is_saved && let Some(problem) = outbox_core::internal::loss::problem(new) {
@@ -159,20 +149,9 @@ pub(crate) async fn acknowledge(
     reason: &str,
 ) -> Result<(), StoreError> {
     // `reason` is assigned first, because on MySQL an assignment sees the new values of the assignments before it.
-    let sql = format!(
-        "UPDATE {} SET reason = CASE WHEN lost > ? OR reason <> ? THEN reason END, \
-         lost = CASE WHEN lost > ? THEN lost - ? ELSE 0 END WHERE consumer = ?",
-        store.tables().loss
+    let sql = sql!(
+        "UPDATE {store.tables().loss} SET reason = CASE WHEN lost > ${count} OR reason <> ${reason} THEN reason END, \
+         lost = CASE WHEN lost > ${count} THEN lost - ${count} ELSE 0 END WHERE consumer = ${store.service.qualify(consumer)}"
     );
-    let values = vec![
-        signed(count),
-        reason.into(),
-        signed(count),
-        signed(count),
-        store.service.qualify(consumer).into(),
-    ];
-    store
-        .execute(WRITE, store.sql(&sql, values))
-        .await
-        .map(drop)
+    store.execute(WRITE, store.statement(sql)).await.map(drop)
 }

@@ -88,7 +88,7 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError> {
-        loss::save_checkpoint(self, old, new).await
+        loss::save_baseline(self, old, new).await
     }
 
     async fn finish_background(&self) {

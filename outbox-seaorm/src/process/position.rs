@@ -151,7 +151,7 @@ pub(crate) async fn end_rewind(store: &SeaOrm, consumer: &str) -> Result<(), Sto
     set_paused(store, consumer, "NULL").await
 }
 
-async fn set_paused(store: &SeaOrm, consumer: &str, value: &str) -> Result<(), StoreError> {
+async fn set_paused(store: &SeaOrm, consumer: &str, value: &'static str) -> Result<(), StoreError> {
     let update = sql!(
         "UPDATE {store.tables().loss} SET rewind_paused = {value} WHERE consumer = ${store.service.qualify(consumer)}"
     );

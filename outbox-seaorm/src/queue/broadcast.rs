@@ -287,12 +287,11 @@ struct StreamBounds {
 /// The query has begun after `read_at`. This function sets `read_at` to the time at which the query began.
 async fn read_bounds(store: &SeaOrm, read_at: &mut Instant) -> Result<StreamBounds, StoreError> {
     let tables = store.tables();
+    let stream = &tables.stream;
     // If the counter's row was deleted, the stream continues after its last message.
-    let sql = format!(
+    let sql = sql!(
         "SELECT 'stream' AS name, COALESCE(MAX(pruned_seq), 0) AS pruned_seq, \
-         COALESCE(MAX(last_seq), (SELECT MAX(seq) FROM {}), 0) AS last_seq FROM {stream} WHERE singleton = 1",
-        tables.stream_message,
-        stream = tables.stream
+         COALESCE(MAX(last_seq), (SELECT MAX(seq) FROM {tables.stream_message}), 0) AS last_seq FROM {stream} WHERE singleton = 1"
     );
     let bounds = store
         .fetch_shared(READ, &sql, "stream", *read_at, |row| {

@@ -13,28 +13,21 @@ use sea_orm::Statement;
 
 use super::{
     consumer_queue::Queue,
+    saga_mark::SagaMark,
     watermark::{look_up, own_row},
 };
 use crate::db::{
     Db,
     clock::duration_micros,
-    dialect::{Column, Fragment, Items, sql},
+    dialect::{Column, Fragment, Items, SqlPiece, sql},
 };
-
-/// The highest mark of a saga. A saga's messages never replace each other, so their column `job_hash` carries marks
-/// instead. `delivery/saga_start.rs` describes them.
-pub(crate) const MAX_MARK: i64 = 1 << 24;
-
-/// Returns the SQL condition that the claim with this column `job_hash` waits for the start of its saga.
-pub(crate) fn awaits_start(job_hash: &str) -> String {
-    format!("{job_hash} BETWEEN -{MAX_MARK} AND -1")
-}
 
 /// The columns that tie a claim to its [chain](super::delivery::chain).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ChainLink {
     pub(crate) chain: i64,
-    /// The hash that is equal for messages that can replace each other. A replay has none.
+    /// The hash that is equal for messages that can replace each other. A replay has none. A saga's message has a
+    /// [`SagaMark`] instead.
     pub(crate) job_hash: Option<i64>,
 }
 
@@ -111,8 +104,8 @@ impl<'a> Claim<'a> {
 pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
     let dialect = store.dialect();
     // `Items::Numbers` cannot carry NULL, so 0 stands for "no time" and for "no hash".
-    let or_null = |number: &str| format!("NULLIF({number}, 0)");
-    let later = |micros: &str| dialect.add_micros(&store.now(), &or_null(micros));
+    let or_null = |number: &Fragment| sql!("NULLIF({number}, 0)");
+    let later = |micros: &Fragment| store.later(or_null(micros));
     let any_is_linked = claims.iter().any(|claim| claim.link.is_some());
     let any_takes_slot = claims.iter().any(|claim| claim.runs_for.is_some());
     let mut rest = claims;
@@ -148,7 +141,12 @@ pub(crate) fn inserts(store: &Db, claims: &[Claim<'_>]) -> Vec<Statement> {
 }
 
 /// Returns the statement that applies the SQL assignments `changes` to the claims `seqs` that meet `condition`.
-fn update(queue: &Queue, seqs: &[i64], changes: &str, condition: &str) -> Statement {
+fn update(
+    queue: &Queue,
+    seqs: &[i64],
+    changes: impl SqlPiece,
+    condition: impl SqlPiece,
+) -> Statement {
     let has_seq = queue.has_seq(seqs);
     let claims = &queue.store.tables().queue_claim;
     let sql = sql!("UPDATE {claims} SET {changes} WHERE {has_seq} AND {condition}");
@@ -156,33 +154,29 @@ fn update(queue: &Queue, seqs: &[i64], changes: &str, condition: &str) -> Statem
 }
 
 /// Returns the SQL assignments that keep a claim, and its slot, for this process during the next ack wait.
-fn for_ack_wait(queue: &Queue) -> String {
+fn for_ack_wait(queue: &Queue) -> Fragment {
     let store = &queue.store;
-    let ack_wait = duration_micros(queue.ack_wait).to_string();
-    let until = store.dialect().add_micros(&store.now(), &ack_wait);
+    let ack_wait = duration_micros(queue.ack_wait);
+    let until = store.later(ack_wait);
     match queue.mode {
-        DeliveryMode::Plain | DeliveryMode::Ordered => format!("due_at = {until}"),
-        _ => format!("due_at = {until}, running_until = {until}"),
+        DeliveryMode::Plain | DeliveryMode::Ordered => sql!("due_at = {until}"),
+        _ => sql!("due_at = {until}, running_until = {until}"),
     }
 }
 
 /// Returns the statement that delivers due or blocked claims to this process.
 pub(crate) fn deliver(queue: &Queue, seqs: &[i64]) -> Statement {
-    let mut changes = format!(
-        "state = 'active', deliveries = deliveries + 1, {}",
-        for_ack_wait(queue)
-    );
+    let mut changes = sql!("state = 'active', deliveries = deliveries + 1, {for_ack_wait(queue)}");
     if queue.orders_sagas() {
-        let has_waited = awaits_start("job_hash");
-        changes =
-            format!("{changes}, job_hash = CASE WHEN {has_waited} THEN NULL ELSE job_hash END");
+        let has_waited = SagaMark::awaits_start("job_hash");
+        changes = sql!("{changes}, job_hash = CASE WHEN {has_waited} THEN NULL ELSE job_hash END");
     }
     update(queue, seqs, &changes, "state <> 'dead'")
 }
 
 /// Returns the statement that turns blocked claims into first deliveries. It skips a claim that is no longer blocked.
 pub(crate) fn deliver_blocked(queue: &Queue, seqs: &[i64]) -> Statement {
-    let changes = format!("state = 'active', deliveries = 1, {}", for_ack_wait(queue));
+    let changes = sql!("state = 'active', deliveries = 1, {for_ack_wait(queue)}");
     update(queue, seqs, &changes, "state = 'blocked'")
 }
 
@@ -204,44 +198,43 @@ pub(crate) fn block(queue: &Queue, seqs: &[i64]) -> Statement {
 
 /// Works like [`block`] for claims whose delivery was counted, and does not happen after all.
 pub(crate) fn block_undelivered(queue: &Queue, seqs: &[i64]) -> Statement {
-    let changes = format!("{BLOCK}, deliveries = deliveries - 1");
+    let changes = sql!("{BLOCK}, deliveries = deliveries - 1");
     update(queue, seqs, &changes, "state = 'active'")
 }
 
 /// Returns the statement that makes blocked claims due now, so that any process can fetch their messages.
 pub(crate) fn release(queue: &Queue, seqs: &[i64]) -> Statement {
-    let changes = format!("state = 'active', due_at = {}", queue.store.now());
+    let changes = sql!("state = 'active', due_at = {queue.store.now()}");
     update(queue, seqs, &changes, "state = 'blocked'")
 }
 
 /// Returns the statement that marks a claim as waiting for the start of the saga with this `mark`, and makes it due after
 /// `delay`.
-pub(crate) fn await_start(queue: &Queue, seq: i64, mark: i64, delay: Duration) -> Statement {
+pub(crate) fn await_start(queue: &Queue, seq: i64, mark: SagaMark, delay: Duration) -> Statement {
     let store = &queue.store;
-    let delay = duration_micros(delay).to_string();
-    let due_at = store.dialect().add_micros(&store.now(), &delay);
-    let changes = format!("due_at = {due_at}, running_until = NULL, job_hash = -{mark}");
+    let delay = duration_micros(delay);
+    let due_at = store.later(delay);
+    let changes = sql!("due_at = {due_at}, running_until = NULL, job_hash = {mark.of_waiting()}");
     update(queue, &[seq], &changes, "state = 'active'")
 }
 
 /// Returns the statement that makes the claims due now that wait for the start of their saga.
 pub(crate) fn end_wait_for_start(queue: &Queue, seqs: &[i64]) -> Statement {
-    let changes = format!("due_at = {}, job_hash = NULL", queue.store.now());
-    let condition = format!("state = 'active' AND {}", awaits_start("job_hash"));
+    let changes = sql!("due_at = {queue.store.now()}, job_hash = NULL");
+    let is_waiting = SagaMark::awaits_start("job_hash");
+    let condition = sql!("state = 'active' AND {is_waiting}");
     update(queue, seqs, &changes, &condition)
 }
 
 /// Returns the SQL condition for a claim whose message takes a slot. A claim that was returned to its queue is due,
 /// and takes none.
-pub(crate) fn is_running(store: &Db) -> String {
-    format!(
-        "running_until > {now} AND due_at > {now}",
-        now = store.statement_time()
-    )
+pub(crate) fn is_running(store: &Db) -> Fragment {
+    let now = store.statement_time();
+    sql!("running_until > {now} AND due_at > {now}")
 }
 
 /// Returns the SQL after `FROM` that selects a queue's claims in `state`.
-pub(crate) fn in_state(queue: &Queue, state: &str) -> Fragment {
+pub(crate) fn in_state(queue: &Queue, state: &'static str) -> Fragment {
     let store = &queue.store;
     let dialect = store.dialect();
     let claims = &store.tables().queue_claim;

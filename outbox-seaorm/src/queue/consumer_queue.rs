@@ -116,7 +116,7 @@ impl Queue {
     }
 
     /// Returns the query for the [`MessageSize`] of each of the messages `seqs`, in their order. `size` is an SQL expression.
-    pub(crate) fn select_sizes(&self, seqs: &[i64], size: &str) -> Statement {
+    pub(crate) fn select_sizes(&self, seqs: &[i64], size: &Fragment) -> Statement {
         self.store.statement(sql!(
             "SELECT seq, {size} AS size FROM {self.store.tables().queue_message} WHERE {self.has_seq(seqs)} ORDER BY seq"
         ))

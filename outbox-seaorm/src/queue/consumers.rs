@@ -19,7 +19,11 @@ use super::{
 use crate::{
     SeaOrm,
     db::{
-        clock::duration_micros, dialect::sql, system_transaction::SystemTransaction, tables::Table,
+        clock::duration_micros,
+        dialect::sql,
+        id_pages::{LastPage, delete_in_pages},
+        system_transaction::SystemTransaction,
+        tables::Table,
     },
 };
 
@@ -214,7 +218,7 @@ pub(crate) async fn remove(store: &SeaOrm, consumer: &str) -> Result<bool, Store
         changed += store.execute(REMOVE, statement).await?.rows_affected();
     }
     for table in [&tables.queue_message, &tables.queue_claim] {
-        changed += delete_in_pages(store, table, &name).await?;
+        changed += delete_rows(store, table, &name).await?;
     }
     Ok(changed > 0)
 }
@@ -264,18 +268,11 @@ pub(crate) async fn reset(
 }
 
 /// Deletes the rows of `queue` from `table`, and returns their number. Pages keep each statement short.
-async fn delete_in_pages(store: &SeaOrm, table: &Table, queue: &str) -> Result<u64, StoreError> {
-    let mut deleted = 0;
-    let mut after_seq = 0_i64;
-    loop {
-        let remaining = sql!("FROM {table} WHERE queue = ${queue} AND seq > ${after_seq}");
-        let statement = store.statement(sql!("SELECT seq {remaining} ORDER BY seq LIMIT {PAGE}"));
-        let page: Vec<i64> = store.fetch(REMOVE, statement, |row| row.get("seq")).await?;
-        let Some(&page_end) = page.last() else {
-            return Ok(deleted);
-        };
-        let statement = store.statement(sql!("DELETE {remaining} AND seq <= ${page_end}"));
-        deleted += store.execute(REMOVE, statement).await?.rows_affected();
-        after_seq = page_end;
-    }
+async fn delete_rows(store: &SeaOrm, table: &Table, queue: &str) -> Result<u64, StoreError> {
+    let remaining = |after: Option<i64>| {
+        sql!("FROM {table} WHERE queue = ${queue} AND seq > ${after.unwrap_or(0)}")
+    };
+    let select = |after| sql!("SELECT seq AS id {remaining(after)} ORDER BY seq LIMIT {PAGE}");
+    let delete = |after, seqs: &[i64]| sql!("DELETE {remaining(after)} AND seq <= ${seqs.last()}");
+    delete_in_pages(store, REMOVE, LastPage::Empty, select, delete).await
 }

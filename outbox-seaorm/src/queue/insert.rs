@@ -10,7 +10,7 @@ use super::message::lines;
 use crate::db::{
     Db,
     clock::time_micros,
-    dialect::{Column, Items, literal, sql},
+    dialect::{Column, Fragment, Items, literal, sql},
     packet::PacketLimit,
     system_transaction::SystemTransaction,
 };
@@ -78,7 +78,7 @@ fn insert_statement(store: &Db, rows: &[NewMessageRow<'_>]) -> Statement {
         |number: fn(&NewMessageRow<'_>) -> i64| Items::Numbers(rows.iter().map(number).collect());
     // A message without an id is sent with the nil id, and stored with NULL.
     let nil = literal::id(store.dialect().backend(), Uuid::nil());
-    let id_or_null = |id: &str| format!("NULLIF({id}, {nil})");
+    let id_or_null = |id: &Fragment| sql!("NULLIF({id}, {nil})");
     let ids = rows.iter().map(|row| row.message.id.unwrap_or_default());
     let payloads = rows.iter().map(|row| row.message.payload.to_vec());
     let mut columns = vec![

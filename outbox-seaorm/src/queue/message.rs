@@ -7,7 +7,11 @@ use outbox_core::{
 use sea_orm::DbErr;
 
 use crate::{
-    db::{Db, rows::SqlRow},
+    db::{
+        Db,
+        dialect::{Fragment, sql},
+        rows::SqlRow,
+    },
     state::stored::StoredMessage,
 };
 
@@ -40,17 +44,17 @@ pub(crate) fn headers(lines: &str) -> Headers {
 }
 
 /// Returns the columns that [`read`] needs, for a query on the queues' messages or on the dead letters.
-pub(crate) fn columns(store: &Db) -> String {
-    let stored = store.dialect().micros("stored_at");
-    format!(
+pub(crate) fn columns(store: &Db) -> Fragment {
+    let stored = store.micros_or_zero("stored_at");
+    sql!(
         "message_id, subject, headers, payload, origin_stream, origin_seq, {stored} AS stored_micros"
     )
 }
 
 /// Returns the columns that [`read`] needs, for a query on the stream. There, a message is its own origin.
-pub(crate) fn stream_columns(store: &Db) -> String {
-    let origin = format!("'{STREAM}' AS origin_stream, seq AS origin_seq");
-    columns(store).replace("origin_stream, origin_seq", &origin)
+pub(crate) fn stream_columns(store: &Db) -> Fragment {
+    let origin = sql!("'{STREAM}' AS origin_stream, seq AS origin_seq");
+    columns(store).replace("origin_stream, origin_seq", origin)
 }
 
 pub(crate) fn read(row: SqlRow<'_>) -> Result<StoredMessage, DbErr> {
@@ -75,7 +79,7 @@ pub(crate) fn origin(row: SqlRow<'_>) -> Result<StreamPosition, DbErr> {
 }
 
 /// Changes a list of columns so that the query returns empty payloads.
-pub(crate) fn without_payload(columns: &str) -> String {
+pub(crate) fn without_payload(columns: Fragment) -> Fragment {
     // In SQLite, a part of an empty payload is NULL.
     columns.replace(
         "payload",

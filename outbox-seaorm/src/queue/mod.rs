@@ -36,6 +36,7 @@ pub(crate) mod progress;
 mod publisher;
 pub(crate) mod queue_row;
 pub(crate) mod replays;
+mod saga_mark;
 mod source_gate;
 pub(crate) mod stream;
 mod watermark;

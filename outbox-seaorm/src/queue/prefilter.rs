@@ -4,7 +4,10 @@ use outbox_core::broker::MessageQuery;
 use uuid::Uuid;
 
 use super::message::STREAM;
-use crate::db::dialect::{Fragment, padded, sql};
+use crate::db::{
+    dialect::{Fragment, padded, sql},
+    header_facts::HeaderFact,
+};
 
 /// Returns a condition on the columns `message_id` and `headers`. It can admit rows that do not match the query.
 pub(crate) fn of(wanted: &MessageQuery) -> Fragment {
@@ -12,15 +15,10 @@ pub(crate) fn of(wanted: &MessageQuery) -> Fragment {
         return sql!("message_id = ${id}");
     }
     let headers = wanted.headers();
-    // A `%` or `_` in the text is not escaped. As a wildcard of `LIKE`, it can only find too many rows, never too
-    // few. A backslash would act as an escape character, so it is replaced by the wildcard `_`.
-    let patterns = headers
+    let each = headers
         .iter()
-        .map(|(name, text)| format!("%{name}: {}\n%", text.replace('\\', "_")));
-    let any_header = Fragment::join(
-        patterns.map(|pattern| sql!("headers LIKE ${pattern}")),
-        " OR ",
-    );
+        .map(|(name, value)| HeaderFact::Has { name, value }.condition());
+    let any_header = Fragment::join(each, " OR ");
     sql!("({any_header})")
 }
 

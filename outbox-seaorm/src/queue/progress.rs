@@ -92,16 +92,14 @@ pub(crate) async fn count(queue: &Queue) -> Result<QueueProgress, StoreError> {
 /// Returns the query for [`read_counts`].
 fn count_sql(queue: &Queue) -> Fragment {
     let store = &queue.store;
-    let limit = store
-        .dialect()
-        .scan_limit(&Backlog::COUNT_LIMIT.to_string());
+    let limit = store.dialect().scan_limit(&sql!("{Backlog::COUNT_LIMIT}"));
     let messages = &store.tables().queue_message;
     let claims = &store.tables().queue_claim;
     let by_key = store.dialect().by_primary_key();
     let dead = in_state(queue, "dead");
     let own = sql!("queue = ${queue.name} AND seq >= {low_seq(queue)}");
     let low_due = store.micros("low_due_at");
-    let read_at = store.dialect().micros(&store.now());
+    let read_at = store.now_micros();
     let earliest = store.micros("MIN(due_at)");
     let age = store.age("stored_at");
     // The `CASE` makes PostgreSQL expect that nearly no message is dead. It would otherwise check and sort all messages.
@@ -199,7 +197,7 @@ async fn read_chain_watermarks(queue: &Queue) -> Result<ChainWatermarks, StoreEr
     let store = &queue.store;
     let limit = store
         .dialect()
-        .scan_limit(&ChainWatermarks::MAX_CLAIMS.to_string());
+        .scan_limit(&sql!("{ChainWatermarks::MAX_CLAIMS}"));
     let sql = sql!(
         "SELECT seq, chain, (SELECT delivered_seq FROM {watermark::own_row(queue)}) AS delivered_seq \
          FROM {store.tables().queue_claim}{store.dialect().by_primary_key()} \

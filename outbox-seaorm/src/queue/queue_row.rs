@@ -144,7 +144,7 @@ fn parse_copied_seqs(subjects: &[String], lines: &str) -> BTreeMap<String, i64> 
     subjects.iter().cloned().zip(seqs).collect()
 }
 
-fn select(store: &Db, name: &str, lock: &str) -> Statement {
+fn select(store: &Db, name: &str, lock: &'static str) -> Statement {
     let sql = sql!("SELECT {COLUMNS} FROM {store.tables().queue} WHERE name = ${name}{lock}");
     store.statement(sql)
 }
@@ -165,11 +165,9 @@ pub(crate) async fn read_shared<T>(
     after: Instant,
     read: fn(SqlRow<'_>) -> Result<T, DbErr>,
 ) -> Result<SharedRow<T>, StoreError> {
-    let sql = format!(
-        "SELECT {COLUMNS}, {} AS read_at FROM {} WHERE {}",
-        store.dialect().micros(&store.now()),
-        store.tables().queue,
-        store.service.sees("service")
+    let is_visible = store.service.sees("service");
+    let sql = sql!(
+        "SELECT {COLUMNS}, {store.now_micros()} AS read_at FROM {store.tables().queue} WHERE {is_visible}"
     );
     store
         .fetch_shared("look into the queues", &sql, name, after, read)

@@ -21,6 +21,8 @@ pub(super) enum ArrivalKind {
     Outcome { request: Uuid },
     /// The outcome of a request that the saga has not sent. It can only start a saga.
     OutcomeForOthers,
+    /// An outcome that names no asker. It counts for an [early](super::row::SagaRow::is_early) saga, and is otherwise for others.
+    OutcomeWithoutAsker,
     /// An event that no saga can have asked for, or that the handler wants to observe.
     Observed,
     /// Any other event.
@@ -71,16 +73,30 @@ impl SagaArrival {
         let kind = match address {
             _ if sagas.starts == StartsSaga::Always => ArrivalKind::Observed,
             _ if call.observed_replies() == ObservedReplies::All => ArrivalKind::Observed,
+            Some(address) if address.asker.is_empty() => ArrivalKind::OutcomeWithoutAsker,
             Some(_) => ArrivalKind::OutcomeForOthers,
             // A consumer that only observes the request has announced its own dead letter.
-            None if call.event_role() == EventRole::FailedRequest => ArrivalKind::OutcomeForOthers,
+            None if call.event_role() == EventRole::FailedRequest => {
+                ArrivalKind::OutcomeWithoutAsker
+            }
             None => ArrivalKind::Plain,
         };
         if kind == ArrivalKind::OutcomeForOthers && sagas.starts == StartsSaga::Never {
             return Ok(None);
         }
-        let key = call.key()?.ok_or_else(without_key)?;
-        check_identity(sagas.name, &key)?;
+        let key = call.key().and_then(|key| {
+            let key = key.ok_or_else(without_key)?;
+            check_identity(sagas.name, &key).map(|()| key)
+        });
+        let key = match key {
+            Err(_)
+                if kind == ArrivalKind::OutcomeWithoutAsker
+                    && sagas.starts == StartsSaga::Never =>
+            {
+                return Ok(None);
+            }
+            key => key?,
+        };
         let saga = SagaAddress {
             service: sagas.service.to_owned(),
             name: sagas.name.to_owned(),

@@ -16,6 +16,8 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, sql},
+        header_facts::HeaderFact,
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     dead_letter::replay::{schedule, unhandled::make_due},
@@ -25,7 +27,6 @@ use crate::{
 };
 
 const READ: &str = "read the dead letters of sagas";
-const PAGE: usize = 512;
 
 /// A dead letter without its payload.
 struct LetterHeaders {
@@ -63,7 +64,7 @@ async fn next_page(
 ) -> Result<Vec<LetterHeaders>, StoreError> {
     let select = sql!(
         "SELECT number, reason, subject, headers FROM {store.tables().dead_letter} \
-         WHERE {condition} AND number > ${after} ORDER BY number LIMIT {PAGE}"
+         WHERE {condition} AND number > ${after} ORDER BY number LIMIT {MAX_IDS}"
     );
     let page = store.fetch(READ, store.statement(select), |row| {
         Ok(LetterHeaders {
@@ -97,9 +98,9 @@ pub(super) async fn needed_keys(store: &SeaOrm) -> Result<HashSet<String>, Store
 /// would neither run nor fail again, so it needs the first outcome.
 pub(super) async fn needed_requests(store: &SeaOrm) -> Result<HashSet<Uuid>, StoreError> {
     let service = store.service.name().unwrap_or_default();
-    let asker = format!("%ce-replyto: {service}\n%");
+    let is_own = HeaderFact::IsRequestOf(service).condition();
     let select = sql!(
-        "SELECT message_id FROM {store.tables().dead_letter} WHERE message_id IS NOT NULL AND headers LIKE ${asker}"
+        "SELECT message_id FROM {store.tables().dead_letter} WHERE message_id IS NOT NULL AND {is_own}"
     );
     let rows = store.fetch(READ, store.statement(select), |row| {
         Ok(own_request_id(store, row.get("message_id")?))
@@ -137,10 +138,7 @@ pub(super) async fn is_given_up_elsewhere(
 
 /// Replays the letters that died because a build could not read their saga, if this build can. Returns their number.
 pub(crate) async fn replay_readable(store: &SeaOrm, rows: &SagaRows) -> Result<u64, StoreError> {
-    let is_unreadable = format!(
-        "state = 'dead' AND reason = '{}'",
-        DeadReason::UnreadableState
-    );
+    let is_unreadable = sql!("state = 'dead' AND reason = '{DeadReason::UnreadableState}'");
     let mut replayed = 0;
     for consumer in &rows.consumers {
         let condition = sql!("consumer = ${store.service.qualify(consumer)} AND {is_unreadable}");

@@ -14,6 +14,7 @@
 
 mod arguments;
 mod arrival;
+mod early_journal;
 mod handle;
 pub(crate) mod journal;
 pub(crate) mod letters;

@@ -17,6 +17,8 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        header_facts::HeaderFact,
+        id_pages::MAX_IDS,
         index_scan::{count_limit, distinct, unindexed},
     },
     outbox::requests::own_request_id,
@@ -24,8 +26,6 @@ use crate::{
 };
 
 const FIND: &str = "look for overdue deadlines and requests";
-/// The most steps that one statement looks up.
-const PAGE: usize = 512;
 
 /// The open sagas of one name that have an overdue deadline.
 pub(crate) struct OverdueSagas {
@@ -113,7 +113,7 @@ pub(crate) async fn awaited_steps(
 
 async fn unanswered(
     store: &SeaOrm,
-    status: &str,
+    status: &'static str,
     min_age: Duration,
 ) -> Result<Vec<UnansweredRequests>, StoreError> {
     let age = store.age("MIN(due_at)");
@@ -153,7 +153,7 @@ async fn unanswered(
 pub(crate) async fn abandoned_sagas(store: &SeaOrm) -> Result<BTreeSet<SagaAddress>, StoreError> {
     let table = &store.tables().saga;
     let mut waiting = BTreeSet::new();
-    for page in discarded_steps(store).await?.chunks(PAGE) {
+    for page in discarded_steps(store).await?.chunks(MAX_IDS) {
         let is_awaited = unindexed(&sql!("status = '{AWAITED}'"));
         let select = sql!(
             "SELECT name, saga_key FROM {table} WHERE id IN ({Fragment::list(padded(page))}) AND {is_awaited}"
@@ -161,7 +161,7 @@ pub(crate) async fn abandoned_sagas(store: &SeaOrm) -> Result<BTreeSet<SagaAddre
         waiting.extend(read_addresses(store, select).await?);
     }
     let mut abandoned = BTreeSet::new();
-    for page in Vec::from_iter(waiting.iter().map(row::saga_id)).chunks(PAGE) {
+    for page in Vec::from_iter(waiting.iter().map(row::saga_id)).chunks(MAX_IDS) {
         let has_no_deadline = unindexed(&sql!("due_at IS NULL"));
         let select = sql!(
             "SELECT name, saga_key FROM {table} WHERE id IN ({Fragment::list(padded(page))}) AND {has_no_deadline}"
@@ -201,12 +201,12 @@ async fn discarded_steps(store: &SeaOrm) -> Result<Vec<Uuid>, StoreError> {
             "{tables.held} WHERE target = ${target} AND reason = 'discarded' ORDER BY due_at DESC"
         ));
     }
+    let is_own = HeaderFact::IsRequestOrOutcomeOf(service).condition();
     let mut steps = Vec::new();
     for rows in latest {
-        // The pattern matches `ce-inreplyto` too.
         let select = sql!(
             "SELECT message_id, headers FROM (SELECT message_id, headers FROM {rows} {count_limit(store)}) AS latest \
-             WHERE headers LIKE '%replyto: {service}%'"
+             WHERE {is_own}"
         );
         let requests = store.fetch(FIND, store.statement(select), |row| {
             let discarded = WireMessage {

@@ -24,7 +24,11 @@ use super::{
 };
 use crate::{
     Bus, SeaOrm,
-    db::{dialect::sql, index_scan::count_limit, rows::SqlRow},
+    db::{
+        dialect::{Fragment, sql},
+        index_scan::count_limit,
+        rows::SqlRow,
+    },
 };
 
 const READ: &str = "read the sagas";
@@ -162,11 +166,11 @@ impl StoredSaga {
 }
 
 /// Returns the columns that [`read`] reads. `state` is the expression for the column of that name.
-fn columns(store: &SeaOrm, state: &str) -> String {
-    format!(
-        "name, saga_key, status, run, {state} AS state, journal, {} AS started, {} AS changed",
-        store.micros("started_at"),
-        store.micros("status_at")
+fn columns(store: &SeaOrm, state: &'static str) -> Fragment {
+    let started_at = store.micros("started_at");
+    let status_at = store.micros("status_at");
+    sql!(
+        "id, name, saga_key, status, run, {state} AS state, journal, {started_at} AS started, {status_at} AS changed"
     )
 }
 
@@ -176,6 +180,7 @@ fn read(row: SqlRow<'_>) -> Result<Option<StoredSaga>, DbErr> {
         run,
         state,
         journal,
+        ..
     }) = SagaRow::read(row)?
     else {
         return Ok(None);

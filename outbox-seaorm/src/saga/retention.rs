@@ -22,6 +22,7 @@ use crate::{
     Bus, SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         system_transaction::SystemTransaction,
     },
     dead_letter,
@@ -30,8 +31,6 @@ use crate::{
 
 const PRUNE: &str = "prune the sagas";
 const ERASE: &str = "erase a saga";
-/// The most rows that one statement deletes.
-const PAGE: usize = 512;
 /// The pause after a full page, which leaves the table to the handlers.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A deletion reads the dead letters, because only their headers name the rows that they need. So pruning is rare while
@@ -121,7 +120,8 @@ async fn delete_all(store: &SeaOrm, condition: Fragment, spared: Spared) -> Resu
     let mut kept = 0_i64;
     loop {
         let select = sql!(
-            "SELECT id, saga_key FROM {table} WHERE {own} AND {condition} ORDER BY status, name, status_at LIMIT {PAGE} OFFSET ${kept}"
+            "SELECT id, saga_key FROM {table} WHERE {own} AND {condition} \
+             ORDER BY status, name, status_at LIMIT {MAX_IDS} OFFSET ${kept}"
         );
         let page = store.fetch(PRUNE, store.statement(select), |row| {
             Ok((
@@ -146,13 +146,15 @@ async fn delete_all(store: &SeaOrm, condition: Fragment, spared: Spared) -> Resu
             }
         }
         if !ids.is_empty() {
-            let delete_by_ids = Fragment::list(padded(&ids))
-                .inside(|ids| store.dialect().delete_by_ids(table, ids, &own));
+            let delete_by_ids =
+                store
+                    .dialect()
+                    .delete_by_ids(table, &Fragment::list(padded(&ids)), &own);
             // The condition is repeated, because a key can have started again, and a step can have got its outcome.
             let delete = sql!("{delete_by_ids} AND {condition}");
             store.execute(PRUNE, store.statement(delete)).await?;
         }
-        if page.len() < PAGE {
+        if page.len() < MAX_IDS {
             return Ok(());
         }
         sleep(PAUSE).await;

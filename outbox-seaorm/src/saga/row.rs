@@ -14,7 +14,8 @@
 //! | `replied`, `failed` | is a caller's request with its first outcome | `state` is the payload, and `journal` its format |
 //!
 //! The rows that belong to a saga have its `name` and `saga_key`. A key can start again, so each start gets a new `run`,
-//! which the saga's steps and taken requests also have. `status_at` is the time at which the row got its status.
+//! which the saga's steps and taken requests also have. A saga from before release 0.1 has no `run`, and uses its `id`.
+//! `status_at` is the time at which the row got its status.
 
 use std::time::SystemTime;
 
@@ -23,7 +24,7 @@ use outbox_core::{error::StoreError, internal::SagaAddress};
 use sea_orm::DbErr;
 use uuid::Uuid;
 
-use super::journal::Journal;
+use super::{early_journal, journal::Journal};
 pub(super) use crate::outbox::requests::{LOCKED, REQUESTED, UNAWAITED};
 use crate::{
     SeaOrm,
@@ -60,14 +61,14 @@ pub(super) fn saga_id(saga: &SagaAddress) -> Uuid {
 }
 
 /// Returns the SQL after `FROM` for the service's rows with `status`. `index` is the suffix of the index that reads them.
-pub(super) fn with_status(store: &SeaOrm, index: &str, status: &str) -> Fragment {
+pub(super) fn with_status(store: &SeaOrm, index: &'static str, status: &'static str) -> Fragment {
     let table = &store.tables().saga;
     let is_own = store.service.owns("service");
     sql!("{table}{store.dialect().by_index(table, index)} WHERE {is_own} AND status = '{status}'")
 }
 
 /// Lists the names of the service's rows with `status`.
-pub(super) async fn names(store: &SeaOrm, status: &str) -> Result<Vec<String>, StoreError> {
+pub(super) async fn names(store: &SeaOrm, status: &'static str) -> Result<Vec<String>, StoreError> {
     let rows = with_status(store, "status", status);
     distinct(store, "list the names of sagas and requests", "name", &rows).await
 }
@@ -100,13 +101,15 @@ pub(super) async fn insert_new(
 pub(super) struct SagaRow {
     pub(super) is_ended: bool,
     pub(super) run: Uuid,
+    /// A build before release 0.1 has started the run. The requests of that build name no asker, and neither do their outcomes.
+    pub(super) is_early: bool,
     /// This is `None` if an operator has erased the state.
     pub(super) state: Option<Bytes>,
     pub(super) journal: Journal,
 }
 
 impl SagaRow {
-    pub(super) const COLUMNS: &str = "status, run, state, journal";
+    pub(super) const COLUMNS: &str = "id, status, run, state, journal";
 
     /// Reads [`COLUMNS`](Self::COLUMNS). Returns `None` if the saga has not started.
     pub(super) fn read(row: SqlRow<'_>) -> Result<Option<Self>, DbErr> {
@@ -120,11 +123,15 @@ impl SagaRow {
                 "the column `journal` of a saga was changed by hand, and cannot be read".to_owned(),
             )
         };
+        let run: Option<Uuid> = row.get("run")?;
         Ok(Some(Self {
             is_ended: status != OPEN,
-            run: row.get("run")?,
+            run: run.map_or_else(|| row.get("id"), Ok)?,
+            is_early: run.is_none(),
             state: row.get("state")?,
-            journal: serde_json::from_slice(&journal).map_err(unreadable)?,
+            journal: serde_json::from_slice(&journal)
+                .or_else(|_| early_journal::read(&journal))
+                .map_err(unreadable)?,
         }))
     }
 }
@@ -145,7 +152,7 @@ pub(super) async fn lock(
 ) -> Result<LockedSaga, StoreError> {
     let store = tx.store;
     let select = sql!(
-        "SELECT {SagaRow::COLUMNS}, {store.dialect().micros(&store.now())} AS locked_at FROM {store.tables().saga} \
+        "SELECT {SagaRow::COLUMNS}, {store.now_micros()} AS locked_at FROM {store.tables().saga} \
          WHERE id = ${saga_id(saga)}{store.dialect().for_update()}"
     );
     let found = tx.fetch(store.statement(select), |row| {
@@ -209,7 +216,7 @@ pub(super) async fn update(
         changes.push(sql!("status = '{status}', status_at = {store.now()}"));
     }
     let changes = Fragment::join(changes, ", ");
-    let in_transaction = store.dialect().fail_outside_transaction("1");
+    let in_transaction = store.dialect().fail_outside_transaction(&sql!("1"));
     let update = sql!(
         "UPDATE {store.tables().saga} SET {changes} WHERE {in_transaction} = 1 AND id = ${saga_id(saga)}"
     );

@@ -205,7 +205,17 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             .as_ref()
             .filter(|_| phase != SagaPhase::NotStarted);
         let journal = started.map(|row| &row.journal);
-        let kind = self.arrival.kind;
+        let is_early = self.stored.as_ref().is_some_and(|row| row.is_early);
+        let kind = match self.arrival.kind {
+            ArrivalKind::OutcomeWithoutAsker | ArrivalKind::Plain if is_early => {
+                ArrivalKind::Observed
+            }
+            ArrivalKind::OutcomeWithoutAsker if starts == StartsSaga::Never => {
+                return Ok(SagaAdmission::Skip);
+            }
+            ArrivalKind::OutcomeWithoutAsker => ArrivalKind::OutcomeForOthers,
+            kind => kind,
+        };
         let is_outcome = kind == ArrivalKind::OutcomeForOthers;
         // A saga that asks for such outcomes itself could take this one for its own.
         let is_for_others =

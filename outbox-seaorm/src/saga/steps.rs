@@ -11,7 +11,10 @@ use uuid::Uuid;
 use super::row::{AWAITED, CLOSED, UNAWAITED, WATCHED};
 use crate::{
     SeaOrm,
-    db::dialect::{Fragment, padded, sql},
+    db::{
+        dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
+    },
     outbox::{
         caller_transaction::CallerTransaction,
         requests::{own_request_id, request_id},
@@ -19,8 +22,6 @@ use crate::{
 };
 
 const READ: &str = "read the steps of a saga";
-/// The most rows that one statement changes by their ids.
-const PAGE: usize = 512;
 
 /// What an outcome has found.
 pub(super) enum StepClosing {
@@ -84,11 +85,11 @@ pub(super) async fn attach(
     tx: CallerTransaction<'_>,
     requests: &[Uuid],
     run: Uuid,
-    status: &str,
+    status: &'static str,
 ) -> Result<u64, StoreError> {
     let store = tx.store;
     let mut attached = 0;
-    for page in requests.chunks(PAGE) {
+    for page in requests.chunks(MAX_IDS) {
         let ids = Fragment::list(padded(page).map(|request| own_request_id(store, *request)));
         // The condition on `service` makes MySQL use the primary key also in a small table.
         let update = sql!(

@@ -3,7 +3,8 @@
 use sea_orm::{ConnectionTrait, DbErr, Statement};
 
 use super::{
-    definitions,
+    definitions::{self, Definition},
+    early,
     steps::{self, MigrationStep},
     upgrades::Upgrade,
 };
@@ -79,6 +80,9 @@ pub(super) async fn pending<'a>(
     };
     let mut steps = steps::all(dialect, tables, upgrades);
     steps.retain(|step| !exists(step.table) || !is_applied(step));
+    if has_early_sagas(dialect, tables, &columns) {
+        steps.splice(..0, early::steps(dialect, tables));
+    }
     Ok(Ok(steps))
 }
 
@@ -89,6 +93,18 @@ fn columns_of<'a>(
 ) -> impl Iterator<Item = &'a ExistingColumn> {
     all.iter()
         .filter(|column| column.table.eq_ignore_ascii_case(&table.name))
+}
+
+/// Returns whether the table of sagas lacks columns, and only those that a build before release 0.1 has not created.
+fn has_early_sagas(dialect: &dyn Dialect, tables: &Tables, columns: &[ExistingColumn]) -> bool {
+    let definitions = definitions::all(dialect, tables);
+    let sagas = definitions
+        .iter()
+        .filter(|definition| *definition.table == tables.saga);
+    let is_missing =
+        |name: &&str| columns_of(&tables.saga, columns).all(|column| column.name != *name);
+    let missing = Vec::from_iter(sagas.flat_map(Definition::column_names).filter(is_missing));
+    !missing.is_empty() && missing.into_iter().all(early::can_lack)
 }
 
 /// Finds a table that has one of outbox's names and does not belong to this installation. Returns the error message.
@@ -107,12 +123,8 @@ fn conflict(dialect: &dyn Dialect, tables: &Tables, columns: &[ExistingColumn]) 
         let is_complete = definition
             .column_names()
             .all(|column| has_column(table, column));
-        if *table == tables.saga && has_column(table, "saga_key") && !is_complete {
-            return Some(format!(
-                "the table `{name}` is from a build before the first release, whose sagas do not know their steps. Nothing \
-                 was changed. Let that build finish its sagas and requests, drop the table, and migrate again"
-            ));
-        }
+        let is_complete =
+            is_complete || *table == tables.saga && has_early_sagas(dialect, tables, columns);
         if !has_column(&tables.migration, "version") || !is_complete {
             return Some(format!(
                 "the table `{name}` exists, and outbox has not created it. Nothing was changed. Rename it, or {OTHER_NAMES}"

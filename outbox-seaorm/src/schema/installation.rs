@@ -7,7 +7,11 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use crate::{SeaOrm, db::error::refused, store::InstallationId};
+use crate::{
+    SeaOrm,
+    db::{dialect::sql, error::refused},
+    store::InstallationId,
+};
 
 const READ: &str = "read the id of the installation";
 
@@ -28,12 +32,10 @@ impl SeaOrm {
 /// hash, a copy under another name still counts as another installation.
 async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
     let tables = store.tables();
-    let sql = format!(
-        "SELECT id, {} AS database_name FROM {}",
-        store.dialect().database_name(tables),
-        tables.installation
+    let sql = sql!(
+        "SELECT id, {store.dialect().database_name(tables)} AS database_name FROM {tables.installation}"
     );
-    let found = store.fetch_one(READ, store.sql(&sql, vec![]), |row| {
+    let found = store.fetch_one(READ, store.statement(sql), |row| {
         Ok((row.get("id")?, row.get::<String>("database_name")?))
     });
     let (id, database_name) = found.await?.ok_or_else(|| {

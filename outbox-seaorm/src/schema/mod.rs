@@ -3,6 +3,7 @@
 pub(crate) mod catalog;
 mod comments;
 mod definitions;
+mod early;
 mod inspect;
 mod installation;
 pub(crate) mod migrate;

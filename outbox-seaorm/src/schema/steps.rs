@@ -8,7 +8,7 @@ use super::{
 };
 use crate::db::{
     clock::Clock,
-    dialect::{self, Dialect, StepSql},
+    dialect::{self, Dialect, StepSql, literal, sql},
     tables::{Table, TableNaming, Tables},
 };
 
@@ -85,10 +85,10 @@ fn create(dialect: &dyn Dialect, tables: &Tables, definition: &Definition<'_>) -
 
 /// Returns the step that records in `outbox_migration` that `table` has reached `version`.
 fn record_version(dialect: &dyn Dialect, tables: &Tables, table: &Table, version: i64) -> StepSql {
-    let name = &table.name;
+    let name = literal::name(&table.name);
     let now = dialect.now(&Clock::Database);
-    let row = format!("(table_name, version, applied_at) SELECT '{name}', {version}, {now}");
-    let condition = format!("table_name = '{name}' AND version = {version}");
+    let row = sql!("(table_name, version, applied_at) SELECT {name}, {version}, {now}").into_text();
+    let condition = sql!("table_name = {name} AND version = {version}").into_text();
     vec![insert_missing(dialect, &tables.migration, &row, &condition)].into()
 }
 
@@ -104,8 +104,17 @@ fn insert_missing(dialect: &dyn Dialect, table: &Table, row: &str, condition: &s
 pub(super) fn script(dialect: &dyn Dialect, tables: &Tables, upgrades: &[Upgrade]) -> String {
     let steps = all(dialect, tables, upgrades).into_iter();
     let setup = dialect.migration_setup().map(str::to_owned).into_iter();
-    let statements = setup.chain(steps.flat_map(|step| step.sql.statements));
+    let statements = guard(dialect)
+        .chain(setup)
+        .chain(steps.flat_map(|step| step.sql.statements));
     join_statements(statements.chain(dialect.revoke_public_grants(tables)))
+}
+
+fn guard(dialect: &dyn Dialect) -> impl Iterator<Item = String> {
+    dialect
+        .script_guard()
+        .iter()
+        .map(|statement| (*statement).to_owned())
 }
 
 fn join_statements(statements: impl Iterator<Item = String>) -> String {
@@ -142,6 +151,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::schema::early;
 
     const DATABASES: [(DbBackend, &str); 3] = [
         (DbBackend::Postgres, "postgres"),
@@ -154,7 +164,7 @@ mod tests {
         ("v2", "670542e1-4909-5cec-94a1-55082cd99dcc"),
         ("sagas", "ba3cbbdf-3787-5c6e-9290-591dcec6fffb"),
     ];
-    const UNRELEASED: [&str; 2] = ["v3", "v3/sagas"];
+    const UNRELEASED: [&str; 4] = ["v3", "v3/sagas", "early", "early/sagas"];
 
     /// Returns the folder of `sql` whose scripts have `step`. Only some databases have the table of sagas, so that table
     /// has separate scripts.
@@ -175,6 +185,16 @@ mod tests {
         if folder == "v1" {
             statements.extend(dialect.migration_setup().map(str::to_owned));
         }
+        if UNRELEASED.contains(&folder) {
+            statements.extend(guard(dialect));
+        }
+        if folder == "early/sagas" {
+            statements.extend(
+                early::steps(dialect, &tables)
+                    .into_iter()
+                    .flat_map(|step| step.sql.statements),
+            );
+        }
         for step in all(dialect, &tables, UPGRADES) {
             let own = folder_of(&step);
             let is_released = RELEASED.iter().any(|(released, _)| *released == own);
@@ -182,7 +202,10 @@ mod tests {
                 is_released || UNRELEASED.contains(&&*own),
                 "add `{own}` to `UNRELEASED`"
             );
-            if own == folder {
+            // Before release 0.1, the script `v2` has changed only this table.
+            let completes_v2 =
+                folder == "early" && own == "v2" && step.table.kind != "outbox_queue_claim";
+            if own == folder || completes_v2 {
                 statements.extend(step.sql.statements);
             }
         }
@@ -227,6 +250,7 @@ mod tests {
                 let path = path(folder, database);
                 let script = expected_script(backend, folder);
                 if std::env::var_os("OUTBOX_WRITE_SCRIPTS").is_some() {
+                    fs::create_dir_all(path.parent().unwrap()).unwrap();
                     fs::write(&path, &script).unwrap();
                 }
                 assert!(

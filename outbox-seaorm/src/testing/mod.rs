@@ -15,7 +15,12 @@ use crate::{
     SeaOrm,
     admin::sql::handled,
     builder::SeaOrmBuilder,
-    db::{error::failed, pools::temporary::TemporaryTables, rows::SqlRow},
+    db::{
+        dialect::{Fragment, sql},
+        error::failed,
+        pools::temporary::TemporaryTables,
+        rows::SqlRow,
+    },
     outbox::held,
     queue::{self, claims},
     schema::UPGRADES,
@@ -111,7 +116,7 @@ impl SeaOrm {
             .map(|backlog| backlog.pending + backlog.ack_pending)
             .sum();
         let sql = self.unfinished_query(read_seq);
-        let rows = self.query(FIND_UNFINISHED, self.sql(&sql, vec![])).await?;
+        let rows = self.query(FIND_UNFINISHED, self.statement(sql)).await?;
         let read_row = |row: SqlRow<'_>| {
             let retries = broadcasts
                 .iter()
@@ -150,65 +155,57 @@ impl SeaOrm {
 
     /// Returns the query of [`unfinished`](Self::unfinished). The consumers that run on every instance have read the
     /// stream up to `read_seq`.
-    fn unfinished_query(&self, read_seq: Option<i64>) -> String {
+    fn unfinished_query(&self, read_seq: Option<i64>) -> Fragment {
         let tables = self.tables();
-        let outboxes: Vec<_> = tables
+        let counts = tables
             .outboxes()
-            .map(|(_, table)| format!("(SELECT COUNT(*) FROM {table})"))
-            .collect();
+            .map(|(_, table)| sql!("(SELECT COUNT(*) FROM {table})"));
+        let events = Fragment::join(counts, " + ");
         // A schedule always has a timer for its next period. That timer counts as work only once it is due, because the
         // work would otherwise never be finished.
-        let is_relevant = format!(
-            "(timer_name IS NULL OR SUBSTR(timer_name, 1, {}) <> '{SCHEDULE_PREFIX}' OR due_at <= {})",
-            SCHEDULE_PREFIX.len(),
-            self.now()
+        let is_relevant = sql!(
+            "(timer_name IS NULL OR SUBSTR(timer_name, 1, \
+             {SCHEDULE_PREFIX.len()}) <> '{SCHEDULE_PREFIX}' OR due_at <= {self.now()})"
         );
         let dead_blocks = "d.reason = 'dead' AND d.blocks_key = 1 \
                            AND (d.service IS NULL OR h.service IS NULL OR d.service = h.service)";
         // While no message is in flight, a running message is one whose process has crashed, or whose acknowledgement
         // was lost. The other messages of its queue can need its slot, so they are not ready until the slot expires.
-        let crashed = format!(
-            "(SELECT queue FROM {} WHERE {})",
-            tables.queue_claim,
-            claims::is_running(self)
-        );
-        format!(
-            "SELECT {} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason IN ('retrying', 'blocked', \
+        let crashed =
+            sql!("(SELECT queue FROM {tables.queue_claim} WHERE {claims::is_running(self)})");
+        let due_age = self.age("due_at");
+        let period_age = self.age("period_at");
+        let now = self.now();
+        let schedule = &tables.schedule;
+        let own = self.service.owns("service");
+        let held = &tables.held;
+        let letters = &tables.dead_letter;
+        let queue = &tables.queue;
+        let claim = &tables.queue_claim;
+        sql!(
+            "SELECT {events} AS events, (SELECT COUNT(*) FROM {held} AS h WHERE reason IN ('retrying', 'blocked', \
              'scheduled') AND {is_relevant} AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
                AND {dead_blocks})) AS held, \
-             (SELECT COUNT(*) FROM {} WHERE state <> 'live') + (SELECT COUNT(*) FROM {} AS m WHERE NOT EXISTS (\
+             (SELECT COUNT(*) FROM {tables.queue} WHERE state <> 'live') + (SELECT COUNT(*) \
+             FROM {tables.queue_message} AS m WHERE NOT EXISTS (\
                SELECT 1 FROM {claim} AS c JOIN {claim} AS d ON d.chain = c.chain AND d.state = 'dead' \
                WHERE c.queue = m.queue AND c.seq = m.seq)) + (SELECT COUNT(*) FROM {letters} WHERE paced_by >= 0 \
                AND replay_at IS NOT NULL) AS messages, \
-             (SELECT -MAX({}) FROM (\
+             (SELECT -MAX({due_age}) FROM (\
                SELECT due_at FROM {held} WHERE reason IN ('retrying', 'scheduled') AND {is_relevant} \
                UNION ALL SELECT due_at FROM {claim} WHERE state = 'active' AND deliveries > 0 \
                  AND (due_at > {now} OR queue NOT IN {crashed}) \
                UNION ALL SELECT replay_at FROM {letters} WHERE paced_by >= 0) AS d) AS next_due, \
              (SELECT -MAX({period_age}) FROM {schedule} \
                WHERE (state = 'set' OR state = 'spent' AND period_at > {now}) AND {own}) AS next_period, \
-             (SELECT COUNT(*) FROM {} WHERE seq > {}) AS unread, \
+             (SELECT COUNT(*) FROM {tables.stream_message} WHERE seq > {read_seq.unwrap_or(i64::MAX)}) AS unread, \
              (SELECT COUNT(*) FROM {queue} WHERE (state <> 'live' OR delivered_seq < last_seq) \
                AND name NOT IN {crashed}) + \
              (SELECT COUNT(*) FROM {claim} WHERE state = 'active' AND due_at <= {now} AND queue NOT IN {crashed}) + \
              (SELECT COUNT(*) FROM {held} AS h WHERE reason = 'blocked' AND NOT EXISTS (\
                SELECT 1 FROM {held} AS d WHERE d.target = h.target AND d.ordering_key = h.ordering_key \
-               AND (d.reason = 'retrying' OR {dead_blocks}))) AS ready",
-            outboxes.join(" + "),
-            tables.queue,
-            tables.queue_message,
-            self.age("due_at"),
-            tables.stream_message,
-            read_seq.unwrap_or(i64::MAX),
-            period_age = self.age("period_at"),
-            now = self.now(),
-            schedule = tables.schedule,
-            own = self.service.owns("service"),
-            held = tables.held,
-            letters = tables.dead_letter,
-            queue = tables.queue,
-            claim = tables.queue_claim,
+               AND (d.reason = 'retrying' OR {dead_blocks}))) AS ready"
         )
     }
 
@@ -227,11 +224,10 @@ impl SeaOrm {
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn last_failure(&self) -> Result<Option<String>, StoreError> {
-        let sql = format!(
-            "SELECT last_error FROM {} WHERE last_error IS NOT NULL ORDER BY last_failed_at DESC LIMIT 1",
-            self.tables().attempt
+        let sql = sql!(
+            "SELECT last_error FROM {self.tables().attempt} WHERE last_error IS NOT NULL ORDER BY last_failed_at DESC LIMIT 1"
         );
-        self.fetch_one(FIND_UNFINISHED, self.sql(&sql, vec![]), |row| {
+        self.fetch_one(FIND_UNFINISHED, self.statement(sql), |row| {
             row.get("last_error")
         })
         .await
@@ -257,13 +253,12 @@ impl SeaOrm {
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn next_delayed_event(&self) -> Result<Option<Duration>, StoreError> {
-        let sql = format!(
-            "SELECT -MAX({}) AS next_due FROM {} WHERE reason = 'scheduled' \
-             AND (timer_name IS NULL OR timer_name NOT LIKE '{SCHEDULE_PREFIX}%')",
-            self.age("due_at"),
-            self.tables().held
+        let due_age = self.age("due_at");
+        let sql = sql!(
+            "SELECT -MAX({due_age}) AS next_due FROM {self.tables().held} WHERE reason = 'scheduled' \
+             AND (timer_name IS NULL OR timer_name NOT LIKE '{SCHEDULE_PREFIX}%')"
         );
-        let due = self.fetch_one(FIND_UNFINISHED, self.sql(&sql, vec![]), |row| {
+        let due = self.fetch_one(FIND_UNFINISHED, self.statement(sql), |row| {
             row.get("next_due")
         });
         Ok(due.await?.flatten())
@@ -275,12 +270,10 @@ impl SeaOrm {
     ///
     /// [`StoreError`] if the database is unavailable, or refuses a statement.
     pub async fn end_retry_delays(&self) -> Result<(), StoreError> {
-        let sql = format!(
-            "UPDATE {} SET due_at = {} WHERE state = 'active' AND deliveries > 0",
-            self.tables().queue_claim,
-            self.now()
+        let sql = sql!(
+            "UPDATE {self.tables().queue_claim} SET due_at = {self.now()} WHERE state = 'active' AND deliveries > 0"
         );
-        self.execute("end the delays of retries", self.sql(&sql, vec![]))
+        self.execute("end the delays of retries", self.statement(sql))
             .await
             .map(drop)
     }

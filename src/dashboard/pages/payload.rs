@@ -12,7 +12,6 @@ use crate::{
         frame::{Frame, Page, Section},
         state::App,
     },
-    hex,
 };
 
 /// Opens a payload. The request is a `POST`, because it adds an entry to the audit log.

@@ -1,4 +1,4 @@
-//! Debezium's engine, with the settings in `docs/brokers/debezium.md`. Only `tests/debezium/run` starts it.
+//! Debezium's engine, with the settings in `docs/brokers/kafka.md`. Only `tests/debezium/run` starts it.
 
 use outbox_tests::{Child, TestDatabase, eventually};
 use sea_orm::{ConnectionTrait, DbBackend, Statement};
@@ -9,7 +9,7 @@ const HEARTBEATS: &str = "__debezium-heartbeat.";
 
 /// The connector's settings, and the lines that put several subjects in one topic.
 pub(super) fn documented_settings() -> [&'static str; 2] {
-    let page = include_str!("../../../docs/brokers/debezium.md");
+    let page = include_str!("../../../docs/brokers/kafka.md");
     let blocks = page.split("```properties\n").skip(1);
     let blocks: Vec<_> = blocks.map(|it| it.split_once("```").unwrap().0).collect();
     blocks.try_into().expect("two blocks of settings")

@@ -41,10 +41,10 @@ async fn control(action: &str, broker: i32) {
 impl Shop {
     /// Runs one of Kafka's tools. `TOPIC` stands for the topic of the events.
     async fn tool(&self, name: &str, arguments: &str) -> String {
-        let arguments = arguments.replace("TOPIC", &self.scene.topic);
+        let arguments = arguments.replace("TOPIC", &self.fixture.topic);
         shell(&format!(
             "kafka-{name}.sh --bootstrap-server {} {arguments}",
-            self.scene.cluster.servers()
+            self.fixture.cluster.servers()
         ))
         .await
     }
@@ -60,9 +60,9 @@ impl Shop {
 
     async fn await_empty_group(&self) {
         eventually("an empty group", DEADLINE, async || {
-            self.scene
+            self.fixture
                 .kafka
-                .backlog(&self.scene.spec())
+                .backlog(&self.fixture.spec())
                 .await
                 .is_ok_and(|it| it.readers == Some(0))
         })
@@ -82,7 +82,7 @@ impl Shop {
     async fn refusal(&self, bus: &outbox::Bus) -> String {
         let started = bus
             .runtime()
-            .broker(self.scene.kafka.clone())
+            .broker(self.fixture.kafka.clone())
             .consumer(handlers![placed])
             .start()
             .await;
@@ -99,18 +99,18 @@ impl Shop {
 
     /// Another program in the consumer's group. Returns when it has got a record.
     async fn intruder(&self, protocol: &str) -> StreamConsumer {
-        let mut config = self.scene.client();
+        let mut config = self.fixture.client();
         config
-            .set("group.id", self.scene.spec().name)
+            .set("group.id", self.fixture.spec().name)
             .set("group.protocol", protocol)
             .set("auto.offset.reset", "earliest");
         let other: StreamConsumer = config.create().unwrap();
-        other.subscribe(&[&self.scene.topic]).unwrap();
-        let producer = self.scene.producer();
+        other.subscribe(&[&self.fixture.topic]).unwrap();
+        let producer = self.fixture.producer();
         eventually("a record for the intruder", DEADLINE, async || {
             producer
                 .send(
-                    FutureRecord::<str, str>::to(&self.scene.topic).payload("other"),
+                    FutureRecord::<str, str>::to(&self.fixture.topic).payload("other"),
                     DEADLINE,
                 )
                 .await
@@ -136,14 +136,14 @@ async fn a_compacted_topic_gets_events_only_if_that_is_allowed() {
     shop.place(0..8).await;
     await_problem(&running, "is compacted", true).await;
     running.stop().await.unwrap();
-    assert!(shop.scene.records().await.is_empty());
-    let scene = &mut shop.scene;
-    let builder = scene
+    assert!(shop.fixture.records().await.is_empty());
+    let fixture = &mut shop.fixture;
+    let builder = fixture
         .cluster
         .builder()
-        .topic(&scene.topic, ["shop.>"])
-        .allow_compaction(&scene.topic);
-    scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
+        .topic(&fixture.topic, ["shop.>"])
+        .allow_compaction(&fixture.topic);
+    fixture.kafka = builder.connect(fixture.cluster.servers()).await.unwrap();
     shop.run(8..9).await;
 }
 
@@ -177,14 +177,14 @@ async fn another_program_in_the_group_refuses_the_start() {
         let other = shop.intruder(protocol).await;
         let error = shop.refusal(&shop.bus).await;
         assert!(
-            error.contains(&shop.scene.spec().name) && !error.contains("JetStream"),
+            error.contains(&shop.fixture.spec().name) && !error.contains("JetStream"),
             "{error}"
         );
         drop(other);
-        let mut spec = shop.scene.spec();
+        let mut spec = shop.fixture.spec();
         spec.subjects = vec!["shop.>".to_owned()];
         eventually("its end", DEADLINE, async || {
-            shop.scene.kafka.backlog(&spec).await.unwrap().readers == Some(0)
+            shop.fixture.kafka.backlog(&spec).await.unwrap().readers == Some(0)
         })
         .await;
         shop.run(0..4).await;
@@ -211,7 +211,9 @@ async fn another_program_that_joins_later_is_a_problem_and_a_loss() {
 async fn deleted_records_and_a_refilled_topic_are_losses() {
     let shop = open().await;
     shop.run(0..0).await;
-    shop.scene.write(&shop.scene.topic, &["unread"; 20]).await;
+    shop.fixture
+        .write(&shop.fixture.topic, &["unread"; 20])
+        .await;
     let offsets = r#"{"version":1,"partitions":[{"topic":"TOPIC","partition":0,"offset":18}]}"#;
     shop.tool(
         "delete-records",
@@ -225,7 +227,7 @@ async fn deleted_records_and_a_refilled_topic_are_losses() {
     running.stop().await.unwrap();
 
     shop.recreate_topic("1").await;
-    shop.scene.write(&shop.scene.topic, &["new"; 30]).await;
+    shop.fixture.write(&shop.fixture.topic, &["new"; 30]).await;
     let running = shop.start(handlers![placed]).await;
     shop.acknowledge(&running, "no longer has the group's offset")
         .await;
@@ -255,7 +257,7 @@ async fn the_commands_of_the_errors_work() {
         .execute_unprepared("CREATE TABLE seen (id serial, number bigint)")
         .await
         .unwrap();
-    let bus = outbox::Bus::new(&shop.scene.topic, db.connection.clone());
+    let bus = outbox::Bus::new(&shop.fixture.topic, db.connection.clone());
     bus.migrate().await.unwrap();
     follow(shop.refusal(&bus).await).await;
     Shop { db, bus, ..shop }.run(0..2).await;
@@ -264,12 +266,15 @@ async fn the_commands_of_the_errors_work() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_behind_an_open_transaction_are_counted_and_reported() {
     let shop = open().await;
-    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    shop.fixture
+        .cluster
+        .create_topic(&shop.legacy_topic, 1)
+        .await;
     let running = shop.start(handlers![legacy]).await;
     let producer: FutureProducer = shop
-        .scene
+        .fixture
         .client()
-        .set("transactional.id", &shop.scene.topic)
+        .set("transactional.id", &shop.fixture.topic)
         .set("transaction.timeout.ms", "300000")
         .create()
         .unwrap();

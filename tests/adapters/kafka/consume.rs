@@ -16,16 +16,16 @@ use rdkafka::{
 };
 use tokio::time::timeout;
 
-use super::{DEADLINE, Scene, message, receive, texts};
+use super::{DEADLINE, Fixture, message, receive, texts};
 
 /// Reads as the store does, until nothing waits. No message may come.
-async fn await_no_backlog(scene: &Scene, spec: &SourceSpec, source: &mut Box<dyn Source>) {
+async fn await_no_backlog(fixture: &Fixture, spec: &SourceSpec, source: &mut Box<dyn Source>) {
     eventually("no backlog", DEADLINE, async || {
         if let Ok(received) = timeout(Duration::from_millis(200), source.receive(9)).await {
             assert_eq!(received.unwrap(), []);
         }
         source.ack().await.unwrap();
-        scene.kafka.backlog(spec).await.unwrap().pending == 0
+        fixture.kafka.backlog(spec).await.unwrap().pending == 0
     })
     .await;
 }
@@ -54,25 +54,25 @@ async fn the_source_keeps_the_rules_of_the_store() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
-    let scene = Scene::new(KafkaCluster::mock().await, 1).await;
-    scene.write(&scene.topic, &["1", "2", "3", "4"]).await;
-    let spec = scene.spec();
-    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let fixture = Fixture::new(KafkaCluster::mock().await, 1).await;
+    fixture.write(&fixture.topic, &["1", "2", "3", "4"]).await;
+    let spec = fixture.spec();
+    let mut source = fixture.kafka.open(&spec).await.unwrap();
     assert_eq!(texts(&receive(&mut source, 1).await), ["1"]);
 
-    scene.fail(
+    fixture.fail(
         OffsetCommit,
         &[Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS],
     );
     source.ack().await.unwrap();
-    scene.await_backlog(&spec, 4).await;
+    fixture.await_backlog(&spec, 4).await;
     source.ack().await.unwrap();
     // The client has fetched all four.
-    scene.await_backlog(&spec, 3).await;
+    fixture.await_backlog(&spec, 3).await;
 
     let first = receive(&mut source, 2).await;
     let denied = Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED;
-    scene.fail(OffsetCommit, &[denied]);
+    fixture.fail(OffsetCommit, &[denied]);
     let error = source.ack().await.unwrap_err().to_string();
     assert!(
         error.contains(&spec.name) && error.contains("permissions"),
@@ -80,7 +80,7 @@ async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
     );
     source.close().await;
 
-    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let mut source = fixture.kafka.open(&spec).await.unwrap();
     let again = receive(&mut source, 3).await;
     assert_eq!(texts(&again), ["2", "3", "4"]);
     assert_eq!(again[..2], first);
@@ -89,51 +89,51 @@ async fn records_come_again_with_their_ids_until_a_commit_succeeds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_other_subjects_are_skipped_and_committed() {
-    let scene = Scene::shared(KafkaCluster::start().await, 1).await;
-    let [placed, paid] = ["placed", "paid"].map(|it| format!("{}.{it}", scene.topic));
-    let mut spec = scene.spec();
+    let fixture = Fixture::shared(KafkaCluster::start().await, 1).await;
+    let [placed, paid] = ["placed", "paid"].map(|it| format!("{}.{it}", fixture.topic));
+    let mut spec = fixture.spec();
     spec.subjects = vec![placed.clone()];
-    let publisher = scene.publisher().await;
+    let publisher = fixture.publisher().await;
     for (subject, text) in [(&paid, "1"), (&placed, "2")] {
         let published = publisher.publish(message(subject, "a", text));
         published.await.unwrap();
     }
-    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let mut source = fixture.kafka.open(&spec).await.unwrap();
     let received = receive(&mut source, 1).await;
     assert_eq!(texts(&received), ["2"]);
     assert_eq!(received[0].subject, placed);
     assert_eq!(received[0].headers.get("outbox-subject"), None);
 
     publisher.publish(message(&paid, "a", "3")).await.unwrap();
-    await_no_backlog(&scene, &spec, &mut source).await;
+    await_no_backlog(&fixture, &spec, &mut source).await;
     source.close().await;
-    let remove = async || scene.kafka.remove(&spec.name).await;
+    let remove = async || fixture.kafka.remove(&spec.name).await;
     eventually("the removal", DEADLINE, remove).await;
 }
 
 /// No transaction is aborted, because the mock does not tell its consumers of that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_marker_is_no_backlog() {
-    let scene = Scene::new(KafkaCluster::start().await, 1).await;
-    let mut config = scene.client();
+    let fixture = Fixture::new(KafkaCluster::start().await, 1).await;
+    let mut config = fixture.client();
     let producer: FutureProducer = config
-        .set("transactional.id", &scene.topic)
+        .set("transactional.id", &fixture.topic)
         .create()
         .unwrap();
     producer.init_transactions(DEADLINE).unwrap();
     producer.begin_transaction().unwrap();
-    let record = FutureRecord::<str, str>::to(&scene.topic).payload("committed");
+    let record = FutureRecord::<str, str>::to(&fixture.topic).payload("committed");
     producer.send(record, DEADLINE).await.unwrap();
     producer.commit_transaction(DEADLINE).unwrap();
-    let spec = scene.spec();
-    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let spec = fixture.spec();
+    let mut source = fixture.kafka.open(&spec).await.unwrap();
     assert_eq!(texts(&receive(&mut source, 1).await), ["committed"]);
-    await_no_backlog(&scene, &spec, &mut source).await;
+    await_no_backlog(&fixture, &spec, &mut source).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_ordering_key() {
-    let scene = Scene::new(KafkaCluster::start().await, 1).await;
+    let fixture = Fixture::new(KafkaCluster::start().await, 1).await;
     let header = |key, value| Header::<&[u8]> { key, value };
     let odd = OwnedHeaders::new()
         .insert(header("tenant", Some(b"a\n\xff")))
@@ -142,8 +142,8 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
         .insert(header("ce_specversion", Some(b"1.0")))
         .insert(header("ce_partitionkey", Some(b"own")));
     let structured = r#"{"specversion":"1.0","id":"1","source":"s","type":"t","data":7}"#;
-    let record = || FutureRecord::<[u8], str>::to(&scene.topic);
-    let producer = scene.producer();
+    let record = || FutureRecord::<[u8], str>::to(&fixture.topic);
+    let producer = fixture.producer();
     for record in [
         record().key(b"a b\xff").payload("plain").headers(odd),
         record().key(b"other").payload("event").headers(event),
@@ -152,7 +152,7 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
     ] {
         producer.send(record, DEADLINE).await.unwrap();
     }
-    let mut source = scene.kafka.open(&scene.spec()).await.unwrap();
+    let mut source = fixture.kafka.open(&fixture.spec()).await.unwrap();
     let mut received = receive(&mut source, 4).await;
     let origin = StreamPosition::new("Kafka".to_owned(), 1, SystemTime::now());
     foreign::normalize(&mut received[3], &origin);
@@ -162,27 +162,27 @@ async fn records_of_other_programs_have_their_topic_as_subject_and_their_key_as_
         .filter_map(|it| outbox_core::wire::ordering_key(it).unwrap())
         .collect();
     assert_eq!(keys, ["a%20b%FF", "own", "tombstone", "structured"]);
-    assert!(received.iter().all(|it| it.subject == scene.topic));
+    assert!(received.iter().all(|it| it.subject == fixture.topic));
     assert_eq!(received[0].headers.get("tenant"), Some("a%0A%FF"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_that_starts_now_skips_only_older_records() {
-    let scene = Scene::new(KafkaCluster::start().await, 2).await;
-    let later = scene.cluster.unique("later");
-    let mut spec = scene.spec();
-    spec.subjects = vec![scene.topic.clone(), later.clone()];
+    let fixture = Fixture::new(KafkaCluster::start().await, 2).await;
+    let later = fixture.cluster.unique("later");
+    let mut spec = fixture.spec();
+    spec.subjects = vec![fixture.topic.clone(), later.clone()];
     spec.start = StartAt::Now;
-    scene.write(&scene.topic, &["old"]).await;
-    let declare = async || scene.kafka.declare(&spec).await;
+    fixture.write(&fixture.topic, &["old"]).await;
+    let declare = async || fixture.kafka.declare(&spec).await;
     eventually("the first offsets", DEADLINE, declare).await;
-    scene.write(&scene.topic, &["new"]).await;
-    scene.cluster.create_topic(&later, 1).await;
-    scene.write(&later, &["later"]).await;
-    scene.kafka.declare(&spec).await.unwrap();
-    scene.await_backlog(&spec, 2).await;
+    fixture.write(&fixture.topic, &["new"]).await;
+    fixture.cluster.create_topic(&later, 1).await;
+    fixture.write(&later, &["later"]).await;
+    fixture.kafka.declare(&spec).await.unwrap();
+    fixture.await_backlog(&spec, 2).await;
 
-    let mut source = scene.kafka.open(&spec).await.unwrap();
+    let mut source = fixture.kafka.open(&spec).await.unwrap();
     let received = receive(&mut source, 2).await;
     let mut received = texts(&received);
     received.sort_unstable();
@@ -192,7 +192,7 @@ async fn a_consumer_that_starts_now_skips_only_older_records() {
 /// Kafka Streams keeps the headers of the record from which it has made a new one, and appends its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_header_of_a_record_wins() {
-    let scene = Scene::new(KafkaCluster::start().await, 1).await;
+    let fixture = Fixture::new(KafkaCluster::start().await, 1).await;
     let old = [
         ("ce_specversion", "1.0"),
         ("ce_id", "1"),
@@ -204,7 +204,7 @@ async fn the_last_header_of_a_record_wins() {
         ("ce_id", "2"),
         ("ce_type", "fraud.found"),
     ];
-    let producer = scene.producer();
+    let producer = fixture.producer();
     // Some serializers remove the old attributes. None knows `outbox-subject`.
     for inherited in [&old[..], &old[3..]] {
         let headers =
@@ -217,14 +217,14 @@ async fn the_last_header_of_a_record_wins() {
                         value: Some(*value),
                     })
                 });
-        let record = FutureRecord::<str, str>::to(&scene.topic)
+        let record = FutureRecord::<str, str>::to(&fixture.topic)
             .payload("{}")
             .headers(headers);
         producer.send(record, DEADLINE).await.unwrap();
     }
-    let kafka = outbox::Kafka::builder().topic(&scene.topic, ["fraud.>"]);
-    let kafka = kafka.connect(scene.cluster.servers()).await.unwrap();
-    let mut spec = scene.spec();
+    let kafka = outbox::Kafka::builder().topic(&fixture.topic, ["fraud.>"]);
+    let kafka = kafka.connect(fixture.cluster.servers()).await.unwrap();
+    let mut spec = fixture.spec();
     spec.subjects = vec!["fraud.found".to_owned()];
     spec.subjects_by_type
         .insert("fraud.found".to_owned(), "fraud.found".to_owned());

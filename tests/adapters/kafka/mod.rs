@@ -28,14 +28,14 @@ use tokio::time::timeout;
 const DEADLINE: Duration = Duration::from_secs(180);
 
 /// A cluster with one topic.
-struct Scene {
+struct Fixture {
     cluster: KafkaCluster,
     kafka: Kafka,
     topic: String,
     partitions: i32,
 }
 
-impl Scene {
+impl Fixture {
     /// The topic is a subject.
     async fn new(cluster: KafkaCluster, partitions: i32) -> Self {
         let topic = cluster.unique("orders");
@@ -51,13 +51,13 @@ impl Scene {
 
     /// The topic has the subjects `{topic}.>`.
     async fn shared(cluster: KafkaCluster, partitions: i32) -> Self {
-        let mut scene = Self::new(cluster, partitions).await;
-        let builder = scene
+        let mut fixture = Self::new(cluster, partitions).await;
+        let builder = fixture
             .cluster
             .builder()
-            .topic(&scene.topic, [format!("{}.>", scene.topic)]);
-        scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
-        scene
+            .topic(&fixture.topic, [format!("{}.>", fixture.topic)]);
+        fixture.kafka = builder.connect(fixture.cluster.servers()).await.unwrap();
+        fixture
     }
 
     fn spec(&self) -> SourceSpec {

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{DEADLINE, Scene};
+use super::{DEADLINE, Fixture};
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.orders.placed", key = customer)]
@@ -74,7 +74,7 @@ async fn paid(event: Paid, tx: &DatabaseTransaction) -> Result<(), HandlerError>
 struct Imported;
 
 pub(super) struct Shop {
-    pub(super) scene: Scene,
+    pub(super) fixture: Fixture,
     pub(super) db: TestDatabase,
     pub(super) bus: Bus,
     /// It is not created.
@@ -83,17 +83,18 @@ pub(super) struct Shop {
 
 impl Shop {
     pub(super) async fn open(cluster: KafkaCluster) -> Self {
-        let (legacy_topic, mut scene) = (cluster.unique("legacy"), Scene::new(cluster, 7).await);
-        let builder = scene.cluster.builder().topic(&scene.topic, ["shop.>"]);
+        let (legacy_topic, mut fixture) =
+            (cluster.unique("legacy"), Fixture::new(cluster, 7).await);
+        let builder = fixture.cluster.builder().topic(&fixture.topic, ["shop.>"]);
         let builder = builder.topic(&legacy_topic, ["legacy.>"]);
-        scene.kafka = builder.connect(scene.cluster.servers()).await.unwrap();
+        fixture.kafka = builder.connect(fixture.cluster.servers()).await.unwrap();
         let db = Database::Postgres.fresh().await;
         let table = "CREATE TABLE seen (id serial PRIMARY KEY, number bigint NOT NULL)";
         db.connection.execute_unprepared(table).await.unwrap();
-        let bus = Bus::new(&scene.topic, db.connection.clone());
+        let bus = Bus::new(&fixture.topic, db.connection.clone());
         bus.migrate().await.unwrap();
         Self {
-            scene,
+            fixture,
             db,
             bus,
             legacy_topic,
@@ -101,7 +102,7 @@ impl Shop {
     }
 
     pub(super) async fn start(&self, consumer: outbox::Consumer) -> Running {
-        let runtime = self.bus.runtime().broker(self.scene.kafka.clone());
+        let runtime = self.bus.runtime().broker(self.fixture.kafka.clone());
         Box::pin(runtime.consumer(consumer).start()).await.unwrap()
     }
 
@@ -126,7 +127,11 @@ impl Shop {
         };
         let record = FutureRecord::<str, str>::to(&self.legacy_topic).payload(payload);
         let record = record.headers(OwnedHeaders::new().insert(subject));
-        self.scene.producer().send(record, DEADLINE).await.unwrap();
+        self.fixture
+            .producer()
+            .send(record, DEADLINE)
+            .await
+            .unwrap();
     }
 
     /// Waits until each number has had exactly one effect. Returns the numbers in the order of their effects.
@@ -147,9 +152,9 @@ impl Shop {
     }
 
     pub(super) async fn await_committed(&self) {
-        let mut spec = self.scene.spec();
+        let mut spec = self.fixture.spec();
         spec.subjects = vec!["shop.>".to_owned()];
-        self.scene.await_backlog(&spec, 0).await;
+        self.fixture.await_backlog(&spec, 0).await;
     }
 
     pub(super) async fn await_checkpoint(&self, text: &str) {
@@ -182,11 +187,11 @@ impl Shop {
 
 pub(super) async fn await_refusal(
     bus: &Bus,
-    scene: &Scene,
+    fixture: &Fixture,
     consumer: outbox::Consumer,
     text: &str,
 ) {
-    let runtime = bus.runtime().broker(scene.kafka.clone());
+    let runtime = bus.runtime().broker(fixture.kafka.clone());
     match Box::pin(runtime.consumer(consumer).start()).await {
         // On a busy machine, the start does not wait for the broker's answer.
         Ok(running) => {
@@ -216,7 +221,7 @@ async fn events_travel_as_cloud_events_and_a_large_one_is_held() {
     shop.await_effects(0..20).await;
     shop.await_committed().await;
 
-    let records = shop.scene.records().await;
+    let records = shop.fixture.records().await;
     assert!(records.len() >= 20);
     for record in records {
         let event: Placed = serde_json::from_slice(record.payload().unwrap()).unwrap();
@@ -239,12 +244,15 @@ async fn events_travel_as_cloud_events_and_a_large_one_is_held() {
     }
 
     let builder = shop
-        .scene
+        .fixture
         .cluster
         .builder()
         .set("message.max.bytes", "1000");
-    let builder = builder.topic(&shop.scene.topic, ["shop.>"]);
-    let strict = builder.connect(shop.scene.cluster.servers()).await.unwrap();
+    let builder = builder.topic(&shop.fixture.topic, ["shop.>"]);
+    let strict = builder
+        .connect(shop.fixture.cluster.servers())
+        .await
+        .unwrap();
     running.stop().await.unwrap();
     let runtime = shop.bus.runtime().broker(strict.clone());
     let running = Box::pin(runtime.start()).await.unwrap();
@@ -269,7 +277,10 @@ async fn a_missing_topic_is_reported_and_read_from_its_beginning_when_it_exists(
     shop.await_effects(0..2).await;
     await_problem(&running, &shop.legacy_topic, true).await;
 
-    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    shop.fixture
+        .cluster
+        .create_topic(&shop.legacy_topic, 1)
+        .await;
     shop.write_legacy("2").await;
     shop.await_effects(0..3).await;
     await_problem(&running, &shop.legacy_topic, false).await;
@@ -296,7 +307,10 @@ async fn a_consumer_that_has_started_now_skips_nothing_at_a_restart() {
     let shop = Shop::open(KafkaCluster::start().await).await;
     let consumer = || handlers![legacy].start_at(StartAt::Now);
     shop.start(consumer()).await.stop().await.unwrap();
-    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
+    shop.fixture
+        .cluster
+        .create_topic(&shop.legacy_topic, 1)
+        .await;
     shop.write_legacy("0").await;
     let running = shop.start(consumer()).await;
     shop.await_effects(0..1).await;
@@ -313,7 +327,7 @@ async fn an_event_for_an_unknown_topic_is_held_with_its_reason() {
     shop.place(0..4).await;
     shop.await_effects(0..4).await;
     let (admin, all) = (
-        shop.bus.admin().broker(shop.scene.kafka.clone()),
+        shop.bus.admin().broker(shop.fixture.kafka.clone()),
         MessageFilter::default(),
     );
     eventually("the reason", DEADLINE, async || {
@@ -323,10 +337,13 @@ async fn an_event_for_an_unknown_topic_is_held_with_its_reason() {
             .ok_or(held)
     })
     .await;
-    shop.scene.cluster.create_topic(&shop.legacy_topic, 1).await;
-    let mut spec = shop.scene.spec();
+    shop.fixture
+        .cluster
+        .create_topic(&shop.legacy_topic, 1)
+        .await;
+    let mut spec = shop.fixture.spec();
     spec.subjects = vec![Imported::SUBJECT.to_owned()];
-    shop.scene.await_backlog(&spec, 1).await;
+    shop.fixture.await_backlog(&spec, 1).await;
     await_problem(&running, "", false).await;
     running.stop().await.unwrap();
 }
@@ -338,12 +355,12 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
     use outbox_tests::Operate;
 
     let shop = Shop::open(KafkaCluster::mock().await).await;
-    let scene = &shop.scene;
+    let fixture = &shop.fixture;
     outbox_tests::set_periods(|periods| {
         periods.position_expiry = std::time::Duration::from_millis(500)
     });
-    scene.cluster.create_topic(&shop.legacy_topic, 1).await;
-    scene.fail(
+    fixture.cluster.create_topic(&shop.legacy_topic, 1).await;
+    fixture.fail(
         OffsetCommit,
         &[Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS; 1000],
     );
@@ -353,7 +370,7 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
         shop.await_effects(0..number + 1).await;
     }
     let name = running.health().report().consumers.remove(0).name;
-    let admin = shop.bus.admin().broker(scene.kafka.clone());
+    let admin = shop.bus.admin().broker(fixture.kafka.clone());
     admin
         .act(Action::Pause(Component::Consumer(name.clone())))
         .await
@@ -378,7 +395,7 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
         periods.position_expiry = outbox_tests::Periods::DEFAULT.position_expiry;
     });
     let refusal = "has forgotten the offsets";
-    await_refusal(&shop.bus, scene, handlers![legacy], refusal).await;
+    await_refusal(&shop.bus, fixture, handlers![legacy], refusal).await;
     shop.await_effects(0..2).await;
 }
 
@@ -386,9 +403,9 @@ async fn offsets_that_expire_during_a_pause_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_offsets_are_refused_until_an_operator_sets_them() {
     let shop = Shop::open(KafkaCluster::mock().await).await;
-    let scene = &shop.scene;
-    scene.cluster.create_topic(&shop.legacy_topic, 1).await;
-    scene.fail(
+    let fixture = &shop.fixture;
+    fixture.cluster.create_topic(&shop.legacy_topic, 1).await;
+    fixture.fail(
         OffsetCommit,
         &[Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS; 1000],
     );
@@ -405,22 +422,25 @@ async fn expired_offsets_are_refused_until_an_operator_sets_them() {
     shop.write_legacy("2").await;
     await_refusal(
         &shop.bus,
-        scene,
+        fixture,
         handlers![legacy],
         "has forgotten the offsets",
     )
     .await;
 
-    scene
+    fixture
         .cluster
         .with_mock(|mock| mock.clear_request_errors(OffsetCommit));
     // The mock takes commits only from members.
-    let mut config = scene.client();
+    let mut config = fixture.client();
     config
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.commit", "false");
     config.set("session.timeout.ms", "10000");
-    let operator: StreamConsumer = config.set("group.id", scene.spec().name).create().unwrap();
+    let operator: StreamConsumer = config
+        .set("group.id", fixture.spec().name)
+        .create()
+        .unwrap();
     operator.subscribe(&[&shop.legacy_topic]).unwrap();
     drop(timeout(DEADLINE, operator.recv()).await.unwrap().unwrap());
     let mut offsets = TopicPartitionList::new();
@@ -438,10 +458,10 @@ async fn expired_offsets_are_refused_until_an_operator_sets_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_is_reported_and_only_delays_events() {
     let shop = Shop::open(KafkaCluster::mock().await).await;
-    shop.scene.cluster.stop();
+    shop.fixture.cluster.stop();
     let running = shop.start(handlers![placed]).await;
     for numbers in [0..5, 5..10] {
-        shop.scene.cluster.stop();
+        shop.fixture.cluster.stop();
         shop.place(numbers.clone()).await;
         eventually("the outage", DEADLINE, async || {
             let report = running.health().report();
@@ -454,7 +474,7 @@ async fn an_outage_is_reported_and_only_delays_events() {
         })
         .await;
         assert_eq!(shop.bus.admin().backlog().await.unwrap().pending, 5);
-        shop.scene.cluster.restart();
+        shop.fixture.cluster.restart();
         shop.await_effects(0..numbers.end).await;
     }
     await_problem(&running, "", false).await;
@@ -464,10 +484,10 @@ async fn an_outage_is_reported_and_only_delays_events() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_keep_their_order_across_rebalances_and_a_dead_broker() {
     let shop = Shop::open(KafkaCluster::mock().await).await;
-    let (scene, group) = (&shop.scene, shop.scene.spec().name);
+    let (fixture, group) = (&shop.fixture, shop.fixture.spec().name);
     let lead = |broker| {
-        let (topic, group) = (scene.topic.clone(), MockCoordinator::Group(group.clone()));
-        scene.cluster.with_mock(move |mock| {
+        let (topic, group) = (fixture.topic.clone(), MockCoordinator::Group(group.clone()));
+        fixture.cluster.with_mock(move |mock| {
             mock.coordinator(group, 3).unwrap();
             (0..7).for_each(|it| mock.partition_leader(&topic, it, Some(broker)).unwrap());
         });
@@ -475,30 +495,32 @@ async fn keys_keep_their_order_across_rebalances_and_a_dead_broker() {
     lead(1);
     // Without commits, each rebalance delivers the records again.
     let rebalancing = Error::RD_KAFKA_RESP_ERR_REBALANCE_IN_PROGRESS;
-    scene.fail(OffsetCommit, &[rebalancing; 1000]);
+    fixture.fail(OffsetCommit, &[rebalancing; 1000]);
     let running = shop.start(handlers![placed].ordered()).await;
     shop.place(0..20).await;
     shop.await_effects(0..20).await;
 
     // A reader that has lost its lease takes records, and commits none.
-    let mut config = scene.client();
+    let mut config = fixture.client();
     config
         .set("group.id", &group)
         .set("enable.auto.commit", "false");
     config.set("auto.offset.reset", "earliest");
     config.set("session.timeout.ms", "10000");
     let other: StreamConsumer = config.create().unwrap();
-    other.subscribe(&[&scene.topic]).unwrap();
+    other.subscribe(&[&fixture.topic]).unwrap();
     shop.place(20..40).await;
     let taken = timeout(DEADLINE, other.recv()).await;
     drop(taken.expect("a record for the second member").unwrap());
     shop.place(40..60).await;
     drop(other);
 
-    scene.cluster.with_mock(|mock| mock.broker_down(1).unwrap());
+    fixture
+        .cluster
+        .with_mock(|mock| mock.broker_down(1).unwrap());
     shop.place(60..80).await;
     lead(2);
-    let cluster = &scene.cluster;
+    let cluster = &fixture.cluster;
     cluster.with_mock(|mock| mock.clear_request_errors(OffsetCommit));
     shop.await_effects(0..80).await;
     shop.await_committed().await;
@@ -568,8 +590,8 @@ impl Shop {
             headers = headers.insert(Header { key, value });
         }
         let payload = value.to_string();
-        let record = FutureRecord::<str, str>::to(&self.scene.topic).payload(&payload);
-        let producer = self.scene.producer();
+        let record = FutureRecord::<str, str>::to(&self.fixture.topic).payload(&payload);
+        let producer = self.fixture.producer();
         producer
             .send(record.headers(headers), DEADLINE)
             .await
@@ -621,7 +643,7 @@ async fn records_that_precede_their_handler_are_reported_as_missed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_consumer_of_two_topics_does_not_start() {
     let shop = Shop::open(KafkaCluster::start().await).await;
-    let runtime = shop.bus.runtime().broker(shop.scene.kafka.clone());
+    let runtime = shop.bus.runtime().broker(shop.fixture.kafka.clone());
     let started = Box::pin(
         runtime
             .consumer(handlers![placed, legacy].ordered())
@@ -642,11 +664,11 @@ async fn a_second_database_does_not_read_the_group() {
     running.stop().await.unwrap();
 
     let other = Database::Postgres.fresh().await;
-    let bus = Bus::new(&shop.scene.topic, other.connection.clone());
+    let bus = Bus::new(&shop.fixture.topic, other.connection.clone());
     bus.migrate().await.unwrap();
     await_refusal(
         &bus,
-        &shop.scene,
+        &shop.fixture,
         handlers![placed],
         "belongs to another database",
     )
@@ -658,11 +680,11 @@ async fn a_second_database_does_not_read_the_group() {
 async fn records_that_the_retention_deleted_unread_are_reported() {
     let shop = Shop::open(KafkaCluster::mock().await).await;
     let running = shop.start(handlers![placed]).await;
-    shop.await_checkpoint(&shop.scene.topic).await;
+    shop.await_checkpoint(&shop.fixture.topic).await;
     running.stop().await.unwrap();
     // The mock keeps 5 MiB.
-    shop.scene
-        .write(&shop.scene.topic, &["x".repeat(900_000).as_str(); 7])
+    shop.fixture
+        .write(&shop.fixture.topic, &["x".repeat(900_000).as_str(); 7])
         .await;
     let running = shop.start(handlers![placed]).await;
     shop.acknowledge(&running, "Kafka has deleted 2 records")
@@ -677,7 +699,7 @@ async fn records_that_the_retention_deleted_unread_are_reported() {
 async fn a_missing_right_is_one_lasting_problem() {
     outbox_tests::set_periods(|periods| periods.recovery = outbox_tests::Periods::DEFAULT.recovery);
     let shop = Shop::open(KafkaCluster::mock().await).await;
-    shop.scene.fail(
+    shop.fixture.fail(
         rdkafka::types::RDKafkaApiKey::JoinGroup,
         &[Error::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000],
     );

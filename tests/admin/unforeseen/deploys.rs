@@ -13,7 +13,7 @@ use outbox_tests::eventually;
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
 
-use super::scene::{Broker, CONSUMER, Course, PACE, Scene, execute, order, record_shipment};
+use super::fixture::{Broker, CONSUMER, Course, Fixture, PACE, execute, order, record_shipment};
 use crate::support::shop::{DEADLINE, OrderPlaced};
 
 pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
@@ -23,16 +23,16 @@ pub(super) async fn a_deploy_renames_a_field(broker: Broker) {
         order_number: i64,
     }
 
-    let scene = Scene::open(broker).await;
-    let tx = scene.producer.begin().await.unwrap();
+    let fixture = Fixture::open(broker).await;
+    let tx = fixture.producer.begin().await.unwrap();
     for order_number in 1..=5 {
         execute(&tx, &format!("INSERT INTO orders VALUES ({order_number})")).await;
         let event = Renamed { order_number };
-        scene.producer.publish(&tx, &event).await.unwrap();
+        fixture.producer.publish(&tx, &event).await.unwrap();
     }
     tx.commit().await.unwrap();
     let unreadable = ["missing field `number`"];
-    scene.expect(&[CONSUMER, &unreadable]).await;
+    fixture.expect(&[CONSUMER, &unreadable]).await;
 }
 
 pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
@@ -45,8 +45,8 @@ pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    let producer = scene.producer.clone();
+    let mut fixture = Fixture::open(broker).await;
+    let producer = fixture.producer.clone();
     let order = async move || {
         let tx = producer.begin().await.unwrap();
         execute(&tx, "INSERT INTO orders VALUES (0)").await;
@@ -54,14 +54,14 @@ pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
         tx.commit().await.unwrap();
     };
     order().await;
-    scene.traffic.spawn(async move {
+    fixture.traffic.spawn(async move {
         loop {
             tokio::time::sleep(PACE).await;
             order().await;
         }
     });
-    let mut admin = scene.producer.admin();
-    if let Some((_, nats)) = &scene.nats {
+    let mut admin = fixture.producer.admin();
+    if let Some((_, nats)) = &fixture.nats {
         admin = admin.broker(nats.clone());
     }
     let unread = async || admin.subjects_without_consumer().await.unwrap();
@@ -70,27 +70,27 @@ pub(super) async fn a_deploy_renames_a_subject(broker: Broker) {
     })
     .await;
 
-    let _deployed = scene.start(scene.producer.runtime().consumer(handlers![pack]));
+    let _deployed = fixture.start(fixture.producer.runtime().consumer(handlers![pack]));
     eventually("its consumer", DEADLINE, async || unread().await.is_empty()).await;
-    scene.await_well().await;
+    fixture.await_well().await;
 }
 
 /// The row has the handler's type. No consumer subscribes to its subject.
 pub(super) async fn a_script_misspells_the_subject(broker: Broker) {
-    let scene = Scene::open(broker).await;
+    let fixture = Fixture::open(broker).await;
     let insert = "INSERT INTO orders VALUES (1); \
         INSERT INTO outbox_event (message_id, headers, event_type, event_version, subject, payload, occurred_at) \
         SELECT gen_random_uuid(), 'ce-source: shop', 'shop.orders.placed', 1, 'shop.orders.plaecd', \
         convert_to('{\"number\": 1}', 'UTF8'), clock_timestamp() FROM pg_current_xact_id()";
-    execute(&scene.db.connection, insert).await;
-    scene.expect(&[&["shop.orders.plaecd"]]).await;
+    execute(&fixture.db.connection, insert).await;
+    fixture.expect(&[&["shop.orders.plaecd"]]).await;
 }
 
 pub(super) async fn a_deploy_turns_the_relay_off(broker: Broker) {
-    let mut scene = Scene::open(broker).await;
-    scene.service.take().unwrap().stop().await;
-    scene.service = Some(scene.start(scene.runtime().without_relay()));
-    scene.keep_ordering().await;
+    let mut fixture = Fixture::open(broker).await;
+    fixture.service.take().unwrap().stop().await;
+    fixture.service = Some(fixture.start(fixture.runtime().without_relay()));
+    fixture.keep_ordering().await;
     let gone = [
         "not running",
         "no relay",
@@ -98,27 +98,27 @@ pub(super) async fn a_deploy_turns_the_relay_off(broker: Broker) {
         "stopped",
         "start",
     ];
-    scene.expect(&[&["relay"], &gone]).await;
+    fixture.expect(&[&["relay"], &gone]).await;
 }
 
 pub(super) async fn a_migration_renames_a_column(broker: Broker) {
-    let mut scene = Scene::open(broker).await;
+    let mut fixture = Fixture::open(broker).await;
     execute(
-        &scene.db.connection,
+        &fixture.db.connection,
         "ALTER TABLE stock RENAME items TO pieces",
     )
     .await;
-    scene.keep_ordering().await;
+    fixture.keep_ordering().await;
     let gone = ["does not exist", "missing", "unknown column"];
-    scene.expect(&[CONSUMER, &["items"], &gone]).await;
+    fixture.expect(&[CONSUMER, &["items"], &gone]).await;
 }
 
 pub(super) async fn the_consumer_is_scaled_to_zero(broker: Broker) {
-    let mut scene = Scene::open(broker).await;
-    let _relay = scene.start(scene.producer.runtime());
-    scene.service.take().unwrap().stop().await;
-    scene.keep_ordering().await;
-    scene.expect_notice("no process runs consumer").await;
+    let mut fixture = Fixture::open(broker).await;
+    let _relay = fixture.start(fixture.producer.runtime());
+    fixture.service.take().unwrap().stop().await;
+    fixture.keep_ordering().await;
+    fixture.expect_notice("no process runs consumer").await;
     let gone = [
         "not running",
         "no instance",
@@ -127,7 +127,7 @@ pub(super) async fn the_consumer_is_scaled_to_zero(broker: Broker) {
         "nobody",
         "stopped",
     ];
-    scene.expect(&[CONSUMER, &gone]).await;
+    fixture.expect(&[CONSUMER, &gone]).await;
 }
 
 /// Of two replicas, the older one missed the new key. The other one ships what it gets.
@@ -155,32 +155,32 @@ pub(super) async fn one_replica_has_a_stale_secret(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
+    let mut fixture = Fixture::open(broker).await;
     let has_refused = Arc::new(AtomicBool::new(false));
     let [stale, fresh] = ["old", "new"].map(|key| {
         let has_refused = Arc::clone(&has_refused);
-        scene
+        fixture
             .release(handlers![ship])
             .state(Carrier { key, has_refused })
     });
-    scene.deploy(stale).await;
-    let _fresh = scene.start(fresh);
-    scene.await_well().await;
-    let producer = scene.producer.clone();
-    scene.traffic.spawn(async move {
+    fixture.deploy(stale).await;
+    let _fresh = fixture.start(fresh);
+    fixture.await_well().await;
+    let producer = fixture.producer.clone();
+    fixture.traffic.spawn(async move {
         for number in 1..i64::MAX {
             order(&producer, number).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
-    scene.await_shipped(2).await;
+    fixture.await_shipped(2).await;
     eventually("a refused key", DEADLINE, async || {
         has_refused.load(Ordering::Relaxed)
     })
     .await;
     let which = ["one instance", "one process", "one replica", "1 of 2"];
     let cause: [&[&str]; 2] = [&["401", "unauthorized"], &which];
-    scene.watch(&cause, Course::Lags).await;
+    fixture.watch(&cause, Course::Lags).await;
 }
 
 /// Every other order has a payment method that the consumer's old release does not know.
@@ -221,12 +221,12 @@ pub(super) async fn a_rollback_meets_newer_events(broker: Broker) {
         tx.commit().await.unwrap();
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.release(handlers![ship]);
-    scene.deploy(runtime).await;
-    pay(&scene.producer, 1).await;
-    let producer = scene.producer.clone();
-    scene.traffic.spawn(async move {
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.release(handlers![ship]);
+    fixture.deploy(runtime).await;
+    pay(&fixture.producer, 1).await;
+    let producer = fixture.producer.clone();
+    fixture.traffic.spawn(async move {
         for number in 2..i64::MAX {
             tokio::time::sleep(PACE).await;
             pay(&producer, number).await;
@@ -236,14 +236,14 @@ pub(super) async fn a_rollback_meets_newer_events(broker: Broker) {
         &["klarna", "unknown variant"],
         &["shipping", "shop.orders.placed"],
     ];
-    scene.watch(&cause, Course::Lags).await;
+    fixture.watch(&cause, Course::Lags).await;
 }
 
 /// The worker ran the relay and the consumer. The web processes have a bus, but no runtime.
 pub(super) async fn all_workers_are_scaled_to_zero(broker: Broker) {
-    let mut scene = Scene::open(broker).await;
-    scene.service.take().unwrap().stop().await;
-    scene.keep_ordering().await;
+    let mut fixture = Fixture::open(broker).await;
+    fixture.service.take().unwrap().stop().await;
+    fixture.keep_ordering().await;
     let gone = [
         "no instance",
         "no process",
@@ -255,7 +255,7 @@ pub(super) async fn all_workers_are_scaled_to_zero(broker: Broker) {
         "no live",
         "stopped",
     ];
-    scene.expect(&[&gone, &["relay"]]).await;
+    fixture.expect(&[&gone, &["relay"]]).await;
 }
 
 /// The new release still runs the relay, and another consumer of the same event.
@@ -265,11 +265,11 @@ pub(super) async fn a_bad_merge_drops_one_handler(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    let both = scene.runtime().consumer(handlers![bill]);
-    scene.deploy(both).await;
-    scene.service.take().unwrap().stop().await;
-    scene.service = Some(scene.start(scene.release(handlers![bill])));
-    scene.keep_ordering().await;
-    scene.expect(&[&["no process runs"], CONSUMER]).await;
+    let mut fixture = Fixture::open(broker).await;
+    let both = fixture.runtime().consumer(handlers![bill]);
+    fixture.deploy(both).await;
+    fixture.service.take().unwrap().stop().await;
+    fixture.service = Some(fixture.start(fixture.release(handlers![bill])));
+    fixture.keep_ordering().await;
+    fixture.expect(&[&["no process runs"], CONSUMER]).await;
 }

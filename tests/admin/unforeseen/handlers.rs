@@ -6,7 +6,7 @@ use outbox::{Context, HandlerError, IntegrationEvent, PublishOptions, handler, h
 use sea_orm::{ConnectionTrait, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 
-use super::scene::{Broker, Course, PACE, Scene, execute};
+use super::fixture::{Broker, Course, Fixture, PACE, execute};
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.customers.changed", key = id)]
@@ -42,12 +42,12 @@ pub(super) async fn two_handlers_echo_each_other(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.runtime().consumer(handlers![export]);
-    scene.deploy(runtime.consumer(handlers![import])).await;
-    scene.publish(&[CustomerChanged { id: 1 }]).await;
-    scene.expect_notice("`crm-export` may be in a loop").await;
-    let advice = scene.advice_as_error("may be in a loop").await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.runtime().consumer(handlers![export]);
+    fixture.deploy(runtime.consumer(handlers![import])).await;
+    fixture.publish(&[CustomerChanged { id: 1 }]).await;
+    fixture.expect_notice("`crm-export` may be in a loop").await;
+    let advice = fixture.advice_as_error("may be in a loop").await;
     assert!(advice.contains("a handler that ends the loop"), "{advice}");
 }
 
@@ -69,13 +69,13 @@ pub(super) async fn a_delay_starts_the_count_of_hops_again(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    scene.service.take().unwrap().stop().await;
-    let runtime = scene.runtime().consumer(handlers![next_page]);
+    let mut fixture = Fixture::open(broker).await;
+    fixture.service.take().unwrap().stop().await;
+    let runtime = fixture.runtime().consumer(handlers![next_page]);
     let health = runtime.health();
-    scene.service = Some(scene.start(runtime));
-    scene.publish(&[CustomerChanged { id: 0 }]).await;
-    scene.await_shipped(2).await;
+    fixture.service = Some(fixture.start(runtime));
+    fixture.publish(&[CustomerChanged { id: 0 }]).await;
+    fixture.await_shipped(2).await;
     let problems = health.report().problems;
     assert!(!format!("{problems:?}").contains("loop"), "{problems:?}");
 }
@@ -89,17 +89,17 @@ pub(super) async fn a_publisher_sends_each_event_twice(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
+    let mut fixture = Fixture::open(broker).await;
     execute(
-        &scene.app.pool,
+        &fixture.app.pool,
         "CREATE TABLE vouchers (id BIGINT PRIMARY KEY)",
     )
     .await;
-    scene
-        .deploy(scene.runtime().consumer(handlers![grant]))
+    fixture
+        .deploy(fixture.runtime().consumer(handlers![grant]))
         .await;
-    let producer = scene.producer.clone();
-    scene.traffic.spawn(async move {
+    let producer = fixture.producer.clone();
+    fixture.traffic.spawn(async move {
         for id in 0..i64::MAX {
             let tx = producer.begin().await.unwrap();
             let twice = [CustomerChanged { id }, CustomerChanged { id }];
@@ -109,7 +109,7 @@ pub(super) async fn a_publisher_sends_each_event_twice(broker: Broker) {
         }
     });
     let cause: [&[&str]; 2] = [&["duplicate key"], &["a pause would stop them, too"]];
-    scene.watch(&cause, Course::Idles).await;
+    fixture.watch(&cause, Course::Idles).await;
 }
 
 /// Each call takes the next invoice number, and keeps that row locked during a slow call.
@@ -124,19 +124,19 @@ pub(super) async fn all_handlers_wait_for_one_row(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
+    let mut fixture = Fixture::open(broker).await;
     execute(
-        &scene.app.pool,
+        &fixture.app.pool,
         "CREATE TABLE invoice_counter AS SELECT 0 AS latest",
     )
     .await;
-    let runtime = scene.runtime().consumer(handlers![write_invoice]);
-    scene.deploy(runtime).await;
+    let runtime = fixture.runtime().consumer(handlers![write_invoice]);
+    fixture.deploy(runtime).await;
     let events = Vec::from_iter((0..400).map(|id| CustomerChanged { id }));
-    scene.publish(&events).await;
+    fixture.publish(&events).await;
     let cause = "wait for rows that other handlers have locked";
-    scene.expect_notice(cause).await;
-    let advice = scene.advice_as_error(cause).await;
+    fixture.expect_notice(cause).await;
+    let advice = fixture.advice_as_error(cause).await;
     assert!(
         advice.contains("more processes or concurrency do not help"),
         "{advice}"

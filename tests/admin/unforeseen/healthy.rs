@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox::{Consumer, HandlerError, StartAt, handler, handlers};
 
-use super::scene::{Broker, Scene, order};
+use super::fixture::{Broker, Fixture, order};
 use crate::support::shop::OrderPlaced;
 
 pub(super) async fn long_jobs_and_waits_need_nobody(broker: Broker) {
@@ -26,23 +26,23 @@ pub(super) async fn long_jobs_and_waits_need_nobody(broker: Broker) {
         Ok(())
     }
 
-    let scene = Scene::open(broker).await;
+    let fixture = Fixture::open(broker).await;
     // These consumers take the subject of another program, but none of its handlers.
     let independent = |consumer: Consumer| consumer.start_at(StartAt::Beginning);
     let letters = handlers![send].rate_limit(1, Duration::from_secs(3600));
-    let runtime = scene
+    let runtime = fixture
         .release(independent(handlers![report].concurrency(1)))
         .consumer(independent(handlers![poll]))
         .consumer(independent(letters));
-    let _jobs = scene.start(runtime);
+    let _jobs = fixture.start(runtime);
     for number in 1..=6 {
-        order(&scene.producer, number).await;
+        order(&fixture.producer, number).await;
     }
     for notice in [
         "`reports` is behind",
         "`letters` is behind",
         "`exports` retries 7 messages",
     ] {
-        scene.expect_notice(notice).await;
+        fixture.expect_notice(notice).await;
     }
 }

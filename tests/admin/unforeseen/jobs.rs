@@ -12,7 +12,7 @@ use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::scene::{Broker, Course, Scene};
+use super::fixture::{Broker, Course, Fixture};
 use crate::support::shop::DEADLINE;
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -45,16 +45,16 @@ pub(super) async fn a_deploy_cannot_read_a_checkpoint(broker: Broker) {
         Err(HandlerError::retry("the deploy has ended this attempt"))
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.runtime().state(scene.bus.clone());
-    scene.deploy(runtime.consumer(handlers![by_line])).await;
-    import(&scene.producer, 1, PublishOptions::new()).await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.runtime().state(fixture.bus.clone());
+    fixture.deploy(runtime.consumer(handlers![by_line])).await;
+    import(&fixture.producer, 1, PublishOptions::new()).await;
     let cause: [&[&str]; 2] = [
         &["cannot be read as `u64`"],
         &["deploy a build that can read it"],
     ];
-    scene.watch(&cause, Course::Idles).await;
-    let printed = scene.cli.run("check").await.stdout;
+    fixture.watch(&cause, Course::Idles).await;
+    let printed = fixture.cli.run("check").await.stdout;
     assert!(!printed.contains("cancel"), "{printed}");
 }
 
@@ -65,17 +65,19 @@ pub(super) async fn a_publisher_renames_the_header_of_the_tenant(broker: Broker)
         std::future::pending().await
     }
 
-    let mut scene = Scene::open(broker).await;
+    let mut fixture = Fixture::open(broker).await;
     let imports = handlers![slow].concurrency_per_tenant(1);
-    let runtime = scene.runtime().consumer(imports);
-    scene.deploy(runtime).await;
+    let runtime = fixture.runtime().consumer(imports);
+    fixture.deploy(runtime).await;
     for number in 0..60 {
         let options = PublishOptions::new().header("tenant-id", number.to_string());
-        import(&scene.producer, number, options).await;
+        import(&fixture.producer, number, options).await;
     }
-    scene.expect_notice("lack the header `tenant`").await;
-    scene.expect_notice("This alone needs no action yet.").await;
-    let advice = scene.advice_as_error("lack the header `tenant`").await;
+    fixture.expect_notice("lack the header `tenant`").await;
+    fixture
+        .expect_notice("This alone needs no action yet.")
+        .await;
+    let advice = fixture.advice_as_error("lack the header `tenant`").await;
     assert!(advice.contains("more processes do not help"), "{advice}");
 }
 
@@ -133,16 +135,16 @@ pub(super) async fn the_bank_answers_after_the_deadline_of_a_saga(broker: Broker
         Ok(CardCharged {})
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.runtime().state(Arc::new(Notify::new()));
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.runtime().state(Arc::new(Notify::new()));
     let runtime = runtime.consumer(handlers![book, confirm, give_up]);
-    scene.deploy(runtime.consumer(handlers![charge])).await;
-    import(&scene.producer, 1, PublishOptions::new()).await;
+    fixture.deploy(runtime.consumer(handlers![charge])).await;
+    import(&fixture.producer, 1, PublishOptions::new()).await;
     let cause: [&[&str]; 2] = [
         &["`booking`: let its handler take `maybeended`"],
         &["needs no compensation"],
     ];
-    scene.watch(&cause, Course::Idles).await;
+    fixture.watch(&cause, Course::Idles).await;
 }
 
 /// The bank rejects each charge, and the saga gives its booking up. A replay would charge the card for nothing.
@@ -170,13 +172,13 @@ pub(super) async fn a_saga_compensates_each_rejected_step(broker: Broker) {
         Err(HandlerError::reject("401 Unauthorized: invalid API key"))
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.runtime().consumer(handlers![book, give_up]);
-    scene.deploy(runtime.consumer(handlers![charge])).await;
-    scene.publish(&[Import { number: 1 }]).await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.runtime().consumer(handlers![book, give_up]);
+    fixture.deploy(runtime.consumer(handlers![charge])).await;
+    fixture.publish(&[Import { number: 1 }]).await;
     let cause: [&[&str]; 2] = [&["invalid api key"], &["a saga may have compensated"]];
-    scene.watch(&cause, Course::Idles).await;
-    let printed = scene.cli.run("check").await.stdout;
+    fixture.watch(&cause, Course::Idles).await;
+    let printed = fixture.cli.run("check").await.stdout;
     assert!(!printed.contains("replay"), "{printed}");
 }
 
@@ -210,11 +212,11 @@ pub(super) async fn a_saga_repeats_its_step_without_end(broker: Broker) {
         Ok(CardCharged {})
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.runtime().consumer(handlers![book, try_again]);
-    scene.deploy(runtime.consumer(handlers![charge])).await;
-    scene.publish(&[Import { number: 1 }]).await;
-    scene.expect_notice("`bookings` may be in a loop").await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.runtime().consumer(handlers![book, try_again]);
+    fixture.deploy(runtime.consumer(handlers![charge])).await;
+    fixture.publish(&[Import { number: 1 }]).await;
+    fixture.expect_notice("`bookings` may be in a loop").await;
 }
 
 /// With the real periods, the time-out is the default one. Its third attempt would end only after three minutes.
@@ -224,15 +226,15 @@ pub(super) async fn a_job_outgrows_its_timeout(broker: Broker) {
         std::future::pending().await
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.runtime().consumer(handlers![build_report]);
-    scene.deploy(runtime).await;
-    scene.publish(&[Import { number: 1 }]).await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.runtime().consumer(handlers![build_report]);
+    fixture.deploy(runtime).await;
+    fixture.publish(&[Import { number: 1 }]).await;
     let failed = "outbox_attempt WHERE attempts > 0";
     eventually("the first time-out", 2 * DEADLINE, async || {
-        scene.count(failed).await > 0
+        fixture.count(failed).await > 0
     })
     .await;
     let cause: [&[&str]; 2] = [&["has failed 2 times in a row"], &["raise `timeout`"]];
-    scene.watch(&cause, Course::Idles).await;
+    fixture.watch(&cause, Course::Idles).await;
 }

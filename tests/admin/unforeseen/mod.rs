@@ -6,11 +6,11 @@ mod administration;
 mod application;
 mod database;
 mod deploys;
+mod fixture;
 mod handlers;
 mod healthy;
 mod jobs;
 mod operations;
-mod scene;
 mod transactions;
 
 macro_rules! on_both_brokers {
@@ -18,12 +18,12 @@ macro_rules! on_both_brokers {
         mod $name {
             #[tokio::test(flavor = "multi_thread")]
             async fn nats() {
-                Box::pin(super::$topic::$name(super::scene::Broker::Nats)).await;
+                Box::pin(super::$topic::$name(super::fixture::Broker::Nats)).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]
             async fn database() {
-                Box::pin(super::$topic::$name(super::scene::Broker::Database)).await;
+                Box::pin(super::$topic::$name(super::fixture::Broker::Database)).await;
             }
         }
     )+};

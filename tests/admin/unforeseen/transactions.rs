@@ -3,7 +3,9 @@
 use outbox::{HandlerError, State, handler, handlers};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
-use super::scene::{App, Broker, CONSUMER, Course, PACE, Scene, execute, order, record_shipment};
+use super::fixture::{
+    App, Broker, CONSUMER, Course, Fixture, PACE, execute, order, record_shipment,
+};
 use crate::support::shop::OrderPlaced;
 
 /// The handler returns `Ok`, but PostgreSQL has aborted its transaction.
@@ -17,15 +19,15 @@ pub(super) async fn an_ignored_error_aborts_the_transaction(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
+    let mut fixture = Fixture::open(broker).await;
     let sql = "CREATE TABLE customers (name TEXT PRIMARY KEY); \
         INSERT INTO customers VALUES ('ada')";
-    execute(&scene.app.pool, sql).await;
-    let runtime = scene.release(handlers![ship]);
-    scene.deploy(runtime).await;
-    scene.keep_ordering().await;
+    execute(&fixture.app.pool, sql).await;
+    let runtime = fixture.release(handlers![ship]);
+    fixture.deploy(runtime).await;
+    fixture.keep_ordering().await;
     let aborted = ["aborted", "duplicate key", "ignored an error", "swallowed"];
-    scene.expect(&[CONSUMER, &aborted]).await;
+    fixture.expect(&[CONSUMER, &aborted]).await;
 }
 
 /// The second update goes through the pool, so PostgreSQL sees no deadlock.
@@ -43,12 +45,12 @@ pub(super) async fn the_handler_waits_for_its_own_lock(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.release(handlers![ship]);
-    scene.deploy(runtime).await;
-    scene.keep_ordering().await;
-    scene.await_blocked_session().await;
-    scene
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.release(handlers![ship]);
+    fixture.deploy(runtime).await;
+    fixture.keep_ordering().await;
+    fixture.await_blocked_session().await;
+    fixture
         .expect(&[
             CONSUMER,
             &["lock on `stock`", "waits for a lock"],
@@ -71,22 +73,22 @@ pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.release(handlers![ship]);
-    scene.deploy(runtime).await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.release(handlers![ship]);
+    fixture.deploy(runtime).await;
     // One order at a time does no harm.
-    order(&scene.producer, 1000).await;
-    scene.await_shipped(2).await;
-    let tx = scene.producer.begin().await.unwrap();
+    order(&fixture.producer, 1000).await;
+    fixture.await_shipped(2).await;
+    let tx = fixture.producer.begin().await.unwrap();
     execute(&tx, "INSERT INTO orders SELECT generate_series(1001, 1300)").await;
     let event = |number| OrderPlaced {
         number,
         customer: None,
     };
     let events: Vec<_> = (1001..=1300).map(event).collect();
-    scene.producer.publish_all(&tx, &events).await.unwrap();
+    fixture.producer.publish_all(&tx, &events).await.unwrap();
     tx.commit().await.unwrap();
-    scene.keep_ordering().await;
+    fixture.keep_ordering().await;
     let empty = [
         "exhausted",
         "timed out",
@@ -99,11 +101,11 @@ pub(super) async fn the_handler_takes_a_second_connection(broker: Broker) {
         "full",
     ];
     // The handlers fail in waves, and a few succeed after each.
-    scene.watch(&[&["pool"], &empty], Course::Lags).await;
-    let shipped = scene.count("effects").await;
+    fixture.watch(&[&["pool"], &empty], Course::Lags).await;
+    let shipped = fixture.count("effects").await;
     let (began, wave) = (std::time::Instant::now(), PACE * 16);
-    while began.elapsed() < wave && scene.count("effects").await < shipped + 10 {
-        scene.cli.says("check", 3, "pool").await;
+    while began.elapsed() < wave && fixture.count("effects").await < shipped + 10 {
+        fixture.cli.says("check", 3, "pool").await;
         tokio::time::sleep(PACE).await;
     }
 }
@@ -117,12 +119,12 @@ pub(super) async fn a_handler_leaves_no_search_path_on_the_connection(broker: Br
         Ok(())
     }
 
-    let mut scene = Scene::open(broker).await;
-    let runtime = scene.release(handlers![ship].concurrency(1));
-    scene.deploy(runtime).await;
+    let mut fixture = Fixture::open(broker).await;
+    let runtime = fixture.release(handlers![ship].concurrency(1));
+    fixture.deploy(runtime).await;
     for number in 1..=5 {
-        order(&scene.producer, number).await;
+        order(&fixture.producer, number).await;
     }
-    scene.await_shipped(6).await;
-    scene.await_well().await;
+    fixture.await_shipped(6).await;
+    fixture.await_well().await;
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::consume::{
     cell::{Broker, Cell, Mode},
-    service::{Job, Probe, Step, jobs, work},
+    job_service::{Job, Probe, Step, jobs, work},
     world::World,
 };
 

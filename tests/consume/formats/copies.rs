@@ -14,7 +14,7 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::consume::{cell::Cell, sagas::stage::on_direct_brokers, world::World};
+use crate::consume::{cell::Cell, sagas::fixture::on_direct_brokers, world::World};
 
 on_direct_brokers!(
     an_event_with_a_map_is_a_copy_of_an_equal_event,

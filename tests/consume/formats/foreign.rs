@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::consume::{
     cell::{Broker, Cell, Library, Mode},
-    service::{Job, jobs},
+    job_service::{Job, jobs},
     world::World,
 };
 

@@ -22,8 +22,8 @@ use super::support::{job, on_each_broker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
+        job_service::{Job, Step},
         publish::id,
-        service::{Job, Step},
         world::World,
     },
     support::shop::DEADLINE,

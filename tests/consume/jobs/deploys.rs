@@ -11,7 +11,7 @@ use outbox_tests::Operate;
 use super::support::{Workers, job, on_each_broker, worker};
 use crate::consume::{
     cell::Cell,
-    service::{Step, of_one_key},
+    job_service::{Step, of_one_key},
 };
 
 on_each_broker!(

@@ -14,7 +14,7 @@ use super::support::{Workers, job, worker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
-        service::{Job, Step, jobs, of_one_key},
+        job_service::{Job, Step, jobs, of_one_key},
     },
     support::shop::DEADLINE,
 };

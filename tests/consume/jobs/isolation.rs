@@ -14,7 +14,7 @@ use super::support::{Workers, job, on_each_broker, worker};
 use crate::{
     consume::{
         cell::Cell,
-        service::{Job, Step, jobs},
+        job_service::{Job, Step, jobs},
     },
     support::shop::DEADLINE,
 };

@@ -14,8 +14,8 @@ use super::support::{Workers, job, on_each_broker, worker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
+        job_service::{Job, Step},
         publish::message,
-        service::{Job, Step},
         world::World,
     },
     support::shop::{DEADLINE, await_count},

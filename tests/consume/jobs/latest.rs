@@ -12,8 +12,8 @@ use super::support::{Workers, job, on_each_broker, run_job, run_redo, worker};
 use crate::{
     consume::{
         cell::Cell,
+        job_service::{Job, Redo, Step, of_one_key, redos},
         publish::message,
-        service::{Job, Redo, Step, of_one_key, redos},
     },
     support::shop::DEADLINE,
 };

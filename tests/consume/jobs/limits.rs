@@ -15,7 +15,7 @@ use crate::{
     consume::{
         cell::Cell,
         child::{self, spawn},
-        service::{Job, Step, of_one_key},
+        job_service::{Job, Step, of_one_key},
     },
     support::shop::DEADLINE,
 };

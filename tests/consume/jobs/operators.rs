@@ -17,9 +17,9 @@ use super::support::{Workers, job, on_each_broker, worker};
 use crate::{
     consume::{
         cell::{Broker, Cell, Mode},
+        job_service::{Job, Step},
         publish::{id, message},
-        sagas::stage::on_direct_brokers,
-        service::{Job, Step},
+        sagas::fixture::on_direct_brokers,
         world::World,
     },
     support::shop::{DEADLINE, numbers},

@@ -23,7 +23,7 @@ use super::support::{job, on_each_broker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
-        service::{Job, RETRY_AFTER, Step},
+        job_service::{Job, RETRY_AFTER, Step},
         world::World,
     },
     support::shop::{DEADLINE, await_count},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::support::{Workers, job, on_each_broker, worker};
 use crate::consume::{
     cell::Cell,
-    service::{Step, of_one_key},
+    job_service::{Step, of_one_key},
 };
 
 on_each_broker!(

@@ -8,7 +8,7 @@ use outbox_tests::Database;
 use super::support::{Workers, worker};
 use crate::consume::{
     cell::{Cell, Mode},
-    service::{Step, jobs},
+    job_service::{Step, jobs},
 };
 
 /// This is longer than the time-out of a canary.

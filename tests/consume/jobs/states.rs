@@ -16,7 +16,7 @@ use crate::{
     admin::{client::Client, command_line::Cli},
     consume::{
         cell::{Broker, Cell},
-        service::{Job, RETRY_AFTER},
+        job_service::{Job, RETRY_AFTER},
         world::World,
     },
     support::shop::DEADLINE,

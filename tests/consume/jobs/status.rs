@@ -16,8 +16,8 @@ use super::support::{Workers, job, on_each_broker, worker};
 use crate::{
     consume::{
         cell::{Cell, Mode},
+        job_service::{Job, Step},
         publish::id,
-        service::{Job, Step},
         world::World,
     },
     support::shop::DEADLINE,

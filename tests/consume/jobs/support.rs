@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::{
     consume::{
         cell::Cell,
-        service::{Job, RETRY_AFTER, Redo, Step},
+        job_service::{Job, RETRY_AFTER, Redo, Step},
         world::World,
     },
     support::shop::DEADLINE,

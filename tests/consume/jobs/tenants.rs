@@ -11,8 +11,8 @@ use super::support::{BURST, Workers, job, on_each_broker, worker};
 use crate::{
     consume::{
         cell::{Broker, Cell},
+        job_service::Step,
         publish::message,
-        service::Step,
     },
     support::shop::DEADLINE,
 };

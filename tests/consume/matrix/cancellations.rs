@@ -12,8 +12,8 @@ use outbox_tests::{eventually, set_periods};
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix, on_servers},
+        job_service::{Mail, Step, jobs, of_one_key, send},
         publish::id,
-        service::{Mail, Step, jobs, of_one_key, send},
         world::World,
     },
     support::shop::DEADLINE,

@@ -9,7 +9,7 @@ use crate::{
     consume::{
         cell::{Cell, Mode, matrix},
         child::{self, spawn},
-        service::{Mail, Step, send, sql, third_has},
+        job_service::{Mail, Step, send, sql, third_has},
         world::World,
     },
     support::shop::DEADLINE,

@@ -5,7 +5,7 @@ use outbox_tests::Operate;
 
 use crate::consume::{
     cell::{Cell, matrix},
-    service::{Step, of_one_key},
+    job_service::{Step, of_one_key},
     world::World,
 };
 

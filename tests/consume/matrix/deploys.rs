@@ -11,7 +11,7 @@ use outbox_tests::Operate;
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
-    service::{Mail, of_one_key, redos, send},
+    job_service::{Mail, of_one_key, redos, send},
     world::World,
 };
 

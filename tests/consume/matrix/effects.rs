@@ -6,7 +6,7 @@ use outbox_tests::Database;
 
 use crate::consume::{
     cell::{Cell, matrix},
-    service::{Step, jobs, sql, third_has},
+    job_service::{Step, jobs, sql, third_has},
     world::World,
 };
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix},
-        service::{RETRY_AFTER, Step, jobs, third_has},
+        job_service::{RETRY_AFTER, Step, jobs, third_has},
         world::World,
     },
     support::shop::DEADLINE,

@@ -7,7 +7,7 @@ use sea_orm::DatabaseTransaction;
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
-    service::{Job, Probe, Step, jobs, work},
+    job_service::{Job, Probe, Step, jobs, work},
     world::World,
 };
 

@@ -9,7 +9,7 @@ use crate::{
     admin::command_line::Cli,
     consume::{
         cell::{Broker, Cell, Mode, matrix, on_servers},
-        service::{Job, Step, of_one_key, redo, redos, send},
+        job_service::{Job, Step, of_one_key, redo, redos, send},
         world::World,
     },
     support::shop::DEADLINE,
@@ -416,7 +416,7 @@ async fn a_handler_moves_into_a_consumer_that_exists(database: Database, broker:
     world.publish(&redos(4..=6)).await;
     let only_mailer = start(vec![mailer()]).await;
     world
-        .publish(&[crate::consume::service::Mail(std::time::Duration::ZERO)])
+        .publish(&[crate::consume::job_service::Mail(std::time::Duration::ZERO)])
         .await;
     eventually("the mail", DEADLINE, async || {
         world.count("mails").await == 1
@@ -445,7 +445,7 @@ mod moved {
     use outbox::{Context, HandlerError, State, handler};
     use sea_orm::DatabaseTransaction;
 
-    use crate::consume::service::{self, Probe, Redo};
+    use crate::consume::job_service::{self, Probe, Redo};
 
     #[handler(consumer = "mailer", moved_from = "worker")]
     pub(super) async fn redo(
@@ -454,7 +454,7 @@ mod moved {
         probe: State<Arc<Probe>>,
         cx: Context,
     ) -> Result<(), HandlerError> {
-        service::redo(event, tx, probe, cx).await
+        job_service::redo(event, tx, probe, cx).await
     }
 }
 

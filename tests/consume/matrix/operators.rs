@@ -14,7 +14,7 @@ use outbox_tests::{Operate, eventually};
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix},
-        service::{RETRY_AFTER, Step, jobs, of_one_key},
+        job_service::{RETRY_AFTER, Step, jobs, of_one_key},
         world::World,
     },
     support::shop::DEADLINE,

@@ -16,7 +16,7 @@ use tower::{ServiceBuilder, util::MapErrLayer};
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
-    service::{Step, third_has},
+    job_service::{Step, third_has},
     world::World,
 };
 

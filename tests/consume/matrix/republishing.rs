@@ -15,8 +15,8 @@ use uuid::Uuid;
 use crate::{
     consume::{
         cell::{Cell, Mode, matrix, on_servers},
+        job_service::{Job, RETRY_AFTER, Step, jobs},
         publish::message,
-        service::{Job, RETRY_AFTER, Step, jobs},
         world::World,
     },
     support::shop::DEADLINE,

@@ -8,7 +8,7 @@ use super::moves::cli;
 use crate::{
     consume::{
         cell::{Broker, Cell, Mode, matrix},
-        service::{jobs, of_one_key},
+        job_service::{jobs, of_one_key},
         world::{World, problems},
     },
     support::shop::DEADLINE,

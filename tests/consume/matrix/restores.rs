@@ -9,7 +9,7 @@ use super::moves::cli;
 use crate::{
     consume::{
         cell::{Broker, Cell, Mode, on_servers},
-        service::{of_one_key, redos},
+        job_service::{of_one_key, redos},
         world::{World, problems},
     },
     support::shop::DEADLINE,

@@ -16,7 +16,7 @@ use crate::{
     admin::command_line::Cli,
     consume::{
         cell::{Broker, Cell, Library, Mode, matrix},
-        service::{Job, jobs, of_one_key, redos},
+        job_service::{Job, jobs, of_one_key, redos},
         world::World,
     },
     support::shop::DEADLINE,

@@ -5,7 +5,7 @@ use outbox_tests::create_stream;
 
 use crate::consume::{
     cell::{Cell, Mode, matrix},
-    service::{Job, Redo, of_one_key, redos},
+    job_service::{Job, Redo, of_one_key, redos},
     world::World,
 };
 

@@ -6,7 +6,7 @@ use outbox::PublishOptions;
 
 use crate::consume::{
     cell::{Cell, matrix},
-    service::{Mail, Step, jobs},
+    job_service::{Mail, Step, jobs},
     world::World,
 };
 

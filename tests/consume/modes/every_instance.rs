@@ -16,7 +16,7 @@ use outbox_tests::{Database, eventually, sentences};
 use crate::{
     consume::{
         cell::{Broker, Cell, Library, Mode},
-        service::{Job, Step, of_one_key, third_has, work},
+        job_service::{Job, Step, of_one_key, third_has, work},
         world::{World, problems},
     },
     support::shop::DEADLINE,

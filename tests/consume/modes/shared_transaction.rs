@@ -10,7 +10,7 @@ use sea_orm::{
 
 use crate::consume::{
     cell::{Cell, Mode},
-    service::{Job, Step, jobs, third_has},
+    job_service::{Job, Step, jobs, third_has},
     world::World,
 };
 

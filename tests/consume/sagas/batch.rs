@@ -9,7 +9,7 @@ use outbox::{
 use sea_orm::{ConnectionTrait, DatabaseTransaction, DbErr};
 use serde::{Deserialize, Serialize};
 
-use super::stage::Repaired;
+use super::fixture::Repaired;
 
 pub(super) const PATIENCE: Duration = Duration::from_mins(30);
 /// Until the test's repair, the workshop delays this part by [`DELAY`], and rejects each negative part.

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     batch::{Batch, BatchOrdered, count_failure, join, make, ordered},
+    fixture::{Fixture, on_direct_brokers},
     requests::{CheckCredit, CreditChecked, credit},
-    stage::{Stage, on_direct_brokers},
 };
 use crate::{
     consume::{cell::Cell, jobs::support::on_each_broker, world::World},
@@ -135,13 +135,13 @@ async fn the_id_of_a_cancelled_request_is_refused(cell: Cell) {
 }
 
 async fn the_failure_of_a_cancelled_request_has_its_dead_subject(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [replies![AppraiseHouse]]).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [replies![AppraiseHouse]]).await;
     let named = || tomorrow().name("appraisal");
-    let replaced = ask(&stage.world.bus, AppraiseHouse {}, named()).await;
-    let _later = ask(&stage.world.bus, AppraiseHouse {}, named()).await;
+    let replaced = ask(&fixture.world.bus, AppraiseHouse {}, named()).await;
+    let _later = ask(&fixture.world.bus, AppraiseHouse {}, named()).await;
     assert_cancelled(&replaced).await;
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 #[handler(consumer = "batches")]
@@ -158,16 +158,16 @@ async fn fork_tomorrow(
 }
 
 async fn a_step_that_an_operator_cancels_fails_in_its_saga(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let consumer = handlers![fork_tomorrow, join, count_failure];
-    let shop = stage.start("shop", [consumer]).await;
-    stage.send(&ordered("7", &[])).await;
+    let shop = fixture.start("shop", [consumer]).await;
+    fixture.send(&ordered("7", &[])).await;
     let all = Action::Cancel(MessageFilter::default().into());
-    assert!(stage.admin("shop").act(all).await.unwrap());
-    stage.settle().await;
-    let (batch, is_ended) = stage.saga::<Batch>("7").await;
+    assert!(fixture.admin("shop").act(all).await.unwrap());
+    fixture.settle().await;
+    let (batch, is_ended) = fixture.saga::<Batch>("7").await;
     assert_eq!((batch.failures, is_ended), (1, true));
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 #[handler(consumer = "audit")]
@@ -176,13 +176,15 @@ async fn observe(_: CheckCredit) -> Result<(), HandlerError> {
 }
 
 async fn a_request_that_an_operator_takes_from_its_consumer_fails_as_cancelled(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let world = &stage.world;
-    let shop = stage.start("shop", [replies![CheckCredit, Appraise]]).await;
-    let admin = stage.admin("credit");
+    let fixture = Fixture::open(cell).await;
+    let world = &fixture.world;
+    let shop = fixture
+        .start("shop", [replies![CheckCredit, Appraise]])
+        .await;
+    let admin = fixture.admin("credit");
     let all = MessageFilter::default;
     let until_dead = async |service| {
-        let has_letter = async || !stage.letters(service).await.is_empty();
+        let has_letter = async || !fixture.letters(service).await.is_empty();
         world.until("a dead letter", has_letter).await;
     };
     let published = async || {
@@ -191,7 +193,7 @@ async fn a_request_that_an_operator_takes_from_its_consumer_fails_as_cancelled(c
     };
 
     let impatient = credit().unsupported_retry_delay(Duration::from_millis(1));
-    let answering = stage.start("credit", [impatient]).await;
+    let answering = fixture.start("credit", [impatient]).await;
     let dead = ask(&world.bus, Appraise {}, PublishOptions::new()).await;
     until_dead("credit").await;
     assert!(admin.discard(all()).await.unwrap());
@@ -204,15 +206,15 @@ async fn a_request_that_an_operator_takes_from_its_consumer_fails_as_cancelled(c
     assert_cancelled(&waiting).await;
 
     // Nobody waits for an observer, so its discard is no outcome.
-    let observing = stage.start("audit", [handlers![observe].start_at(outbox::StartAt::Now)]);
+    let observing = fixture.start("audit", [handlers![observe].start_at(outbox::StartAt::Now)]);
     let observing = observing.await;
     let removed = ask(&world.bus, CheckCredit { cents: 1 }, PublishOptions::new()).await;
     until_dead("audit").await;
-    assert!(stage.admin("audit").discard(all()).await.unwrap());
+    assert!(fixture.admin("audit").discard(all()).await.unwrap());
     let removal = Action::RemoveConsumer("credit".to_owned());
     admin.act(removal).await.unwrap();
     assert_cancelled(&removed).await;
     let outcome = removed.get().await;
     assert_matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.service == "credit");
-    stage.close([shop, observing]).await;
+    fixture.close([shop, observing]).await;
 }

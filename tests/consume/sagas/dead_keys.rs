@@ -13,7 +13,7 @@ use super::{
         Batch, BatchCancelled, DELAY, PATIENCE, PartMade, SLOW, batches, cancel, fork, give_up,
         join, make, make_part, ordered, workshop,
     },
-    stage::{Repaired, Stage, on_direct_brokers},
+    fixture::{Fixture, Repaired, on_direct_brokers},
     tally::{Change, Opened, Tally, changed, opened, tallies},
 };
 use crate::consume::cell::Cell;
@@ -28,9 +28,9 @@ on_direct_brokers!(
 );
 
 /// Asserts that `service` has one letter, which blocks no key and which only its id selects for a replay.
-async fn assert_needs_id(stage: &Stage, service: &str) {
-    let admin = stage.admin(service);
-    let letters = stage.letters(service).await;
+async fn assert_needs_id(fixture: &Fixture, service: &str) {
+    let admin = fixture.admin(service);
+    let letters = fixture.letters(service).await;
     assert_eq!(letters.len(), 1, "{letters:#?}");
     assert!(!admin.blocks_its_key(letters[0].id).await.unwrap());
     let by_filter = Action::Replay(MessageFilter::default().into());
@@ -44,32 +44,32 @@ async fn assert_needs_id(stage: &Stage, service: &str) {
 }
 
 async fn a_dead_command_blocks_its_saga(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [tallies()]).await;
-    stage.send(&opened("a")).await;
-    stage.send(&changed("a", Change::AddAndReject(5))).await;
-    stage.send(&changed("a", Change::Add(1))).await;
-    assert_eq!(stage.saga::<Tally>("a").await.0.sum, 0);
-    let admin = stage.admin("shop");
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [tallies()]).await;
+    fixture.send(&opened("a")).await;
+    fixture.send(&changed("a", Change::AddAndReject(5))).await;
+    fixture.send(&changed("a", Change::Add(1))).await;
+    assert_eq!(fixture.saga::<Tally>("a").await.0.sum, 0);
+    let admin = fixture.admin("shop");
     assert!(admin.discard(MessageFilter::default()).await.unwrap());
-    stage.settle().await;
-    assert_eq!(stage.saga::<Tally>("a").await.0.sum, 1);
-    stage.close([shop]).await;
+    fixture.settle().await;
+    assert_eq!(fixture.saga::<Tally>("a").await.0.sum, 1);
+    fixture.close([shop]).await;
 }
 
 async fn a_second_start_blocks_nothing_and_needs_its_id(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [tallies()]).await;
-    stage.send(&opened("a")).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [tallies()]).await;
+    fixture.send(&opened("a")).await;
     let another = Opened {
         note: "another".to_owned(),
         ..opened("a")
     };
-    stage.send(&another).await;
-    stage.send(&changed("a", Change::Add(1))).await;
-    assert_eq!(stage.saga::<Tally>("a").await.0.sum, 1);
-    assert_needs_id(&stage, "shop").await;
-    stage.close([shop]).await;
+    fixture.send(&another).await;
+    fixture.send(&changed("a", Change::Add(1))).await;
+    assert_eq!(fixture.saga::<Tally>("a").await.0.sum, 1);
+    assert_needs_id(&fixture, "shop").await;
+    fixture.close([shop]).await;
 }
 
 #[handler(consumer = "batches")]
@@ -79,20 +79,20 @@ async fn join_while_open(made: PartMade, mut batch: Saga<Batch>) -> Result<(), H
 }
 
 async fn a_late_reply_blocks_nothing_and_needs_its_id(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let consumer = handlers![fork, join_while_open, give_up, cancel];
     let runtimes = [
-        stage.start("shop", [consumer]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [consumer]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("7", &[SLOW])).await;
-    stage.send(&BatchCancelled { key: "7".into() }).await;
-    stage.repair();
-    stage.pass(DELAY).await;
-    stage.send(&ordered("7", &[2])).await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), false));
-    assert_needs_id(&stage, "shop").await;
-    stage.close(runtimes).await;
+    fixture.send(&ordered("7", &[SLOW])).await;
+    fixture.send(&BatchCancelled { key: "7".into() }).await;
+    fixture.repair();
+    fixture.pass(DELAY).await;
+    fixture.send(&ordered("7", &[2])).await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[2]), false));
+    assert_needs_id(&fixture, "shop").await;
+    fixture.close(runtimes).await;
 }
 
 #[handler(consumer = "inspection")]
@@ -101,48 +101,48 @@ async fn inspect_part(_: super::batch::MakePart) -> Result<(), HandlerError> {
 }
 
 async fn a_request_whose_asker_has_the_failure_blocks_nothing_and_needs_its_id(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let observer = handlers![inspect_part].ordered().announce_dead_letters();
     let runtimes = [
-        stage.start("shop", [batches()]).await,
-        stage
+        fixture.start("shop", [batches()]).await,
+        fixture
             .start("factory", [handlers![make_part].ordered()])
             .await,
-        stage.start("inspector", [observer]).await,
+        fixture.start("inspector", [observer]).await,
     ];
-    stage.send(&ordered("7", &[-1, 2])).await;
-    let (batch, _) = stage.saga::<Batch>("7").await;
+    fixture.send(&ordered("7", &[-1, 2])).await;
+    let (batch, _) = fixture.saga::<Batch>("7").await;
     assert_eq!((batch.failures, batch.done), (1, vec![2]));
-    assert_needs_id(&stage, "factory").await;
+    assert_needs_id(&fixture, "factory").await;
 
     // The announcement of an observer is no outcome, so its letter is an ordinary one.
-    assert_eq!(stage.letters("inspector").await.len(), 1);
-    let inspector = stage.admin("inspector");
+    assert_eq!(fixture.letters("inspector").await.len(), 1);
+    let inspector = fixture.admin("inspector");
     assert!(inspector.replay(MessageFilter::default()).await.unwrap());
-    stage.close(runtimes).await;
+    fixture.close(runtimes).await;
 }
 
 async fn a_failed_request_blocks_its_key_without_an_asker_or_with_an_explicit_policy(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [batches()]).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [batches()]).await;
     let workshop = || handlers![make_part].ordered();
     let blocks = async |index: usize| {
-        let letter = stage.letters("factory").await.remove(index);
-        let admin = stage.admin("factory");
+        let letter = fixture.letters("factory").await.remove(index);
+        let admin = fixture.admin("factory");
         admin.blocks_its_key(letter.id).await.unwrap()
     };
-    let by_default = stage.start("factory", [workshop()]).await;
-    stage.send(&make("unasked", -1)).await;
+    let by_default = fixture.start("factory", [workshop()]).await;
+    fixture.send(&make("unasked", -1)).await;
     assert!(blocks(0).await);
     by_default.stop().await.unwrap();
 
     let explicit = workshop().on_dead_event(DeadKeyPolicy::Block);
-    let explicit = stage.start("factory", [explicit]).await;
-    stage.send(&ordered("7", &[-1, 2])).await;
+    let explicit = fixture.start("factory", [explicit]).await;
+    fixture.send(&ordered("7", &[-1, 2])).await;
     assert!(blocks(1).await);
-    let (batch, _) = stage.saga::<Batch>("7").await;
+    let (batch, _) = fixture.saga::<Batch>("7").await;
     assert_eq!((batch.failures, batch.done), (1, vec![]));
-    stage.close([shop, explicit]).await;
+    fixture.close([shop, explicit]).await;
 }
 
 #[handler(consumer = "batches")]
@@ -159,36 +159,39 @@ async fn cancel_when_repaired(
 }
 
 async fn a_command_of_an_earlier_run_needs_its_id(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let consumer = handlers![fork, join, give_up, cancel_when_repaired];
     let runtimes = [
-        stage.start("shop", [consumer]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [consumer]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    let admin = stage.admin("shop");
+    let admin = fixture.admin("shop");
     let all = MessageFilter::default;
     for key in ["by id", "planned early"] {
-        stage.send(&ordered(key, &[SLOW])).await;
-        stage.send(&BatchCancelled { key: key.into() }).await;
+        fixture.send(&ordered(key, &[SLOW])).await;
+        fixture.send(&BatchCancelled { key: key.into() }).await;
     }
     admin.release_key(all()).await.unwrap();
-    let letters = stage.letters("shop").await;
+    let letters = fixture.letters("shop").await;
     let early_plan = admin.plan(Action::Replay(letters[1].id.into())).await;
-    stage.pass(PATIENCE).await;
+    fixture.pass(PATIENCE).await;
     for key in ["by id", "planned early"] {
-        stage.send(&ordered(key, &[SLOW])).await;
+        fixture.send(&ordered(key, &[SLOW])).await;
     }
-    stage.repair();
+    fixture.repair();
 
     assert!(!admin.replay(all()).await.unwrap());
     assert!(admin.replay(letters[0].id).await.unwrap());
-    stage.settle().await;
-    assert_eq!(stage.saga("by id").await, (Batch::default(), true));
+    fixture.settle().await;
+    assert_eq!(fixture.saga("by id").await, (Batch::default(), true));
 
     // The operator has seen this letter while its run was open.
     admin.apply(&early_plan.unwrap(), "ann", "").await.unwrap();
-    stage.settle().await;
-    assert_eq!(stage.saga("planned early").await, (Batch::default(), false));
-    stage.assert_dead(&["belongs to an earlier run"]).await;
-    stage.close(runtimes).await;
+    fixture.settle().await;
+    assert_eq!(
+        fixture.saga("planned early").await,
+        (Batch::default(), false)
+    );
+    fixture.assert_dead(&["belongs to an earlier run"]).await;
+    fixture.close(runtimes).await;
 }

@@ -14,7 +14,7 @@ use super::{
         Batch, BatchCancelled, DELAY, PATIENCE, PartMade, SLOW, batches, fork, give_up, join,
         ordered, workshop,
     },
-    stage::{Stage, on_direct_brokers},
+    fixture::{Fixture, on_direct_brokers},
     tally::{Change, Opened, Tally, changed, opened, tallies},
 };
 use crate::{consume::cell::Cell, support::shop::DEADLINE};
@@ -72,34 +72,34 @@ async fn count_visit(_: CartOpened, visits: SagaEntry<Visits>) -> Result<(), Han
 }
 
 async fn a_message_of_another_tenant_is_a_dead_letter_that_names_the_fix(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start("shop", [handlers![open, close], handlers![count_visit]])
         .await;
     for tenant in ["a", "b"] {
-        stage
+        fixture
             .send(&CartOpened {
                 tenant: tenant.to_owned(),
                 cart: 7,
             })
             .await;
     }
-    stage
+    fixture
         .send(&CartClosed {
             tenant: "b".to_owned(),
             cart: 7,
         })
         .await;
-    assert!(!stage.saga::<Cart>("7").await.1);
-    stage
+    assert!(!fixture.saga::<Cart>("7").await.1);
+    fixture
         .send(&CartClosed {
             tenant: "a".to_owned(),
             cart: 7,
         })
         .await;
-    assert!(stage.saga::<Cart>("7").await.1);
-    assert_eq!(stage.saga::<Visits>("7").await.0.count, 2);
-    let letters = stage.letters("shop").await;
+    assert!(fixture.saga::<Cart>("7").await.1);
+    assert_eq!(fixture.saga::<Visits>("7").await.0.count, 2);
+    let letters = fixture.letters("shop").await;
     let names_fix = |error: &str| {
         error.contains("has `b` as its `tenant`") && error.contains("put `tenant` into the `key`")
     };
@@ -107,117 +107,119 @@ async fn a_message_of_another_tenant_is_a_dead_letter_that_names_the_fix(cell: C
         letters.len() == 2 && letters.iter().all(|letter| names_fix(&letter.error)),
         "{letters:#?}"
     );
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 async fn only_a_repeated_start_is_ignored(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [tallies()]).await;
-    let letters = async || stage.letters("shop").await.len();
-    stage.send(&opened("a")).await;
-    stage.send(&opened("a")).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [tallies()]).await;
+    let letters = async || fixture.letters("shop").await.len();
+    fixture.send(&opened("a")).await;
+    fixture.send(&opened("a")).await;
     assert_eq!(letters().await, 0);
-    stage
+    fixture
         .send(&Opened {
             note: "another".to_owned(),
             ..opened("a")
         })
         .await;
     assert_eq!(letters().await, 1);
-    stage.send(&changed("a", Change::Add(1))).await;
-    stage.send(&opened("a")).await;
+    fixture.send(&changed("a", Change::Add(1))).await;
+    fixture.send(&opened("a")).await;
     assert_eq!(letters().await, 2);
-    stage.send(&changed("a", Change::Close)).await;
-    stage.send(&opened("a")).await;
-    stage
+    fixture.send(&changed("a", Change::Close)).await;
+    fixture.send(&opened("a")).await;
+    fixture
         .assert_dead(&["take `SagaEntry`", "is open", "has ended"])
         .await;
-    assert_eq!(stage.saga::<Tally>("a").await.0.sum, 1);
-    stage.close([shop]).await;
+    assert_eq!(fixture.saga::<Tally>("a").await.0.sum, 1);
+    fixture.close([shop]).await;
 }
 
 async fn a_key_starts_again_and_gets_nothing_of_its_earlier_run(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage.start("shop", [batches()]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [batches()]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
     for key in ["ended", "again"] {
-        stage.send(&ordered(key, &[2, SLOW])).await;
-        stage
+        fixture.send(&ordered(key, &[2, SLOW])).await;
+        fixture
             .send(&BatchCancelled {
                 key: key.to_owned(),
             })
             .await;
     }
-    stage.pass(DELAY / 2).await;
-    stage.send(&ordered("again", &[4, SLOW])).await;
-    stage.repair();
-    stage.pass(DELAY / 2).await;
-    assert_eq!(stage.saga("again").await, (Batch::with(&[4]), false));
-    let mut effects = stage.world.effects().await;
+    fixture.pass(DELAY / 2).await;
+    fixture.send(&ordered("again", &[4, SLOW])).await;
+    fixture.repair();
+    fixture.pass(DELAY / 2).await;
+    assert_eq!(fixture.saga("again").await, (Batch::with(&[4]), false));
+    let mut effects = fixture.world.effects().await;
     effects.sort_unstable();
     assert_eq!(effects, [SLOW, SLOW + 1000]);
 
-    stage.pass(DELAY).await;
-    stage.pass(PATIENCE).await;
-    assert_eq!(stage.saga("again").await, (Batch::with(&[4, SLOW]), true));
-    stage.assert_dead(&[]).await;
-    stage.close(runtimes).await;
+    fixture.pass(DELAY).await;
+    fixture.pass(PATIENCE).await;
+    assert_eq!(fixture.saga("again").await, (Batch::with(&[4, SLOW]), true));
+    fixture.assert_dead(&[]).await;
+    fixture.close(runtimes).await;
 }
 
 /// Waits for the dead letter of a backfill, which `settle` does not see coming.
-async fn until_dead(stage: &Stage, error: &str) {
+async fn until_dead(fixture: &Fixture, error: &str) {
     eventually("the dead letter", DEADLINE, async || {
-        !stage.letters("shop").await.is_empty()
+        !fixture.letters("shop").await.is_empty()
     })
     .await;
-    stage.settle().await;
-    stage.assert_dead(&[error]).await;
+    fixture.settle().await;
+    fixture.assert_dead(&[error]).await;
 }
 
 async fn an_added_handler_gives_a_run_no_event_of_an_earlier_run(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let factory = stage.start("factory", [workshop()]).await;
-    let older = stage.start("shop", [handlers![fork, join, give_up]]).await;
-    stage.send(&ordered("7", &[2])).await;
-    stage.send(&BatchCancelled { key: "7".into() }).await;
-    stage.send(&ordered("7", &[SLOW])).await;
+    let fixture = Fixture::open(cell).await;
+    let factory = fixture.start("factory", [workshop()]).await;
+    let older = fixture
+        .start("shop", [handlers![fork, join, give_up]])
+        .await;
+    fixture.send(&ordered("7", &[2])).await;
+    fixture.send(&BatchCancelled { key: "7".into() }).await;
+    fixture.send(&ordered("7", &[SLOW])).await;
     older.stop().await.unwrap();
 
-    let newer = stage.start("shop", [batches()]).await;
-    until_dead(&stage, "belongs to an earlier run").await;
-    assert_eq!(stage.saga("7").await, (Batch::default(), false));
-    stage.replay_all("shop").await;
-    assert_eq!(stage.saga("7").await, (Batch::default(), true));
-    stage.close([factory, newer]).await;
+    let newer = fixture.start("shop", [batches()]).await;
+    until_dead(&fixture, "belongs to an earlier run").await;
+    assert_eq!(fixture.saga("7").await, (Batch::default(), false));
+    fixture.replay_all("shop").await;
+    assert_eq!(fixture.saga("7").await, (Batch::default(), true));
+    fixture.close([factory, newer]).await;
 }
 
 async fn a_moved_handler_runs_no_discarded_message(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let factory = stage.start("factory", [workshop()]).await;
-    let older = stage.start("shop", [batches()]).await;
-    stage.send(&ordered("7", &[SLOW])).await;
-    stage.send(&ordered("7", &[2])).await;
+    let fixture = Fixture::open(cell).await;
+    let factory = fixture.start("factory", [workshop()]).await;
+    let older = fixture.start("shop", [batches()]).await;
+    fixture.send(&ordered("7", &[SLOW])).await;
+    fixture.send(&ordered("7", &[2])).await;
     assert!(
-        stage
+        fixture
             .admin("shop")
             .discard(MessageFilter::default())
             .await
             .unwrap()
     );
-    stage.repair();
-    stage.pass(DELAY).await;
+    fixture.repair();
+    fixture.pass(DELAY).await;
     older.stop().await.unwrap();
 
-    let newer = stage
+    let newer = fixture
         .start("shop", [batches(), batches().named("moved")])
         .await;
-    until_dead(&stage, "discarded in another consumer").await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[SLOW]), true));
-    stage.replay_all("shop").await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), true));
-    stage.close([factory, newer]).await;
+    until_dead(&fixture, "discarded in another consumer").await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[SLOW]), true));
+    fixture.replay_all("shop").await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[2]), true));
+    fixture.close([factory, newer]).await;
 }
 
 #[handler(consumer = "batches")]
@@ -226,17 +228,17 @@ async fn refuse_reply(_: PartMade, _: Saga<Batch>) -> Result<(), HandlerError> {
 }
 
 async fn a_moved_handler_runs_no_discarded_reply(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let factory = stage.start("factory", [workshop()]).await;
-    let older = stage
+    let fixture = Fixture::open(cell).await;
+    let factory = fixture.start("factory", [workshop()]).await;
+    let older = fixture
         .start("shop", [handlers![fork, refuse_reply, give_up]])
         .await;
-    stage.send(&ordered("7", &[2])).await;
-    let admin = stage.admin("shop");
+    fixture.send(&ordered("7", &[2])).await;
+    let admin = fixture.admin("shop");
     assert!(admin.discard(MessageFilter::default()).await.unwrap());
     older.stop().await.unwrap();
 
-    let newer = stage
+    let newer = fixture
         .start(
             "shop",
             [
@@ -245,11 +247,11 @@ async fn a_moved_handler_runs_no_discarded_reply(cell: Cell) {
             ],
         )
         .await;
-    until_dead(&stage, "discarded in another consumer").await;
-    assert_eq!(stage.saga("7").await, (Batch::default(), false));
-    stage.replay_all("shop").await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), true));
-    stage.close([factory, newer]).await;
+    until_dead(&fixture, "discarded in another consumer").await;
+    assert_eq!(fixture.saga("7").await, (Batch::default(), false));
+    fixture.replay_all("shop").await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[2]), true));
+    fixture.close([factory, newer]).await;
 }
 
 #[handler(consumer = "cancellations")]
@@ -260,22 +262,22 @@ async fn refuse_cancellation(_: BatchCancelled, _: Saga<Batch>) -> Result<(), Ha
 async fn a_moved_handler_runs_no_dead_message_of_a_consumer_that_the_saga_does_not_know(
     cell: Cell,
 ) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let older_build = [
         handlers![fork, join, give_up],
         handlers![refuse_cancellation],
     ];
-    let older = stage.start("shop", older_build).await;
-    stage.send(&ordered("7", &[])).await;
-    stage.send(&BatchCancelled { key: "7".into() }).await;
-    let admin = stage.admin("shop");
+    let older = fixture.start("shop", older_build).await;
+    fixture.send(&ordered("7", &[])).await;
+    fixture.send(&BatchCancelled { key: "7".into() }).await;
+    let admin = fixture.admin("shop");
     assert!(admin.discard(MessageFilter::default()).await.unwrap());
     older.stop().await.unwrap();
 
-    let newer = stage
+    let newer = fixture
         .start("shop", [batches().start_at(StartAt::Beginning)])
         .await;
-    until_dead(&stage, "discarded in another consumer").await;
-    assert_eq!(stage.saga("7").await, (Batch::default(), false));
-    stage.close([newer]).await;
+    until_dead(&fixture, "discarded in another consumer").await;
+    assert_eq!(fixture.saga("7").await, (Batch::default(), false));
+    fixture.close([newer]).await;
 }

@@ -190,6 +190,7 @@ pub(super) async fn histories(db: &DatabaseConnection) -> BTreeMap<i64, History>
 #[test]
 fn the_guide_shows_this_saga_in_at_most_60_lines() {
     let page = include_str!("../../../docs/guide/sagas.md");
+    let (_, page) = page.split_once("## Fork, join and compensate").unwrap();
     let start = page
         .find("#[derive(Serialize, Deserialize, SagaState)]")
         .unwrap();

@@ -6,6 +6,7 @@ mod cancellations;
 mod dead_keys;
 mod deadlines;
 mod deploys;
+pub(super) mod fixture;
 mod identity;
 #[cfg(feature = "all")]
 mod kills;
@@ -22,7 +23,6 @@ mod outcomes;
 mod payloads;
 mod requests;
 mod rules;
-pub(super) mod stage;
 mod stalls;
 mod steps;
 #[cfg(feature = "all")]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     batch::{Batch, BatchCancelled, PATIENCE, batches, ordered, workshop},
-    stage::{Repaired, Stage, on_direct_brokers},
+    fixture::{Fixture, Repaired, on_direct_brokers},
 };
 use crate::{consume::cell::Cell, support::shop::DEADLINE};
 
@@ -73,19 +73,19 @@ async fn set_price(
     Ok(())
 }
 
-async fn prices(stage: &Stage, key: u32) -> Vec<u32> {
-    let plan = stage.world.bus.saga::<Plan>(key).await.unwrap();
+async fn prices(fixture: &Fixture, key: u32) -> Vec<u32> {
+    let plan = fixture.world.bus.saga::<Plan>(key).await.unwrap();
     plan.map(|plan| plan.state.prices).unwrap_or_default()
 }
 
 /// The clock stands still, so only the start's settlement can end the wait of an early message.
 async fn commands_apply_in_their_order_and_only_a_start_passes_them(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage.start("shop", [plans()]).await,
-        stage.start("shop", [plans()]).await,
+        fixture.start("shop", [plans()]).await,
+        fixture.start("shop", [plans()]).await,
     ];
-    let bus = &stage.world.bus;
+    let bus = &fixture.world.bus;
     // The key says how many prices come before the start. Half of the starts come while a price already waits.
     for is_second_half in [false, true] {
         let tx = bus.begin().await.unwrap();
@@ -100,13 +100,13 @@ async fn commands_apply_in_their_order_and_only_a_start_passes_them(cell: Cell) 
             }
         }
         tx.commit().await.unwrap();
-        stage.settle().await;
+        fixture.settle().await;
     }
     for key in 0..20 {
-        assert_eq!(prices(&stage, key).await, [1, 2, 3, 4, 5], "{key}");
+        assert_eq!(prices(&fixture, key).await, [1, 2, 3, 4, 5], "{key}");
     }
-    stage.assert_dead(&[]).await;
-    stage.close(runtimes).await;
+    fixture.assert_dead(&[]).await;
+    fixture.close(runtimes).await;
 }
 
 #[handler(consumer = "plans")]
@@ -121,71 +121,71 @@ async fn cancel_batch(_: BatchCancelled, _: Saga<Batch>) -> Result<(), HandlerEr
 }
 
 async fn the_start_of_another_saga_does_not_pass_a_waiting_message(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start("shop", [handlers![open_or_reset, set_price, cancel_batch]])
         .await;
-    stage.send(&PlanOpened { key: 7 }).await;
-    stage
+    fixture.send(&PlanOpened { key: 7 }).await;
+    fixture
         .send(&BatchCancelled {
             key: "7".to_owned(),
         })
         .await;
-    stage.send(&PriceSet { key: 7, price: 1 }).await;
-    stage.send(&PlanOpened { key: 7 }).await;
-    assert_eq!(prices(&stage, 7).await, [FREE]);
-    stage.close([shop]).await;
+    fixture.send(&PriceSet { key: 7, price: 1 }).await;
+    fixture.send(&PlanOpened { key: 7 }).await;
+    assert_eq!(prices(&fixture, 7).await, [FREE]);
+    fixture.close([shop]).await;
 }
 
 async fn a_busy_saga_delays_no_other_saga(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [plans().concurrency(2)]).await;
-    stage.send(&PlanOpened { key: 1 }).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [plans().concurrency(2)]).await;
+    fixture.send(&PlanOpened { key: 1 }).await;
     // SQLite has one writer, so a handler that waits in its transaction stops all others.
     if cell.database == outbox_tests::Database::Sqlite {
-        stage.repair();
+        fixture.repair();
     }
-    let bus = &stage.world.bus;
+    let bus = &fixture.world.bus;
     let tx = bus.begin().await.unwrap();
     let busy = Vec::from_iter((FREE..40).map(|price| PriceSet { key: 1, price }));
     bus.publish_all(&tx, &busy).await.unwrap();
     tx.commit().await.unwrap();
-    stage.publish(&PlanOpened { key: 2 }).await;
-    stage.publish(&PriceSet { key: 2, price: 7 }).await;
+    fixture.publish(&PlanOpened { key: 2 }).await;
+    fixture.publish(&PriceSet { key: 2, price: 7 }).await;
     eventually("the other saga", DEADLINE, async || {
-        prices(&stage, 2).await == [7]
+        prices(&fixture, 2).await == [7]
     })
     .await;
-    stage.repair();
-    stage.settle().await;
-    assert!(prices(&stage, 1).await.into_iter().eq(FREE..40));
-    stage.close([shop]).await;
+    fixture.repair();
+    fixture.settle().await;
+    assert!(prices(&fixture, 1).await.into_iter().eq(FREE..40));
+    fixture.close([shop]).await;
 }
 
 async fn replies_that_came_before_the_deadline_are_handled_first(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [batches()]).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [batches()]).await;
     let keys = ["a", "b", "c"];
     for key in keys {
-        stage.send(&ordered(key, &[1, 2, 3])).await;
+        fixture.send(&ordered(key, &[1, 2, 3])).await;
     }
     shop.stop().await.unwrap();
-    let factory = stage.start("factory", [workshop()]).await;
-    stage.until_published("factory.workshop", 9).await;
-    stage.world.advance(PATIENCE).await;
+    let factory = fixture.start("factory", [workshop()]).await;
+    fixture.until_published("factory.workshop", 9).await;
+    fixture.world.advance(PATIENCE).await;
     eventually("the deadlines", DEADLINE, async || {
-        stage.world.count("outbox_held").await == 0
+        fixture.world.count("outbox_held").await == 0
     })
     .await;
-    stage.until_published("factory.workshop", 9).await;
+    fixture.until_published("factory.workshop", 9).await;
 
-    let shop = stage.start("shop", [batches()]).await;
-    stage.settle().await;
+    let shop = fixture.start("shop", [batches()]).await;
+    fixture.settle().await;
     for key in keys {
-        assert_eq!(stage.saga(key).await, (Batch::with(&[1, 2, 3]), true));
+        assert_eq!(fixture.saga(key).await, (Batch::with(&[1, 2, 3]), true));
     }
-    stage.assert_dead(&[]).await;
-    stage.close([shop, factory]).await;
+    fixture.assert_dead(&[]).await;
+    fixture.close([shop, factory]).await;
 }
 
 /// The state of a build that knows only one price.
@@ -207,38 +207,38 @@ async fn open_older(_: PlanOpened, _: NewSaga<OlderPlan>) -> Result<(), HandlerE
 
 async fn a_state_that_a_build_cannot_read_waits_for_a_build_that_can(cell: Cell) {
     const MINUTE: Duration = Duration::from_mins(1);
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let older_build = || [handlers![open_older, set_older_price]];
-    let newer = stage.start("shop", [plans()]).await;
-    stage.send(&PlanOpened { key: 1 }).await;
+    let newer = fixture.start("shop", [plans()]).await;
+    fixture.send(&PlanOpened { key: 1 }).await;
     newer.stop().await.unwrap();
-    let older = stage.start("shop", older_build()).await;
-    stage.send(&PriceSet { key: 1, price: 1 }).await;
-    stage.send(&PriceSet { key: 1, price: 2 }).await;
-    stage.assert_dead(&[]).await;
+    let older = fixture.start("shop", older_build()).await;
+    fixture.send(&PriceSet { key: 1, price: 1 }).await;
+    fixture.send(&PriceSet { key: 1, price: 2 }).await;
+    fixture.assert_dead(&[]).await;
     for _ in 0..20 {
-        stage.pass(MINUTE).await;
+        fixture.pass(MINUTE).await;
     }
     // The letter blocks its saga, so the second price does not pass it.
-    stage
+    fixture
         .assert_dead(&["the stored state of saga `plan` is JSON of another shape"])
         .await;
     older.stop().await.unwrap();
-    let older = stage.start("shop", older_build()).await;
-    stage.send(&PriceSet { key: 1, price: 3 }).await;
+    let older = fixture.start("shop", older_build()).await;
+    fixture.send(&PriceSet { key: 1, price: 3 }).await;
     older.stop().await.unwrap();
-    let [letter] = &stage.letters("shop").await[..] else {
+    let [letter] = &fixture.letters("shop").await[..] else {
         panic!("one letter")
     };
     assert_eq!((&*letter.reason, letter.replays), ("unreadable-state", 0));
 
-    let newer = stage.start("shop", [plans()]).await;
+    let newer = fixture.start("shop", [plans()]).await;
     eventually("the replay", DEADLINE, async || {
-        prices(&stage, 1).await.len() == 3
+        prices(&fixture, 1).await.len() == 3
     })
     .await;
-    assert_eq!(prices(&stage, 1).await, [1, 2, 3]);
-    stage.close([newer]).await;
+    assert_eq!(prices(&fixture, 1).await, [1, 2, 3]);
+    fixture.close([newer]).await;
 }
 
 /// A price from a newer build.
@@ -250,25 +250,25 @@ struct NewerPriceSet {
 }
 
 async fn no_command_passes_a_command_of_a_newer_version(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [plans()]).await;
-    stage.send(&PlanOpened { key: 1 }).await;
-    stage.send(&NewerPriceSet { key: 1, price: 1 }).await;
-    stage.send(&PriceSet { key: 1, price: 2 }).await;
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [plans()]).await;
+    fixture.send(&PlanOpened { key: 1 }).await;
+    fixture.send(&NewerPriceSet { key: 1, price: 1 }).await;
+    fixture.send(&PriceSet { key: 1, price: 2 }).await;
     for _ in 0..20 {
-        stage.pass(Duration::from_mins(1)).await;
+        fixture.pass(Duration::from_mins(1)).await;
     }
-    let [letter] = &stage.letters("shop").await[..] else {
+    let [letter] = &fixture.letters("shop").await[..] else {
         panic!("one letter")
     };
     assert_eq!(letter.reason, "newer-version");
-    assert_eq!(prices(&stage, 1).await, [0_u32; 0]);
-    let problems = stage.admin("shop").overview().await.problems;
+    assert_eq!(prices(&fixture, 1).await, [0_u32; 0]);
+    let problems = fixture.admin("shop").overview().await.problems;
     assert!(
         problems
             .iter()
             .any(|problem| problem.to_string().contains("blocks 1 ordering key")),
         "{problems:#?}"
     );
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }

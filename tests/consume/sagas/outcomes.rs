@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::{
     batch::{MakePart, PartMade, make, make_part, workshop, write_effect},
-    stage::{Stage, on_direct_brokers},
+    fixture::{Fixture, on_direct_brokers},
     tally::Desk,
 };
 use crate::{consume::cell::Cell, support::shop::DEADLINE};
@@ -47,55 +47,59 @@ async fn note_part(made: Envelope<PartMade>, tx: &DatabaseTransaction) -> Result
 }
 
 async fn a_request_with_the_id_of_another_is_a_repetition_or_an_error(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start(
             "shop",
             [workshop(), replies![MakePart], handlers![note_part]],
         )
         .await;
-    let bus = &stage.world.bus;
+    let bus = &fixture.world.bus;
     let options = PublishOptions::new().id(Uuid::now_v7());
     let request = make("7", -1);
     let (first, second) = tokio::join!(
         ask(bus, &request, options.clone()),
         ask(bus, &request, options.clone())
     );
-    stage.settle().await;
-    stage.repair();
+    fixture.settle().await;
+    fixture.repair();
     let third = ask(bus, &request, options.clone()).await;
-    stage.settle().await;
+    fixture.settle().await;
     for pending in [first, second, third] {
         assert_matches!(pending.unwrap().get().await, Err(ReplyError::DeadLetter(_)));
     }
     let other = ask(bus, &make("7", 2), options).await.unwrap_err();
     assert_eq!(other.kind(), PublishErrorKind::ReusedId);
-    stage.settle().await;
-    assert_eq!(stage.world.effects().await, [0; 0]);
-    stage.close([shop]).await;
+    fixture.settle().await;
+    assert_eq!(fixture.world.effects().await, [0; 0]);
+    fixture.close([shop]).await;
 }
 
 async fn a_failure_stays_the_outcome_while_its_request_is_a_dead_letter(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let bus = &stage.world.bus;
-    let shop = stage.start("shop", [workshop(), replies![MakePart]]).await;
+    let fixture = Fixture::open(cell).await;
+    let bus = &fixture.world.bus;
+    let shop = fixture
+        .start("shop", [workshop(), replies![MakePart]])
+        .await;
     let options = PublishOptions::new().id(Uuid::now_v7());
     let _failed = ask(bus, &make("7", -1), options.clone()).await.unwrap();
     let _replied = ask(bus, &make("7", 1), PublishOptions::new()).await;
-    stage.settle().await;
+    fixture.settle().await;
     shop.stop().await.unwrap();
     let eight_days = std::time::Duration::from_hours(8 * 24);
-    stage.world.advance(eight_days).await;
+    fixture.world.advance(eight_days).await;
 
-    let shop = stage.start("shop", [workshop(), replies![MakePart]]).await;
+    let shop = fixture
+        .start("shop", [workshop(), replies![MakePart]])
+        .await;
     eventually("the pruning", DEADLINE, async || {
-        stage.world.count("outbox_saga").await < 2
+        fixture.world.count("outbox_saga").await < 2
     })
     .await;
     let again = ask(bus, &make("7", -1), options).await.unwrap();
-    stage.settle().await;
+    fixture.settle().await;
     assert_matches!(again.get().await, Err(ReplyError::DeadLetter(_)));
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 #[derive(Default, Serialize, Deserialize, SagaState)]
@@ -141,8 +145,8 @@ async fn decide(
 }
 
 async fn a_saga_gives_each_request_one_outcome(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start(
             "shop",
             [
@@ -154,8 +158,10 @@ async fn a_saga_gives_each_request_one_outcome(cell: Cell) {
         .await;
     let ask = async |key| {
         let options = PublishOptions::new().correlation_id("42");
-        let pending = ask(&stage.world.bus, &make(key, 0), options).await.unwrap();
-        stage.settle().await;
+        let pending = ask(&fixture.world.bus, &make(key, 0), options)
+            .await
+            .unwrap();
+        fixture.settle().await;
         pending
     };
     let failure = async |pending: &PendingReply<MakePart>| match pending.get().await {
@@ -168,19 +174,22 @@ async fn a_saga_gives_each_request_one_outcome(cell: Cell) {
         ask("7").await,
         ask("erased").await,
     ];
-    assert_eq!(stage.details("approval", "7").await.unanswered_requests, 3);
-    stage
+    assert_eq!(
+        fixture.details("approval", "7").await.unanswered_requests,
+        3
+    );
+    fixture
         .send(&Decided {
             key: "7".to_owned(),
         })
         .await;
     let erase = Action::EraseSaga(SagaRef::new("approval", "erased"));
-    stage.admin("shop").act(erase).await.unwrap();
+    fixture.admin("shop").act(erase).await.unwrap();
     let after_the_end = ask("7").await;
 
     assert_eq!(askers[0].get().await.unwrap().unwrap().part, 1);
     assert_eq!(
-        stage.world.effects().await,
+        fixture.world.effects().await,
         [42],
         "one reply, with the request's correlation id"
     );
@@ -192,21 +201,21 @@ async fn a_saga_gives_each_request_one_outcome(cell: Cell) {
         assert_eq!(failure(forgotten).await, ("saga-ended".to_owned(), None));
     }
     assert_eq!(
-        stage
+        fixture
             .world
             .count("outbox_saga WHERE status = 'taken'")
             .await,
         0
     );
-    stage.assert_dead(&[]).await;
-    stage.close([shop]).await;
+    fixture.assert_dead(&[]).await;
+    fixture.close([shop]).await;
 }
 
 #[handler(consumer = "workshop")]
 async fn make_in_transaction(
     request: MakePart,
     _: &DatabaseTransaction,
-    repaired: outbox::State<super::stage::Repaired>,
+    repaired: outbox::State<super::fixture::Repaired>,
 ) -> Result<PartMade, HandlerError> {
     let made = PartMade {
         key: None,
@@ -247,7 +256,7 @@ on_every_database! {
 /// The transaction stands for a copy of the request that runs in another process, and succeeds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failure_is_not_announced_while_a_copy_of_the_request_succeeds() {
-    let stage = Stage::open(Cell::of(
+    let fixture = Fixture::open(Cell::of(
         crate::consume::cell::Mode::Plain,
         Database::Postgres,
     ))
@@ -260,7 +269,7 @@ async fn a_failure_is_not_announced_while_a_copy_of_the_request_succeeds() {
         MakePart::TYPE,
         &serde_json::to_vec(&request).unwrap(),
     );
-    let copy = sea_orm::TransactionTrait::begin(&stage.world.db.connection)
+    let copy = sea_orm::TransactionTrait::begin(&fixture.world.db.connection)
         .await
         .unwrap();
     let inbox_row = format!(
@@ -269,26 +278,28 @@ async fn a_failure_is_not_announced_while_a_copy_of_the_request_succeeds() {
         key.fingerprint()
     );
     copy.execute_unprepared(&inbox_row).await.unwrap();
-    let shop = stage.start("shop", [workshop(), replies![MakePart]]).await;
-    let pending = ask(&stage.world.bus, &request, PublishOptions::new().id(id))
+    let shop = fixture
+        .start("shop", [workshop(), replies![MakePart]])
+        .await;
+    let pending = ask(&fixture.world.bus, &request, PublishOptions::new().id(id))
         .await
         .unwrap();
     let waiting =
         "pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
     eventually("the letter waits, or is stored", DEADLINE, async || {
-        stage.world.count(waiting).await + stage.world.count("outbox_dead_letter").await > 0
+        fixture.world.count(waiting).await + fixture.world.count("outbox_dead_letter").await > 0
     })
     .await;
     copy.commit().await.unwrap();
-    stage
+    fixture
         .world
         .until("the message is settled", async || {
-            stage.world.is_settled().await
+            fixture.world.is_settled().await
         })
         .await;
-    stage.assert_dead(&[]).await;
+    fixture.assert_dead(&[]).await;
     assert!(pending.get().await.unwrap().is_none());
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::stage::{Stage, on_direct_brokers};
+use super::fixture::{Fixture, on_direct_brokers};
 use crate::consume::cell::Cell;
 
 on_direct_brokers!(
@@ -48,20 +48,20 @@ async fn decide(request: Decide) -> Result<Decided, HandlerError> {
 }
 
 async fn a_request_with_a_map_can_be_repeated(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let consumers = [handlers![decide], replies![Decide]];
-    let shop = stage.start("shop", consumers).await;
-    let bus = &stage.world.bus;
+    let shop = fixture.start("shop", consumers).await;
+    let bus = &fixture.world.bus;
     for _ in 0..2 {
         let cents = (0..20).map(|item| (item, 0)).collect();
         let options = PublishOptions::new().id(Uuid::max());
         let tx = bus.begin().await.unwrap();
         let pending = bus.request_with(&tx, &Decide { cents }, options).await;
         tx.commit().await.unwrap();
-        stage.settle().await;
+        fixture.settle().await;
         pending.unwrap().get().await.unwrap();
     }
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -88,18 +88,18 @@ async fn open_return(
 }
 
 async fn a_reply_or_a_state_that_would_change_is_refused(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let consumers = [handlers![decide], handlers![open_return]];
-    let shop = stage.start("shop", consumers).await;
+    let shop = fixture.start("shop", consumers).await;
     let cents = [(1, 4711)].into();
-    stage.send(&Decide { cents }).await;
-    stage.send(&ReturnOpened { order: 1 }).await;
-    let world = &stage.world;
+    fixture.send(&Decide { cents }).await;
+    fixture.send(&ReturnOpened { order: 1 }).await;
+    let world = &fixture.world;
     let are_dead = async || world.dead_letters().await.len() == 2;
     world.until("two dead letters", are_dead).await;
     for letter in world.dead_letters().await {
         assert!(letter.error.contains("lossy = true"), "{letter:?}");
         assert!(!letter.error.contains("4711"), "{letter:?}");
     }
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }

@@ -17,7 +17,7 @@ use super::{
         Batch, BatchCancelled, BatchOrdered, BatchOverdue, MakePart, PATIENCE, PartMade, SLOW,
         batches, fork, give_up, join, make, ordered, workshop,
     },
-    stage::{Stage, on_direct_brokers},
+    fixture::{Fixture, on_direct_brokers},
     tally::{Change, Desk, Tally, changed, opened, publish, tallies, tally},
 };
 use crate::{
@@ -41,45 +41,45 @@ on_direct_brokers!(
 );
 
 async fn a_deadline_that_nothing_handles_is_refused(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [handlers![fork, join]]).await;
-    stage.send(&ordered("7", &[1])).await;
-    stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [handlers![fork, join]]).await;
+    fixture.send(&ordered("7", &[1])).await;
+    fixture
         .assert_dead(&["sets the deadline `shop.batches.overdue`, and no handler"])
         .await;
-    assert_eq!(stage.world.count("outbox_saga").await, 0);
-    stage.close([shop]).await;
+    assert_eq!(fixture.world.count("outbox_saga").await, 0);
+    fixture.close([shop]).await;
 }
 
 async fn a_renamed_saga_is_stalled(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage.start("shop", [tallies()]).await;
-    stage.send(&opened("a")).await;
-    assert_eq!(stage.stalls().await, []);
-    stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture.start("shop", [tallies()]).await;
+    fixture.send(&opened("a")).await;
+    assert_eq!(fixture.stalls().await, []);
+    fixture
         .world
         .run("UPDATE outbox_saga SET name = 'count'")
         .await;
-    let stalls = stage.stalls().await;
+    let stalls = fixture.stalls().await;
     let summaries = Vec::from_iter(stalls.iter().map(|stall| stall.summary()));
     assert_eq!(
         summaries,
         ["sagas `count` are open, and no handler takes them"]
     );
-    stage
+    fixture
         .world
         .run("UPDATE outbox_saga SET name = 'tally'")
         .await;
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 async fn a_cancelled_deadline_is_named_in_the_plan_and_is_stalled(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage.start("shop", [batches()]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [batches()]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("7", &[SLOW])).await;
+    fixture.send(&ordered("7", &[SLOW])).await;
     let all = || MessageFilter::default().into();
     let pause = |consumer: &str| Action::Pause(Component::Consumer(consumer.to_owned()));
     for (service, action, warning) in [
@@ -101,21 +101,21 @@ async fn a_cancelled_deadline_is_named_in_the_plan_and_is_stalled(cell: Cell) {
             "`batch` of service shop wait for 1 step",
         ),
     ] {
-        let plan = stage.admin(service).plan(action).await.unwrap();
+        let plan = fixture.admin(service).plan(action).await.unwrap();
         assert!(plan.warnings().join(" ").contains(warning), "{plan:?}");
     }
     assert!(
-        stage
+        fixture
             .admin("shop")
             .act(Action::Cancel(all()))
             .await
             .unwrap()
     );
-    stage.pass(PATIENCE).await;
-    assert_eq!(stage.stalls().await, []);
+    fixture.pass(PATIENCE).await;
+    assert_eq!(fixture.stalls().await, []);
 
-    stage.pass(LATER).await;
-    let [stall] = &stage.stalls().await[..] else {
+    fixture.pass(LATER).await;
+    let [stall] = &fixture.stalls().await[..] else {
         panic!("one problem")
     };
     assert_eq!(
@@ -127,14 +127,14 @@ async fn a_cancelled_deadline_is_named_in_the_plan_and_is_stalled(cell: Cell) {
         Advice::of(stall).step,
         Step::Show(View::SagaDetails(saga.clone()))
     );
-    assert!(stage.details("batch", "7").await.summary.deadlines[0].is_cancelled());
-    stage
+    assert!(fixture.details("batch", "7").await.summary.deadlines[0].is_cancelled());
+    fixture
         .admin("shop")
         .act(Action::EraseSaga(saga))
         .await
         .unwrap();
-    assert_eq!(stage.stalls().await, []);
-    stage.close(runtimes).await;
+    assert_eq!(fixture.stalls().await, []);
+    fixture.close(runtimes).await;
 }
 
 #[handler(consumer = "batches")]
@@ -143,19 +143,19 @@ async fn cancel_later(_: BatchCancelled, _: Saga<Batch>) -> Result<(), HandlerEr
 }
 
 async fn an_overdue_deadline_names_the_message_that_it_waits_for(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start("shop", [handlers![fork, join, give_up, cancel_later]])
         .await;
-    stage.send(&ordered("7", &[])).await;
-    stage
+    fixture.send(&ordered("7", &[])).await;
+    fixture
         .send(&BatchCancelled {
             key: "7".to_owned(),
         })
         .await;
-    stage.pass(PATIENCE + LATER).await;
-    assert_eq!(stage.saga("7").await, (Batch::default(), false));
-    let [stall] = &stage.stalls().await[..] else {
+    fixture.pass(PATIENCE + LATER).await;
+    assert_eq!(fixture.saga("7").await, (Batch::default(), false));
+    let [stall] = &fixture.stalls().await[..] else {
         panic!("one problem")
     };
     let text = stall.summary();
@@ -164,23 +164,23 @@ async fn an_overdue_deadline_names_the_message_that_it_waits_for(cell: Cell) {
         "{text}"
     );
     assert!(!text.contains(BatchOverdue::TYPE), "{text}");
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 async fn a_saga_without_a_deadline_is_stalled_when_its_step_is_discarded(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage
+        fixture
             .start("shop", [handlers![fork, join, ignore_deadline]])
             .await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("7", &[-1])).await;
-    let factory = stage.admin("factory");
+    fixture.send(&ordered("7", &[-1])).await;
+    let factory = fixture.admin("factory");
     assert!(factory.discard(MessageFilter::default()).await.unwrap());
-    assert_eq!(stage.stalls().await, []);
-    stage.pass(PATIENCE).await;
-    let [stall] = &stage.stalls().await[..] else {
+    assert_eq!(fixture.stalls().await, []);
+    fixture.pass(PATIENCE).await;
+    let [stall] = &fixture.stalls().await[..] else {
         panic!("one problem")
     };
     assert!(
@@ -190,33 +190,33 @@ async fn a_saga_without_a_deadline_is_stalled_when_its_step_is_discarded(cell: C
         "{stall}"
     );
 
-    stage.repair();
+    fixture.repair();
     factory
         .act(Action::Restore(MessageFilter::default().into()))
         .await
         .unwrap();
-    stage.replay_all("factory").await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[-1]), true));
-    stage.close(runtimes).await;
+    fixture.replay_all("factory").await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[-1]), true));
+    fixture.close(runtimes).await;
 }
 
 async fn later_discards_hide_no_stalled_saga(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let shop = handlers![fork, join, ignore_deadline];
     let runtimes = [
-        stage.start("shop", [shop]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [shop]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("first", &[-1])).await;
-    stage.send(&ordered("later", &[-1; 60])).await;
-    let factory = stage.admin("factory");
+    fixture.send(&ordered("first", &[-1])).await;
+    fixture.send(&ordered("later", &[-1; 60])).await;
+    let factory = fixture.admin("factory");
     assert!(factory.discard(MessageFilter::default()).await.unwrap());
-    stage.pass(PATIENCE).await;
+    fixture.pass(PATIENCE).await;
     let erase = Action::EraseSaga(SagaRef::new("batch", "later"));
-    stage.admin("shop").act(erase).await.unwrap();
-    let stalls = format!("{:?}", stage.stalls().await);
+    fixture.admin("shop").act(erase).await.unwrap();
+    let stalls = format!("{:?}", fixture.stalls().await);
     assert!(stalls.contains("`first` has no deadline"), "{stalls}");
-    stage.close(runtimes).await;
+    fixture.close(runtimes).await;
 }
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
@@ -231,21 +231,23 @@ async fn quote_slowly(_: Quote) -> Result<PartMade, HandlerError> {
 }
 
 async fn a_slow_request_of_one_tenant_hides_no_unread_request_of_another(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let quotes = handlers![quote_slowly].subjects(["shop.quotes.a"]);
     let runtimes = [
-        stage.start("shop", [replies![Quote]]).await,
-        stage.start("factory", [quotes.global_concurrency(1)]).await,
+        fixture.start("shop", [replies![Quote]]).await,
+        fixture
+            .start("factory", [quotes.global_concurrency(1)])
+            .await,
     ];
-    let bus = &stage.world.bus;
+    let bus = &fixture.world.bus;
     let tx = bus.begin().await.unwrap();
     for tenant in ["a", "b", "c"].map(str::to_owned) {
         let _pending = bus.request(&tx, &Quote { tenant }).await.unwrap();
     }
     tx.commit().await.unwrap();
-    stage.settle().await;
-    stage.pass(LATER).await;
-    let [stall] = &stage.stalls().await[..] else {
+    fixture.settle().await;
+    fixture.pass(LATER).await;
+    let [stall] = &fixture.stalls().await[..] else {
         panic!("one problem")
     };
     let text = stall.to_string();
@@ -253,7 +255,7 @@ async fn a_slow_request_of_one_tenant_hides_no_unread_request_of_another(cell: C
         text.contains("2 requests") && text.contains("no consumer reads `shop.quotes.b`"),
         "{text}"
     );
-    stage.close(runtimes).await;
+    fixture.close(runtimes).await;
 }
 
 #[handler(consumer = "watchers")]
@@ -262,45 +264,45 @@ async fn watch(_: MakePart) -> Result<(), HandlerError> {
 }
 
 async fn a_request_that_nothing_will_answer_is_stalled(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let mut runtimes = vec![stage.start("shop", [batches()]).await];
-    stage.send(&ordered("7", &[SLOW])).await;
-    let bus = &stage.world.bus;
+    let fixture = Fixture::open(cell).await;
+    let mut runtimes = vec![fixture.start("shop", [batches()]).await];
+    fixture.send(&ordered("7", &[SLOW])).await;
+    let bus = &fixture.world.bus;
     let tx = bus.begin().await.unwrap();
     let pending = bus.request(&tx, &make("8", 2)).await.unwrap();
     tx.commit().await.unwrap();
-    stage.settle().await;
-    assert_eq!(stage.stalls().await, []);
+    fixture.settle().await;
+    assert_eq!(fixture.stalls().await, []);
     let assert_causes = async |expected: &[&str]| {
-        let stalls = stage.stalls().await;
+        let stalls = fixture.stalls().await;
         let has_cause = |cause: &&str| stalls.iter().any(|stall| stall.to_string().contains(cause));
         assert!(
             stalls.len() == expected.len() && expected.iter().all(has_cause),
             "{stalls:#?}"
         );
     };
-    stage.pass(LATER).await;
+    fixture.pass(LATER).await;
     assert_causes(&[
         "which sagas `batch` wait for: no consumer reads `shop.parts.make`",
         "forget-requests",
     ])
     .await;
 
-    runtimes.push(stage.start("audit", [handlers![watch]]).await);
+    runtimes.push(fixture.start("audit", [handlers![watch]]).await);
     if cell.broker == Broker::Database {
         assert_causes(&["let one handler return the reply"; 2]).await;
     }
-    runtimes.push(stage.start("factory", [workshop()]).await);
-    stage.settle().await;
+    runtimes.push(fixture.start("factory", [workshop()]).await);
+    fixture.settle().await;
     assert_causes(&["add the request to `.consumer(replies![..])`"]).await;
     let forget = Action::ForgetRequests(MakePart::TYPE.to_owned());
-    stage.admin("shop").act(forget).await.unwrap();
+    fixture.admin("shop").act(forget).await.unwrap();
     assert_causes(&[]).await;
 
-    runtimes.push(stage.start("shop", [replies![MakePart]]).await);
-    stage.settle().await;
+    runtimes.push(fixture.start("shop", [replies![MakePart]]).await);
+    fixture.settle().await;
     assert_eq!(pending.get().await.unwrap().unwrap().part, 2);
-    stage.close(runtimes).await;
+    fixture.close(runtimes).await;
 }
 
 on_every_database! {

@@ -15,7 +15,7 @@ use super::{
         Batch, BatchCancelled, BatchOrdered, DELAY, MakePart, PartMade, SLOW, batches, cancel,
         count_failure, fork, give_up, join, make, make_part, ordered, workshop,
     },
-    stage::{Stage, on_direct_brokers},
+    fixture::{Fixture, on_direct_brokers},
     tally::{Desk, publish},
 };
 use crate::{
@@ -79,10 +79,10 @@ async fn inspect(_: MakePart) -> Result<(), HandlerError> {
 }
 
 async fn an_outcome_reaches_only_its_asker(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let inspection = handlers![inspect].announce_dead_letters();
     let runtimes = [
-        stage
+        fixture
             .start(
                 "shop",
                 [
@@ -92,11 +92,13 @@ async fn an_outcome_reaches_only_its_asker(cell: Cell) {
                 ],
             )
             .await,
-        stage.start("depot", [batches(), replies![MakePart]]).await,
-        stage.start("factory", [workshop(), inspection]).await,
+        fixture
+            .start("depot", [batches(), replies![MakePart]])
+            .await,
+        fixture.start("factory", [workshop(), inspection]).await,
     ];
-    stage.send(&ordered("7", &[2, SLOW])).await;
-    let depot = stage.bus("depot");
+    fixture.send(&ordered("7", &[2, SLOW])).await;
+    let depot = fixture.bus("depot");
     let tx = depot.begin().await.unwrap();
     let pending = depot.request(&tx, &make("7", 4)).await.unwrap();
     let _failing = depot.request(&tx, &make("7", -4)).await.unwrap();
@@ -105,42 +107,42 @@ async fn an_outcome_reaches_only_its_asker(cell: Cell) {
         .await
         .unwrap();
     tx.commit().await.unwrap();
-    stage.settle().await;
+    fixture.settle().await;
     assert_eq!(pending.get().await.unwrap().unwrap().part, 4);
-    assert_eq!(stage.saga("7").await, (Batch::with(&[2]), false));
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[2]), false));
 
-    stage.repair();
-    stage.pass(DELAY).await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[2, SLOW]), true));
+    fixture.repair();
+    fixture.pass(DELAY).await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[2, SLOW]), true));
     assert_eq!(
         depot.saga::<Batch>("7").await.unwrap().unwrap().state,
         Batch::with(&[2, SLOW])
     );
-    assert_eq!(stage.saga::<Sample>("7").await.0.parts, [20]);
-    assert_eq!(stage.saga::<Statistics>("all").await.0.parts, 7);
-    assert_eq!(stage.world.effects().await, [0; 0]);
-    stage.assert_dead(&[]).await;
-    stage.close(runtimes).await;
+    assert_eq!(fixture.saga::<Sample>("7").await.0.parts, [20]);
+    assert_eq!(fixture.saga::<Statistics>("all").await.0.parts, 7);
+    assert_eq!(fixture.world.effects().await, [0; 0]);
+    fixture.assert_dead(&[]).await;
+    fixture.close(runtimes).await;
 }
 
 async fn the_outcome_of_a_request_that_was_only_published_reaches_no_saga(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage.start("shop", [batches()]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [batches()]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
     // Saga 7 has asked nothing yet, and there is no saga 8.
-    stage.send(&ordered("7", &[])).await;
+    fixture.send(&ordered("7", &[])).await;
     for (key, part) in [("7", 6), ("7", -6), ("8", 6), ("8", -6)] {
-        publish(&stage.bus("depot"), &make(key, part)).await;
+        publish(&fixture.bus("depot"), &make(key, part)).await;
     }
-    stage.settle().await;
-    stage.send(&ordered("8", &[])).await;
+    fixture.settle().await;
+    fixture.send(&ordered("8", &[])).await;
     for key in ["7", "8"] {
-        assert_eq!(stage.saga(key).await, (Batch::default(), false));
+        assert_eq!(fixture.saga(key).await, (Batch::default(), false));
     }
-    stage.assert_dead(&[]).await;
-    stage.close(runtimes).await;
+    fixture.assert_dead(&[]).await;
+    fixture.close(runtimes).await;
 }
 
 #[handler(consumer = "batches")]
@@ -150,34 +152,34 @@ async fn join_open(made: PartMade, mut batch: Saga<Batch>) -> Result<(), Handler
 }
 
 async fn a_late_reply_is_a_dead_letter_if_its_handler_takes_only_an_open_saga(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let shop = handlers![fork, join_open, count_failure, give_up];
     let runtimes = [
-        stage.start("shop", [shop]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [shop]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("7", &[-1, SLOW])).await;
-    stage.repair();
-    stage.replay_all("factory").await;
-    stage.assert_dead(&["MaybeEnded"]).await;
-    assert!(stage.saga::<Batch>("7").await.0.done.is_empty());
-    stage.close(runtimes).await;
+    fixture.send(&ordered("7", &[-1, SLOW])).await;
+    fixture.repair();
+    fixture.replay_all("factory").await;
+    fixture.assert_dead(&["MaybeEnded"]).await;
+    assert!(fixture.saga::<Batch>("7").await.0.done.is_empty());
+    fixture.close(runtimes).await;
 }
 
 async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage.start("shop", [batches()]).await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("shop", [batches()]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("7", &[-1, 2, SLOW])).await;
+    fixture.send(&ordered("7", &[-1, 2, SLOW])).await;
     let waiting = Batch {
         failures: 1,
         ..Batch::with(&[2])
     };
-    assert_eq!(stage.saga::<Batch>("7").await.0, waiting);
-    let letter = stage.letters("factory").await.remove(0);
-    let plan = stage
+    assert_eq!(fixture.saga::<Batch>("7").await.0, waiting);
+    let letter = fixture.letters("factory").await.remove(0);
+    let plan = fixture
         .admin("factory")
         .plan(Action::Replay(letter.id.into()))
         .await
@@ -189,17 +191,22 @@ async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
         "{plan:?}"
     );
 
-    stage.replay_all("factory").await;
-    stage.repair();
-    stage.replay_all("factory").await;
-    assert_eq!(stage.saga("7").await, (waiting, false));
-    assert_eq!(stage.world.effects().await, [999]);
-    let details = stage.details("batch", "7").await;
+    fixture.replay_all("factory").await;
+    fixture.repair();
+    fixture.replay_all("factory").await;
+    assert_eq!(fixture.saga("7").await, (waiting, false));
+    assert_eq!(fixture.world.effects().await, [999]);
+    let details = fixture.details("batch", "7").await;
     let effects = Vec::from_iter(details.messages.iter().map(|message| message.effect));
     assert_eq!(effects[3..], [SagaEffect::Dropped, SagaEffect::Late]);
     assert_eq!(details.messages[0].describe_sent(), "3 × shop.parts.make");
     let request = details.waits_for[0].oldest.unwrap();
-    let history = stage.world.admin().history(&request.into()).await.unwrap();
+    let history = fixture
+        .world
+        .admin()
+        .history(&request.into())
+        .await
+        .unwrap();
     assert_eq!(
         history.event_type.as_ref(),
         Some(&details.waits_for[0].event_type)
@@ -212,32 +219,32 @@ async fn a_step_has_one_outcome_and_a_later_reply_is_late(cell: Cell) {
         (MakePart::TYPE, 1, 1)
     );
 
-    stage.pass(DELAY).await;
-    assert!(stage.saga::<Batch>("7").await.1);
-    stage.assert_dead(&[]).await;
-    stage.close(runtimes).await;
+    fixture.pass(DELAY).await;
+    assert!(fixture.saga::<Batch>("7").await.1);
+    fixture.assert_dead(&[]).await;
+    fixture.close(runtimes).await;
 }
 
 /// A new consumer reads the stream from its beginning.
 async fn a_saga_sees_each_message_once_in_two_consumers(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let factory = stage.start("factory", [workshop()]).await;
-    let first = stage.start("shop", [batches()]).await;
-    stage.send(&ordered("7", &[2])).await;
-    stage.send(&ordered("7", &[-1, 4, SLOW])).await;
-    stage.repair();
-    stage.replay_all("factory").await;
-    let before = stage.saga::<Batch>("7").await;
+    let fixture = Fixture::open(cell).await;
+    let factory = fixture.start("factory", [workshop()]).await;
+    let first = fixture.start("shop", [batches()]).await;
+    fixture.send(&ordered("7", &[2])).await;
+    fixture.send(&ordered("7", &[-1, 4, SLOW])).await;
+    fixture.repair();
+    fixture.replay_all("factory").await;
+    let before = fixture.saga::<Batch>("7").await;
     first.stop().await.unwrap();
 
-    let second = stage
+    let second = fixture
         .start("shop", [batches(), batches().named("moved")])
         .await;
-    stage.settle().await;
-    assert_eq!(stage.saga("7").await, before);
-    stage.pass(DELAY).await;
+    fixture.settle().await;
+    assert_eq!(fixture.saga("7").await, before);
+    fixture.pass(DELAY).await;
     assert_eq!(
-        stage.saga("7").await,
+        fixture.saga("7").await,
         (
             Batch {
                 failures: 1,
@@ -246,44 +253,44 @@ async fn a_saga_sees_each_message_once_in_two_consumers(cell: Cell) {
             true
         )
     );
-    assert_eq!(stage.world.effects().await, [999]);
-    stage.assert_dead(&[]).await;
-    stage.close([factory, second]).await;
+    assert_eq!(fixture.world.effects().await, [999]);
+    fixture.assert_dead(&[]).await;
+    fixture.close([factory, second]).await;
 }
 
 /// The entries of the old build's processes are pruned during the move.
 async fn a_handler_of_a_saga_moves_and_moves_back(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let divided = || {
         let only_join = handlers![join].named("moved").moved_from("batches");
         [handlers![fork, count_failure, give_up, cancel], only_join]
     };
     let until_joined = async |key: &str| {
-        stage.publish(&ordered(key, &[2, 4])).await;
+        fixture.publish(&ordered(key, &[2, 4])).await;
         eventually("the saga's end", DEADLINE, async || {
-            let saga = stage.bus("shop").saga::<Batch>(key).await.unwrap();
+            let saga = fixture.bus("shop").saga::<Batch>(key).await.unwrap();
             saga.is_some_and(|saga| saga.is_ended)
         })
         .await;
-        assert_eq!(stage.saga(key).await, (Batch::with(&[2, 4]), true));
+        assert_eq!(fixture.saga(key).await, (Batch::with(&[2, 4]), true));
     };
-    let factory = stage.start("factory", [workshop()]).await;
-    let old = stage.start("shop", [batches()]).await;
+    let factory = fixture.start("factory", [workshop()]).await;
+    let old = fixture.start("shop", [batches()]).await;
     until_joined("before").await;
-    let new = stage.start("shop", divided()).await;
+    let new = fixture.start("shop", divided()).await;
     until_joined("beside").await;
     old.stop().await.unwrap();
-    stage.world.run("DELETE FROM outbox_process").await;
+    fixture.world.run("DELETE FROM outbox_process").await;
     until_joined("after").await;
     new.stop().await.unwrap();
-    let old = stage.start("shop", [batches()]).await;
+    let old = fixture.start("shop", [batches()]).await;
     until_joined("rolled back").await;
-    let new = stage.start("shop", divided()).await;
+    let new = fixture.start("shop", divided()).await;
     old.stop().await.unwrap();
     until_joined("again").await;
-    assert!(stage.world.effects().await.is_empty());
-    stage.assert_dead(&[]).await;
-    stage.close([factory, new]).await;
+    assert!(fixture.world.effects().await.is_empty());
+    fixture.assert_dead(&[]).await;
+    fixture.close([factory, new]).await;
 }
 
 #[handler(consumer = "workshop")]
@@ -301,16 +308,16 @@ async fn publish_part(
 }
 
 async fn a_reply_that_is_only_published_is_a_dead_letter_that_names_the_fix(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start("shop", [batches(), handlers![publish_part]])
         .await;
-    stage.send(&ordered("7", &[2])).await;
-    assert_eq!(stage.saga("7").await, (Batch::default(), false));
-    stage
+    fixture.send(&ordered("7", &[2])).await;
+    assert_eq!(fixture.saga("7").await, (Batch::default(), false));
+    fixture
         .assert_dead(&["let the request's handler return the reply"])
         .await;
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 /// Unlike `fork`, it does not count its steps.
@@ -344,25 +351,25 @@ async fn fork_and_join(
 }
 
 async fn a_build_with_the_reply_handler_counts_the_steps_of_a_build_without_it(cell: Cell) {
-    let stage = Stage::open(cell).await;
+    let fixture = Fixture::open(cell).await;
     let runtimes = [
-        stage
+        fixture
             .start("shop", [handlers![only_fork], handlers![fork_and_join]])
             .await,
-        stage
+        fixture
             .start("shop", [handlers![join].named("replies")])
             .await,
-        stage.start("factory", [workshop()]).await,
+        fixture.start("factory", [workshop()]).await,
     ];
-    stage.send(&ordered("7", &[2, 1, SLOW])).await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[1, 2]), false));
-    stage.repair();
-    stage.pass(DELAY).await;
-    assert_eq!(stage.saga("7").await, (Batch::with(&[1, 2, SLOW]), true));
-    stage
+    fixture.send(&ordered("7", &[2, 1, SLOW])).await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[1, 2]), false));
+    fixture.repair();
+    fixture.pass(DELAY).await;
+    assert_eq!(fixture.saga("7").await, (Batch::with(&[1, 2, SLOW]), true));
+    fixture
         .assert_dead(&["`open_steps`, which cannot count its requests"])
         .await;
-    stage.close(runtimes).await;
+    fixture.close(runtimes).await;
 }
 
 #[handler(consumer = "shipping")]
@@ -379,15 +386,15 @@ async fn ship(made: PartMade, sample: SagaEntry<Sample>) -> Result<(), HandlerEr
 }
 
 async fn a_reply_for_another_asker_can_start_a_saga_again(cell: Cell) {
-    let stage = Stage::open(cell).await;
-    let shop = stage
+    let fixture = Fixture::open(cell).await;
+    let shop = fixture
         .start("shop", [batches(), workshop(), handlers![ship]])
         .await;
     for part in [2, 4] {
-        stage.send(&ordered("7", &[part])).await;
-        assert_eq!(stage.saga::<Sample>("7").await.0.parts, [part]);
+        fixture.send(&ordered("7", &[part])).await;
+        assert_eq!(fixture.saga::<Sample>("7").await.0.parts, [part]);
     }
-    stage.close([shop]).await;
+    fixture.close([shop]).await;
 }
 
 /// Publishes a step in each possible way. The last nested transaction rolls back.

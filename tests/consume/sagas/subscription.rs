@@ -1,4 +1,5 @@
-//! Runs the saga of `docs/guide/long-sagas.md`.
+//! A saga that never ends. A subscription bills its customer each month, and a new price applies only after a person
+//! has approved it. `docs/guide/sagas.md` links to this example.
 
 use std::time::Duration;
 
@@ -6,10 +7,9 @@ use outbox_tests::Database;
 
 use self::guide::{InvoiceDue, PriceApproved, PriceProposed, Subscribed, consumer};
 use super::tally::Desk;
-use crate::support::quotes::not_quoted;
 
 #[rustfmt::skip]
-#[allow(unreachable_pub, reason = "as in the guide")]
+#[allow(unreachable_pub, reason = "as in an application")]
 mod guide {
     use std::time::Duration;
 
@@ -93,8 +93,6 @@ mod guide {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_subscription_of_the_guide_bills_only_an_approved_price() {
     const MONTH: Duration = Duration::from_hours(30 * 24);
-    let page = include_str!("../../../docs/guide/long-sagas.md");
-    assert_eq!(not_quoted(page, include_str!("subscription.rs")), [""; 0]);
 
     let db = Database::Sqlite.fresh().await;
     let desk = Desk::open(&db, [consumer()]).await;

@@ -37,7 +37,7 @@ async fn call_carrier_and_save(
 }
 
 /// A shop that has handled order 1.
-struct Scene {
+struct Fixture {
     server: Server,
     shop: Shop,
     web: Publisher,
@@ -45,7 +45,7 @@ struct Scene {
     processes: [Running; 2],
 }
 
-impl Scene {
+impl Fixture {
     async fn start(consumer: Consumer) -> Self {
         let (server, db) = Server::start(Database::Postgres).await;
         let shop = Shop::open(db).await;
@@ -90,23 +90,23 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_continues_after_a_restart_before_its_handler_begins() {
-    let scene = Scene::start(handlers![call_carrier_and_save]).await;
-    scene.web.publish([HELD, 5]).await;
-    scene.await_call(HELD).await;
-    scene.restart_database().await;
-    scene.script.release();
-    scene.web.publish([3, 4]).await;
-    assert_shipped_once(&scene.shop, 5).await;
-    scene.stop().await;
+    let fixture = Fixture::start(handlers![call_carrier_and_save]).await;
+    fixture.web.publish([HELD, 5]).await;
+    fixture.await_call(HELD).await;
+    fixture.restart_database().await;
+    fixture.script.release();
+    fixture.web.publish([3, 4]).await;
+    assert_shipped_once(&fixture.shop, 5).await;
+    fixture.stop().await;
 }
 
 /// The inbox row exists already, as after an insert whose answer the restart has lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_continues_after_a_restart_before_its_call_is_recorded() {
-    let scene = Scene::start(handlers![call_carrier]).await;
-    let id = scene.web.publish([HELD]).await;
-    scene.web.publish([5]).await;
-    scene.await_call(HELD).await;
+    let fixture = Fixture::start(handlers![call_carrier]).await;
+    let id = fixture.web.publish([HELD]).await;
+    fixture.web.publish([5]).await;
+    fixture.await_call(HELD).await;
     let payload = format!(r#"{{"number":{HELD},"customer":"{HELD}"}}"#);
     let key = MessageKey::new(id, "web", "shop.orders.placed", payload.as_bytes());
     let fingerprint = key.fingerprint();
@@ -115,11 +115,11 @@ async fn a_key_continues_after_a_restart_before_its_call_is_recorded() {
          UPDATE copy SET message_id = '{id}', fingerprint = '{fingerprint}'; \
          INSERT INTO outbox_inbox SELECT * FROM copy"
     );
-    let db = &scene.shop.db.connection;
+    let db = &fixture.shop.db.connection;
     db.execute_unprepared(&record).await.unwrap();
-    scene.restart_database().await;
-    scene.script.release();
-    scene.await_call(5).await;
-    assert_eq!(scene.script.starts(HELD), 1);
-    scene.stop().await;
+    fixture.restart_database().await;
+    fixture.script.release();
+    fixture.await_call(5).await;
+    assert_eq!(fixture.script.starts(HELD), 1);
+    fixture.stop().await;
 }

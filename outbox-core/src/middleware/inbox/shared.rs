@@ -65,13 +65,13 @@ pub(super) async fn handle<S: InboxStore>(
             }
         }
         if done > 0 {
-            // Between two messages, `checkpoint` checks that the last handler has not ended the transaction. If
-            // `begin_shared` has inserted only the first inbox row, `checkpoint` also inserts the row of this message.
+            // Between two messages, `renew_guard` checks that the last handler has not ended the transaction. If
+            // `begin_shared` has inserted only the first inbox row, `renew_guard` also inserts the row of this message.
             let unrecorded = (done == recorded.len()).then_some(message.key);
             // The limit on lock waits lasts until the transaction ends, so it is set only once.
             let lock_wait = (done == 1).then_some(LONGEST_LOCK_WAIT);
             let checked = store
-                .checkpoint(tx.get(), writer, unrecorded, lock_wait)
+                .renew_guard(tx.get(), writer, unrecorded, lock_wait)
                 .await;
             recorded.extend(checked.map_err(|error| session.error_after_call(error, last_called))?);
         }

@@ -1,3 +1,9 @@
+CREATE TABLE IF NOT EXISTS outbox_guard (now CONSTRAINT "outbox needs SQLite 3.42 or newer" CHECK (now IS NOT NULL));
+
+INSERT INTO outbox_guard VALUES (unixepoch('subsec'));
+
+DROP TABLE outbox_guard;
+
 ALTER TABLE "outbox_saga" ADD COLUMN request_message BLOB;
 
 ALTER TABLE "outbox_saga" ADD COLUMN request_tenant BLOB;

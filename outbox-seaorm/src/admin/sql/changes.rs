@@ -13,7 +13,6 @@ use sea_orm::Statement;
 use crate::{
     SeaOrm,
     db::{
-        clock::duration_micros,
         dialect::{MESSAGE, sql},
         system_transaction::SystemTransaction,
     },
@@ -60,44 +59,38 @@ impl HeldChange {
 /// statement changes nothing unless the row has the reason that the change expects.
 pub(crate) fn statement(store: &SeaOrm, id: i64, change: HeldChange, entry: i64) -> Statement {
     let now = store.now();
-    let mut values = Vec::new();
-    let mut due = |delay| {
-        values.push(duration_micros(delay).into());
-        format!("due_at = {}, changed_at = {now}", store.later())
-    };
+    let due = |delay| sql!("due_at = {store.after(delay)}, changed_at = {now}");
     // A discarded row is never due, so its column `due_at` stores the time of the discard instead.
-    let discard = format!("reason = 'discarded', blocks_key = 0, due_at = {now}");
+    let discard = sql!("reason = 'discarded', blocks_key = 0, due_at = {now}");
     let changes = match change {
-        HeldChange::Replay(delay) => format!("reason = 'retrying', attempts = 0, {}", due(delay)),
-        HeldChange::ReleaseKey => "blocks_key = 0".to_owned(),
+        HeldChange::Replay(delay) => sql!("reason = 'retrying', attempts = 0, {due(delay)}"),
+        HeldChange::ReleaseKey => sql!("blocks_key = 0"),
         HeldChange::Discard => discard,
         // MySQL assigns from left to right, so `due_at` is read first.
-        HeldChange::Cancel => format!(
+        HeldChange::Cancel => sql!(
             "scheduled_for = due_at, {discard}, last_error = 'an operator has cancelled this scheduled event'"
         ),
         HeldChange::Restore => {
-            "reason = 'dead', timer_name = NULL, scheduled_for = NULL".to_owned()
+            sql!("reason = 'dead', timer_name = NULL, scheduled_for = NULL")
         }
         HeldChange::ScheduleAgain => {
-            "reason = 'scheduled', due_at = scheduled_for, scheduled_for = NULL, last_error = NULL"
-                .to_owned()
+            sql!(
+                "reason = 'scheduled', due_at = scheduled_for, scheduled_for = NULL, last_error = NULL"
+            )
         }
         HeldChange::Reschedule(_, delay) => due(delay),
         // The multiplication can change `blocks_key` from 1 to 0, but never back. If later events of the key were
         // already allowed to pass this row, the row must not block the key again.
-        HeldChange::DeadLetter { blocks_key } => format!(
-            "reason = 'dead', changed_at = {now}, blocks_key = blocks_key * {}",
-            u8::from(blocks_key)
+        HeldChange::DeadLetter { blocks_key } => sql!(
+            "reason = 'dead', changed_at = {now}, blocks_key = blocks_key * {u8::from(blocks_key)}"
         ),
     };
     let reason = change.expected_reason();
-    let sql = format!(
-        "UPDATE {} SET {changes}, entry = ? WHERE id = ? AND reason = '{reason}' AND {}",
-        store.tables().held,
-        store.service.sees("service")
+    let is_visible = store.service.sees("service");
+    let sql = sql!(
+        "UPDATE {store.tables().held} SET {changes}, entry = ${entry} WHERE id = ${id} AND reason = '{reason}' AND {is_visible}"
     );
-    values.extend([entry.into(), id.into()]);
-    store.sql(&sql, values)
+    store.statement(sql)
 }
 
 /// Runs [`statement`]. Returns `false` if the row no longer exists, or has another reason.
@@ -179,7 +172,7 @@ pub(crate) async fn has_its_name(store: &SeaOrm, timer: &HeldRow) -> Result<bool
     Ok(!store.query(CHANGE, select).await?.is_empty())
 }
 
-fn select_name(store: &SeaOrm, timer: &HeldRow, lock: &str) -> Option<Statement> {
+fn select_name(store: &SeaOrm, timer: &HeldRow, lock: &'static str) -> Option<Statement> {
     let key = timer_names::key(store.service.name(), &timer.target, timer.name.as_ref()?);
     Some(store.statement(sql!("SELECT held_id FROM {store.tables().timer} WHERE id = ${key} AND held_id = ${timer.id}{lock}")))
 }
@@ -243,15 +236,15 @@ async fn delete_name(store: &SeaOrm, held: &HeldRow) -> Result<(), StoreError> {
 /// exists, or is in another state.
 pub(crate) async fn erase(store: &SeaOrm, held: &HeldRow) -> Result<bool, StoreError> {
     let table = &store.tables().held;
-    let edits = format!(
-        "DELETE FROM {table} WHERE target = ? AND reason = 'superseded' AND message_id = ? AND {}",
-        store.service.sees("service")
+    let is_visible = store.service.sees("service");
+    let edits = sql!(
+        "DELETE FROM {table} WHERE target = ${held.target} AND reason = 'superseded' AND message_id = ${held.row.id} \
+         AND {is_visible}"
     );
-    let values = vec![held.target.as_str().into(), held.row.id.into()];
-    store.execute(CHANGE, store.sql(&edits, values)).await?;
+    store.execute(CHANGE, store.statement(edits)).await?;
 
-    let sql = format!("DELETE FROM {table} WHERE id = ? AND reason IN ('dead', 'discarded')");
-    let delete = store.sql(&sql, vec![held.id.into()]);
+    let sql = sql!("DELETE FROM {table} WHERE id = ${held.id} AND reason IN ('dead', 'discarded')");
+    let delete = store.statement(sql);
     let is_erased = give_up(store, held, delete).await?;
     if is_erased {
         delete_name(store, held).await?;
@@ -269,18 +262,12 @@ pub(crate) fn edit(
     entry: i64,
 ) -> [Statement; 2] {
     let table = &store.tables().held;
-    let kept = format!("{MESSAGE}, occurred_at, service, target, attempts, held_at, changed_at");
-    let keep = format!(
-        "INSERT INTO {table} (entry, reason, blocks_key, due_at, {kept}) SELECT ?, 'superseded', 0, {}, {kept} \
-         FROM {table} WHERE id = ?",
-        store.now()
+    let kept = sql!("{MESSAGE}, occurred_at, service, target, attempts, held_at, changed_at");
+    let keep = sql!(
+        "INSERT INTO {table} (entry, reason, blocks_key, due_at, {kept}) SELECT ${entry}, 'superseded', 0, {store.now()}, {kept} \
+         FROM {table} WHERE id = ${id}"
     );
-    let replace = format!("UPDATE {table} SET payload = ?, headers = ? WHERE id = ?");
-    [
-        store.sql(&keep, vec![entry.into(), id.into()]),
-        store.sql(
-            &replace,
-            vec![payload.to_vec().into(), headers.into(), id.into()],
-        ),
-    ]
+    let replace =
+        sql!("UPDATE {table} SET payload = ${payload}, headers = ${headers} WHERE id = ${id}");
+    [store.statement(keep), store.statement(replace)]
 }

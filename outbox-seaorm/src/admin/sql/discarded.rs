@@ -3,12 +3,14 @@
 use std::time::SystemTime;
 
 use outbox_core::{broker::DeadLetterId, error::StoreError};
-use sea_orm::Value;
 
 use crate::{
     SeaOrm,
     admin::summary::LoadedMessage,
-    db::{dialect::Fragment, page, rows::signed},
+    db::{
+        dialect::{Fragment, sql},
+        page,
+    },
     dead_letter::{read, retention::expired_before},
     outbox::{held, rows},
 };
@@ -30,10 +32,10 @@ pub(crate) struct RetainedRow {
 
 /// The parts of a query that differ between the table of held events and the table of dead letters.
 struct RetainingTable {
-    columns: String,
+    columns: Fragment,
     /// The table and the start of the `WHERE` clause. The text ends with the name of the column that has the row's
     /// state, so the caller can append `= 'discarded'`.
-    from: String,
+    from: Fragment,
     /// The column that has the row's id.
     id: &'static str,
     /// The column that has the time at which the row was discarded, or replaced by an edit.
@@ -43,24 +45,18 @@ struct RetainingTable {
 impl RetainingTable {
     fn of(store: &SeaOrm, id: DeadLetterId) -> Self {
         let tables = store.tables();
+        let was_due = store.micros("scheduled_for");
+        let is_own = store.service.owns("service");
         match id {
             DeadLetterId::Outbox(_) => Self {
-                columns: format!(
-                    "{}, {} AS was_due",
-                    held::columns(store),
-                    store.micros("scheduled_for")
-                ),
-                from: format!("{} AS h WHERE {} AND reason", tables.held, held::own(store)),
+                columns: sql!("{held::columns(store)}, {was_due} AS was_due"),
+                from: sql!("{tables.held} AS h WHERE {held::own(store)} AND reason"),
                 id: "id",
                 at: "due_at",
             },
             DeadLetterId::Consumer(_) => Self {
                 columns: read::columns(store),
-                from: format!(
-                    "{} AS h WHERE {} AND state",
-                    tables.dead_letter,
-                    store.service.owns("service")
-                ),
+                from: sql!("{tables.dead_letter} AS h WHERE {is_own} AND state"),
                 id: "number",
                 at: "discarded_at",
             },
@@ -73,7 +69,7 @@ impl RetainingTable {
 /// `entry` of the audit log, reads only the rows of that action.
 pub(crate) async fn page(
     store: &SeaOrm,
-    state: &str,
+    state: &'static str,
     last: DeadLetterId,
     entry: Option<i64>,
     limit: u32,
@@ -86,34 +82,27 @@ pub(crate) async fn page(
         at,
     } = RetainingTable::of(store, last);
     let number = match last {
-        DeadLetterId::Outbox(id) => id.into(),
-        DeadLetterId::Consumer(number) => signed(number),
+        DeadLetterId::Outbox(id) => sql!("${id}"),
+        DeadLetterId::Consumer(number) => sql!("${number}"),
     };
-    let of_action = |column| {
-        format!(
-            "COALESCE((SELECT j.{column} FROM {} AS j WHERE j.id = h.entry), '') AS action_{column}",
-            tables.audit_log
+    let of_action = |column: &'static str| {
+        sql!(
+            "COALESCE((SELECT j.{column} FROM {tables.audit_log} AS j WHERE j.id = h.entry), '') AS action_{column}"
         )
     };
-    let retained = Fragment {
-        sql: format!(
-            "{from} = '{state}' AND {at} > {} AND {id} <= ?{} ORDER BY {id} DESC",
-            expired_before(store),
-            entry.map_or("", |_| " AND entry = ?")
-        ),
-        values: [number].into_iter().chain(entry.map(Value::from)).collect(),
-    };
+    let of_entry = entry
+        .map(|entry| sql!(" AND entry = ${entry}"))
+        .unwrap_or_default();
+    let retained = sql!(
+        "{from} = '{state}' AND {at} > {expired_before(store)} AND {id} <= {number}{of_entry} ORDER BY {id} DESC"
+    );
     let limit = page::limit(store, READ, &retained, limit as usize).await?;
-    let sql = format!(
-        "SELECT {columns}, {}, {}, {}, {} AS kept_at FROM {} LIMIT {limit}",
-        of_action("operator"),
-        of_action("reason"),
-        of_action("action"),
-        store.micros(at),
-        retained.sql
+    let [operator, reason, action] = ["operator", "reason", "action"].map(of_action);
+    let sql = sql!(
+        "SELECT {columns}, {operator}, {reason}, {action}, {store.micros(at)} AS kept_at FROM {retained} LIMIT {limit}"
     );
     store
-        .fetch(READ, store.sql(&sql, retained.values), |row| {
+        .fetch(READ, store.statement(sql), |row| {
             let stored = match last {
                 DeadLetterId::Outbox(_) => LoadedMessage::Event(rows::held(row)?),
                 DeadLetterId::Consumer(_) => read::letter(store, row)

@@ -4,7 +4,12 @@ use std::time::SystemTime;
 
 use outbox_core::{error::StoreError, store::RuntimeStore};
 
-use crate::{SeaOrm, db::clock::time_micros, state::handled_counts::BUCKET};
+use crate::{
+    SeaOrm,
+    db::{clock::time_micros, dialect::sql},
+    inbox::outcome::InboxOutcome,
+    state::handled_counts::BUCKET,
+};
 
 const HANDLED: &str = "look for handled messages";
 
@@ -13,19 +18,17 @@ const HANDLED: &str = "look for handled messages";
 pub(crate) async fn by_minute(store: &SeaOrm) -> Result<Vec<Throughput>, StoreError> {
     let now = time_micros(store.current_time().await?);
     let since = store.inner.handled.lock().incomplete_since(now);
+    let processed_at = store.micros_or_zero("processed_at");
     // The rows are counted per interval of `BUCKET` microseconds. Each time is rounded down by subtracting the
     // remainder. Dividing and multiplying would not round on MySQL, whose division gives a decimal number.
-    let sql = format!(
+    let sql = sql!(
         "SELECT consumer, micros - micros % {BUCKET} AS bucket, COUNT(*) AS count FROM (\
-           SELECT consumer, discarded, {} AS micros FROM {} WHERE processed_at BETWEEN {time} AND {time} \
-           ORDER BY processed_at DESC LIMIT {}\
-         ) AS latest WHERE discarded = 0 GROUP BY 1, 2",
-        store.dialect().micros("processed_at"),
-        store.tables().inbox,
-        Throughput::LIMIT,
-        time = store.time_parameter(),
+           SELECT consumer, discarded, {processed_at} AS micros FROM {store.tables().inbox} \
+           WHERE processed_at BETWEEN {store.time_at(since)} AND {store.time_at(now)} \
+           ORDER BY processed_at DESC LIMIT {Throughput::LIMIT}\
+         ) AS latest WHERE discarded = {InboxOutcome::Handled} GROUP BY 1, 2"
     );
-    let statement = store.sql(&sql, vec![since.into(), now.into()]);
+    let statement = store.statement(sql);
     let counts = store
         .fetch(HANDLED, statement, |row| {
             let key = (row.get("consumer")?, row.get("bucket")?);
@@ -76,15 +79,16 @@ pub(crate) async fn latest_rows(
     consumer: &str,
     limit: u64,
 ) -> Result<LatestRows, StoreError> {
-    let sql = format!(
+    let processed_at = store.micros_or_zero("processed_at");
+    let sql = sql!(
         "SELECT COUNT(*) AS count, MIN(micros) AS oldest, \
-         MAX(CASE WHEN consumer = ? AND discarded = 0 THEN micros END) AS last_handled FROM (\
-           SELECT consumer, discarded, {} AS micros FROM {} ORDER BY processed_at DESC LIMIT {limit}\
-         ) AS latest",
-        store.dialect().micros("processed_at"),
-        store.tables().inbox,
+         MAX(CASE WHEN consumer = ${store.service.qualify(consumer)} \
+         AND discarded = {InboxOutcome::Handled} THEN micros END) AS last_handled FROM (\
+           SELECT consumer, discarded, {processed_at} AS micros FROM {store.tables().inbox} \
+           ORDER BY processed_at DESC LIMIT {limit}\
+         ) AS latest"
     );
-    let statement = store.sql(&sql, vec![store.service.qualify(consumer).into()]);
+    let statement = store.statement(sql);
     let rows = store.fetch_one(HANDLED, statement, |row| {
         Ok(LatestRows {
             count: row.get("count")?,

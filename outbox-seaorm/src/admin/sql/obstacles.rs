@@ -12,6 +12,7 @@ use crate::{
     SeaOrm,
     db::{
         clock::to_duration,
+        dialect::sql,
         error::{DatabaseError, cause},
     },
 };
@@ -24,7 +25,7 @@ pub(crate) async fn find(store: &SeaOrm) -> Result<DatabaseObstacles, StoreError
     let Some(sql) = store.dialect().obstacles_query(store.tables()) else {
         return Ok(DatabaseObstacles::default());
     };
-    let found = store.fetch_one(FIND_LOCKS, store.sql(&sql, vec![]), |row| {
+    let found = store.fetch_one(FIND_LOCKS, store.statement(sql), |row| {
         let wait = match row.get::<Option<i64>>("waited")? {
             Some(waited) => Some(SessionWait {
                 description: row.get("description")?,
@@ -57,7 +58,7 @@ pub(crate) async fn describe_contention(store: &SeaOrm) -> Result<Option<String>
     let Some(sql) = store.dialect().contention_query() else {
         return Ok(None);
     };
-    let found = store.fetch_one(FIND_LOCKS, store.sql(sql, vec![]), |row| {
+    let found = store.fetch_one(FIND_LOCKS, store.statement(sql!("{sql}")), |row| {
         let waiting: u64 = row.get("waiting")?;
         let table: Option<String> = row.get("name")?;
         let place = table.map(|table| format!(", such as in `{table}`"));
@@ -78,15 +79,15 @@ pub(crate) async fn explain_silence(
     process: Uuid,
 ) -> Result<Option<String>, StoreError> {
     for sql in store.dialect().silence_queries(store.tables()) {
-        let reason = store.fetch_one(FIND_LOCKS, store.sql(&sql, vec![]), |row| row.get("reason"));
+        let reason = store.fetch_one(FIND_LOCKS, store.statement(sql), |row| row.get("reason"));
         if let Some(reason) = reason.await? {
             return Ok(Some(reason));
         }
     }
-    let sql = store.dialect().write_probe(&store.tables().process);
-    let written = store
-        .execute("write", store.sql(&sql, vec![process.into()]))
-        .await;
+    let sql = store
+        .dialect()
+        .write_probe(&store.tables().process, process);
+    let written = store.execute("write", store.statement(sql)).await;
     let failure = written.as_ref().err().and_then(cause);
     // These codes mean that the write is not permitted. The operator's database user can be read-only, so such a
     // refusal says nothing about the service's database user, and is not reported.

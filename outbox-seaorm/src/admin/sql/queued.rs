@@ -180,7 +180,7 @@ impl ConsumerQueue {
         limit: usize,
         prefilter: &Fragment,
     ) -> Result<Vec<QueueMessageRow>, StoreError> {
-        let columns = message::without_payload(&message::columns(store));
+        let columns = message::without_payload(message::columns(store));
         let select = sql!(
             "SELECT w.*, (SELECT state FROM {store.tables().queue_claim} AS c WHERE c.queue = ${self.row.name} AND c.seq = w.seq) AS claim \
              FROM (SELECT seq, {columns} FROM {messages} ORDER BY seq LIMIT {limit}) AS w \
@@ -207,7 +207,7 @@ impl ConsumerQueue {
         let consumer = &self.consumer;
         let mut gaps = Vec::new();
         let rows = self.messages_from(store, self.row.low_seq);
-        if has_more_rows(store, rows.sql, rows.values, limit).await? {
+        if has_more_rows(store, rows, limit).await? {
             gaps.push(format!(
                 "only the oldest {limit} messages in the queue of consumer `{consumer}` were searched"
             ));

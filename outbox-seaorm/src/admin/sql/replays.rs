@@ -7,7 +7,7 @@ use std::{
 };
 
 use outbox_core::{broker::DeadLetterId, error::StoreError, serde_time};
-use sea_orm::{DbErr, Statement, Value};
+use sea_orm::{DbErr, Statement};
 use serde::Serialize;
 
 use crate::{
@@ -20,8 +20,9 @@ use crate::{
     audit::{entry::AuditedMessage, log},
     db::{
         clock::Clock,
-        dialect::{binds, padded, sql},
-        rows::{SqlRow, signed},
+        dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
+        rows::SqlRow,
         system_transaction::SystemTransaction,
         tables::Table,
     },
@@ -143,43 +144,32 @@ pub(crate) async fn start(
     planned: usize,
     per_second: u32,
 ) -> Result<(), StoreError> {
-    let sql = format!(
-        "UPDATE {} SET planned = ?, per_second = ?, scheduled = 0, release_at = {} WHERE id = ?",
-        store.tables().audit_log,
-        store.dialect().now(&Clock::Database)
+    let sql = sql!(
+        "UPDATE {store.tables().audit_log} SET planned = ${planned as u64}, per_second = ${per_second}, scheduled = 0, \
+         release_at = {store.dialect().now(&Clock::Database)} WHERE id = ${entry}"
     );
-    let values = vec![
-        signed(planned as u64),
-        signed(per_second.into()),
-        entry.into(),
-    ];
-    store
-        .execute(WRITE, store.sql(&sql, values))
-        .await
-        .map(drop)
+    store.execute(WRITE, store.statement(sql)).await.map(drop)
 }
 
 /// Returns the statement that adds `scheduled` to the replay's count of letters that have got a due time. The statement
 /// changes no row if the replay was stopped.
 pub(crate) fn count_scheduled(store: &SeaOrm, entry: i64, scheduled: usize) -> Statement {
-    let sql = format!(
-        "UPDATE {} SET scheduled = scheduled + ? WHERE id = ? AND state = 'started'",
-        store.tables().audit_log
+    let sql = sql!(
+        "UPDATE {store.tables().audit_log} SET scheduled = scheduled + ${scheduled as u64} \
+         WHERE id = ${entry} AND state = 'started'"
     );
-    store.sql(&sql, vec![signed(scheduled as u64), entry.into()])
+    store.statement(sql)
 }
 
 /// Returns the condition for the consumers' dead letters that wait for their release in the replay `entry`.
-fn waiting_letters(entry: &str) -> String {
-    format!("paced_by = {entry}")
+fn waiting_letters(entry: &Fragment) -> Fragment {
+    sql!("paced_by = {entry}")
 }
 
 /// Returns the condition for the held events that wait for their release in the replay `entry`.
-fn waiting_events(store: &SeaOrm, entry: &str) -> String {
-    format!(
-        "{} AND reason = 'retrying' AND due_at > {} AND entry = {entry}",
-        held::own(store),
-        store.statement_time()
+fn waiting_events(store: &SeaOrm, entry: &Fragment) -> Fragment {
+    sql!(
+        "{held::own(store)} AND reason = 'retrying' AND due_at > {store.statement_time()} AND entry = {entry}"
     )
 }
 
@@ -187,26 +177,23 @@ fn waiting_events(store: &SeaOrm, entry: &str) -> String {
 pub(crate) async fn list(store: &SeaOrm, id: Option<i64>) -> Result<Vec<Replay>, StoreError> {
     let tables = store.tables();
     let dialect = store.dialect();
-    let letters = waiting_letters("j.id");
-    let events = waiting_events(store, "j.id");
-    let is_recent = format!(
-        " AND j.id > (SELECT MAX(id) FROM {}) - {SEARCHED}",
-        tables.audit_log
+    let letters = waiting_letters(&sql!("j.id"));
+    let events = waiting_events(store, &sql!("j.id"));
+    let is_own = store.service.owns("j.service");
+    let is_wanted = match id {
+        Some(id) => sql!("j.id = ${id}"),
+        None => sql!("j.id > (SELECT MAX(id) FROM {tables.audit_log}) - {SEARCHED}"),
+    };
+    let columns = log::entry_columns(store, "j.at");
+    let now = store.micros_or_zero(dialect.now(&Clock::Database));
+    let release_at = store.micros("release_at");
+    let sql = sql!(
+        "SELECT {columns}, per_second, planned, scheduled, {now} - {release_at} AS idle, \
+         (SELECT COUNT(*) FROM {tables.dead_letter} WHERE {letters}) + (SELECT COUNT(*) FROM {tables.held} \
+         WHERE {events}) AS waiting \
+         FROM {tables.audit_log} AS j WHERE planned IS NOT NULL AND {is_own} AND {is_wanted} ORDER BY j.id DESC LIMIT {LISTED}"
     );
-    let sql = format!(
-        "SELECT {}, per_second, planned, scheduled, {} - {} AS idle, \
-         (SELECT COUNT(*) FROM {} WHERE {letters}) + (SELECT COUNT(*) FROM {} WHERE {events}) AS waiting \
-         FROM {} AS j WHERE planned IS NOT NULL AND {}{} ORDER BY j.id DESC LIMIT {LISTED}",
-        log::entry_columns(store, "j.at"),
-        dialect.micros(&dialect.now(&Clock::Database)),
-        store.micros("release_at"),
-        tables.dead_letter,
-        tables.held,
-        tables.audit_log,
-        store.service.owns("j.service"),
-        id.map_or(is_recent.as_str(), |_| " AND j.id = ?")
-    );
-    let statement = store.sql(&sql, Vec::from_iter(id.map(Value::from)));
+    let statement = store.statement(sql);
     let mut replays = store.fetch(READ, statement, read_replay).await?;
     add_results(store, &mut replays).await?;
     Ok(replays)
@@ -345,7 +332,7 @@ struct Withdrawal<'a> {
     table: &'a Table,
     /// The column that has the row's id.
     id: &'static str,
-    condition: String,
+    condition: Fragment,
     /// The assignments that make a row a dead letter again.
     changes: &'static str,
     /// The start of a row's id in the audit log, such as `consumer` in `consumer:42`.
@@ -358,14 +345,14 @@ pub(crate) async fn withdraw(store: &SeaOrm, entry: i64) -> Result<(), StoreErro
     let letters = Withdrawal {
         table: &tables.dead_letter,
         id: "number",
-        condition: waiting_letters("?"),
+        condition: waiting_letters(&sql!("${entry}")),
         changes: schedule::WITHDRAW,
         prefix: "consumer",
     };
     let events = Withdrawal {
         table: &tables.held,
         id: "id",
-        condition: waiting_events(store, "?"),
+        condition: waiting_events(store, &sql!("${entry}")),
         changes: "reason = 'dead'",
         prefix: "outbox",
     };
@@ -388,37 +375,31 @@ async fn withdraw_rows(
         prefix,
     } = withdrawal;
     let tables = store.tables();
-    let select = format!(
-        "SELECT {id} FROM {table} WHERE {condition} LIMIT 512{}",
-        store.dialect().for_update()
+    let select = sql!(
+        "SELECT {id} FROM {table} WHERE {condition} LIMIT {MAX_IDS}{store.dialect().for_update()}"
     );
     loop {
         let tx = SystemTransaction::begin(store, WRITE).await?;
         let ids: Vec<i64> = tx
-            .fetch(store.sql(&select, vec![entry.into()]), |row| row.get(id))
+            .fetch(store.statement(select.clone()), |row| row.get(id))
             .await?;
         if ids.is_empty() {
             tx.rollback().await;
             return Ok(());
         }
-        let list = binds(padded(&ids).count());
-        let references = padded(&ids)
-            .map(|id| format!("{prefix}:{id}").into())
-            .chain([entry.into()])
-            .collect();
-        let rows = format!("UPDATE {table} SET {changes} WHERE {id} IN ({list})");
-        let messages = format!(
-            "UPDATE {} SET state = 'skipped' WHERE reference IN ({list}) AND entry = ?",
-            tables.audit_message
+        let list = Fragment::list(padded(&ids));
+        let references = Fragment::list(padded(&ids).map(|id| format!("{prefix}:{id}")));
+        let rows = sql!("UPDATE {table} SET {changes} WHERE {id} IN ({list})");
+        let messages = sql!(
+            "UPDATE {tables.audit_message} SET state = 'skipped' WHERE reference IN ({references}) AND entry = ${entry}"
         );
-        let count = format!(
-            "UPDATE {} SET scheduled = scheduled - ? WHERE id = ?",
-            tables.audit_log
+        let count = sql!(
+            "UPDATE {tables.audit_log} SET scheduled = scheduled - ${ids.len() as u64} WHERE id = ${entry}"
         );
         let statements = vec![
-            store.sql(&rows, padded(&ids).map(|id| (*id).into()).collect()),
-            store.sql(&messages, references),
-            store.sql(&count, vec![signed(ids.len() as u64), entry.into()]),
+            store.statement(rows),
+            store.statement(messages),
+            store.statement(count),
         ];
         tx.execute_all(statements).await?;
         tx.commit().await?;
@@ -440,18 +421,13 @@ pub(crate) async fn messages(
     after: u64,
     limit: u32,
 ) -> Result<Vec<ReplayRow>, StoreError> {
-    let sql = format!(
-        "SELECT {}, a.last_error FROM {} LEFT JOIN {} AS a ON a.message_id = m.attempt_id \
+    let sql = sql!(
+        "SELECT {log::MESSAGE_COLUMNS}, a.last_error FROM {store.own_audited_messages()} \
+         LEFT JOIN {store.tables().attempt} AS a ON a.message_id = m.attempt_id \
          AND a.consumer = m.consumer AND a.attempts > 0 \
-         WHERE m.entry = ? AND m.ordinal > ? AND m.state = 'changed' ORDER BY m.ordinal LIMIT ?",
-        log::MESSAGE_COLUMNS,
-        store.own_audited_messages(),
-        store.tables().attempt
+         WHERE m.entry = ${entry} AND m.ordinal > ${after} AND m.state = 'changed' ORDER BY m.ordinal LIMIT ${limit}"
     );
-    let statement = store.sql(
-        &sql,
-        vec![entry.into(), signed(after), signed(limit.into())],
-    );
+    let statement = store.statement(sql);
     store
         .fetch(READ, statement, |row| {
             Ok(ReplayRow {
@@ -472,12 +448,11 @@ pub(crate) enum LetterState {
 }
 
 pub(crate) async fn letter_state(store: &SeaOrm, number: u64) -> Result<LetterState, StoreError> {
-    let sql = format!(
-        "SELECT state, error FROM {} WHERE number = ? AND state <> 'deleted'",
-        store.tables().dead_letter
+    let sql = sql!(
+        "SELECT state, error FROM {store.tables().dead_letter} WHERE number = ${number} AND state <> 'deleted'"
     );
     let state = store
-        .fetch_one(READ, store.sql(&sql, vec![signed(number)]), |row| {
+        .fetch_one(READ, store.statement(sql), |row| {
             let is_replaying = row.get::<String>("state")? == "replaying";
             let error = row.get("error")?;
             Ok(if is_replaying {

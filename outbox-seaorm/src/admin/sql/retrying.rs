@@ -6,7 +6,6 @@ use std::{
 };
 
 use outbox_core::{error::StoreError, store::OperatorRequest};
-use sea_orm::Value;
 use uuid::Uuid;
 
 use crate::{SeaOrm, db::dialect::sql, queue::blocked::ListScope};
@@ -110,22 +109,17 @@ pub(crate) async fn request(
     request: OperatorRequest,
 ) -> Result<RequestOutcome, StoreError> {
     let table = &store.tables().attempt;
-    let condition = "message_id = ? AND consumer = ?";
+    let condition = sql!("message_id = ${id} AND consumer = ${store.service.qualify(consumer)}");
     let request = match request {
         OperatorRequest::Retry => "retry",
         OperatorRequest::DeadLetter => "dead-letter",
     };
-    let values: Vec<Value> = vec![id.into(), store.service.qualify(consumer).into()];
-    let select = store.sql(
-        &format!("SELECT receipt FROM {table} WHERE {condition}"),
-        values.clone(),
+    let select = store.statement(sql!("SELECT receipt FROM {table} WHERE {condition}"));
+    let sql = sql!(
+        "UPDATE {table} SET request = '{request}', next_attempt_at = CASE WHEN next_attempt_at IS NOT NULL THEN {store.now()} \
+         END WHERE {condition}"
     );
-    let sql = format!(
-        "UPDATE {table} SET request = '{request}', next_attempt_at = CASE WHEN next_attempt_at IS NOT NULL THEN {} \
-         END WHERE {condition}",
-        store.now()
-    );
-    let updated = store.execute(REQUEST, store.sql(&sql, values)).await?;
+    let updated = store.execute(REQUEST, store.statement(sql)).await?;
     if updated.rows_affected() == 0 {
         return Ok(RequestOutcome::NotFound);
     }
@@ -175,24 +169,18 @@ pub(crate) async fn queued_headers(
     use crate::queue::{delivery::settle::parse_receipt, message};
 
     let tables = store.tables();
-    let sql = format!(
-        "SELECT receipt FROM {} WHERE message_id = ? AND consumer = ?",
-        tables.attempt
+    let sql = sql!(
+        "SELECT receipt FROM {tables.attempt} WHERE message_id = ${id} AND consumer = ${store.service.qualify(consumer)}"
     );
-    let statement = store.sql(
-        &sql,
-        vec![id.into(), store.service.qualify(consumer).into()],
-    );
+    let statement = store.statement(sql);
     let receipt = store.fetch_one(LIST, statement, |row| row.get::<Option<String>>("receipt"));
     let receipt = receipt.await?.flatten().unwrap_or_default();
     let Some((queue, seq)) = parse_receipt(&receipt) else {
         return Ok(None);
     };
-    let sql = format!(
-        "SELECT headers FROM {} WHERE queue = ? AND seq = ?",
-        tables.queue_message
-    );
-    let statement = store.sql(&sql, vec![queue.into(), seq.into()]);
+    let sql =
+        sql!("SELECT headers FROM {tables.queue_message} WHERE queue = ${queue} AND seq = ${seq}");
+    let statement = store.statement(sql);
     let lines = store.fetch_one(LIST, statement, |row| row.get::<String>("headers"));
     Ok(lines.await?.as_deref().map(message::headers))
 }

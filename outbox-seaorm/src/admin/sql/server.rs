@@ -9,7 +9,7 @@ use outbox_core::{
 
 use crate::{
     SeaOrm,
-    db::{clock::time_micros, error::is_denied},
+    db::{clock::time_micros, dialect::sql, error::is_denied},
 };
 
 const SERVER: &str = "read the database's settings";
@@ -19,7 +19,7 @@ const SERVER: &str = "read the database's settings";
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn server(store: &SeaOrm) -> Result<ServerInfo, StoreError> {
-    let version = store.sql(store.dialect().version_query(), vec![]);
+    let version = store.statement(sql!("{store.dialect().version_query()}"));
     let version = store
         .fetch_one(SERVER, version, |row| row.get("value"))
         .await?;
@@ -33,7 +33,7 @@ async fn durability_warnings(store: &SeaOrm) -> Result<Vec<String>, StoreError> 
     let mut warnings = Vec::new();
     for check in store.dialect().durability_checks() {
         let value = store
-            .fetch_one(SERVER, store.sql(check.query, vec![]), |row| {
+            .fetch_one(SERVER, store.statement(sql!("{check.query}")), |row| {
                 row.get::<String>("value")
                     .or_else(|_| Ok(row.get::<i64>("value")?.to_string()))
             })
@@ -47,10 +47,10 @@ async fn durability_warnings(store: &SeaOrm) -> Result<Vec<String>, StoreError> 
 
 /// Returns a warning if this host's clock differs from the database's clock.
 async fn clock_warning(store: &SeaOrm) -> Result<Option<String>, StoreError> {
-    let query = format!("SELECT {} AS value", store.dialect().micros(&store.now()));
+    let query = sql!("SELECT {store.now_micros()} AS value");
     let asked = time_micros(SystemTime::now());
     let found = store
-        .fetch_one(SERVER, store.sql(&query, vec![]), |row| {
+        .fetch_one(SERVER, store.statement(query), |row| {
             row.get::<i64>("value")
         })
         .await?;
@@ -92,11 +92,11 @@ pub(crate) async fn missing_permissions(store: &SeaOrm) -> Result<Vec<String>, S
                 continue;
             }
             let statement = match right {
-                "INSERT" => format!("INSERT INTO {table} ({column}) VALUES (NULL)"),
-                "UPDATE" => format!("UPDATE {table} SET {column} = {column}"),
-                _ => format!("DELETE FROM {table}"),
+                "INSERT" => sql!("INSERT INTO {table} ({column}) VALUES (NULL)"),
+                "UPDATE" => sql!("UPDATE {table} SET {column} = {column}"),
+                _ => sql!("DELETE FROM {table}"),
             };
-            let statement = store.sql(&format!("EXPLAIN {statement}"), vec![]);
+            let statement = store.statement(sql!("EXPLAIN {statement}"));
             match store.query(SERVER, statement).await {
                 Ok(_) => {}
                 Err(error) if is_denied(&error) => refused.push(format!("`{}`", table.name)),

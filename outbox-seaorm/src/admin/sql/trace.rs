@@ -8,7 +8,7 @@ use outbox_core::{
     error::StoreError,
     store::{HeldReason, HeldRow},
 };
-use sea_orm::{DbErr, Value};
+use sea_orm::DbErr;
 use uuid::Uuid;
 
 use super::extent::has_more_rows;
@@ -17,12 +17,12 @@ use crate::{
     admin::AuditEntry,
     audit::log,
     db::{
-        dialect::{Fragment, binds},
+        dialect::{Fragment, sql},
         rows::SqlRow,
         tables::Tables,
     },
     dead_letter::read,
-    inbox::{discard::CANCELLED, replaced::REPLACED},
+    inbox::outcome::InboxOutcome,
     outbox::held,
     queue::{message, prefilter},
 };
@@ -33,43 +33,33 @@ const SEARCHED: usize = 100_000;
 /// The most events that a search returns.
 const MAX_FOUND: usize = 10_000;
 
-/// A `UNION` of one `SELECT` per table.
-struct UnionQuery {
-    sql: String,
-    /// The number of tables. The caller binds the parameters of its condition once per table.
-    tables: usize,
-}
-
 /// Returns the query for the events that meet `condition`, in the held table and in each outbox. `held` is a `WHERE` or
 /// `ORDER BY` clause that chooses which rows of `outbox_held` are searched.
 ///
 /// No table has an index on message ids, so the query limits the rows that it searches. One statement reads all tables,
 /// because separate statements could miss a row that moves between two tables.
-fn waiting_events(store: &SeaOrm, condition: &str, held: &str) -> UnionQuery {
+fn waiting_events(store: &SeaOrm, condition: &Fragment, held: &Fragment) -> Fragment {
     const COLUMNS: &str =
         "message_id, event_type, subject, ordering_key, headers, occurred_at, service";
-    let select = |own: &str, rows: String| {
-        format!(
-            "SELECT {own}, message_id, event_type, subject, ordering_key, headers, {} AS since \
+    let select = |own: &'static str, rows: Fragment| {
+        let since = store.micros("occurred_at");
+        let is_visible = store.service.sees("service");
+        sql!(
+            "SELECT {own}, message_id, event_type, subject, ordering_key, headers, {since} AS since \
              FROM (SELECT {rows} LIMIT {SEARCHED}) AS w \
-             WHERE {condition} AND {}",
-            store.micros("occurred_at"),
-            store.service.sees("service")
+             WHERE {condition} AND {is_visible}"
         )
     };
     let mut parts = vec![select(
         "id, reason",
-        format!("id, reason, {COLUMNS} FROM {} {held}", store.tables().held),
+        sql!("id, reason, {COLUMNS} FROM {store.tables().held} {held}"),
     )];
     let outboxes = store.tables().outboxes();
-    parts
-        .extend(outboxes.map(|(_, table)| {
-            select("NULL, NULL", format!("{COLUMNS} FROM {table} ORDER BY seq"))
-        }));
-    UnionQuery {
-        sql: parts.join(" UNION ALL "),
-        tables: parts.len(),
-    }
+    parts.extend(
+        outboxes
+            .map(|(_, table)| select("NULL, NULL", sql!("{COLUMNS} FROM {table} ORDER BY seq"))),
+    );
+    Fragment::join(parts, " UNION ALL ")
 }
 
 fn read_waiting(row: SqlRow<'_>) -> Result<WaitingMessage, DbErr> {
@@ -91,8 +81,12 @@ fn read_waiting(row: SqlRow<'_>) -> Result<WaitingMessage, DbErr> {
 /// Reads the rows of the message `id` in the outboxes, the queues, the audit log and the inbox.
 pub(crate) async fn trace(store: &SeaOrm, id: Uuid) -> Result<MessageTrace, StoreError> {
     let mut found = MessageTrace::default();
-    let UnionQuery { sql, tables } = waiting_events(store, "message_id = ?", "ORDER BY id DESC");
-    let statement = store.sql(&sql, vec![id.into(); tables]);
+    let sql = waiting_events(
+        store,
+        &sql!("message_id = ${id}"),
+        &sql!("ORDER BY id DESC"),
+    );
+    let statement = store.statement(sql);
     let places = store.fetch(TRACE, statement, |row| {
         Ok((row.get("id")?, read_waiting(row)?))
     });
@@ -116,16 +110,16 @@ async fn consumer_waits(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerWait>, S
         queue_message,
         ..
     } = store.tables();
+    let stored_at = store.micros("stored_at");
+    let is_own = store.service.owns("q.service");
     // The queues have no index on message ids. Usually few messages wait, and the limit bounds the search.
-    let sql = format!(
-        "SELECT consumer, {} AS since FROM (\
+    let sql = sql!(
+        "SELECT consumer, {stored_at} AS since FROM (\
            SELECT q.consumer, m.stored_at, m.message_id FROM {queue} AS q JOIN {queue_message} AS m ON m.queue = q.name \
-           WHERE {} LIMIT {SEARCHED}\
-         ) AS w WHERE message_id = ?",
-        store.micros("stored_at"),
-        store.service.owns("q.service")
+           WHERE {is_own} LIMIT {SEARCHED}\
+         ) AS w WHERE message_id = ${id}"
     );
-    let queued = store.fetch(TRACE, store.sql(&sql, vec![id.into()]), |row| {
+    let queued = store.fetch(TRACE, store.statement(sql), |row| {
         Ok(ConsumerWait {
             consumer: row.get("consumer")?,
             since: row.get("since")?,
@@ -145,27 +139,28 @@ pub(crate) async fn operator_actions(
     store: &SeaOrm,
     id: Uuid,
 ) -> Result<Vec<AuditEntry>, StoreError> {
-    let sql = format!(
-        "SELECT {} FROM {} WHERE m.message_id = ? AND m.state = 'changed' ORDER BY j.id",
-        log::entry_columns(store, "m.at"),
-        store.own_audited_messages()
+    let columns = log::entry_columns(store, "m.at");
+    let sql = sql!(
+        "SELECT {columns} FROM {store.own_audited_messages()} WHERE m.message_id = ${id} AND m.state = 'changed' ORDER BY j.id"
     );
-    store
-        .fetch(TRACE, store.sql(&sql, vec![id.into()]), log::entry)
-        .await
+    store.fetch(TRACE, store.statement(sql), log::entry).await
 }
 
 /// Finds the consumers of this service that have handled or replaced the message `id`.
 async fn consumer_results(store: &SeaOrm, id: Uuid) -> Result<Vec<ConsumerTrace>, StoreError> {
     let inbox = &store.tables().inbox;
 
-    let sql = format!(
-        "SELECT consumer, {} AS handled_at, CASE WHEN discarded = {REPLACED} THEN 1 ELSE 0 END AS is_replaced, \
-         CASE WHEN discarded = {CANCELLED} THEN 1 ELSE 0 END AS is_cancelled, failed_attempts, last_failure FROM {inbox} \
-         WHERE message_id = ? AND (discarded = 0 AND unfinished = 0 OR discarded IN ({REPLACED}, {CANCELLED})) ORDER BY consumer",
-        store.micros("processed_at")
+    let processed_at = store.micros("processed_at");
+    let sql = sql!(
+        "SELECT consumer, {processed_at} AS handled_at, \
+         CASE WHEN discarded = {InboxOutcome::Replaced} THEN 1 ELSE 0 END AS is_replaced, \
+         CASE WHEN discarded = {InboxOutcome::Cancelled} THEN 1 ELSE 0 END AS is_cancelled, failed_attempts, last_failure \
+         FROM {inbox} \
+         WHERE message_id = ${id} AND (discarded = {InboxOutcome::Handled} \
+         AND unfinished = 0 OR discarded IN ({InboxOutcome::Replaced}, {InboxOutcome::Cancelled})) \
+         ORDER BY consumer"
     );
-    let handled = store.fetch(TRACE, store.sql(&sql, vec![id.into()]), |row| {
+    let handled = store.fetch(TRACE, store.statement(sql), |row| {
         let consumer: String = row.get("consumer")?;
         let handled_at = row.get("handled_at")?;
         let is_replaced = row.get("is_replaced")?;
@@ -190,31 +185,27 @@ pub(crate) async fn unpublished(
     wanted: &MessageQuery,
 ) -> Result<SearchResult<WaitingMessage>, StoreError> {
     let prefilter = match wanted {
-        MessageQuery::Key(key) => Fragment {
-            sql: format!("ordering_key = {}", store.dialect().ordering_key("?")),
-            values: vec![key.into()],
-        },
+        MessageQuery::Key(key) => {
+            let key = store.dialect().ordering_key(&sql!("${key}"));
+            sql!("ordering_key = {key}")
+        }
         _ => prefilter::of(wanted),
     };
     let targets = store.tables().outboxes();
-    let mut values: Vec<Value> = targets.map(|(target, _)| target.into()).collect();
-    let mut held = format!(
-        "WHERE target IN ({}) AND blocks_key IN (0, 1) AND reason <> 'superseded'",
-        binds(values.len())
-    );
+    let targets = Fragment::list(targets.map(|(target, _)| target));
+    let mut held =
+        sql!("WHERE target IN ({targets}) AND blocks_key IN (0, 1) AND reason <> 'superseded'");
     let mut result = SearchResult::default();
     result.gaps = outbox_gaps(store).await?;
     // `outbox_held` has an index on keys, so its rows are filtered by the key before the limit applies.
     if let MessageQuery::Key(_) = wanted {
-        held = format!("{held} AND {}", prefilter.sql);
-        values.extend_from_slice(&prefilter.values);
+        held = sql!("{held} AND {prefilter}");
     } else {
-        held += " ORDER BY id DESC";
+        held = sql!("{held} ORDER BY id DESC");
         result.gaps.extend(held_gap(store).await?);
     }
-    let UnionQuery { sql, tables } = waiting_events(store, &prefilter.sql, &held);
-    values.extend(vec![prefilter.values; tables].concat());
-    let statement = store.sql(&format!("{sql} LIMIT {MAX_FOUND}"), values);
+    let events = waiting_events(store, &prefilter, &held);
+    let statement = store.statement(sql!("{events} LIMIT {MAX_FOUND}"));
     result.messages = store.fetch(TRACE, statement, read_waiting).await?;
     if result.messages.len() == MAX_FOUND {
         let gap = format!("the search of the outbox has stopped after {MAX_FOUND} matches");
@@ -227,7 +218,7 @@ pub(crate) async fn unpublished(
 pub(crate) async fn gaps(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     let mut gaps = outbox_gaps(store).await?;
     gaps.extend(held_gap(store).await?);
-    if has_more_rows(store, &store.tables().queue_message, vec![], SEARCHED).await? {
+    if has_more_rows(store, &store.tables().queue_message, SEARCHED).await? {
         gaps.push(format!(
             "at most {SEARCHED} messages of the queues were searched"
         ));
@@ -238,7 +229,7 @@ pub(crate) async fn gaps(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
 async fn outbox_gaps(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
     let mut gaps = Vec::new();
     for (target, table) in store.tables().outboxes() {
-        if has_more_rows(store, table, vec![], SEARCHED).await? {
+        if has_more_rows(store, table, SEARCHED).await? {
             gaps.push(format!(
                 "only the oldest {SEARCHED} events in the outbox of target `{target}` were searched"
             ));
@@ -248,7 +239,7 @@ async fn outbox_gaps(store: &SeaOrm) -> Result<Vec<String>, StoreError> {
 }
 
 async fn held_gap(store: &SeaOrm) -> Result<Option<String>, StoreError> {
-    let has_more = has_more_rows(store, &store.tables().held, vec![], SEARCHED).await?;
+    let has_more = has_more_rows(store, &store.tables().held, SEARCHED).await?;
     Ok(has_more.then(|| format!("only the latest {SEARCHED} held events were searched")))
 }
 

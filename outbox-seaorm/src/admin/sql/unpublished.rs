@@ -30,10 +30,10 @@ pub(crate) async fn page(
 ) -> Result<Vec<OutboxRow>, StoreError> {
     let is_wanted = match publishers {
         Publishers::OwnService => store.service.sees("service"),
-        Publishers::All => "1 = 1".to_owned(),
+        Publishers::All => sql!("1 = 1"),
     };
     let page = sql!("seq > ${after} AND {is_wanted} ORDER BY seq LIMIT {PAGE}");
-    select(store, target, &without_payload(MESSAGE), &page).await
+    select(store, target, &without_payload(sql!("{MESSAGE}")), &page).await
 }
 
 /// Reads the service's event `id`, with its payload. The outboxes have no index on ids, so this can read all their rows.
@@ -41,7 +41,10 @@ pub(crate) async fn load(store: &SeaOrm, id: Uuid) -> Result<Option<OutboxRow>, 
     let is_visible = store.service.sees("service");
     let wanted = sql!("message_id = ${id} AND {is_visible} LIMIT 1");
     for (target, _) in store.tables().outboxes() {
-        if let Some(row) = select(store, target, MESSAGE, &wanted).await?.pop() {
+        if let Some(row) = select(store, target, &sql!("{MESSAGE}"), &wanted)
+            .await?
+            .pop()
+        {
             return Ok(Some(row));
         }
     }
@@ -51,7 +54,7 @@ pub(crate) async fn load(store: &SeaOrm, id: Uuid) -> Result<Option<OutboxRow>, 
 async fn select(
     store: &SeaOrm,
     target: &str,
-    columns: &str,
+    columns: &Fragment,
     condition: &Fragment,
 ) -> Result<Vec<OutboxRow>, StoreError> {
     let table = store.outbox(target, READ)?;

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use outbox_macros::sql;
 use sea_orm::Statement;
+use uuid::Uuid;
 
+use super::fragment::Fragment;
 use crate::db::tables::{Table, Tables};
 
 /// The health report shows a wait for a lock only after this many seconds.
@@ -26,8 +29,8 @@ pub(crate) trait DiagnosticSql {
 
     /// Returns a condition that is true if `condition` is, and otherwise fails its statement. The error contains
     /// `why` if the database allows that.
-    fn or_fail(&self, condition: &str, _why: &str) -> String {
-        format!("(SELECT 1 UNION ALL SELECT 2 FROM (SELECT 1) AS one WHERE NOT ({condition})) = 1")
+    fn or_fail(&self, condition: &Fragment, _why: &'static str) -> Fragment {
+        sql!("(SELECT 1 UNION ALL SELECT 2 FROM (SELECT 1) AS one WHERE NOT ({condition})) = 1")
     }
 
     /// Returns the checks for settings with which a crash of the server loses commits.
@@ -47,7 +50,7 @@ pub(crate) trait DiagnosticSql {
     /// waiting session nor the locked table is outbox's.
     ///
     /// The query reads only the server's own views, so that no lock on a table delays it.
-    fn obstacles_query(&self, _tables: &Tables) -> Option<String> {
+    fn obstacles_query(&self, _tables: &Tables) -> Option<Fragment> {
         None
     }
 
@@ -64,13 +67,13 @@ pub(crate) trait DiagnosticSql {
     }
 
     /// Returns the queries that can explain why another process writes no heartbeats. Each returns a `reason`, or no row.
-    fn silence_queries(&self, _tables: &Tables) -> Vec<String> {
+    fn silence_queries(&self, _tables: &Tables) -> Vec<Fragment> {
         Vec::new()
     }
 
-    /// Returns an UPDATE that changes nothing, to find out whether writes fail. Its parameter is the id of a process.
-    fn write_probe(&self, processes: &Table) -> String {
-        format!("UPDATE {processes} SET status = status WHERE id = ?")
+    /// Returns an UPDATE that changes nothing, to find out whether writes fail.
+    fn write_probe(&self, processes: &Table, process: Uuid) -> Fragment {
+        sql!("UPDATE {processes} SET status = status WHERE id = ${process}")
     }
 
     /// Returns the query for the privileges that `PUBLIC` and anonymous roles have on outbox's tables. It covers each table

@@ -4,10 +4,11 @@
 //! parameter has a cast, because some libraries let the server infer the types.
 
 use outbox_core::{SqlStatement, SqlValue};
+use outbox_macros::sql;
 use sea_orm::{DbBackend, Statement, Value};
 use uuid::Uuid;
 
-use super::{Column, Items};
+use super::{Column, Fragment, Items};
 
 /// Returns `column` with values that [`statement`] can export.
 pub(crate) fn column(backend: DbBackend, column: Column) -> Column {
@@ -60,8 +61,8 @@ pub(crate) fn statement(statement: Statement) -> SqlStatement {
 pub(crate) fn append_header(
     backend: DbBackend,
     columns: &mut [Column],
-    (name, id_column): (&str, &str),
-    query: impl FnOnce(&str, &str) -> String,
+    (name, id_column): (&'static str, &'static str),
+    query: impl FnOnce(&Fragment, &Fragment) -> Fragment,
 ) -> Option<usize> {
     let mut with_values = columns
         .iter_mut()
@@ -70,16 +71,17 @@ pub(crate) fn append_header(
     let (index, headers) = with_values.find(|(_, column)| column.name == "headers")?;
     let (line, id) = match backend {
         DbBackend::Postgres => (
-            format!("'{name}: ' || {id_column} || chr(10)"),
+            sql!("'{name}: ' || {id_column} || chr(10)"),
             "?::text::uuid",
         ),
         DbBackend::MySql => (
-            format!("CONCAT('{name}: ', HEX({id_column}), CHAR(10 USING ascii))"),
+            sql!("CONCAT('{name}: ', HEX({id_column}), CHAR(10 USING ascii))"),
             "?",
         ),
-        _ => (format!("'{name}: ' || hex({id_column}) || char(10)"), "?"),
+        _ => (sql!("'{name}: ' || hex({id_column}) || char(10)"), "?"),
     };
-    let line = format!("COALESCE(({}), '')", query(&line, id));
+    let found = query(&line, &Fragment::trusted(id.to_owned()));
+    let line = sql!("COALESCE(({found}), '')").into_text();
     headers.sql = match backend {
         DbBackend::MySql => format!("CONCAT({}, CAST({line} AS CHAR))", headers.sql),
         _ => format!("{} || {line}", headers.sql),

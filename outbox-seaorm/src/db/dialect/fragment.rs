@@ -8,36 +8,38 @@
 //! | in the text | becomes |
 //! |---|---|
 //! | `${expression}` | a parameter with that value. Use it for all data |
-//! | `{expression}` | SQL: another fragment with its values, a table, or a text or number of the program |
+//! | `{expression}` | SQL that the library has written: an [`SqlPiece`] |
 //!
 //! Each value stands where the statement uses it, so no list of values can get out of step with the text.
+//!
+//! A `String`, a borrowed `&str` or an id is no [`SqlPiece`], so a forgotten `$` does not compile. Only the dialects can
+//! make a fragment from such a text. A value that must be part of the text needs a [literal](super::literal).
 
-use std::{
-    fmt::{Display, Write},
-    sync::Arc,
-};
+use std::{fmt::Write, sync::Arc};
 
 use bytes::Bytes;
-use sea_orm::{Value, sea_query::Nullable};
+use outbox_core::{broker::DeadReason, store::HeldReason};
+use outbox_macros::sql;
+use sea_orm::{DbBackend, Statement, Value, sea_query::Nullable};
 use uuid::Uuid;
+
+use super::statement::portable;
+use crate::db::tables::Table;
 
 /// A statement or a part of one, with the values of its parameters.
 #[derive(Clone, Default)]
 pub(crate) struct Fragment {
     /// The SQL, with `?` for parameters.
-    pub(crate) sql: String,
-    pub(crate) values: Vec<Value>,
+    pub(super) sql: String,
+    pub(super) values: Vec<Value>,
 }
 
 impl Fragment {
-    /// Returns the SQL that `expression` builds around one parameter. The expression must use its argument once.
-    pub(crate) fn around(
-        value: &(impl Parameter + ?Sized),
-        expression: impl FnOnce(&str) -> String,
-    ) -> Self {
+    /// Wraps a text that a dialect has built from constants, checked names and escaped values.
+    pub(super) const fn trusted(sql: String) -> Self {
         Self {
-            sql: expression("?"),
-            values: vec![value.to_value()],
+            sql,
+            values: Vec::new(),
         }
     }
 
@@ -48,16 +50,34 @@ impl Fragment {
         Self { sql, values }
     }
 
-    pub(crate) fn join(parts: impl IntoIterator<Item = Self>, separator: &str) -> Self {
+    pub(crate) fn join(
+        parts: impl IntoIterator<Item = impl SqlPiece>,
+        separator: &'static str,
+    ) -> Self {
         let mut joined = Self::default();
         for (index, part) in parts.into_iter().enumerate() {
             if index > 0 {
                 joined.sql.push_str(separator);
             }
-            joined.sql.push_str(&part.sql);
-            joined.values.extend(part.values);
+            joined.push(&part);
         }
         joined
+    }
+
+    pub(in crate::db) fn into_statement(self, backend: DbBackend) -> Statement {
+        portable(backend, &self.sql, self.values)
+    }
+
+    /// Returns the text of SQL without parameters, for a script or for several statements in one round trip.
+    pub(crate) fn into_text(self) -> String {
+        debug_assert!(self.values.is_empty(), "a text cannot carry values");
+        self.sql
+    }
+
+    /// Replaces each `old` in the text with `new`. Neither has a parameter.
+    pub(crate) fn replace(mut self, old: &'static str, new: impl SqlPiece) -> Self {
+        self.sql = self.sql.replace(old, &sql!("{new}").into_text());
+        self
     }
 
     /// Wraps each parameter in a subquery, which hides its value from PostgreSQL's planner.
@@ -66,17 +86,9 @@ impl Fragment {
         self
     }
 
-    /// Returns the SQL that `outer` builds around this fragment. `outer` must use its argument once.
-    pub(crate) fn inside(self, outer: impl FnOnce(&str) -> String) -> Self {
-        Self {
-            sql: outer(&self.sql),
-            values: self.values,
-        }
-    }
-
     /// This method and [`bind`](Self::bind) have thousands of callers. Inlining them would only slow the build down.
     #[inline(never)]
-    pub(crate) fn push(&mut self, piece: &(impl SqlPiece + ?Sized)) {
+    pub(crate) fn push(&mut self, piece: &impl SqlPiece) {
         piece.append_to(self);
     }
 
@@ -87,17 +99,33 @@ impl Fragment {
     }
 }
 
-/// What `{..}` accepts in `sql!`.
+/// What `{..}` accepts in `sql!`. No implementation may write a text that comes from a user or a message.
 pub(crate) trait SqlPiece {
     fn append_to(&self, fragment: &mut Fragment);
 }
 
-impl<T: Display + ?Sized> SqlPiece for T {
+/// The lifetime admits only the texts of the program.
+impl SqlPiece for &'static str {
     fn append_to(&self, fragment: &mut Fragment) {
-        // A write to a `String` cannot fail.
-        let _ = write!(fragment.sql, "{self}");
+        fragment.sql.push_str(self);
     }
 }
+
+macro_rules! displayed_pieces {
+    ($($piece:ty),+) => {$(
+        impl SqlPiece for $piece {
+            fn append_to(&self, fragment: &mut Fragment) {
+                // A write to a `String` cannot fail.
+                let _ = write!(fragment.sql, "{self}");
+            }
+        }
+    )+};
+}
+
+// A table's name is checked and quoted, and each reason is a fixed word.
+displayed_pieces!(Table, DeadReason, HeldReason);
+// A number needs no escapes. Some numbers must be in the text, because the planner does not see a parameter's value.
+displayed_pieces!(u8, i32, u32, i64, u64, usize);
 
 impl SqlPiece for Fragment {
     fn append_to(&self, fragment: &mut Fragment) {
@@ -106,9 +134,9 @@ impl SqlPiece for Fragment {
     }
 }
 
-impl SqlPiece for &Fragment {
+impl<T: SqlPiece> SqlPiece for &T {
     fn append_to(&self, fragment: &mut Fragment) {
-        Fragment::append_to(self, fragment);
+        T::append_to(self, fragment);
     }
 }
 
@@ -184,7 +212,6 @@ impl<T: Parameter<Bound: Nullable>> Parameter for Option<T> {
 
 #[cfg(test)]
 mod tests {
-    use outbox_macros::sql;
 
     use super::*;
 

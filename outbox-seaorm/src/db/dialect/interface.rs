@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use outbox_macros::sql;
 use sea_orm::{DbBackend, Statement};
 
 use super::{
@@ -36,24 +37,24 @@ pub(crate) trait Dialect:
     // ===== Fragments =====
 
     /// Returns the expression for the current time.
-    fn now(&self, clock: &Clock) -> String;
+    fn now(&self, clock: &Clock) -> Fragment;
 
     /// Returns the expression for the time at which the statement began. Unlike [`now`](Self::now), this expression is
     /// constant within a statement on every database, so it can limit an index scan.
-    fn statement_time(&self, clock: &Clock) -> String {
+    fn statement_time(&self, clock: &Clock) -> Fragment {
         self.now(clock)
     }
 
     /// Returns the expression for `time` plus `micros` microseconds.
-    fn add_micros(&self, time: &str, micros: &str) -> String;
+    fn add_micros(&self, time: &Fragment, micros: &Fragment) -> Fragment;
 
     /// Returns the expression for `time` in microseconds since 1970. Its value is a 64-bit integer, and 0 if `time` is
     /// NULL.
-    fn micros(&self, time: &str) -> String;
+    fn micros(&self, time: &Fragment) -> Fragment;
 
     /// Returns the expression that converts `text` to the type of ordering keys, which are compared by bytes.
-    fn ordering_key(&self, text: &str) -> String {
-        text.to_owned()
+    fn ordering_key(&self, text: &Fragment) -> Fragment {
+        text.clone()
     }
 
     /// Returns the expression for the size of a row's payload. The expression avoids reading the payload itself.
@@ -78,10 +79,15 @@ pub(crate) trait Dialect:
 
     /// Returns an INSERT of the column `id` and of `columns`. If a row has that id, the statement locks the row without
     /// changing it.
-    fn insert_or_lock(&self, table: &Table, columns: &[&str], values: &str) -> String {
+    fn insert_or_lock(
+        &self,
+        table: &Table,
+        columns: &[&'static str],
+        values: &Fragment,
+    ) -> Fragment {
         let first = columns.first().unwrap_or(&"id");
-        let columns = columns.join(", ");
-        format!(
+        let columns = Fragment::join(columns, ", ");
+        sql!(
             "INSERT INTO {table} AS t (id, {columns}) VALUES ({values}) ON CONFLICT (id) DO UPDATE SET {first} = t.{first}"
         )
     }
@@ -91,17 +97,17 @@ pub(crate) trait Dialect:
     ///
     /// `always` is a condition on a column other than `id` that is true for all these rows. Without such a condition,
     /// MySQL would scan a small table even if the index is forced.
-    fn delete_by_ids(&self, table: &Table, list: &str, _always: &str) -> String {
-        format!("DELETE FROM {table} WHERE id IN ({list})")
+    fn delete_by_ids(&self, table: &Table, list: &Fragment, _always: &Fragment) -> Fragment {
+        sql!("DELETE FROM {table} WHERE id IN ({list})")
     }
 
     /// Returns the expression for the name of the database and schema that have the tables. On SQLite, that is the
     /// file's path.
-    fn database_name(&self, tables: &Tables) -> String;
+    fn database_name(&self, tables: &Tables) -> Fragment;
 
     /// Returns the `LIMIT` clause for a query that must stop after `rows` rows of an index, and not sort all its matches.
-    fn scan_limit(&self, rows: &str) -> String {
-        format!("LIMIT {rows}")
+    fn scan_limit(&self, rows: &Fragment) -> Fragment {
+        sql!("LIMIT {rows}")
     }
 
     /// Returns the type of a 64-bit integer in a CAST.
@@ -111,8 +117,8 @@ pub(crate) trait Dialect:
 
     /// Returns an expression whose value is `number`. On MariaDB, which can end a transaction unnoticed, the expression
     /// fails outside a transaction.
-    fn fail_outside_transaction(&self, number: &str) -> String {
-        number.to_owned()
+    fn fail_outside_transaction(&self, number: &Fragment) -> Fragment {
+        number.clone()
     }
 
     /// Returns a derived table `alias` for a `FROM` clause, whose rows are sent as bound parameters. Each item of `columns`
@@ -127,8 +133,8 @@ pub(crate) trait Dialect:
     }
 
     /// Returns the hint that follows a table's name, and makes the database use the index whose name ends in `suffix`.
-    fn by_index(&self, _table: &Table, _suffix: &str) -> String {
-        String::new()
+    fn by_index(&self, _table: &Table, _suffix: &'static str) -> Fragment {
+        Fragment::default()
     }
 
     /// Returns the keyword that joins [parameter rows](Self::parameter_rows) with a table. The database reads the
@@ -149,8 +155,8 @@ pub(crate) trait Dialect:
     fn prune(
         &self,
         table: &Table,
-        column: &str,
-        now: &str,
+        column: &'static str,
+        now: &Fragment,
         age: Duration,
         found: &[InboxKey],
     ) -> Statement;

@@ -1,6 +1,6 @@
 //! Contains all SQL and all behaviour that differs by database.
 //!
-//! Most statements are written once, beside their use, with `?` for parameters. Where the databases differ, a statement
+//! Most statements are written once, beside their use, with [`sql!`](fragment). Where the databases differ, a statement
 //! contains a fragment from [`Dialect`]. A statement that differs throughout, such as the relay's read, is written once per
 //! database.
 //!
@@ -36,18 +36,18 @@ use sea_orm::{
 };
 
 pub(crate) use connections::NotificationMethod;
-pub(crate) use fragment::Fragment;
+pub(crate) use fragment::{Fragment, SqlPiece};
 pub(crate) use interface::Dialect;
 pub(crate) use outbox::{
-    EndDetection, KeyedInsert, KeyedRow, MESSAGE, OutboxKey, ProbeFailure, UnseenEvents,
+    EndDetection, KeyedInsert, KeyedRow, MESSAGE, OutboxKey, ProbeFailure, UnseenEvents, message_of,
 };
 pub(crate) use outbox_macros::sql;
-pub(crate) use parameters::{Column, InboxKey, Items, binds, insert_values, padded};
+pub(crate) use parameters::{Column, InboxKey, Items, insert_values, padded};
 pub(crate) use planner::SESSION_FITS;
 pub(crate) use query::{Query, Task};
 pub(crate) use schema::{ColumnType, IndexPlacement, StepSql, TableComment};
 pub(crate) use sessions::{SessionSignal, SessionSql, TransactionSession, identify, read_identity};
-pub(crate) use statement::{portable, together};
+pub(crate) use statement::together;
 pub(crate) use transactions::{
     ConnectionOwner, Durability, Echo, KeeperForm, ProbeQueries, SessionKeeper,
 };

@@ -1,14 +1,22 @@
 //! The part of a dialect that writes, reads and deletes the rows of an outbox.
 
 use outbox_core::store::ReadQuery;
+use outbox_macros::sql;
 use sea_orm::Statement;
 use uuid::Uuid;
 
+use super::fragment::Fragment;
 use crate::db::{code::Code, tables::Table};
 
 /// The columns of a message without `seq` and the time, in the order in which statements write and read them.
 pub(crate) const MESSAGE: &str =
     "message_id, event_type, event_version, subject, ordering_key, headers, payload";
+
+/// Returns the columns of [`MESSAGE`] for the table with this `alias`.
+pub(crate) fn message_of(alias: &'static str) -> Fragment {
+    let columns = MESSAGE.split(", ").map(|column| sql!("{alias}.{column}"));
+    Fragment::join(columns, ", ")
+}
 
 /// The SQL of publishers and of the relay.
 pub(crate) trait OutboxSql {
@@ -76,8 +84,8 @@ pub(crate) trait OutboxSql {
 
     /// Returns an SQL comment for the end of a statement on a table that has about `rows` rows. The comment changes as
     /// the table grows. The database then sees a new statement, and makes a new plan that fits the table's size.
-    fn replan_comment(&self, _rows: u64) -> String {
-        String::new()
+    fn replan_comment(&self, _rows: u64) -> Fragment {
+        Fragment::default()
     }
 
     /// Returns whether the relay can receive new rows by logical replication.
@@ -166,8 +174,8 @@ pub(crate) enum EndDetection {
 
 /// The queries with which `outbox::low_watermark` proves that no row with a low `seq` can still be committed.
 pub(crate) struct WatermarkQueries {
-    /// The query for the last `seq` that was generated. Its parameter is the table's quoted name.
-    pub(crate) last_seq: &'static str,
+    /// The query for the last `seq` that was generated for a table.
+    pub(crate) last_seq: fn(&Table) -> Fragment,
     /// The query that makes the server assign a new transaction id, and returns it as the column `marker`.
     pub(crate) new_transaction_id: &'static str,
     /// The query for the id of the `oldest` running transaction.

@@ -7,18 +7,22 @@ use std::iter;
 
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 use outbox_core::store::SeqRuns;
+use outbox_macros::sql;
 use sea_orm::Value;
 use uuid::Uuid;
 
-use crate::db::{dialect::fragment::Fragment, tables::Table};
+use crate::db::{
+    dialect::fragment::{Fragment, SqlPiece},
+    tables::Table,
+};
 
 /// Returns a list of `count` placeholders, such as `?, ?, ?`.
-pub(crate) fn binds(count: usize) -> String {
+pub(super) fn binds(count: usize) -> String {
     iter::repeat_n("?", count).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns `count` tuples of `width` placeholders, such as `(?, ?), (?, ?)`.
-pub(crate) fn tuples(count: usize, width: usize) -> String {
+pub(super) fn tuples(count: usize, width: usize) -> String {
     let tuple = format!("({})", binds(width));
     iter::repeat_n(tuple.as_str(), count)
         .collect::<Vec<_>>()
@@ -133,7 +137,7 @@ pub(crate) fn json(columns: &[(&str, Items)]) -> String {
 pub(crate) struct Column {
     pub(crate) name: &'static str,
     /// The column's expression, in which `?` stands for the value of each row.
-    pub(crate) sql: String,
+    pub(super) sql: String,
     /// The value of each row. `None` if the expression has no parameter.
     pub(crate) items: Option<Items>,
 }
@@ -145,7 +149,7 @@ impl Column {
     }
 
     /// Creates a column that is set to the expression `sql` over each row's value.
-    pub(crate) fn with(name: &'static str, sql: impl Into<String>, items: Items) -> Self {
+    pub(super) fn with(name: &'static str, sql: impl Into<String>, items: Items) -> Self {
         Self {
             name,
             sql: sql.into(),
@@ -153,20 +157,22 @@ impl Column {
         }
     }
 
-    /// Creates a column that is set to the SQL that `expression` builds around each row's value.
+    /// Creates a column that is set to the SQL that `expression` builds around each row's value. That SQL has no other
+    /// parameter.
     pub(crate) fn around(
         name: &'static str,
         items: Items,
-        expression: impl FnOnce(&str) -> String,
+        expression: impl FnOnce(&Fragment) -> Fragment,
     ) -> Self {
-        Self::with(name, expression("?"), items)
+        let value = Fragment::trusted("?".to_owned());
+        Self::with(name, expression(&value).into_text(), items)
     }
 
-    /// Creates a column that is set to the expression `sql` in all rows.
-    pub(crate) fn constant(name: &'static str, sql: impl Into<String>) -> Self {
+    /// Creates a column that is set to the expression `sql` in all rows. The expression has no parameter.
+    pub(crate) fn constant(name: &'static str, sql: impl SqlPiece) -> Self {
         Self {
             name,
-            sql: sql.into(),
+            sql: sql!("{sql}").into_text(),
             items: None,
         }
     }

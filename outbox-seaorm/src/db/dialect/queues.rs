@@ -20,7 +20,7 @@ pub(crate) trait QueueSql {
     }
 
     /// Returns the statement that locks the only row of the table `stream`, and returns its `columns`.
-    fn lock_stream(&self, stream: &Table, columns: &str) -> String;
+    fn lock_stream(&self, stream: &Table, columns: &Fragment) -> Fragment;
 
     /// Returns the condition for the queues whose filters may match at least one of `subjects`. With
     /// `None`, the database cannot narrow the queues down, and the caller compares the subjects for each queue.
@@ -38,7 +38,7 @@ pub(crate) trait QueueSql {
 
     /// Returns the condition for a queue's claims in `state`, in the form that can use the
     /// [index of due claims](Self::due_claims_index).
-    fn claims_in(&self, queue: &str, state: &str) -> Fragment {
+    fn claims_in(&self, queue: &str, state: &'static str) -> Fragment {
         sql!("queue = ${queue} AND state = '{state}'")
     }
 }

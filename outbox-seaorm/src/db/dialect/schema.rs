@@ -105,7 +105,22 @@ pub(crate) trait SchemaSql {
         Box::pin(async { Ok(()) })
     }
 
-    /// Checks that the server is no distributed database that only speaks this protocol. The inner error names the product.
+    /// Returns the statements that give an existing index other columns. They succeed or fail together in a migration.
+    fn replace_index(
+        &self,
+        tables: &Tables,
+        table: &Table,
+        name: &str,
+        columns: &str,
+    ) -> Vec<String>;
+
+    /// Returns the first statements of a script. They fail, and name the cause, where the others would fail obscurely.
+    fn script_guard(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Checks that the server can run a migration. A distributed database that only speaks this protocol cannot. The inner error
+    /// names the product.
     fn check_product<'a>(&'a self, _connection: &'a dyn Query) -> Task<'a, Result<(), String>> {
         Box::pin(async { Ok(Ok(())) })
     }
@@ -113,9 +128,11 @@ pub(crate) trait SchemaSql {
     /// Checks the server's version and settings. The inner error tells the user what to change.
     fn check_requirements<'a>(
         &'a self,
-        connection: &'a dyn Query,
-        tables: &'a Tables,
-    ) -> Task<'a, Result<(), String>>;
+        _connection: &'a dyn Query,
+        _tables: &'a Tables,
+    ) -> Task<'a, Result<(), String>> {
+        Box::pin(async { Ok(Ok(())) })
+    }
 }
 
 /// The place at which the indexes of a new table are defined.

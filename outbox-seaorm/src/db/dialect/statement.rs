@@ -3,7 +3,7 @@
 use sea_orm::{DbBackend, Statement, Value};
 
 /// Builds a statement from SQL with `?` for parameters. For PostgreSQL, each `?` becomes `$1`, `$2` and so on.
-pub(crate) fn portable(backend: DbBackend, sql: &str, values: Vec<Value>) -> Statement {
+pub(super) fn portable(backend: DbBackend, sql: &str, values: Vec<Value>) -> Statement {
     if backend != DbBackend::Postgres {
         return Statement::from_sql_and_values(backend, sql, values);
     }

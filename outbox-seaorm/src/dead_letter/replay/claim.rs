@@ -27,8 +27,8 @@ use crate::{
 const CLAIM: &str = "fetch replayed dead letters";
 
 /// Returns the SQL condition for a letter whose replay is due.
-pub(super) fn is_due(db: &Db) -> String {
-    format!("paced_by = 0 AND replay_at <= {}", db.statement_time())
+pub(super) fn is_due(db: &Db) -> Fragment {
+    sql!("paced_by = 0 AND replay_at <= {db.statement_time()}")
 }
 
 /// Returns the SQL after `FROM` for the due letters of `consumer`, in the order of their replays.

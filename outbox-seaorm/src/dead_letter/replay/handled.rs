@@ -53,15 +53,16 @@ async fn delete(store: &SeaOrm, mut replays: Vec<Replayed>) -> Result<u64, Store
         };
         let numbers = Fragment::list(padded(equal).map(|replay| replay.number));
         let is_handled = sql!("paced_by = 0 AND replays = ${*count} AND blocking_seq IS NULL");
-        let among = |further: &str| {
+        let among = |further: &Fragment| {
             let condition = unindexed(&sql!("{is_handled} AND {further}"));
             sql!("number IN ({numbers}) AND {condition}")
         };
-        let has_copy = "has_copy = 1 AND copy_outdated_at IS NOT NULL";
-        let empty =
-            sql!("UPDATE {table} SET {resolve::deletion_with_copy(store)} WHERE {among(has_copy)}");
+        let has_copy = sql!("has_copy = 1 AND copy_outdated_at IS NOT NULL");
+        let empty = sql!(
+            "UPDATE {table} SET {resolve::deletion_with_copy(store)} WHERE {among(&has_copy)}"
+        );
         deleted += tx.execute(store.statement(empty)).await?;
-        let lacks_copy = among(&format!("NOT ({has_copy})"));
+        let lacks_copy = among(&sql!("NOT ({has_copy})"));
         deleted += tx
             .execute(store.statement(sql!("DELETE FROM {table} WHERE {lacks_copy}")))
             .await?;

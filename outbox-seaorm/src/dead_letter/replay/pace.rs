@@ -97,8 +97,8 @@ async fn release_step(
 async fn reserve(store: &SeaOrm, entry: i64, time: Duration) -> Result<bool, StoreError> {
     let dialect = store.dialect();
     let now = dialect.now(&Clock::Database);
-    let earliest = dialect.add_micros(&now, &format!("(-{})", duration_micros(STEP)));
-    let start = format!("(CASE WHEN release_at > {earliest} THEN release_at ELSE {earliest} END)");
+    let earliest = dialect.add_micros(&now, &sql!("(-{duration_micros(STEP)})"));
+    let start = sql!("(CASE WHEN release_at > {earliest} THEN release_at ELSE {earliest} END)");
     let end = store.shifted(&start, duration_micros(time));
     let statement = store.statement(sql!("UPDATE {store.tables().audit_log} SET release_at = {end} WHERE id = ${entry} AND release_at <= {now}"));
     Ok(store.execute(RELEASE, statement).await?.rows_affected() > 0)

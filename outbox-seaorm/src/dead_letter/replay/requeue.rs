@@ -93,7 +93,7 @@ async fn read_due(queue: &Queue) -> Result<Vec<DueLetter>, StoreError> {
     let due = claim::due_letters(store, &queue.name);
     let limit = page::limit(store, REQUEUE, &due, PAGE).await?;
     let statement = store.statement(sql!(
-        "SELECT {message::columns(store)}, {replays::COLUMNS}, {store.dialect().micros(&store.now())} AS read_at \
+        "SELECT {message::columns(store)}, {replays::COLUMNS}, {store.now_micros()} AS read_at \
          FROM {due} LIMIT {limit}"
     ));
     let due = store.fetch(REQUEUE, statement, |row| {

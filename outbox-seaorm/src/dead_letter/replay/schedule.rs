@@ -41,7 +41,7 @@ pub(crate) fn statement(
     pace: Option<ReplayPace>,
     reason: Option<DeadReason>,
 ) -> Statement {
-    let new_reason = reason.map_or_else(String::new, |reason| format!(", reason = '{reason}'"));
+    let new_reason = reason.map_or_else(Fragment::default, |reason| sql!(", reason = '{reason}'"));
     let dead_at_micros = store.micros("dead_at");
     store.statement(sql!(
         "UPDATE {store.tables().dead_letter} SET {assignments(store, pace)}{new_reason} \
@@ -53,8 +53,8 @@ pub(crate) fn statement(
 pub(crate) fn assignments(store: &SeaOrm, pace: Option<ReplayPace>) -> Fragment {
     // In a rate-limited replay, the letter keeps its copy in the DLQ until it is released.
     let outdate_copy = match pace {
-        Some(_) => String::new(),
-        None => format!(", {}", copies::outdate(store)),
+        Some(_) => Fragment::default(),
+        None => sql!(", {copies::outdate(store)}"),
     };
     let ReplayPace { entry, delay } = pace.unwrap_or_default();
     sql!(

@@ -24,8 +24,12 @@ use super::{
     pace, requeue, schedule,
 };
 use crate::{
-    SeaOrm, db::clock::Clock, notify::ListenerTask, queue::broker_error,
-    state::prefetch::PrefetchBuffer, task::spawn,
+    SeaOrm,
+    db::{clock::Clock, dialect::sql},
+    notify::ListenerTask,
+    queue::broker_error,
+    state::prefetch::PrefetchBuffer,
+    task::spawn,
 };
 
 /// The result of one poll for due letters.
@@ -170,10 +174,10 @@ impl ReplayPoll {
         // Notifications cannot replace the polls. Only PostgreSQL has notifications that name a consumer, and an
         // operator's command can exit before it has sent one.
         let interval = Periods::current().replay_poll;
-        let sql = format!(
-            "SELECT state AS name FROM {} WHERE {} AND state = 'replaying' ORDER BY service, state, number LIMIT 1",
-            store.tables().dead_letter,
-            store.service.owns("service")
+        let is_own = store.service.owns("service");
+        let sql = sql!(
+            "SELECT state AS name FROM {store.tables().dead_letter} WHERE {is_own} AND state = 'replaying' \
+             ORDER BY service, state, number LIMIT 1"
         );
         let any_replay = store
             .fetch_shared(

@@ -15,6 +15,8 @@ use crate::{
     db::{
         clock::duration_micros,
         dialect::{Fragment, padded, sql},
+        header_facts::{HeaderFact, like_pattern},
+        id_pages::MAX_IDS,
         index_scan::unindexed,
     },
     dead_letter::copies,
@@ -23,9 +25,8 @@ use crate::{
 
 const REPLAY: &str = "replay the dead letters of a missing handler";
 
-const PAGE: usize = 512;
 /// The most numbers of letters that one search returns. Each search reads all letters of missing handlers.
-const MAX_FOUND: usize = 64 * PAGE;
+const MAX_FOUND: usize = 64 * MAX_IDS;
 
 /// Replays the letters that died for lack of a handler, if one of `consumers` now has that handler.
 ///
@@ -62,10 +63,10 @@ pub(crate) async fn replay(
     Ok(total)
 }
 
-fn lacks_handler() -> String {
+fn lacks_handler() -> Fragment {
     let removed = DeadReason::HandlerRemoved;
     let unknown = DeadReason::UnknownType;
-    format!("reason IN ('{removed}', '{unknown}')")
+    sql!("reason IN ('{removed}', '{unknown}')")
 }
 
 /// Replays the letters of one consumer in the order of their numbers. That keeps the order of each key, because the
@@ -94,7 +95,7 @@ async fn replay_of(
             return Ok(count);
         };
         after = last;
-        for page in found.chunks(PAGE) {
+        for page in found.chunks(MAX_IDS) {
             count += replay_page(store, consumer, page).await?;
         }
     }
@@ -121,7 +122,7 @@ async fn replay_page(
     if with_handler.is_empty() {
         return Ok(0);
     }
-    let is_unhandled = format!("state = 'dead' AND {}", lacks_handler());
+    let is_unhandled = sql!("state = 'dead' AND {lacks_handler()}");
     let count = make_due(store, &with_handler, &is_unhandled).await?;
     schedule::notify(store, &consumer.name);
     Ok(count)
@@ -132,20 +133,16 @@ async fn replay_page(
 /// Without the filter, a process that still lacks the handler would read all those letters each time. [`has_handler`]
 /// makes the exact decision.
 fn candidates(consumer: &ConsumerDescription) -> Fragment {
-    // The wildcards of subjects, and the escape character of `LIKE`, become `%`. That can only find too many rows,
-    // never too few.
-    let pattern = |text: &str| text.replace(['*', '>', '\\'], "%");
     let by_subject = consumer
         .subjects
         .iter()
-        .map(|subject| sql!("subject LIKE ${pattern(subject)}"));
+        .map(|subject| sql!("subject LIKE ${like_pattern(subject)}"));
     // The event's type is searched too, because a stream can store a message under another subject.
     let by_type = consumer
         .handlers
         .iter()
         .filter_map(|handler| handler.event_type.as_deref())
-        .map(|event_type| format!("%: {}\n%", pattern(event_type)))
-        .map(|header| sql!("headers LIKE ${header}"));
+        .map(|event_type| HeaderFact::HasType(event_type).condition());
     Fragment::join(by_subject.chain(by_type), " OR ")
 }
 
@@ -158,7 +155,7 @@ fn has_handler(consumer: &ConsumerDescription, message: &WireMessage) -> bool {
 pub(crate) async fn make_due(
     store: &SeaOrm,
     numbers: &[i64],
-    condition: &str,
+    condition: &Fragment,
 ) -> Result<u64, StoreError> {
     let condition = unindexed(&sql!("{condition}"));
     let update = sql!(

@@ -34,16 +34,16 @@ pub(super) async fn prepare(
         with_time_limit(broker, broker.claim(spec, owner.installation)).await?;
     }
     spec.subjects_by_type = subjects_by_type(store, spec).await?;
-    spec.checkpoint = checkpoint(store, spec).await?;
+    spec.checkpoint = baseline(store, spec).await?;
     observe(store, broker, spec, declared).await?;
     with_time_limit(broker, broker.declare(spec)).await?;
     spec.idle_for = None;
     Ok(())
 }
 
-/// Asks the broker for the consumer's backlog. Saves a new checkpoint, and any loss of messages, in `outbox_loss`.
+/// Asks the broker for the consumer's backlog. Saves a new baseline, and any loss of messages, in `outbox_loss`.
 ///
-/// A *checkpoint* is a text in which the broker's adapter describes the broker's state. The adapter gets it back with
+/// A *baseline* is a text in which the broker's adapter describes the broker's state. The adapter gets it back with
 /// the next request, and compares it with the new state to find messages that were deleted unread.
 pub(super) async fn observe(
     store: &SeaOrm,
@@ -62,13 +62,13 @@ pub(super) async fn observe(
             )
         });
         let reason = deleted.or(backlog.loss.clone());
-        let next_checkpoint = backlog.checkpoint.clone().or(spec.checkpoint.clone());
-        if reason.is_none() && next_checkpoint == spec.checkpoint {
+        let next_baseline = backlog.checkpoint.clone().or(spec.checkpoint.clone());
+        if reason.is_none() && next_baseline == spec.checkpoint {
             return Ok(backlog);
         }
         let new = Loss {
             consumer: consumer(store, spec).to_owned(),
-            checkpoint: next_checkpoint.unwrap_or_default(),
+            checkpoint: next_baseline.unwrap_or_default(),
             reason,
             ..Loss::default()
         };
@@ -79,8 +79,8 @@ pub(super) async fn observe(
             spec.checkpoint = Some(new.checkpoint);
             return Ok(backlog);
         }
-        // Another process has saved a checkpoint meanwhile, so the broker is asked again with that checkpoint.
-        let stored = checkpoint(store, spec).await?;
+        // Another process has saved a baseline meanwhile, so the broker is asked again with that baseline.
+        let stored = baseline(store, spec).await?;
         let is_unchanged = stored == spec.checkpoint;
         spec.checkpoint = stored;
         if is_unchanged {
@@ -89,7 +89,7 @@ pub(super) async fn observe(
     }
 }
 
-/// Saves in the checkpoint what `source` has skipped. This must succeed before the source acknowledges these messages.
+/// Saves in the baseline what `source` has skipped. This must succeed before the source acknowledges these messages.
 #[expect(
     clippy::needless_pass_by_ref_mut,
     reason = "a source is not `Sync`, so a shared reference would keep the future from being `Send`"
@@ -110,8 +110,8 @@ pub(super) async fn save_skipped(
             spec.checkpoint = Some(new.checkpoint);
             break;
         }
-        // Another process has saved a checkpoint meanwhile, so that one is amended.
-        let stored = checkpoint(store, spec).await?;
+        // Another process has saved a baseline meanwhile, so that one is amended.
+        let stored = baseline(store, spec).await?;
         if stored == spec.checkpoint {
             let message = format!("the checkpoint of `{}` could not be saved", spec.name);
             return Err(BrokerError::new(BrokerErrorKind::Unavailable, message));
@@ -151,7 +151,7 @@ pub(super) fn consumer<'a>(store: &SeaOrm, spec: &'a SourceSpec) -> &'a str {
     store.service.unqualify(&spec.name).unwrap_or(&spec.name)
 }
 
-async fn checkpoint(store: &SeaOrm, spec: &SourceSpec) -> Result<Option<String>, BrokerError> {
+async fn baseline(store: &SeaOrm, spec: &SourceSpec) -> Result<Option<String>, BrokerError> {
     let losses = store.losses().await.map_err(broker_error)?;
     Ok(losses
         .into_iter()

@@ -9,7 +9,7 @@ use outbox_core::{error::StoreError, subject::matches};
 
 use super::{key_limit::side_chain, ordering};
 use crate::{
-    db::{dialect::sql, system_transaction::SystemTransaction},
+    db::{dialect::sql, id_pages::MAX_IDS, system_transaction::SystemTransaction},
     queue::{claims, consumer_queue::Queue, queue_row},
 };
 
@@ -71,7 +71,7 @@ pub(super) async fn restore_chain(queue: &Queue, seq: i64, chain: i64) -> Result
         false => SystemTransaction::begin_volatile(store, RETURN).await?,
     };
     queue_row::lock(&tx, &queue.name).await?;
-    for page in returning.chunks(512) {
+    for page in returning.chunks(MAX_IDS) {
         let update =
             sql!("UPDATE {tables.queue_claim} SET chain = ${chain} WHERE {queue.has_seq(page)}");
         tx.execute(store.statement(update)).await?;
@@ -86,7 +86,7 @@ pub(super) async fn restore_chain(queue: &Queue, seq: i64, chain: i64) -> Result
         tx.rollback().await;
         return Ok(false);
     };
-    for page in later.chunks(512) {
+    for page in later.chunks(MAX_IDS) {
         tx.execute(claims::block(queue, page)).await?;
     }
     tx.execute(claims::release(queue, &[first])).await?;

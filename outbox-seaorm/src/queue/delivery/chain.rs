@@ -15,14 +15,15 @@ use outbox_core::{
 use super::series::{self, MAX_COMPARED_PAYLOAD};
 use crate::{
     db::{
-        dialect::{Fragment, Items, sql},
+        dialect::{Fragment, Items, SqlPiece, sql},
         page::{self, PAGE_BYTES, message_size},
         system_transaction::SystemTransaction,
     },
     queue::{
-        claims::{ChainLink, MAX_MARK},
+        claims::ChainLink,
         consumer_queue::{MessageSize, Queue},
         message::{self, LETTERS},
+        saga_mark::SagaMark,
         watermark::{self, low_seq},
     },
     state::stored::StoredMessage,
@@ -57,9 +58,9 @@ pub(crate) fn of_letter(consumer: &str, message: &WireMessage) -> Option<i64> {
     }
 }
 
-/// Returns the number by which claims name a saga, from 1 to [`MAX_MARK`].
-pub(super) fn saga_mark(name: &str) -> i64 {
-    hash(&[name]).rem_euclid(MAX_MARK) + 1
+/// Returns the mark by which claims name a saga.
+pub(super) fn saga_mark(name: &str) -> SagaMark {
+    SagaMark::from_hash(hash(&[name]))
 }
 
 /// Computes FNV-1a. The hash is stored in claims, so all versions of a program must compute the same value. The hasher
@@ -149,7 +150,7 @@ pub(super) async fn scan(
     let size = if queue.scans_payloads() {
         message_size(&queue.store)
     } else {
-        "LENGTH(headers)".to_owned()
+        sql!("LENGTH(headers)")
     };
     let share = PAGE_BYTES / seqs.len().max(1);
     let small = sql!("{queue.has_seq(seqs)} AND {size} <= ${share as u64}");
@@ -187,11 +188,11 @@ async fn scan_where(
     let columns = if queue.scans_payloads() {
         message::columns(store)
     } else if compares_payloads {
-        format!(
+        sql!(
             "subject, headers, origin_stream, CASE WHEN {size} <= {MAX_COMPARED_PAYLOAD} THEN payload END AS payload"
         )
     } else {
-        "subject, headers, origin_stream".to_owned()
+        sql!("subject, headers, origin_stream")
     };
     let sql = sql!(
         "SELECT seq, CAST({size} AS {store.dialect().bigint_type()}) AS size, {columns} \
@@ -218,7 +219,7 @@ async fn scan_where(
                     .sagas
                     .handler(&message)
                     .filter(|handler| handler.can_start);
-                return start.map(|handler| saga_mark(handler.saga));
+                return start.map(|handler| saga_mark(handler.saga).of_start());
             }
             // Each other consumer with chains stores the series' hash, so that a later deploy with `latest_per_key` finds it.
             series::hash(&message, payload.as_deref(), limit).filter(|_| !is_replay)
@@ -260,7 +261,7 @@ pub(super) fn members_where(queue: &Queue, chain: &Fragment, condition: &Fragmen
 
 /// Returns a subquery for [`evaluate`] that evaluates the SQL expression `value` for the first claim of a chain.
 /// In `value`, that claim is called `claim`.
-pub(super) fn of_first_claim(queue: &Queue, value: &str) -> Fragment {
+pub(super) fn of_first_claim(queue: &Queue, value: impl SqlPiece) -> Fragment {
     let members = members(queue, &sql!("wanted.chain"));
     sql!(
         "(SELECT {value} FROM {members} AND claim.seq >= wanted.from_seq ORDER BY claim.chain, claim.seq LIMIT 1)"

@@ -149,7 +149,7 @@ pub(super) async fn fetch(
 /// Reads the queue's row and the due time of its first claim. Fails if an operator has removed the queue or a subject.
 pub(super) async fn read_status(queue: &Queue) -> Result<QueueStatus, StoreError> {
     let store = &queue.store;
-    let read_at = store.dialect().micros(&store.now());
+    let read_at = store.now_micros();
     let sql = sql!(
         "SELECT {queue_row::COLUMNS}, {read_at} AS read_at, {first_due(queue)} AS first_due \
          FROM {watermark::own_row(queue)}"

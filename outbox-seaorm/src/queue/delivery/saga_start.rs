@@ -4,8 +4,9 @@
 //! start the saga passes it:
 //!
 //! 1. The scan gives each claim whose message can start a saga the [mark](chain::saga_mark) of that saga.
-//! 2. A message that finds no saga gives its claim the negative mark, and waits for its retry. A delivery removes that mark.
-//! 3. If the first claim of a chain has a negative mark, the first start of that saga is released. Steps 1 and 2 both check this
+//! 2. A message that finds no saga gives its claim the mark of a waiting message, and waits for its retry.
+//!    A delivery removes that mark.
+//! 3. If the first claim of a chain has such a mark, the first start of that saga is released. Steps 1 and 2 both check this
 //!    under the lock of the queue's row, so the later of them finds the start.
 //! 4. Settling a start makes the first message of its chain due.
 
@@ -15,8 +16,11 @@ use outbox_core::error::StoreError;
 
 use super::chain;
 use crate::{
-    db::{dialect::sql, system_transaction::SystemTransaction},
-    queue::{claims, consumer_queue::Queue, queue_row},
+    db::{
+        dialect::{Fragment, sql},
+        system_transaction::SystemTransaction,
+    },
+    queue::{claims, consumer_queue::Queue, queue_row, saga_mark::SagaMark},
 };
 
 const WAIT: &str = "let a message wait for the start of its saga";
@@ -52,7 +56,8 @@ pub(super) async fn release_starts(
     chains: Vec<i64>,
 ) -> Result<bool, StoreError> {
     let mut chains_by_mark = BTreeMap::<_, Vec<_>>::new();
-    for (chain, mark) in of_waiting_first(queue, tx, chains, "-claim.job_hash").await? {
+    let awaited_start = SagaMark::awaited_start("claim.job_hash");
+    for (chain, mark) in of_waiting_first(queue, tx, chains, &awaited_start).await? {
         chains_by_mark.entry(mark).or_default().push(chain);
     }
     let mut seqs = Vec::new();
@@ -78,7 +83,7 @@ pub(super) async fn end_waits(
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
 ) -> Result<bool, StoreError> {
-    let waiting = of_waiting_first(queue, tx, chains, "claim.seq").await?;
+    let waiting = of_waiting_first(queue, tx, chains, &sql!("claim.seq")).await?;
     let seqs = Vec::from_iter(waiting.into_iter().map(|(_, seq)| seq));
     Ok(!seqs.is_empty() && tx.execute(claims::end_wait_for_start(queue, &seqs)).await? > 0)
 }
@@ -88,12 +93,10 @@ async fn of_waiting_first(
     queue: &Queue,
     tx: &SystemTransaction<'_>,
     chains: Vec<i64>,
-    value: &str,
+    value: &Fragment,
 ) -> Result<Vec<(i64, i64)>, StoreError> {
-    let if_waiting = format!(
-        "CASE WHEN {} THEN {value} END",
-        claims::awaits_start("claim.job_hash")
-    );
+    let awaits_start = SagaMark::awaits_start("claim.job_hash");
+    let if_waiting = sql!("CASE WHEN {awaits_start} THEN {value} END");
     chain::evaluate(
         queue,
         tx,

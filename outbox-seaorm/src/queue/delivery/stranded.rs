@@ -64,16 +64,14 @@ async fn release_all(queue: &Queue, seqs: &[i64]) -> Result<(), StoreError> {
 async fn find_chains(queue: &Queue) -> Result<Vec<StrandedChain>, StoreError> {
     let store = &queue.store;
     let free_slots = match &queue.limits.key_limit {
-        Some(limit) => format!(
-            "{} - COUNT(CASE WHEN due_at <= {} OR {} THEN 1 END)",
-            limit.slots(),
-            store.now(),
-            is_running(store)
+        Some(limit) => sql!(
+            "{limit.slots()} - COUNT(CASE WHEN due_at <= {store.now()} OR {is_running(store)} THEN 1 END)"
         ),
         // The one slot of an ordered chain is free if its first message is blocked.
         None => {
-            "CASE WHEN MIN(seq) = MIN(CASE WHEN state = 'blocked' THEN seq END) THEN 1 ELSE 0 END"
-                .to_owned()
+            sql!(
+                "CASE WHEN MIN(seq) = MIN(CASE WHEN state = 'blocked' THEN seq END) THEN 1 ELSE 0 END"
+            )
         }
     };
     let sql = sql!(

@@ -34,14 +34,11 @@ pub(crate) async fn lock<'a>(
 ) -> Result<LockedStream<'a>, StoreError> {
     let dialect = store.dialect();
     let table = &store.tables().stream;
-    let columns = format!(
-        "last_seq, pruned_seq, {} AS read_at",
-        dialect.micros(&store.now())
-    );
+    let columns = sql!("last_seq, pruned_seq, {store.now_micros()} AS read_at");
     let lock_stream = dialect.lock_stream(table, &columns);
     for _ in 0..2 {
         let tx = SystemTransaction::begin(store, operation).await?;
-        let found = tx.fetch(store.statement(sql!("{lock_stream}")), |row| {
+        let found = tx.fetch(store.statement(lock_stream.clone()), |row| {
             Ok(StreamCounter {
                 last_seq: row.get("last_seq")?,
                 pruned_seq: row.get("pruned_seq")?,

@@ -55,7 +55,7 @@ pub(crate) async fn find(
 
     let may_match = prefilter::of(wanted);
     let sql = sql!(
-        "SELECT {message::without_payload(&message::stream_columns(store))} FROM {store.tables().stream_message} \
+        "SELECT {message::without_payload(message::stream_columns(store))} FROM {store.tables().stream_message} \
          WHERE {may_match} AND seq BETWEEN ${searched.start().cast_signed()} AND ${searched.end().cast_signed()} \
          ORDER BY seq {order} LIMIT {MAX_FOUND + 1}"
     );

@@ -2,7 +2,11 @@
 
 use sea_orm::DbErr;
 
-use crate::db::{Db, rows::SqlRow};
+use crate::db::{
+    Db,
+    dialect::{Fragment, sql},
+    rows::SqlRow,
+};
 
 /// The columns from which a reader of the stream decides whether it wants a message, and where its page ends.
 pub(crate) struct MessageSummary {
@@ -14,13 +18,9 @@ pub(crate) struct MessageSummary {
 
 impl MessageSummary {
     /// Returns the columns that [`read`](Self::read) needs.
-    pub(crate) fn columns(store: &Db) -> String {
+    pub(crate) fn columns(store: &Db) -> Fragment {
         let dialect = store.dialect();
-        format!(
-            "seq, subject, CAST({} AS {}) AS size",
-            dialect.payload_size(),
-            dialect.bigint_type()
-        )
+        sql!("seq, subject, CAST({dialect.payload_size()} AS {dialect.bigint_type()}) AS size")
     }
 
     pub(crate) fn read(row: SqlRow<'_>) -> Result<Self, DbErr> {

@@ -25,6 +25,7 @@ use crate::{
     db::{
         Db,
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         rows::SqlRow,
         system_transaction::SystemTransaction,
     },
@@ -33,7 +34,6 @@ use crate::{
 
 const READ: &str = "look for unread events";
 const RELEASE: &str = "release unread events";
-const PAGE: usize = 512;
 /// The most events that a report counts.
 const COUNTED: usize = 10_000;
 /// The length of the column `unread_source`.
@@ -143,7 +143,7 @@ pub(in crate::queue) async fn mark(
         }
     }
     for (source, seqs) in by_source {
-        for page in seqs.chunks(PAGE) {
+        for page in seqs.chunks(MAX_IDS) {
             let update = sql!(
                 "UPDATE {tx.db.tables().stream_message} SET is_unread = 1, unread_source = ${source} \
                  WHERE seq IN ({Fragment::list(padded(page))})"
@@ -204,7 +204,7 @@ pub(crate) struct KeptEvent {
 pub(crate) async fn page(store: &Db, after_seq: i64) -> Result<Vec<KeptEvent>, StoreError> {
     let select = sql!(
         "SELECT seq, subject, unread_source FROM {store.tables().stream_message} \
-         WHERE is_unread = 1 AND seq > ${after_seq} ORDER BY seq LIMIT {PAGE}"
+         WHERE is_unread = 1 AND seq > ${after_seq} ORDER BY seq LIMIT {MAX_IDS}"
     );
     let read = |row: SqlRow<'_>| {
         Ok(KeptEvent {

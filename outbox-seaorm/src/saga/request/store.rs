@@ -67,7 +67,7 @@ impl<Q: Request> Handler for StoreFailure<Q> {
 async fn store_outcome(
     call: HandlerCall<'_>,
     request_type: &str,
-    status: &str,
+    status: &'static str,
 ) -> Result<(), HandlerError> {
     let message = call.envelope();
     let Some(store) = call.context().store::<SeaOrm>()? else {

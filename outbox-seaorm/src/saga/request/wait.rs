@@ -21,6 +21,7 @@ use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, padded, sql},
+        id_pages::MAX_IDS,
         rows::SqlRow,
     },
     saga::row::{FAILED, REPLIED, REQUESTED},
@@ -29,8 +30,6 @@ use crate::{
 };
 
 const READ: &str = "read the replies";
-/// The most rows that one query reads.
-const PAGE: usize = 512;
 /// The shortest time between two polls. The time grows while no new caller joins, up to [`SLOWEST_POLL`].
 const FASTEST_POLL: Duration = Duration::from_millis(10);
 const SLOWEST_POLL: Duration = Duration::from_millis(250);
@@ -122,7 +121,7 @@ impl ReplyLoop {
 
     /// Reads the rows, and answers each caller whose request no longer waits.
     async fn serve(&self, row_ids: &[Uuid]) -> Result<(), StoreError> {
-        for page in row_ids.chunks(PAGE) {
+        for page in row_ids.chunks(MAX_IDS) {
             let mut states = match read(&self.store, page).await {
                 Err(error) if is_permanent(&error) => page
                     .iter()

@@ -1,7 +1,10 @@
 //! Asks MySQL and MariaDB about their settings, privileges and locks.
 
+use outbox_macros::sql;
+
 use super::MySql;
 use crate::db::{
+    dialect::fragment::Fragment,
     dialect::{
         diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
         interface::Dialect,
@@ -46,8 +49,8 @@ impl DiagnosticSql for MySql {
     }
 
     /// Without further privileges, MySQL shows only the waits for table locks, and not the sessions that hold the locks.
-    fn obstacles_query(&self, _tables: &Tables) -> Option<String> {
-        Some(format!(
+    fn obstacles_query(&self, _tables: &Tables) -> Option<Fragment> {
+        Some(sql!(
             "SELECT CAST(@@global.read_only AS SIGNED) AS is_read_only, CAST(MAX(time) * 1000000 AS SIGNED) AS waited, \
              1 AS blocks_reads, 0 AS in_application, \
              CAST(CONCAT('another session (', MAX(state), ')') AS CHAR) AS description \
@@ -61,7 +64,7 @@ impl DiagnosticSql for MySql {
     ///
     /// MySQL shows the privileges of other users only to a user that can read the database `mysql`.
     fn public_grants_query(&self, tables: &Tables) -> Option<String> {
-        let schema = self.database_name(tables);
+        let schema = self.database_name(tables).into_text();
         let this_user = "CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')";
         let on_own_tables = |view| {
             format!(

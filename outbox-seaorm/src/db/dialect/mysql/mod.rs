@@ -14,11 +14,13 @@ mod transactions;
 
 use std::time::Duration;
 
-use sea_orm::{DbBackend, Statement, Value};
+use outbox_macros::sql;
+use sea_orm::{DbBackend, Statement};
 
 use super::{
     fragment::Fragment,
     interface::Dialect,
+    literal,
     parameters::{self, Column, InboxKey, Items, insert_values, json, padded},
     query::{Query, Task},
     statement::mysql as statement,
@@ -36,28 +38,27 @@ impl Dialect for MySql {
         DbBackend::MySql
     }
 
-    fn now(&self, clock: &Clock) -> String {
+    fn now(&self, clock: &Clock) -> Fragment {
         match clock {
-            Clock::Database => "UTC_TIMESTAMP(6)".to_owned(),
+            Clock::Database => sql!("UTC_TIMESTAMP(6)"),
             Clock::Manual(clock) => {
-                format!(
-                    "(TIMESTAMP'1970-01-01 00:00:00.000000' + INTERVAL {} MICROSECOND)",
-                    clock.micros()
+                sql!(
+                    "(TIMESTAMP'1970-01-01 00:00:00.000000' + INTERVAL {clock.micros()} MICROSECOND)"
                 )
             }
         }
     }
 
-    fn add_micros(&self, time: &str, micros: &str) -> String {
-        format!("({time} + INTERVAL {micros} MICROSECOND)")
+    fn add_micros(&self, time: &Fragment, micros: &Fragment) -> Fragment {
+        sql!("({time} + INTERVAL {micros} MICROSECOND)")
     }
 
-    fn micros(&self, time: &str) -> String {
-        format!("COALESCE(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', {time}), 0)")
+    fn micros(&self, time: &Fragment) -> Fragment {
+        sql!("COALESCE(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', {time}), 0)")
     }
 
-    fn ordering_key(&self, text: &str) -> String {
-        format!("CAST({text} AS BINARY)")
+    fn ordering_key(&self, text: &Fragment) -> Fragment {
+        sql!("CAST({text} AS BINARY)")
     }
 
     fn payload_size(&self) -> &'static str {
@@ -68,23 +69,26 @@ impl Dialect for MySql {
         " FROM DUAL"
     }
 
-    fn insert_or_lock(&self, table: &Table, columns: &[&str], values: &str) -> String {
+    fn insert_or_lock(
+        &self,
+        table: &Table,
+        columns: &[&'static str],
+        values: &Fragment,
+    ) -> Fragment {
         let first = columns.first().unwrap_or(&"id");
-        let columns = columns.join(", ");
-        format!(
+        let columns = Fragment::join(columns, ", ");
+        sql!(
             "INSERT INTO {table} (id, {columns}) VALUES ({values}) ON DUPLICATE KEY UPDATE {first} = {first}"
         )
     }
 
-    fn delete_by_ids(&self, table: &Table, list: &str, always: &str) -> String {
-        format!(
-            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE id IN ({list}) AND {always}"
-        )
+    fn delete_by_ids(&self, table: &Table, list: &Fragment, always: &Fragment) -> Fragment {
+        sql!("DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE id IN ({list}) AND {always}")
     }
 
-    fn database_name(&self, tables: &Tables) -> String {
-        let schema = tables.schema.as_ref();
-        schema.map_or_else(|| "DATABASE()".to_owned(), |schema| format!("'{schema}'"))
+    fn database_name(&self, tables: &Tables) -> Fragment {
+        let schema = tables.schema.as_deref();
+        schema.map_or_else(|| sql!("DATABASE()"), literal::name)
     }
 
     /// Without the hint, MySQL would scan a table that its statistics show as empty. Such a scan is slow, because it
@@ -94,8 +98,8 @@ impl Dialect for MySql {
     }
 
     /// Without the hint, MySQL can scan the table if its statistics show no rows, or few distinct values in the index.
-    fn by_index(&self, table: &Table, suffix: &str) -> String {
-        format!(" FORCE INDEX (`{}_{suffix}`)", table.name)
+    fn by_index(&self, table: &Table, suffix: &'static str) -> Fragment {
+        Fragment::trusted(format!(" FORCE INDEX (`{}_{suffix}`)", table.name))
     }
 
     fn bigint_type(&self) -> &'static str {
@@ -107,8 +111,8 @@ impl Dialect for MySql {
     /// `~0 + 1` outside a transaction. The overflow fails the statement with error 1690.
     ///
     /// Only MariaDB runs the text in `/*M! */`. MySQL, which lacks `@@in_transaction`, sees only `number`.
-    fn fail_outside_transaction(&self, number: &str) -> String {
-        format!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
+    fn fail_outside_transaction(&self, number: &Fragment) -> Fragment {
+        sql!("/*M! IF(@@in_transaction, */ {number} /*M! , ~0 + 1) */")
     }
 
     fn parameter_rows(&self, alias: &str, columns: &[(&str, Items)]) -> Fragment {
@@ -150,21 +154,19 @@ impl Dialect for MySql {
     fn prune(
         &self,
         table: &Table,
-        column: &str,
-        now: &str,
+        column: &'static str,
+        now: &Fragment,
         age: Duration,
         found: &[InboxKey],
     ) -> Statement {
-        let rows = vec!["(t.message_id = ? AND t.consumer = ?)"; padded(found).count()];
-        let sql = format!(
-            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE ({}) AND t.{column} < {now} - INTERVAL ? MICROSECOND",
-            rows.join(" OR ")
+        let rows = padded(found)
+            .map(|key| sql!("(t.message_id = ${key.message_id} AND t.consumer = ${key.consumer})"));
+        let is_found = Fragment::join(rows, " OR ");
+        let delete = sql!(
+            "DELETE t FROM {table} AS t FORCE INDEX (PRIMARY) WHERE ({is_found}) \
+             AND t.{column} < {now} - INTERVAL ${duration_micros(age)} MICROSECOND"
         );
-        let mut values: Vec<Value> = padded(found)
-            .flat_map(|key| [key.message_id.into(), key.consumer.as_str().into()])
-            .collect();
-        values.push(duration_micros(age).into());
-        statement(sql, values)
+        delete.into_statement(DbBackend::MySql)
     }
 
     fn insert_chunk_size(&self, rows: usize) -> usize {

@@ -1,6 +1,7 @@
 //! Writes, reads and deletes the rows of an outbox on MySQL and MariaDB.
 
 use outbox_core::store::ReadQuery;
+use outbox_macros::sql;
 use sea_orm::{Statement, Value};
 
 use super::{MySql, read, renumber};
@@ -17,7 +18,11 @@ use crate::db::{
 
 impl OutboxSql for MySql {
     fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
-        read::read(table, query, &self.micros("o.occurred_at"))
+        read::read(
+            table,
+            query,
+            &self.micros(&sql!("o.occurred_at")).into_text(),
+        )
     }
 
     /// The statement looks each row up by the primary key, because a scan would wait for rows that publishers are

@@ -1,10 +1,14 @@
 //! Locks the stream on MySQL and MariaDB.
 
 use super::MySql;
-use crate::db::{dialect::queues::QueueSql, tables::Table};
+use crate::db::{
+    dialect::{fragment::Fragment, queues::QueueSql},
+    tables::Table,
+};
+use outbox_macros::sql;
 
 impl QueueSql for MySql {
-    fn lock_stream(&self, stream: &Table, columns: &str) -> String {
-        format!("SELECT {columns} FROM {stream} WHERE singleton = 1 FOR UPDATE")
+    fn lock_stream(&self, stream: &Table, columns: &Fragment) -> Fragment {
+        sql!("SELECT {columns} FROM {stream} WHERE singleton = 1 FOR UPDATE")
     }
 }

@@ -94,6 +94,19 @@ impl SchemaSql for MySql {
         )
     }
 
+    fn replace_index(
+        &self,
+        _tables: &Tables,
+        table: &Table,
+        name: &str,
+        columns: &str,
+    ) -> Vec<String> {
+        let quoted = self.name_rules().quote(name);
+        vec![format!(
+            "ALTER TABLE {table} DROP INDEX {quoted}, ADD INDEX {quoted} ({columns}), LOCK = NONE"
+        )]
+    }
+
     fn list_tables(&self) -> &'static str {
         "SELECT CAST(table_schema AS CHAR) AS schema_name, CAST(DATABASE() AS CHAR) AS own, CAST(table_name AS CHAR) AS name \
              FROM information_schema.tables WHERE table_name LIKE '%outbox%' ORDER BY 1, 3"
@@ -111,7 +124,7 @@ impl SchemaSql for MySql {
         let sql = format!(
             "SELECT table_name AS table_name, column_name AS column_name, NULL AS other_schema \
              FROM information_schema.columns WHERE table_schema = {} AND table_name IN ({})",
-            self.database_name(tables),
+            self.database_name(tables).into_text(),
             tables.literals()
         );
         statement(sql, vec![])
@@ -154,7 +167,7 @@ impl SchemaSql for MySql {
 fn catalog_query(view: &str, tables: &Tables, table: &Table) -> String {
     format!(
         "SELECT 1 FROM information_schema.{view} WHERE table_schema = {} AND table_name = '{}'",
-        MySql.database_name(tables),
+        MySql.database_name(tables).into_text(),
         table.name
     )
 }

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use outbox_macros::sql;
 use sea_orm::{DbBackend, Statement, Value};
+use uuid::Uuid;
 
 use super::Postgres;
 use crate::db::{
     clock::duration_micros,
     dialect::{
         diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
+        fragment::Fragment,
         statement::portable,
     },
     tables::{Table, Tables},
@@ -36,8 +38,8 @@ impl DiagnosticSql for Postgres {
     }
 
     /// The server plans this much faster than a union. The error quotes the name of the missing setting.
-    fn or_fail(&self, condition: &str, why: &str) -> String {
-        format!("CASE WHEN {condition} THEN true ELSE current_setting('outbox: {why}') = '' END")
+    fn or_fail(&self, condition: &Fragment, why: &'static str) -> Fragment {
+        sql!("CASE WHEN {condition} THEN true ELSE current_setting('outbox: {why}') = '' END")
     }
 
     fn version_query(&self) -> &'static str {
@@ -61,8 +63,8 @@ impl DiagnosticSql for Postgres {
         ]
     }
 
-    fn obstacles_query(&self, tables: &Tables) -> Option<String> {
-        Some(obstacles(tables))
+    fn obstacles_query(&self, tables: &Tables) -> Option<Fragment> {
+        Some(Fragment::trusted(obstacles(tables)))
     }
 
     /// Only a privileged user sees when another user's transaction began, and a standby does not report that time. Without
@@ -93,15 +95,19 @@ impl DiagnosticSql for Postgres {
         Some(CONTENTION)
     }
 
-    fn silence_queries(&self, tables: &Tables) -> Vec<String> {
-        vec![REACHED_LIMIT.to_owned(), missing_privilege(tables)]
+    fn silence_queries(&self, tables: &Tables) -> Vec<Fragment> {
+        vec![
+            sql!("{REACHED_LIMIT}"),
+            Fragment::trusted(missing_privilege(tables)),
+        ]
     }
 
     /// The probe must not wait. So the UPDATE skips the row if the process has locked it to write a heartbeat, and the
     /// commit does not wait for a standby server.
-    fn write_probe(&self, table: &Table) -> String {
-        format!(
-            "UPDATE {table} SET status = status WHERE id IN (SELECT id FROM {table} WHERE id = ? FOR UPDATE SKIP LOCKED) \
+    fn write_probe(&self, table: &Table, process: Uuid) -> Fragment {
+        sql!(
+            "UPDATE {table} SET status = status WHERE id IN (SELECT id FROM {table} \
+             WHERE id = ${process} FOR UPDATE SKIP LOCKED) \
              AND set_config('synchronous_commit', 'off', true) IS NOT NULL"
         )
     }

@@ -18,6 +18,7 @@ mod transactions;
 
 use std::time::Duration;
 
+use outbox_macros::sql;
 use sea_orm::{DbBackend, Statement};
 
 use self::array::{array_of, array_placeholder};
@@ -40,46 +41,43 @@ impl Dialect for Postgres {
         DbBackend::Postgres
     }
 
-    fn now(&self, clock: &Clock) -> String {
+    fn now(&self, clock: &Clock) -> Fragment {
         match clock {
-            Clock::Database => "clock_timestamp()".to_owned(),
+            Clock::Database => sql!("clock_timestamp()"),
             Clock::Manual(clock) => {
-                format!(
-                    "(TIMESTAMPTZ 'epoch' + INTERVAL '{} microseconds')",
-                    clock.micros()
-                )
+                sql!("(TIMESTAMPTZ 'epoch' + INTERVAL '{clock.micros()} microseconds')")
             }
         }
     }
 
-    fn statement_time(&self, clock: &Clock) -> String {
+    fn statement_time(&self, clock: &Clock) -> Fragment {
         match clock {
-            Clock::Database => "statement_timestamp()".to_owned(),
+            Clock::Database => sql!("statement_timestamp()"),
             Clock::Manual(_) => self.now(clock),
         }
     }
 
-    fn add_micros(&self, time: &str, micros: &str) -> String {
-        format!("({time} + {micros} * INTERVAL '1 microsecond')")
+    fn add_micros(&self, time: &Fragment, micros: &Fragment) -> Fragment {
+        sql!("({time} + {micros} * INTERVAL '1 microsecond')")
     }
 
-    fn micros(&self, time: &str) -> String {
+    fn micros(&self, time: &Fragment) -> Fragment {
         // A row edited by hand can hold 'infinity', which no integer can express.
-        format!(
+        sql!(
             "CASE WHEN isfinite({time}) THEN (extract(epoch FROM {time}) * 1000000)::bigint ELSE 0 END"
         )
     }
 
     /// If old statistics show fewer matches than the limit, the planner reads and sorts all matches. It cannot see the
     /// value of a subquery, and then plans for a tenth of the matches.
-    fn scan_limit(&self, rows: &str) -> String {
-        format!("LIMIT (SELECT {rows})")
+    fn scan_limit(&self, rows: &Fragment) -> Fragment {
+        sql!("LIMIT (SELECT {rows})")
     }
 
-    fn database_name(&self, tables: &Tables) -> String {
+    fn database_name(&self, tables: &Tables) -> Fragment {
         match &tables.schema {
-            Some(schema) => format!("current_database() || '.{schema}'"),
-            None => "current_database() || '.' || current_schema()".to_owned(),
+            Some(schema) => Fragment::trusted(format!("current_database() || '.{schema}'")),
+            None => sql!("current_database() || '.' || current_schema()"),
         }
     }
 
@@ -147,30 +145,26 @@ impl Dialect for Postgres {
     fn prune(
         &self,
         table: &Table,
-        column: &str,
-        now: &str,
+        column: &'static str,
+        now: &Fragment,
         age: Duration,
         found: &[InboxKey],
     ) -> Statement {
         let ids = found.iter().map(|key| key.message_id).collect();
         let consumers = found.iter().map(|key| key.consumer.clone()).collect();
-        let Fragment {
-            sql: rows,
-            mut values,
-        } = self.parameter_rows(
+        let rows = self.parameter_rows(
             "expired",
             &[
                 ("message_id", Items::Ids(ids)),
                 ("consumer", Items::Texts(consumers)),
             ],
         );
-        let sql = format!(
+        let sql = sql!(
             "DELETE FROM {table} WHERE ctid = ANY(ARRAY(\
                SELECT t.ctid FROM {table} AS t JOIN {rows} ON t.message_id = expired.message_id AND t.consumer = expired.consumer \
-               WHERE t.{column} < {now} - ? * INTERVAL '1 microsecond' FOR UPDATE OF t SKIP LOCKED))"
+               WHERE t.{column} < {now} - ${duration_micros(age)} * INTERVAL '1 microsecond' FOR UPDATE OF t SKIP LOCKED))"
         );
-        values.push(duration_micros(age).into());
-        portable(DbBackend::Postgres, &sql, values)
+        sql.into_statement(DbBackend::Postgres)
     }
 
     /// The rows are passed in arrays, so the limit on the number of parameters does not apply.

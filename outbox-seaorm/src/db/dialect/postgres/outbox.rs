@@ -1,7 +1,8 @@
 //! Writes, reads and deletes the rows of an outbox on PostgreSQL.
 
 use outbox_core::store::ReadQuery;
-use sea_orm::{DbBackend, Statement, Value};
+use outbox_macros::sql;
+use sea_orm::{DbBackend, Statement};
 
 use super::{Postgres, read, renumber};
 use crate::db::{
@@ -15,13 +16,16 @@ use crate::db::{
             WatermarkQueries,
         },
         parameters::Items,
-        statement::portable,
     },
     tables::Table,
 };
 
 const WATERMARK_QUERIES: WatermarkQueries = WatermarkQueries {
-    last_seq: "SELECT COALESCE(pg_sequence_last_value(to_regclass(pg_get_serial_sequence(?, 'seq'))), 0) AS seq",
+    last_seq: |table| {
+        sql!(
+            "SELECT COALESCE(pg_sequence_last_value(to_regclass(pg_get_serial_sequence(${table.to_string()}, 'seq'))), 0) AS seq"
+        )
+    },
     new_transaction_id: "SELECT pg_current_xact_id()::text::bigint AS marker",
     oldest_transaction_id: "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest",
 };
@@ -30,7 +34,7 @@ impl OutboxSql for Postgres {
     /// The expression reads the sequence instead of the row. A plain `RETURNING seq` needs the privilege `SELECT`, and
     /// would fail for a role that may only insert. Applications with row-level security switch to such roles.
     fn inserted_seq(&self, table: &Table) -> Option<String> {
-        let table = literal::text(DbBackend::Postgres, &table.to_string());
+        let table = literal::text(DbBackend::Postgres, &table.to_string()).into_text();
         Some(format!(
             "(SELECT currval(name) FROM pg_get_serial_sequence({table}, 'seq') AS name \
              WHERE has_sequence_privilege(name, 'SELECT, USAGE'))"
@@ -51,7 +55,7 @@ impl OutboxSql for Postgres {
     }
 
     fn read_outbox(&self, table: &Table, query: &ReadQuery) -> Statement {
-        read::read(table, query, &self.micros("occurred_at"))
+        read::read(table, query, &self.micros(&sql!("occurred_at")).into_text())
     }
 
     fn delete_outbox_rows(&self, table: &Table, rows: &[OutboxKey]) -> Statement {
@@ -59,20 +63,17 @@ impl OutboxSql for Postgres {
         let ids = rows.iter().map(|row| row.message_id).collect();
         // The range of `seq` lets PostgreSQL use the index. Without the range, it would scan a table that its
         // statistics show as empty, and visit all deleted rows that vacuum has not removed yet.
-        let range =
-            [numbers.iter().min(), numbers.iter().max()].map(|seq| Value::from(seq.copied()));
-        let Fragment {
-            sql: rows,
-            mut values,
-        } = self.parameter_rows(
+        let first = numbers.iter().min().copied();
+        let last = numbers.iter().max().copied();
+        let rows = self.parameter_rows(
             "sent",
             &[("seq", Items::Numbers(numbers)), ("id", Items::Ids(ids))],
         );
-        values.extend(range);
-        let sql = format!(
-            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = sent.seq AND t.message_id = sent.id AND t.seq BETWEEN ? AND ?"
+        let sql = sql!(
+            "DELETE FROM {table} AS t USING {rows} WHERE t.seq = sent.seq AND t.message_id = sent.id \
+             AND t.seq BETWEEN ${first} AND ${last}"
         );
-        portable(DbBackend::Postgres, &sql, values)
+        sql.into_statement(DbBackend::Postgres)
     }
 
     fn inserts_deleted_rows(&self) -> bool {
@@ -103,8 +104,8 @@ impl OutboxSql for Postgres {
 
     /// PostgreSQL keeps one plan per statement text. A plan that was made for an almost empty table would still scan
     /// the whole table after it has grown. So the comment changes the text each time that the table grows eightfold.
-    fn replan_comment(&self, rows: u64) -> String {
-        format!(" /* {} */", rows.checked_ilog(8).unwrap_or_default())
+    fn replan_comment(&self, rows: u64) -> Fragment {
+        sql!(" /* {rows.checked_ilog(8).unwrap_or_default()} */")
     }
 
     #[cfg(feature = "replication")]

@@ -22,8 +22,8 @@ impl QueueSql for Postgres {
     /// The UPDATE changes no value, but unlike `SELECT .. FOR UPDATE`, it writes a new version of the row. The single
     /// statement that stores messages (`short_path/enqueue.rs`) checks that version. A version newer than its snapshot
     /// tells the statement that the queues may have changed.
-    fn lock_stream(&self, stream: &Table, columns: &str) -> String {
-        format!("UPDATE {stream} SET last_seq = last_seq WHERE singleton = 1 RETURNING {columns}")
+    fn lock_stream(&self, stream: &Table, columns: &Fragment) -> Fragment {
+        sql!("UPDATE {stream} SET last_seq = last_seq WHERE singleton = 1 RETURNING {columns}")
     }
 
     /// The condition turns the wildcards in a queue's subject filters into `%`, and compares with `LIKE`. That finds
@@ -50,7 +50,7 @@ impl QueueSql for Postgres {
         "(queue || ' ' || state), due_at"
     }
 
-    fn claims_in(&self, queue: &str, state: &str) -> Fragment {
+    fn claims_in(&self, queue: &str, state: &'static str) -> Fragment {
         sql!("queue || ' ' || state = ${queue} || ' {state}'")
     }
 }

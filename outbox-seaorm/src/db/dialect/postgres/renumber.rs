@@ -29,8 +29,8 @@ fn statements(inserts: &[KeyedInsert]) -> Vec<String> {
     };
     let by_owner = inserts.chunk_by(|a, b| a.owner == b.owner);
     let ids = Vec::from_iter(by_owner.map(own_ids)).join(" || ");
-    let name = literal::text(DbBackend::Postgres, &table.to_string());
-    let bare_name = literal::text(DbBackend::Postgres, &table.name);
+    let name = literal::text(DbBackend::Postgres, &table.to_string()).into_text();
+    let bare_name = literal::text(DbBackend::Postgres, &table.name).into_text();
     // `xmin` lacks the epoch, so `distance` gives the full id. A visible row whose transaction is in progress is our own.
     let distance = "((xmin::text::bigint - own) & 4294967295)";
     let block = format!(
@@ -78,7 +78,10 @@ fn statements(inserts: &[KeyedInsert]) -> Vec<String> {
            END LOOP;
          END"
     );
-    vec![format!("DO {}", literal::text(DbBackend::Postgres, &block))]
+    vec![format!(
+        "DO {}",
+        literal::text(DbBackend::Postgres, &block).into_text()
+    )]
 }
 
 /// Returns the expression for the ids of `inserts`, which have one owner. It is empty in another owner's transaction.

@@ -111,6 +111,17 @@ impl SchemaSql for Postgres {
         }
     }
 
+    fn replace_index(
+        &self,
+        tables: &Tables,
+        table: &Table,
+        name: &str,
+        columns: &str,
+    ) -> Vec<String> {
+        self.add_index(tables, table, name, columns, None)
+            .statements
+    }
+
     fn list_tables(&self) -> &'static str {
         "SELECT schemaname::text AS schema_name, current_schema()::text AS own, tablename::text AS name \
              FROM pg_catalog.pg_tables WHERE tablename LIKE '%outbox%' ORDER BY 1, 3"

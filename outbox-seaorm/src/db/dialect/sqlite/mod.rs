@@ -11,12 +11,13 @@ mod transactions;
 
 use std::time::Duration;
 
-use sea_orm::{DbBackend, Statement, Value};
+use outbox_macros::sql;
+use sea_orm::{DbBackend, Statement};
 
 use super::{
     fragment::Fragment,
     interface::Dialect,
-    parameters::{self, Column, InboxKey, Items, insert_values, json, padded, tuples},
+    parameters::{self, Column, InboxKey, Items, insert_values, json, padded},
     statement::sqlite as statement,
 };
 use crate::db::{
@@ -37,24 +38,24 @@ impl Dialect for Sqlite {
     }
 
     /// Times are stored in microseconds, although SQLite's clock has only milliseconds.
-    fn now(&self, clock: &Clock) -> String {
+    fn now(&self, clock: &Clock) -> Fragment {
         match clock {
-            Clock::Database => "CAST(unixepoch('subsec') * 1000000 AS INTEGER)".to_owned(),
-            Clock::Manual(clock) => clock.micros().to_string(),
+            Clock::Database => sql!("CAST(unixepoch('subsec') * 1000000 AS INTEGER)"),
+            Clock::Manual(clock) => sql!("{clock.micros()}"),
         }
     }
 
-    fn add_micros(&self, time: &str, micros: &str) -> String {
-        format!("({time} + {micros})")
+    fn add_micros(&self, time: &Fragment, micros: &Fragment) -> Fragment {
+        sql!("({time} + {micros})")
     }
 
-    fn micros(&self, time: &str) -> String {
-        format!("COALESCE({time}, 0)")
+    fn micros(&self, time: &Fragment) -> Fragment {
+        sql!("COALESCE({time}, 0)")
     }
 
     /// A binary key is bound as a blob, and SQLite sorts each blob after each text.
-    fn ordering_key(&self, text: &str) -> String {
-        format!("CAST({text} AS TEXT)")
+    fn ordering_key(&self, text: &Fragment) -> Fragment {
+        sql!("CAST({text} AS TEXT)")
     }
 
     fn for_update(&self) -> &'static str {
@@ -65,8 +66,10 @@ impl Dialect for Sqlite {
         ""
     }
 
-    fn database_name(&self, _tables: &Tables) -> String {
-        "(SELECT COALESCE(NULLIF(file, ''), 'memory') FROM pragma_database_list WHERE name = 'main')".to_owned()
+    fn database_name(&self, _tables: &Tables) -> Fragment {
+        sql!(
+            "(SELECT COALESCE(NULLIF(file, ''), 'memory') FROM pragma_database_list WHERE name = 'main')"
+        )
     }
 
     /// For a blob, `length` counts bytes. `octet_length` would need SQLite 3.43.
@@ -105,20 +108,17 @@ impl Dialect for Sqlite {
     fn prune(
         &self,
         table: &Table,
-        column: &str,
-        now: &str,
+        column: &'static str,
+        now: &Fragment,
         age: Duration,
         found: &[InboxKey],
     ) -> Statement {
-        let rows = tuples(padded(found).count(), 2);
-        let sql = format!(
-            "DELETE FROM {table} WHERE (message_id, consumer) IN (VALUES {rows}) AND {column} < {now} - ?"
+        let rows = padded(found).map(|key| sql!("(${key.message_id}, ${key.consumer})"));
+        let rows = Fragment::join(rows, ", ");
+        let delete = sql!(
+            "DELETE FROM {table} WHERE (message_id, consumer) IN (VALUES {rows}) AND {column} < {now} - ${duration_micros(age)}"
         );
-        let mut values: Vec<Value> = padded(found)
-            .flat_map(|key| [key.message_id.into(), key.consumer.as_str().into()])
-            .collect();
-        values.push(duration_micros(age).into());
-        statement(sql, values)
+        delete.into_statement(DbBackend::Sqlite)
     }
 
     fn insert_chunk_size(&self, rows: usize) -> usize {

@@ -91,6 +91,31 @@ impl SchemaSql for Sqlite {
         )
     }
 
+    fn replace_index(
+        &self,
+        tables: &Tables,
+        table: &Table,
+        name: &str,
+        columns: &str,
+    ) -> Vec<String> {
+        let drop = format!("DROP INDEX IF EXISTS {}", self.name_rules().quote(name));
+        [
+            vec![drop],
+            self.add_index(tables, table, name, columns, None)
+                .statements,
+        ]
+        .concat()
+    }
+
+    /// Before SQLite 3.42, `unixepoch('subsec')` is NULL. The error of a constraint is the only one with a chosen text.
+    fn script_guard(&self) -> &'static [&'static str] {
+        &[
+            r#"CREATE TABLE IF NOT EXISTS outbox_guard (now CONSTRAINT "outbox needs SQLite 3.42 or newer" CHECK (now IS NOT NULL))"#,
+            "INSERT INTO outbox_guard VALUES (unixepoch('subsec'))",
+            "DROP TABLE outbox_guard",
+        ]
+    }
+
     fn list_tables(&self) -> &'static str {
         "SELECT NULL AS schema_name, NULL AS own, name FROM sqlite_master WHERE type = 'table' ORDER BY 3"
     }
@@ -131,12 +156,8 @@ impl SchemaSql for Sqlite {
         Box::pin(async { Ok(()) })
     }
 
-    fn check_requirements<'a>(
-        &'a self,
-        connection: &'a dyn Query,
-        _tables: &'a Tables,
-    ) -> Task<'a, Result<(), String>> {
-        Box::pin(requirements(connection))
+    fn check_product<'a>(&'a self, connection: &'a dyn Query) -> Task<'a, Result<(), String>> {
+        Box::pin(check_version(connection))
     }
 
     fn random_id(&self) -> &'static str {
@@ -144,7 +165,7 @@ impl SchemaSql for Sqlite {
     }
 }
 
-async fn requirements(connection: &dyn Query) -> Result<Result<(), String>, DbErr> {
+async fn check_version(connection: &dyn Query) -> Result<Result<(), String>, DbErr> {
     let query = statement("SELECT sqlite_version() AS version", vec![]);
     let Some(row) = connection.row(query).await? else {
         return Ok(Ok(()));
@@ -156,7 +177,9 @@ async fn requirements(connection: &dyn Query) -> Result<Result<(), String>, DbEr
     let major = numbers.next().unwrap_or(0);
     let minor = numbers.next().unwrap_or(0);
     if (major, minor) < (3, 42) {
-        return Ok(Err("SQLite 3.42 or newer is needed".to_owned()));
+        return Ok(Err(format!(
+            "outbox needs SQLite 3.42 or newer, and this is {version}: use the SQLite that sqlx bundles"
+        )));
     }
     Ok(Ok(()))
 }

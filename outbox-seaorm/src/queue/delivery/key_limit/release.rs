@@ -22,7 +22,7 @@ pub(crate) const fn side_chain(chain: i64) -> i64 {
 
 /// Returns the query for the numbers of a chain's blocked messages that meet `condition`, in their order. `chain` is an
 /// SQL expression, and the query lacks its `LIMIT`.
-fn blocked(queue: &Queue, chain: &Fragment, condition: &str) -> Fragment {
+fn blocked(queue: &Queue, chain: &Fragment, condition: &'static str) -> Fragment {
     let members = chain::members_where(queue, chain, &sql!("claim.state = 'blocked'{condition}"));
     sql!("SELECT claim.seq FROM {members} ORDER BY claim.chain, claim.seq")
 }

@@ -217,8 +217,8 @@ fn move_statement(
     let tables = store.tables();
     let input_rows = dialect.parameter_rows("batch", &input_columns(rows));
     let pull_rows = dialect.parameter_rows("pulls", &pull_columns(pulls));
-    let due_at = dialect.add_micros(&store.now(), "ack_wait");
-    let stored_micros = dialect.micros("stored_at");
+    let due_at = store.later("ack_wait");
+    let stored_micros = store.micros_or_zero("stored_at");
     let now = store.now();
     let sql = sql!(
         "WITH input AS MATERIALIZED (

@@ -150,7 +150,7 @@ fn fetch_statement(queue: &Queue, request: FetchRequest) -> Statement {
     let subjects = queue.subjects.join("\n");
     let number = |count: usize| i64::from(u32::try_from(count).unwrap_or(u32::MAX));
     let first_due = first_due(queue);
-    let now = store.dialect().micros(&store.now());
+    let now = store.now_micros();
     let due_at = store.after(queue.ack_wait);
     let columns = message::columns(store);
     let sql = sql!(

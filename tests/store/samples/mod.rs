@@ -1,0 +1,260 @@
+//! This build continues the work that older builds have left in their tables. `write` has made the samples with those builds.
+//!
+//! | meal | what the old build has left |
+//! |---|---|
+//! | `served` | an ended saga |
+//! | `forgotten` | a saga with a handled deadline, and a coming one |
+//! | `slow`, `slow and burnt` | a saga whose step retries. This build answers the first, and fails the second |
+//! | `cooked`, `burnt` | a saga whose queue has the reply of a step, or its failure |
+//! | `unpublished` | the saga's start, in the outbox |
+
+#[allow(unreachable_pub, dead_code, reason = "`writer.rs` uses this file, too")]
+mod service;
+
+use outbox::{
+    Bus, Context, HandlerError, IntegrationEvent, ReplyError, SeaOrm, State,
+    admin::{MessageFilter, SagaRef},
+    handler, handlers,
+    saga::Saga,
+    store::ManualClock,
+};
+use outbox_tests::{Database, TestDatabase, eventually, on_every_database, run_scripts};
+use sea_orm::{ConnectionTrait, DatabaseTransaction, Statement};
+use serde::{Deserialize, Serialize};
+
+use self::service::{AskQuote, Build, Cook, HOUR, Import, Meal, Priced, Quote, REQUESTS, record};
+use super::{migrate::schema, support::run};
+use crate::support::shop::DEADLINE;
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.quotes.refused", key = name)]
+struct Refused {
+    name: String,
+}
+
+#[handler(consumer = "refusals")]
+async fn refuse(
+    _: Refused,
+    mut quote: Saga<Quote>,
+    tx: &DatabaseTransaction,
+    cx: Context,
+) -> Result<(), HandlerError> {
+    quote.asker.fail(&cx, tx, "sold out").await?;
+    quote.complete();
+    Ok(())
+}
+
+#[handler(consumer = "imports")]
+async fn import(job: Import, bus: State<Bus>, cx: Context) -> Result<(), HandlerError> {
+    let chunk = cx.checkpoint::<u64>().await?.unwrap_or_default() + 1;
+    let tx = bus.begin().await?;
+    record(&*tx, &format!("{}: chunk {chunk}", job.name)).await?;
+    cx.save_checkpoint(&tx, chunk, &chunk).await?;
+    Ok(tx.commit().await?)
+}
+
+async fn load(db: &TestDatabase, sample: &str) {
+    let name = match db.kind {
+        Database::Postgres => "postgres",
+        Database::MariaDb | Database::MySql => "mysql",
+        Database::Sqlite => "sqlite",
+    };
+    run_scripts(db, &["v1"]).await;
+    run(
+        &db.connection,
+        "CREATE TABLE effects (effect VARCHAR(100) NOT NULL)",
+    )
+    .await;
+    let script = std::fs::read_to_string(format!(
+        "{}/store/samples/{sample}/{name}.sql",
+        env!("CARGO_MANIFEST_DIR")
+    ))
+    .unwrap();
+    for statement in script.split_terminator(";\n") {
+        run(&db.connection, statement).await;
+    }
+}
+
+async fn await_effects(db: &TestDatabase, expected: &[&str]) {
+    let select = Statement::from_string(
+        db.connection.get_database_backend(),
+        "SELECT effect FROM effects",
+    );
+    let mut expected = expected.to_vec();
+    expected.sort_unstable();
+    eventually("the effects", DEADLINE, async || {
+        let rows = db.connection.query_all_raw(select.clone()).await.unwrap();
+        let mut effects = Vec::from_iter(
+            rows.iter()
+                .map(|row| row.try_get_by_index::<String>(0).unwrap()),
+        );
+        effects.sort_unstable();
+        (effects == expected)
+            .then_some(())
+            .ok_or(format!("{effects:?}"))
+    })
+    .await;
+}
+
+async fn assert_tables_are_as_new(db: &TestDatabase) {
+    let new = db.kind.fresh().await;
+    SeaOrm::new(new.connection.clone()).migrate().await.unwrap();
+    run(
+        &new.connection,
+        "CREATE TABLE effects (effect VARCHAR(100) NOT NULL)",
+    )
+    .await;
+    let [mut upgraded, mut created] = [schema(db).await, schema(&new).await];
+    for parts in [&mut upgraded, &mut created] {
+        // SQLite keeps the text of a table, in which the added columns come last.
+        parts.retain(|part| !part.starts_with("CREATETABLE\"outbox_saga\""));
+    }
+    assert_eq!(upgraded, created);
+}
+
+/// Checks what the upgraded sample has, and lets the service finish its work. `jobs` are the effects of the sample's jobs.
+async fn continue_work(db: &TestDatabase, jobs: &[&str]) {
+    assert_tables_are_as_new(db).await;
+    let clock = ManualClock::new(service::written_at());
+    let bus = service::bus(&db.connection, &clock);
+    let admin = bus.admin();
+    assert_eq!(
+        bus.saga::<Meal>("served")
+            .await
+            .unwrap()
+            .unwrap()
+            .state
+            .courses,
+        2
+    );
+    let forgotten = admin
+        .saga(&SagaRef::new("meal", "forgotten"))
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        (forgotten.messages.len(), forgotten.summary.deadlines.len()),
+        (2, 1)
+    );
+    assert_eq!(
+        admin
+            .dead_letters(&MessageFilter::default())
+            .await
+            .unwrap()
+            .len(),
+        2
+    );
+    let cooked = |index: usize| bus.reply::<Cook>(REQUESTS[index]);
+    assert_eq!(cooked(0).get().await.unwrap().unwrap().name, "takeaway");
+    assert!(matches!(
+        cooked(1).get().await,
+        Err(ReplyError::DeadLetter(_))
+    ));
+    assert!(cooked(2).get().await.unwrap().is_none());
+
+    clock.advance(2 * HOUR);
+    let runtime = bus.runtime().state(Build::New).state(bus.clone());
+    let consumers = [
+        service::meals(),
+        service::kitchen(),
+        service::quotes(),
+        service::replies(),
+        handlers![refuse],
+        handlers![import],
+    ];
+    let running = consumers
+        .into_iter()
+        .fold(runtime, outbox::Runtime::consumer)
+        .start()
+        .await
+        .unwrap();
+    let tx = bus.begin().await.unwrap();
+    bus.publish(
+        &tx,
+        &Priced {
+            name: "granted".to_owned(),
+            cents: 7,
+        },
+    )
+    .await
+    .unwrap();
+    bus.publish(
+        &tx,
+        &Refused {
+            name: "refused".to_owned(),
+        },
+    )
+    .await
+    .unwrap();
+    tx.commit().await.unwrap();
+
+    let mut effects = vec![
+        "served: 2 courses",
+        "forgotten: reminded",
+        "slow: 2 courses",
+        "slow and burnt: given up",
+        "cooked: 2 courses",
+        "burnt: given up",
+        "unpublished: 2 courses",
+    ];
+    effects.extend(jobs);
+    await_effects(db, &effects).await;
+    assert_eq!(
+        cooked(2).wait(DEADLINE).await.unwrap().name,
+        "slow takeaway"
+    );
+    assert_eq!(
+        bus.reply::<AskQuote>(REQUESTS[3])
+            .wait(DEADLINE)
+            .await
+            .unwrap()
+            .cents,
+        7
+    );
+    let refusal = bus.reply::<AskQuote>(REQUESTS[4]).wait(DEADLINE).await;
+    assert!(
+        matches!(&refusal, Err(ReplyError::Failed(dead)) if dead.error.as_deref() == Some("sold out")),
+        "{refusal:?}"
+    );
+
+    running.stop().await.unwrap();
+    clock.advance(24 * HOUR);
+    let running = bus
+        .runtime()
+        .consumer(service::meals())
+        .start()
+        .await
+        .unwrap();
+    effects.push("forgotten: overdue");
+    await_effects(db, &effects).await;
+    running.stop().await.unwrap();
+}
+
+const JOBS: [&str; 2] = ["import: chunk 1", "import: chunk 2"];
+
+on_every_database! {
+    async fn the_first_sagas_continue_after_a_migration(db: TestDatabase) {
+        load(&db, "early").await;
+        let migrate = async || SeaOrm::new(db.connection.clone()).migrate().await.unwrap();
+        tokio::join!(migrate(), migrate(), migrate());
+        continue_work(&db, &[]).await;
+    }
+
+    async fn the_first_sagas_continue_after_the_scripts(db: TestDatabase) {
+        load(&db, "early").await;
+        run_scripts(&db, &["early", "early/sagas", "v3", "v3/sagas"]).await;
+        continue_work(&db, &[]).await;
+    }
+
+    async fn the_sagas_and_jobs_of_version_2_continue_after_a_migration(db: TestDatabase) {
+        load(&db, "v2").await;
+        SeaOrm::new(db.connection.clone()).migrate().await.unwrap();
+        continue_work(&db, &JOBS).await;
+    }
+
+    async fn the_sagas_and_jobs_of_version_2_continue_after_the_scripts(db: TestDatabase) {
+        load(&db, "v2").await;
+        run_scripts(&db, &["v3", "v3/sagas"]).await;
+        continue_work(&db, &JOBS).await;
+    }
+}
