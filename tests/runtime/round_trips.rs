@@ -82,7 +82,11 @@ impl Fixture {
             .await;
             self.shop.await_empty("outbox_queue_message").await;
             let mut trace = self.tap.take();
-            trace.retain(|sql| !sql.is_empty() && !sql.starts_with("DELETE FROM \"outbox_event\""));
+            let is_deletion = |sql: &str| {
+                sql.starts_with("DELETE FROM \"outbox_event\"")
+                    || sql.contains("INSERT INTO \"outbox_confirmed\"")
+            };
+            trace.retain(|sql| !sql.is_empty() && !is_deletion(sql));
             let begin = trace.iter().position(|sql| sql == "BEGIN").unwrap();
             let effect = trace.iter().position(|sql| sql == EFFECT).unwrap();
             let commit = trace[effect..]

@@ -12,7 +12,7 @@ use crate::{
         job_service::{Mail, Step, send, sql, third_has},
         world::World,
     },
-    support::shop::DEADLINE,
+    support::shop::{DEADLINE, numbers},
 };
 
 matrix!(
@@ -38,9 +38,15 @@ async fn only_the_message_that_crashes_is_blamed(cell: Cell) {
     world.publish(&[Mail(Duration::from_secs(3))]).await;
     world.publish(&third_has(5, &Step::Abort)).await;
     for deaths in 0.. {
+        // A process that dies before it has acknowledged its transfer leaves copies in the queue, and each copy can crash anew.
+        let queued = "SELECT last_seq AS number FROM outbox_queue WHERE consumer = 'worker'";
+        let copies = numbers(&world.db.connection, queued)
+            .await
+            .pop()
+            .map_or(0, |queued| (queued - 5).max(0));
         assert!(
-            deaths <= 7,
-            "up to three before the isolation, three isolated, and a late copy"
+            deaths <= 7 + 6 * copies,
+            "up to three before the isolation, three isolated, and a late copy; the queue had {copies} copies"
         );
         let process = spawn(&world);
         let is_done = eventually("a crash, or the end", DEADLINE, async || {
