@@ -51,7 +51,8 @@ impl StoredRequest {
             event_type: Q::TYPE.to_owned(),
             version: Q::VERSION,
             subject: Q::SUBJECT.to_owned(),
-            key: None,
+            // A saga that has asked finds the failure by this key, as it finds a reply.
+            key: cx.key().map(str::to_owned),
             service: cx.service().to_owned(),
             consumer: cx.consumer().to_owned(),
             reason: String::new(),

@@ -230,7 +230,16 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
         if let Some(journal) = journal {
             check_fields::<S>(journal, self.call.fields())?;
         }
-        if !self.is_first_sight().await? {
+        // An early build has recorded its messages only in the journal.
+        let id = self.call.0.envelope().id;
+        let is_listed = is_early
+            && journal.is_some_and(|journal| {
+                journal
+                    .messages
+                    .iter()
+                    .any(|message| message.message_id == id)
+            });
+        if is_listed || !self.is_first_sight().await? {
             return Ok(SagaAdmission::Skip);
         }
         match journal {

@@ -135,13 +135,12 @@ on_every_database! {
         add_the_table(&db, async |bus| bus.migrate().await.unwrap()).await;
     }
 
-    async fn the_table_of_a_build_without_steps_is_refused_with_the_reason(db: TestDatabase) {
+    async fn an_interrupted_upgrade_of_an_early_table_is_reported_and_completed(db: TestDatabase) {
         let bus = Bus::new("shop", db.connection.clone());
         bus.migrate().await.unwrap();
         db.connection.execute_unprepared("ALTER TABLE outbox_saga DROP COLUMN subject").await.unwrap();
         let refused = chain(&bus.runtime().consumer(tallies()).start().await.unwrap_err());
-        assert!(refused.contains("drop the table, and migrate again"), "{refused}");
-        db.connection.execute_unprepared("DROP TABLE outbox_saga").await.unwrap();
+        assert!(refused.contains("call `bus.migrate()`"), "{refused}");
         bus.migrate().await.unwrap();
         bus.check_schema().await.unwrap();
     }

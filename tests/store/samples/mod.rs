@@ -12,19 +12,21 @@
 mod service;
 
 use outbox::{
-    Bus, Context, HandlerError, IntegrationEvent, ReplyError, SeaOrm, State,
+    Bus, Context, HandlerError, IntegrationEvent, ReplyError, SeaOrm, StartAt, State,
     admin::{MessageFilter, SagaRef},
     handler, handlers,
-    saga::Saga,
+    saga::{MaybeEnded, Saga},
     store::ManualClock,
 };
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database, run_scripts};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, Statement};
 use serde::{Deserialize, Serialize};
 
-use self::service::{AskQuote, Build, Cook, HOUR, Import, Meal, Priced, Quote, REQUESTS, record};
+use self::service::{
+    AskQuote, Build, Cook, Cooked, HOUR, Import, Meal, Priced, Quote, REQUESTS, record,
+};
 use super::{migrate::schema, support::run};
-use crate::support::shop::DEADLINE;
+use crate::support::shop::{DEADLINE, numbers};
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.quotes.refused", key = name)]
@@ -51,6 +53,15 @@ async fn import(job: Import, bus: State<Bus>, cx: Context) -> Result<(), Handler
     record(&*tx, &format!("{}: chunk {chunk}", job.name)).await?;
     cx.save_checkpoint(&tx, chunk, &chunk).await?;
     Ok(tx.commit().await?)
+}
+
+#[handler(consumer = "recounts")]
+async fn recount(
+    cooked: Cooked,
+    _: MaybeEnded<Meal>,
+    tx: &DatabaseTransaction,
+) -> Result<(), HandlerError> {
+    record(tx, &format!("{}: counted", cooked.name)).await
 }
 
 async fn load(db: &TestDatabase, sample: &str) {
@@ -213,7 +224,7 @@ async fn continue_work(db: &TestDatabase, jobs: &[&str]) {
     );
     let refusal = bus.reply::<AskQuote>(REQUESTS[4]).wait(DEADLINE).await;
     assert!(
-        matches!(&refusal, Err(ReplyError::Failed(dead)) if dead.error.as_deref() == Some("sold out")),
+        matches!(&refusal, Err(ReplyError::Failed(dead)) if dead.error.as_deref() == Some("sold out") && dead.key.as_deref() == Some("refused")),
         "{refusal:?}"
     );
 
@@ -238,6 +249,18 @@ on_every_database! {
         let migrate = async || SeaOrm::new(db.connection.clone()).migrate().await.unwrap();
         tokio::join!(migrate(), migrate(), migrate());
         continue_work(&db, &[]).await;
+    }
+
+    /// The stream still has the replies of `served`, which the old build has handled, and that of `cooked`, which it has not.
+    async fn a_first_saga_does_not_get_its_messages_again_in_a_new_consumer(db: TestDatabase) {
+        load(&db, "early").await;
+        let bus = service::bus(&db.connection, &ManualClock::new(service::written_at()));
+        bus.migrate().await.unwrap();
+        let running = bus.runtime().consumer(handlers![recount].start_at(StartAt::Beginning)).start().await.unwrap();
+        let handled = "SELECT COUNT(*) AS number FROM outbox_inbox WHERE consumer = 'shop.recounts'";
+        eventually("the four replies", DEADLINE, async || numbers(&db.connection, handled).await == [4]).await;
+        running.stop().await.unwrap();
+        await_effects(&db, &["served: 2 courses", "forgotten: reminded", "cooked: counted"]).await;
     }
 
     async fn the_first_sagas_continue_after_the_scripts(db: TestDatabase) {
