@@ -9,6 +9,9 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
+use super::row;
+use crate::outbox::caller_transaction::CallerTransaction;
+
 /// The longest key in bytes. A longer key would not fit into its column on every database.
 const MAX_KEY: usize = 255;
 
@@ -52,8 +55,9 @@ impl SagaKind<'_> {
 
 impl SagaArrival {
     /// Finds the saga of the call's message. Returns `None` if the message is for no saga of this kind.
-    pub(super) fn of(
+    pub(super) async fn of(
         call: SagaCall<'_>,
+        tx: CallerTransaction<'_>,
         sagas: SagaKind<'_>,
     ) -> Result<Option<Self>, HandlerError> {
         let message = call.0.envelope();
@@ -88,19 +92,18 @@ impl SagaArrival {
             let key = key.ok_or_else(without_key)?;
             check_identity(sagas.name, &key).map(|()| key)
         });
-        let key = match key {
-            Err(_)
-                if kind == ArrivalKind::OutcomeWithoutAsker
-                    && sagas.starts == StartsSaga::Never =>
-            {
-                return Ok(None);
-            }
-            key => key?,
-        };
+        let is_only_for_early_sagas =
+            kind == ArrivalKind::OutcomeWithoutAsker && sagas.starts == StartsSaga::Never;
+        if key.is_err()
+            && is_only_for_early_sagas
+            && !row::has_open_early_saga(tx, sagas.name).await?
+        {
+            return Ok(None);
+        }
         let saga = SagaAddress {
             service: sagas.service.to_owned(),
             name: sagas.name.to_owned(),
-            key,
+            key: key?,
         };
         Ok(Some(Self { kind, saga }))
     }

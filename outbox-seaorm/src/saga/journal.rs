@@ -58,6 +58,16 @@ impl Journal {
         self.messages.push(message);
     }
 
+    /// Returns whether another consumer has given the saga a message with this id and type. Within one consumer, the inbox
+    /// finds the copies, and it also compares the payloads.
+    pub(super) fn lists_for_other_consumer(&self, message: &SagaMessage) -> bool {
+        self.messages.iter().any(|listed| {
+            listed.message_id == message.message_id
+                && listed.event_type == message.event_type
+                && listed.consumer != message.consumer
+        })
+    }
+
     /// Removes the deadline with this message id. Returns `false` if the saga has no such deadline.
     pub(super) fn take_deadline(&mut self, message_id: Uuid) -> bool {
         let count = self.deadlines.len();

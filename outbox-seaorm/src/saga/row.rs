@@ -136,6 +136,19 @@ impl SagaRow {
     }
 }
 
+/// Returns whether an [early](SagaRow::is_early) saga with this name is open. Such sagas are the oldest, so one row tells.
+pub(super) async fn has_open_early_saga(
+    tx: CallerTransaction<'_>,
+    name: &str,
+) -> Result<bool, StoreError> {
+    let open = with_status(tx.store, "status", OPEN);
+    let select = sql!("SELECT run FROM {open} AND name = ${name} ORDER BY status_at LIMIT 1");
+    let runs = tx.fetch(tx.store.statement(select), |row| {
+        row.get::<Option<Uuid>>("run")
+    });
+    Ok(runs.await? == [None])
+}
+
 /// The result of [`lock`].
 #[derive(Default)]
 pub(super) struct LockedSaga {

@@ -83,7 +83,7 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             name: S::NAME,
             starts,
         };
-        let Some(arrival) = SagaArrival::of(call, sagas)? else {
+        let Some(arrival) = SagaArrival::of(call, tx, sagas).await? else {
             return Ok(None);
         };
         let can_start = starts != StartsSaga::Never && !arrival.has_address();
@@ -231,13 +231,9 @@ impl<'a, S: SagaState> SagaSession<'a, S> {
             check_fields::<S>(journal, self.call.fields())?;
         }
         // An early build has recorded its messages only in the journal.
-        let id = self.call.0.envelope().id;
         let is_listed = is_early
             && journal.is_some_and(|journal| {
-                journal
-                    .messages
-                    .iter()
-                    .any(|message| message.message_id == id)
+                journal.lists_for_other_consumer(&self.entry(SagaEffect::Handled))
             });
         if is_listed || !self.is_first_sight().await? {
             return Ok(SagaAdmission::Skip);

@@ -12,8 +12,9 @@
 mod service;
 
 use outbox::{
-    Bus, Context, HandlerError, IntegrationEvent, ReplyError, SeaOrm, StartAt, State,
-    admin::{MessageFilter, SagaRef},
+    Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, ReplyError, Running,
+    SeaOrm, StartAt, State,
+    admin::{Action, DeadLetterSummary, MessageFilter, SagaRef},
     handler, handlers,
     saga::{MaybeEnded, Saga},
     store::ManualClock,
@@ -62,6 +63,20 @@ async fn recount(
     tx: &DatabaseTransaction,
 ) -> Result<(), HandlerError> {
     record(tx, &format!("{}: counted", cooked.name)).await
+}
+
+#[handler(consumer = "recounts", saga_key = |_| "")]
+async fn recount_without_key(_: Cooked, _: MaybeEnded<Meal>) -> Result<(), HandlerError> {
+    Ok(())
+}
+
+#[handler(consumer = "meals")]
+async fn serve_again(
+    cooked: Cooked,
+    _: MaybeEnded<Meal>,
+    tx: &DatabaseTransaction,
+) -> Result<(), HandlerError> {
+    record(tx, &format!("{}: course {}", cooked.name, cooked.course)).await
 }
 
 async fn load(db: &TestDatabase, sample: &str) {
@@ -241,6 +256,38 @@ async fn continue_work(db: &TestDatabase, jobs: &[&str]) {
     running.stop().await.unwrap();
 }
 
+/// Gives `consumer` a new message for the early saga `served`, with the id of the saga's message at `index`.
+async fn repeat_id(db: &TestDatabase, index: usize, consumer: Consumer) -> (Bus, Running) {
+    load(db, "early").await;
+    let clock = ManualClock::new(service::written_at());
+    let bus = service::bus(&db.connection, &clock);
+    bus.migrate().await.unwrap();
+    let served = bus.admin().saga(&SagaRef::new("meal", "served")).await;
+    let options = PublishOptions::new().id(served.unwrap().unwrap().messages[index].message_id);
+    // The stream drops a repeated id for a while.
+    clock.advance(HOUR / 2);
+    let running = bus.runtime().consumer(consumer).start().await.unwrap();
+    let tx = bus.begin().await.unwrap();
+    let third = Cooked {
+        name: "served".to_owned(),
+        course: 3,
+    };
+    bus.publish_with(&tx, &third, options).await.unwrap();
+    tx.commit().await.unwrap();
+    (bus, running)
+}
+
+async fn dead_letter_of(bus: &Bus, key: &str) -> DeadLetterSummary {
+    eventually("the dead letter", DEADLINE, async || {
+        let letters = bus.admin().dead_letters(&MessageFilter::default()).await;
+        letters
+            .unwrap()
+            .into_iter()
+            .find(|letter| letter.key.as_deref() == Some(key))
+    })
+    .await
+}
+
 const JOBS: [&str; 2] = ["import: chunk 1", "import: chunk 2"];
 
 on_every_database! {
@@ -261,6 +308,31 @@ on_every_database! {
         eventually("the four replies", DEADLINE, async || numbers(&db.connection, handled).await == [4]).await;
         running.stop().await.unwrap();
         await_effects(&db, &["served: 2 courses", "forgotten: reminded", "cooked: counted"]).await;
+    }
+
+    async fn a_first_saga_gets_another_type_with_the_id_of_its_start(db: TestDatabase) {
+        let (_, running) = repeat_id(&db, 0, handlers![recount].start_at(StartAt::Now)).await;
+        await_effects(&db, &["served: 2 courses", "forgotten: reminded", "served: counted"]).await;
+        running.stop().await.unwrap();
+    }
+
+    async fn a_first_saga_gets_another_payload_with_the_id_of_a_reply(db: TestDatabase) {
+        let (bus, running) = repeat_id(&db, 1, handlers![serve_again]).await;
+        let letter = dead_letter_of(&bus, "served").await;
+        assert_eq!(letter.reason, "reused-id");
+        bus.admin().run(Action::Replay(letter.id.into()), "ann", "").await.unwrap();
+        await_effects(&db, &["served: 2 courses", "forgotten: reminded", "cooked: course 1", "served: course 3"]).await;
+        running.stop().await.unwrap();
+    }
+
+    async fn a_reply_that_cannot_find_its_first_saga_is_a_dead_letter(db: TestDatabase) {
+        load(&db, "early").await;
+        let bus = service::bus(&db.connection, &ManualClock::new(service::written_at()));
+        bus.migrate().await.unwrap();
+        let running = bus.runtime().consumer(handlers![recount_without_key].start_at(StartAt::Beginning)).start().await.unwrap();
+        let letter = dead_letter_of(&bus, "cooked").await;
+        assert!(letter.error.contains("`saga_key`"), "{}", letter.error);
+        running.stop().await.unwrap();
     }
 
     async fn the_first_sagas_continue_after_the_scripts(db: TestDatabase) {
