@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::join_all;
 use outbox::{JetStream, StreamSpec};
 use outbox_core::broker::{Inspect, SubscribingBroker, Subscription};
 use outbox_tests::{NatsServer, eventually, nats_cluster};
@@ -90,6 +91,34 @@ async fn any_server_may_be_replaced() {
         })
         .await;
         tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
+/// Until a new durable has its leader, other servers answer for it with an empty state.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_durable_without_a_leader_does_not_seem_to_have_read_everything() {
+    let servers = nats_cluster().await;
+    let broker = broker(&servers).await;
+    publish_at_last(&publisher(&broker).await, "shop.a", "a").await;
+    for round in 0..20 {
+        let spec = spec(&format!("c{round}"), &["shop.a"]);
+        let subscribe = async || {
+            let subscription = eventually("a subscription", RECOVERY, async || {
+                broker.subscribe(&spec).await
+            })
+            .await;
+            let backlog = eventually("the backlog", RECOVERY, async || {
+                subscription.pending().await
+            })
+            .await;
+            assert_eq!(backlog.pending, 1, "round {round}");
+        };
+        // Each process joins at another moment of the durable's creation.
+        let processes = (0..8).map(async |number| {
+            tokio::time::sleep(Duration::from_millis(2) * number).await;
+            subscribe().await;
+        });
+        join_all(processes).await;
     }
 }
 

@@ -5,6 +5,7 @@
 //! version does not know.
 
 mod ack_subject;
+mod consumer_info;
 mod error;
 pub(crate) mod metadata;
 mod peek;
@@ -92,6 +93,13 @@ pub(crate) struct StreamInfo {
     pub(crate) ts: String,
 }
 
+/// Returns whether a stream with these settings is on several servers.
+pub(crate) fn is_replicated(stream: &JsonSettings) -> bool {
+    stream
+        .get("num_replicas")
+        .is_some_and(|replicas| replicas != 1)
+}
+
 /// The range of messages in a stream. `last_seq` is the last sequence that was assigned, even if that message is
 /// deleted.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -131,6 +139,9 @@ pub(crate) struct ConsumerInfo {
     pub(crate) paused: bool,
     #[serde(default)]
     pub(crate) pause_remaining: u64,
+    /// The servers that replicate the consumer. A single server leaves this out.
+    #[serde(default)]
+    cluster: Option<JsonSettings>,
     /// The time at which the consumer was created. It changes when the consumer is deleted and created again.
     #[serde(default)]
     pub(crate) created: String,
@@ -303,15 +314,6 @@ impl Api {
         self.request::<Value>(&format!("STREAM.UPDATE.{name}"), &Value::Object(settings))
             .await
             .map(drop)
-    }
-
-    pub(crate) async fn consumer(
-        &self,
-        stream: &str,
-        name: &str,
-    ) -> Result<ConsumerInfo, ApiError> {
-        self.request(&format!("CONSUMER.INFO.{stream}.{name}"), &Value::Null)
-            .await
     }
 
     /// Lists the consumers of a stream. Fails if one whose name begins with `prefix` is on a server that does not answer.

@@ -6,7 +6,7 @@ use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerSpec, History, I
 use time::OffsetDateTime;
 
 use crate::{
-    api::{Api, JsonSettings, metadata},
+    api::{Api, JsonSettings, is_replicated, metadata},
     durable::{
         old_filters::{FilterConflict, conflict},
         position::DurablePositions,
@@ -164,15 +164,13 @@ impl ConsumerReader {
         // For an old server, filters are normally replaced by wider ones, and the extra messages are acknowledged
         // without a handler. A work-queue stream deletes acknowledged messages, so other consumers would lose them.
         // Filters are therefore not widened there.
-        let is_replicated = settings
-            .get("num_replicas")
-            .is_some_and(|replicas| replicas != 1);
+
         let is_work_queue = settings
             .get("retention")
             .is_some_and(|retention| retention == "workqueue");
         Ok(Durable {
             // Any replica can become the leader, and only the leader's version is known.
-            widens: (is_replicated || is_on_old_server(settings)) && !is_work_queue,
+            widens: (is_replicated(settings) || is_on_old_server(settings)) && !is_work_queue,
             is_provisioned: false,
             filters: stored.collect::<Result<_, _>>()?,
             stream: stream.to_owned(),
