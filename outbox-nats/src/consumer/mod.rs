@@ -263,6 +263,9 @@ impl Subscription for JetStreamSubscription {
             new_streams: self.new_streams.clone(),
             is_split_off: true,
         };
+        for query in &mut self.queries {
+            query.refuses_replacement = true;
+        }
         let streams = self.streams.drain(..).zip(self.queries.drain(..));
         Ok(streams
             .map(|(stream, query)| Box::new(single(stream, query)) as _)

@@ -285,11 +285,15 @@ impl KnownPosition {
             .map_or(self.checked_at, |last| last.stored_at.max(self.checked_at))
     }
 
-    /// Returns whether `info` describes the known durable, and not a replacement. The comparison has a tolerance,
-    /// because a restart of server 2.10 changes the time of creation by less than a millisecond.
+    /// Returns whether `info` describes the known durable, and not a replacement.
     fn is_of(&self, info: &ConsumerInfo) -> bool {
-        (self.durable_created - server_time(&info.created)).abs() < Duration::from_millis(500)
+        was_created_at(info, self.durable_created)
     }
+}
+
+/// Compares with a tolerance, because a restart of server 2.10 changes the time of creation by less than a millisecond.
+pub(crate) fn was_created_at(info: &ConsumerInfo, time: OffsetDateTime) -> bool {
+    (time - server_time(&info.created)).abs() < Duration::from_millis(500)
 }
 
 /// Returns the sequence up to which all messages are settled. The server's `ack_floor` is not enough: for a durable

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use outbox_core::broker::{BrokerError, BrokerErrorKind, ConsumerBacklog};
+use time::OffsetDateTime;
+use uuid::Uuid;
 
 use super::resubscribe::ResubscribeSignal;
 use crate::{
-    api::Api,
+    api::{Api, ConsumerInfo},
     durable::{
         backfill_state::BackfillState,
-        position::DurablePosition,
+        position::{DurablePosition, server_time, was_created_at},
+        recorded::rewind_of,
         spec::Durable,
         twin::{self, has_had_twin},
     },
@@ -23,6 +26,29 @@ pub(crate) struct BacklogQuery {
     pub(crate) durable: Durable,
     pub(super) position: DurablePosition,
     pub(super) resubscribe: ResubscribeSignal,
+    pub(super) opened: DurableIdentity,
+    /// An ordered consumer compares the backlog with the messages that it has received, so both must be of one durable.
+    pub(crate) refuses_replacement: bool,
+}
+
+/// Tells a durable from a later one with its name.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DurableIdentity {
+    created: OffsetDateTime,
+    rewind: Option<Uuid>,
+}
+
+impl DurableIdentity {
+    pub(super) fn of(info: &ConsumerInfo) -> Self {
+        Self {
+            created: server_time(&info.created),
+            rewind: rewind_of(&info.config),
+        }
+    }
+
+    fn is_replaced_by(self, info: &ConsumerInfo) -> bool {
+        !was_created_at(info, self.created) || rewind_of(&info.config) != self.rewind
+    }
 }
 
 impl BacklogQuery {
@@ -34,6 +60,8 @@ impl BacklogQuery {
             durable,
             position,
             resubscribe,
+            opened,
+            refuses_replacement,
         } = &self;
         let info = api
             .consumer(&durable.stream, &durable.name)
@@ -47,6 +75,13 @@ impl BacklogQuery {
             let refusal = twin::refusal(&durable.stream, &durable.name);
             resubscribe.raise(refusal.kind(), refusal.to_string());
             return Err(refusal);
+        }
+        if *refuses_replacement && opened.is_replaced_by(&info) {
+            let message = resubscribe.raise(
+                BrokerErrorKind::Other,
+                format!("{durable} was created again"),
+            );
+            return Err(BrokerError::new(BrokerErrorKind::Other, message));
         }
         if let Some(filter) = durable.missing_filter(&info) {
             let message = format!("{durable} no longer has the filter `{filter}`");

@@ -23,6 +23,7 @@
 //! |---|---|---|
 //! | The durable or its stream is deleted | a status, or the lookup | creates it, unless the topology is only verified |
 //! | The stream has lost its last messages | a check after each new connection or leader | creates the durable again |
+//! | The durable of an ordered consumer is replaced | [`pending`](Subscription::pending) | reads the new one |
 //! | The durable has another owner | [`pending`](Subscription::pending) | is refused |
 //! | The durable lacks a filter | [`pending`](Subscription::pending) | adds the filter |
 //!
@@ -56,6 +57,7 @@ use serde_json::Value;
 
 use self::{
     ack_batch::AckBatch,
+    backlog::DurableIdentity,
     pull_inbox::{Arrival, PullInbox, PullKind, PullTiming},
     unreadable::ConnectionLosses,
 };
@@ -90,6 +92,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct StreamSubscription {
     api: Api,
     durable: Durable,
+    opened: DurableIdentity,
     position: DurablePosition,
     timing: PullTiming,
     pull_subject: Subject,
@@ -159,6 +162,7 @@ impl StreamSubscription {
             acks: AckBatch::new(api.clone()),
             api,
             durable,
+            opened: DurableIdentity::of(info),
             position,
             read_before: read_before(&info.config),
             timing,
@@ -184,6 +188,8 @@ impl StreamSubscription {
             durable: self.durable.clone(),
             position: self.position.clone(),
             resubscribe: self.resubscribe.clone(),
+            opened: self.opened,
+            refuses_replacement: false,
         }
     }
 

@@ -8,6 +8,8 @@
 //! After another process has crashed, `buffer` stays incomplete until the broker redelivers that process's messages,
 //! which it does when their ack wait has passed. A consumer without order does not wait for missing messages.
 //!
+//! The count says nothing about `buffer` if a rewind has replaced the broker's consumer. The subscription then fails.
+//!
 //! | state | `receive` |
 //! |---|---|
 //! | the consumer needs a backfill | returns the older messages of an added subject |

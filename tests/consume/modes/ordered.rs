@@ -319,6 +319,57 @@ async fn a_host_that_loses_nats_does_not_stop_an_ordered_consumer() {
     relay.stop().await;
 }
 
+/// A rewind replaces the durable while the consumer waits for a missing message. The new durable has not delivered that
+/// message, and so does not count it as unacknowledged.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_message_still_comes_first_if_the_durable_is_replaced() {
+    // The new durable's first page ends before the missing message.
+    const EARLIER: i64 = 105;
+    let shop = open(Database::Postgres.fresh().await).await;
+    let relay = shop.relay();
+    let running = shop.consumer(&Script::always_ship(), following().ack_wait(DEADLINE));
+    for number in 1..=EARLIER {
+        shop.order_for(number, None).await;
+    }
+    await_count("all effects", EARLIER, async || shop.count("steps").await).await;
+    shop.await_settled("following").await;
+
+    let jetstream = shop.nats.nats().jetstream().await;
+    let stream = jetstream.get_stream("SHOP").await.unwrap();
+    let durable = stream
+        .get_consumer::<Config>("shop_following")
+        .await
+        .unwrap();
+    // The server answers open pulls in turn. So this one gets one of the first two.
+    let pull = durable.batch().max_messages(1).expires(DEADLINE);
+    let mut held = pull.messages().await.unwrap();
+    eventually("both pulls", DEADLINE, async || {
+        stream
+            .consumer_info("shop_following")
+            .await
+            .unwrap()
+            .num_waiting
+            == 2
+    })
+    .await;
+    let later = [1, 2, 3].map(|number| EARLIER + number);
+    for number in later {
+        shop.order_for(number, Some("a")).await;
+    }
+    held.next().await.unwrap().unwrap();
+    let settings = eventually("the delivery of the last message", DEADLINE, async || {
+        let info = stream.consumer_info("shop_following").await.unwrap();
+        (info.delivered.stream_sequence == EARLIER as u64 + 3).then_some(info.config)
+    })
+    .await;
+    stream.delete_consumer("shop_following").await.unwrap();
+    // The consumer can be faster, and create it at its recorded position.
+    let _ = stream.create_consumer_strict(settings).await;
+    await_steps(&shop, "a", &later).await;
+    running.stop().await;
+    relay.stop().await;
+}
+
 /// The last process without `.ordered()` has left large batches unacknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_consumer_collects_many_unacknowledged_messages() {
