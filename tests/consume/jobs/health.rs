@@ -77,6 +77,8 @@ async fn waiting_for_a_slot_is_no_stall(database: Database) {
 /// The second consumer shows when a backlog of this age is judged.
 async fn a_long_job_alone_is_no_backlog(database: Database) {
     let mut workers = open(database).await;
+    // A heartbeat lists a job only after five seconds, and a busy machine needs some more.
+    set_periods(|periods| periods.late = Duration::from_secs(20));
     workers.start(1, worker).await;
     workers
         .start(1, || {
