@@ -87,7 +87,7 @@ async fn run(kind: Database, transport: Transport) {
     rage(Storm::begin(&world, 0, Some(restart)).await, &world).await;
 }
 
-/// A history takes minutes. So each database runs with only one broker, and each rotation runs one database.
+/// A history takes minutes. So each database runs with only one broker, and only in `.ci/full`.
 /// `outbox-soak` runs every combination.
 mod random_faults {
     use super::*;
