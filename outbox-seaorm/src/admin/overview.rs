@@ -240,7 +240,7 @@ impl Admin {
             {
                 overview.problems.push(match error {
                     AdminError::Broker(error) => unreadable(&error),
-                    other => Problem::unknown("the consumers", &other.to_string()),
+                    other => Problem::unknown("the consumers", &Chain(&other).to_string()),
                 });
             }
             let losses = losses.iter().filter_map(loss::problem);
