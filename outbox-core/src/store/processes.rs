@@ -296,6 +296,13 @@ impl HandlerDescription {
         self.route().to_string()
     }
 
+    /// Returns whether a build before release 0.1 has described the handler, and so has left out `saga` and `replies`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_of_early_build(&self) -> bool {
+        self.subject.is_none() && self.event_subject.is_none()
+    }
+
     pub(crate) fn route(&self) -> Route<'_> {
         Route {
             event_type: self.event_type.as_deref(),

@@ -14,7 +14,7 @@ mod service;
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, PublishOptions, ReplyError, Running,
     SeaOrm, StartAt, State,
-    admin::{Action, DeadLetterSummary, MessageFilter, SagaRef},
+    admin::{Action, DeadLetterSummary, MessageFilter, MessageRef, SagaRef},
     handler, handlers,
     saga::{MaybeEnded, Saga},
     store::ManualClock,
@@ -332,6 +332,24 @@ on_every_database! {
         let running = bus.runtime().consumer(handlers![recount_without_key].start_at(StartAt::Beginning)).start().await.unwrap();
         let letter = dead_letter_of(&bus, "cooked").await;
         assert!(letter.error.contains("`saga_key`"), "{}", letter.error);
+        running.stop().await.unwrap();
+    }
+
+    /// The early build has not recorded which handlers take a saga or reply, and no newer process has run yet.
+    async fn an_operator_can_act_before_the_first_start(db: TestDatabase) {
+        load(&db, "early").await;
+        let clock = ManualClock::new(service::written_at());
+        let bus = service::bus(&db.connection, &clock);
+        bus.migrate().await.unwrap();
+        let problems = format!("{:?}", bus.admin().overview().await.problems);
+        assert!(!problems.contains("no handler takes them"), "{problems}");
+
+        bus.admin().run(Action::Cancel(MessageRef::from(REQUESTS[2]).into()), "ann", "").await.unwrap();
+        clock.advance(2 * HOUR);
+        let runtime = bus.runtime().state(Build::New).consumer(service::kitchen());
+        let running = runtime.consumer(service::replies()).start().await.unwrap();
+        let outcome = bus.reply::<Cook>(REQUESTS[2]).wait(DEADLINE).await.map(drop);
+        assert!(matches!(&outcome, Err(ReplyError::Failed(dead)) if dead.reason == "cancelled"), "{outcome:?}");
         running.stop().await.unwrap();
     }
 

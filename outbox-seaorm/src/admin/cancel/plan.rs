@@ -158,9 +158,10 @@ impl CancelSearch {
             return;
         }
         // Only the consumer can tell the asker of a request.
-        let is_request = handler.is_some_and(|handler| handler.replies);
+        let may_be_request =
+            handler.is_some_and(|handler| handler.replies || handler.is_of_early_build());
         let location = match place {
-            Some(place) if !is_request => MessageLocation::Waiting(place),
+            Some(place) if !may_be_request => MessageLocation::Waiting(place),
             _ => MessageLocation::InConsumer,
         };
         // The plan lists one message per id, so an id must not also hit the message of another tenant.

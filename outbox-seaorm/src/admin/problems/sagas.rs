@@ -67,6 +67,9 @@ impl Admin {
             .filter(|process| process.is_live());
         let consumers = latest.chain(live.flat_map(|process| &process.description.consumers));
         let handlers = consumers.flat_map(|consumer| &consumer.handlers);
+        if handlers.clone().any(HandlerDescription::is_of_early_build) {
+            return Ok(Vec::new());
+        }
         let taken = BTreeSet::from_iter(handlers.filter_map(|handler| handler.saga.as_ref()));
         let mut names = overdue::open_names(self.store()).await?;
         names.retain(|name| !taken.contains(name));
