@@ -13,7 +13,7 @@ use outbox_core::{
 use uuid::Uuid;
 
 use super::{
-    rows::{EndedMessage, Failures, JobRow, Owned, RowReader},
+    rows::{AttemptRow, EndedMessage, Failures, JobRow, Owned, RowReader},
     state::{AttemptFact, Facts, LetterFact, MessageState},
 };
 use crate::{
@@ -54,7 +54,7 @@ pub(crate) struct Records {
 #[derive(Default)]
 struct MessageRows {
     jobs: Vec<Owned<JobRow>>,
-    attempts: Vec<Owned<(AttemptFact, Failures)>>,
+    attempts: Vec<Owned<AttemptRow>>,
     letters: Vec<Owned<(LetterFact, Failures)>>,
     inbox: Vec<Owned<EndedMessage>>,
     erased_in: Vec<Option<String>>,
@@ -81,6 +81,16 @@ impl MessageRows {
         })
     }
 
+    /// Returns the id in the attempt log of the latest message that was published after a cancellation, or was restored in one
+    /// of `inboxes`.
+    fn successor_log_id(&self, inboxes: &[&str]) -> Option<Uuid> {
+        let successors = self.jobs.iter().filter(|job| {
+            let is_own_mark = job.row.kind == MARK && inboxes.contains(&&*job.consumer);
+            job.row.owner.is_some() && (job.row.kind == REPUBLISHED || is_own_mark)
+        });
+        successors.max_by_key(|job| job.row.attempt_id)?.row.owner
+    }
+
     /// Returns the ids under which the attempt log can have the message, besides the one that follows from its source.
     fn further_log_ids(&self) -> Vec<Uuid> {
         let checkpoints = self.jobs.iter().filter(|job| job.row.kind == CHECKPOINT);
@@ -96,13 +106,11 @@ impl MessageRows {
     }
 }
 
-/// Returns the first of the rows that belong to `consumer`, by the order of their kinds.
-fn first_of<'a, K: Ord + Copy>(
-    rows: &'a [Owned<(K, Failures)>],
-    consumer: Option<&str>,
-) -> Option<&'a (K, Failures)> {
-    let own = rows.iter().filter(|row| Some(&*row.consumer) == consumer);
-    own.map(|row| &row.row).min_by_key(|(kind, _)| *kind)
+fn of_consumer<'a, T>(rows: &'a [Owned<T>], consumer: Option<&str>) -> impl Iterator<Item = &'a T> {
+    let own = rows
+        .iter()
+        .filter(move |row| Some(&*row.consumer) == consumer);
+    own.map(|row| &row.row)
 }
 
 impl Records {
@@ -215,7 +223,7 @@ impl Records {
             None => self.tenant.is_none() && !is_republished && inbox.is_none(),
         };
 
-        let logged = first_of(&rows.attempts, copy.consumer).map(|(attempt, _)| *attempt);
+        let logged = self.attempt(copy).map(|attempt| attempt.fact);
         let is_in_heartbeat = rows
             .running_in
             .iter()
@@ -291,7 +299,22 @@ impl Records {
     }
 
     fn letter(&self, copy: MessageCopy<'_>) -> Option<LetterFact> {
-        first_of(&self.by_id.get(&copy.id)?.letters, copy.consumer).map(|(letter, _)| *letter)
+        self.letter_row(copy).map(|(letter, _)| *letter)
+    }
+
+    fn letter_row(&self, copy: MessageCopy<'_>) -> Option<&(LetterFact, Failures)> {
+        of_consumer(&self.by_id.get(&copy.id)?.letters, copy.consumer)
+            .min_by_key(|(letter, _)| *letter)
+    }
+
+    /// Returns the most reliable row of the attempt log.
+    fn attempt(&self, copy: MessageCopy<'_>) -> Option<&AttemptRow> {
+        let rows = self.by_id.get(&copy.id)?;
+        // A cancelled message keeps its row until its consumer drops the message. Its successor can exist by then.
+        let successor = rows.successor_log_id(&self.inboxes(copy));
+        of_consumer(&rows.attempts, copy.consumer)
+            .filter(|attempt| successor.is_none_or(|id| id == attempt.log_id))
+            .min_by_key(|attempt| attempt.fact)
     }
 
     /// Returns whether a discarded letter keeps the message for a restore.
@@ -306,14 +329,9 @@ impl Records {
 
     /// Returns the failures of a copy that is in `state`, if its dead letter or the attempt log has some.
     pub(super) fn failures(&self, copy: MessageCopy<'_>, state: MessageState) -> Option<&Failures> {
-        let rows = self.by_id.get(&copy.id)?;
         match state {
-            MessageState::Dead => {
-                first_of(&rows.letters, copy.consumer).map(|(_, failures)| failures)
-            }
-            _ if state.is_unfinished() => {
-                first_of(&rows.attempts, copy.consumer).map(|(_, failures)| failures)
-            }
+            MessageState::Dead => self.letter_row(copy).map(|(_, failures)| failures),
+            _ if state.is_unfinished() => self.attempt(copy).map(|attempt| &attempt.failures),
             _ => None,
         }
     }

@@ -42,6 +42,13 @@ pub(super) struct Failures {
     pub(super) due_at: Option<SystemTime>,
 }
 
+/// A row of the attempt log.
+pub(super) struct AttemptRow {
+    pub(super) log_id: Uuid,
+    pub(super) fact: AttemptFact,
+    pub(super) failures: Failures,
+}
+
 pub(super) struct EndedMessage {
     pub(super) end: MessageState,
     /// The message has had no effect, so a later one with its id can take its row.
@@ -76,13 +83,13 @@ impl RowReader<'_> {
     pub(super) async fn attempts(
         &self,
         log_ids: &HashMap<Uuid, Uuid>,
-    ) -> Result<Vec<Owned<(AttemptFact, Failures)>>, StoreError> {
+    ) -> Result<Vec<Owned<AttemptRow>>, StoreError> {
         let store = self.store;
         let due_at = store.micros("next_attempt_at");
         let and_own = and_fits("attempt_tenant", self.tenant);
         let select = |column: &'static str, ids: Fragment| {
             sql!(
-                "SELECT {column} AS message_id, consumer, attempts, last_error, event_id, {due_at} AS due, \
+                "SELECT {column} AS message_id, message_id AS log_id, consumer, attempts, last_error, event_id, {due_at} AS due, \
                  CASE WHEN exclusive_until > {store.now()} THEN 1 ELSE 0 END AS is_running FROM {store.tables().attempt} \
                  WHERE {column} IN ({ids}){and_own}"
             )
@@ -99,13 +106,17 @@ impl RowReader<'_> {
             };
             let has_failed =
                 failures.last_error.is_some() || row.get::<Option<Uuid>>("event_id")?.is_some();
-            let attempt = match failures.due_at {
+            let fact = match failures.due_at {
                 _ if row.get("is_running")? => AttemptFact::Running,
                 Some(_) => AttemptFact::Delayed,
                 None if has_failed => AttemptFact::Failed,
                 None => return Ok(None),
             };
-            Ok(Some((attempt, failures)))
+            Ok(Some(AttemptRow {
+                log_id: row.get("log_id")?,
+                fact,
+                failures,
+            }))
         });
         let mut rows = rows.await?;
         for row in &mut rows {

@@ -15,7 +15,7 @@ use super::support::{job, on_each_broker};
 use crate::{
     admin::{client::Client, command_line::Cli},
     consume::{
-        cell::{Broker, Cell},
+        cell::{Broker, Cell, on_servers},
         job_service::{Job, RETRY_AFTER},
         world::World,
     },
@@ -356,81 +356,138 @@ impl Experiment {
         }
         Ok(())
     }
+
+    /// Starts the relay and the consumer. Returns the relay, too.
+    async fn open(cell: Cell, consumer: fn() -> Consumer) -> (Self, Running) {
+        let world = World::open(cell).await;
+        let bus = world.real_clock_bus();
+        let admin = match cell.broker {
+            Broker::Database => bus.admin(),
+            _ => bus.admin().broker(world.broker()),
+        };
+        assert_eq!(
+            bus.status(Uuid::now_v7()).await.unwrap().of("worker").state,
+            MessageState::Unknown
+        );
+        let mut experiment = Self {
+            dashboard: Client::as_admin(admin.clone()).await,
+            world,
+            bus,
+            admin,
+            consumer,
+            has_key_limit: false,
+            fates: Arc::default(),
+            process: None,
+            jobs: Vec::new(),
+            log: Vec::new(),
+        };
+        experiment.apply(Event::StartOrStop).await;
+        let worker = eventually("the consumer", DEADLINE, async || {
+            experiment
+                .admin
+                .overview()
+                .await
+                .consumers
+                .pop()?
+                .description
+        })
+        .await;
+        experiment.has_key_limit = worker.limits().into_iter().next().is_some()
+            && !worker.latest_per_key
+            && !worker.ordered;
+        let relay = experiment.start(experiment.bus.runtime()).await;
+        (experiment, relay)
+    }
+
+    /// Applies `event`, and waits until each view agrees with the model.
+    async fn step(&mut self, event: Event) {
+        if !matches!(event, Event::Operate(..)) {
+            self.log.push(format!("{event:?}"));
+        }
+        Box::pin(self.apply(event)).await;
+        eventually("the model's states", DEADLINE, async || {
+            Box::pin(self.compare()).await
+        })
+        .await;
+
+        let changed = match event {
+            Event::Operate(_, index) | Event::Finish(index) => self.jobs.get(index),
+            _ => self.jobs.last(),
+        };
+        if let Some(ModelJob { id, state, .. }) = changed {
+            self.dashboard
+                .sees(&format!("/message?id={id}"), &format!(" is {state} in "))
+                .await;
+        }
+    }
+
+    async fn finish(self, relay: Running) {
+        let cli = Cli::new(&self.world.db.url);
+        for ModelJob { id, state, .. } in &self.jobs {
+            cli.says(&format!("trace {id}"), 0, &format!("  {state} in "))
+                .await;
+        }
+
+        (0..self.jobs.len()).for_each(|index| self.set_fate(index, Handled));
+        for process in self.process.into_iter().chain([relay]) {
+            process.stop().await.unwrap();
+        }
+    }
 }
 
 async fn run(cell: Cell, consumer: fn() -> Consumer) {
     let seed =
         std::env::var("HISTORY_SEED").map_or(rotation() as u64, |seed| seed.parse().unwrap());
     let mut random = fastrand::Rng::with_seed(seed);
-    let world = World::open(cell).await;
-    let bus = world.real_clock_bus();
-    let admin = match cell.broker {
-        Broker::Database => bus.admin(),
-        _ => bus.admin().broker(world.broker()),
-    };
-    assert_eq!(
-        bus.status(Uuid::now_v7()).await.unwrap().of("worker").state,
-        MessageState::Unknown
-    );
-    let mut experiment = Experiment {
-        dashboard: Client::as_admin(admin.clone()).await,
-        world,
-        bus,
-        admin,
-        consumer,
-        has_key_limit: false,
-        fates: Arc::default(),
-        process: None,
-        jobs: Vec::new(),
-        log: vec![format!("seed {seed}")],
-    };
-    experiment.apply(Event::StartOrStop).await;
-    let worker = eventually("the consumer", DEADLINE, async || {
-        experiment
-            .admin
-            .overview()
-            .await
-            .consumers
-            .pop()?
-            .description
-    })
-    .await;
-    experiment.has_key_limit =
-        worker.limits().into_iter().next().is_some() && !worker.latest_per_key && !worker.ordered;
-    let relay = experiment.start(experiment.bus.runtime()).await;
-
+    let (mut experiment, relay) = Experiment::open(cell, consumer).await;
+    experiment.log.push(format!("seed {seed}"));
     for _ in 0..STEPS {
         let event = random.choice(experiment.possible_events()).unwrap();
-        if !matches!(event, Event::Operate(..)) {
-            experiment.log.push(format!("{event:?}"));
-        }
-        Box::pin(experiment.apply(event)).await;
-        eventually("the model's states", DEADLINE, async || {
-            Box::pin(experiment.compare()).await
-        })
-        .await;
+        experiment.step(event).await;
+    }
+    experiment.finish(relay).await;
+}
 
-        let changed = match event {
-            Event::Operate(_, index) | Event::Finish(index) => experiment.jobs.get(index),
-            _ => experiment.jobs.last(),
-        };
-        if let Some(ModelJob { id, state, .. }) = changed {
-            experiment
-                .dashboard
-                .sees(&format!("/message?id={id}"), &format!(" is {state} in "))
-                .await;
-        }
-    }
-    let cli = Cli::new(&experiment.world.db.url);
-    for ModelJob { id, state, .. } in &experiment.jobs {
-        cli.says(&format!("trace {id}"), 0, &format!("  {state} in "))
-            .await;
+on_servers!(a_successor_does_not_inherit_the_retry_of_a_cancelled_job:
+    jetstream = JetStream Plain,
+    database = Database Plain,
+);
+
+/// No process runs, so the attempt log keeps the rows of the cancelled jobs.
+async fn a_successor_does_not_inherit_the_retry_of_a_cancelled_job(cell: Cell) {
+    let (mut experiment, relay) = Experiment::open(cell, || handlers![follow_fate]).await;
+    let publish = Event::Publish {
+        fate: Retrying,
+        is_timer: false,
+    };
+    for event in [
+        publish,
+        publish,
+        Event::StartOrStop,
+        Event::Operate(Action::Cancel, 0),
+        Event::Operate(Action::Restore, 0),
+    ] {
+        experiment.step(event).await;
     }
 
-    (0..experiment.jobs.len()).for_each(|index| experiment.set_fate(index, Handled));
-    for process in experiment.process.into_iter().chain([relay]) {
-        process.stop().await.unwrap();
-    }
+    let (bus, ModelJob { id, key, .. }) = (&experiment.bus, &experiment.jobs[1]);
+    let tx = bus.begin().await.unwrap();
+    bus.cancel(&tx, *id).await.unwrap();
+    let same_id = PublishOptions::new().id(*id);
+    bus.publish_with(&tx, &job(1, key, &[]), same_id)
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    let status = bus.status(*id).await.unwrap();
+    let status = status.of("worker");
+    assert_eq!(
+        (status.state, status.attempts, status.due_at),
+        (Waiting, 0, None)
+    );
+
+    experiment.jobs[1].state = Waiting;
+    experiment.step(Event::StartOrStop).await;
+    experiment.finish(relay).await;
 }
 
 on_each_broker!(
