@@ -6,7 +6,7 @@ use std::{
 };
 
 use outbox_core::{
-    broker::MessageQuery,
+    broker::{MessageQuery, WireMessage},
     internal::counted,
     store::{ConsumerDescription, HandlerDescription, HeldReason},
 };
@@ -158,8 +158,9 @@ impl CancelSearch {
             return;
         }
         // Only the consumer can tell the asker of a request.
-        let may_be_request =
-            handler.is_some_and(|handler| handler.replies || handler.is_of_early_build());
+        let has_asker = head.is_some_and(WireMessage::has_asker);
+        let may_be_request = handler
+            .is_some_and(|handler| handler.replies || has_asker && handler.is_of_early_build());
         let location = match place {
             Some(place) if !may_be_request => MessageLocation::Waiting(place),
             _ => MessageLocation::InConsumer,
