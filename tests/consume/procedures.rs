@@ -95,7 +95,7 @@ async fn a_transfer_that_stops_while_it_takes_its_lease_releases_it() {
     world.finish(world.start().await, 1..=2, &[]).await;
 }
 
-/// After a failover of the database, the runbook deletes the durable. The operator can discard before that, or afterwards.
+/// A consumer whose durable is deleted reads the stream again. The operator can discard before that, or afterwards.
 async fn a_discarded_message_has_no_effect_when_the_stream_is_read_again(database: Database) {
     for (policy, discards_first) in [
         (DeadKeyPolicy::Block, true),

@@ -8,15 +8,15 @@ use sea_orm::{ConnectionTrait, DatabaseConnection, TransactionTrait};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::shop::{
-    DEADLINE, Running, Script, Shop, await_count, connect, numbers, shipping, try_numbers,
-};
+use crate::support::shop::{DEADLINE, Script, Shop, await_count, numbers, shipping, try_numbers};
 
 struct Pair {
     primary: Postgres,
     standby: Postgres,
     /// Always leads to the server that may be written to.
     address: Proxy,
+    /// The shop's database on the standby.
+    copy_url: String,
     /// The primary's administrative database.
     admin: DatabaseConnection,
     shop: Shop,
@@ -27,6 +27,8 @@ impl Pair {
         let primary = Postgres::start().await;
         let url = primary.create_database().await;
         let standby = primary.standby().await;
+        let (_, name) = url.rsplit_once('/').unwrap();
+        let copy_url = standby.server().database_url(name);
         let address = Proxy::start(&url).await;
         let db = TestDatabase::on(Database::Postgres, address.through(&url)).await;
         let admin = sea_orm::Database::connect(primary.server().url())
@@ -37,6 +39,7 @@ impl Pair {
             primary,
             standby,
             address,
+            copy_url,
             admin,
             shop,
         }
@@ -168,9 +171,9 @@ async fn a_failover_to_a_synchronous_standby_loses_and_doubles_nothing() {
 }
 
 /// With asynchronous replication, the last commits are lost. Later events are published although they get the
-/// numbers of lost ones. What handlers did at the end is lost as well, and comes back when the stream is read again.
+/// numbers of lost ones. The last effects are lost as well, and the running consumer handles their messages again.
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_failover_that_lost_commits_the_stream_can_be_read_again() {
+async fn effects_that_a_failover_loses_are_handled_again() {
     let pair = Pair::start().await;
     let shop = &pair.shop;
     let (relay, consumer) = (
@@ -196,25 +199,18 @@ async fn after_a_failover_that_lost_commits_the_stream_can_be_read_again() {
     shop.await_settled("shipping").await;
     pair.primary.kill();
     pair.standby.restart().await;
+    let copy = sea_orm::Database::connect(&pair.copy_url).await.unwrap();
+    let left = numbers(&copy, "SELECT COUNT(*) AS number FROM effects").await[0];
+    assert!((20..60).contains(&left), "{left}");
     pair.fail_over().await;
-    let left = eventually("the new primary", DEADLINE, async || {
+    eventually("the new primary", DEADLINE, async || {
         shop.try_effects().await
     })
     .await;
-    assert!((20..60).contains(&left.len()), "{left:?}");
     for number in 61..=70 {
         shop.order(number).await;
     }
     shop.await_published(1..=70).await;
-    shop.await_effects(left.into_iter().chain(61..=70)).await;
-    consumer.stop().await;
-    let jetstream = shop.nats.nats().jetstream().await;
-    let stream = jetstream.get_stream("SHOP").await.unwrap();
-    stream.delete_consumer("shop_shipping").await.unwrap();
-    // As a new process does: a broker remembers the positions of its consumers.
-    let runtime = shop.bus.runtime().broker(connect(&shop.nats).await);
-    let runtime = runtime.without_relay().state(Script::always_ship());
-    let consumer = Running::start(runtime.consumer(shipping()));
     shop.await_effects(1..=70).await;
     // Long enough for a copy to have its effect.
     shop.await_settled("shipping").await;
