@@ -83,7 +83,8 @@ impl Admin {
         )
         .await?;
         for message in messages {
-            message.state = records.state(message.copy(), message.state);
+            message.state =
+                records.state_of_found(message.copy(), message.attempt_id, message.state);
         }
         Ok(())
     }
@@ -101,9 +102,9 @@ impl Admin {
         )
         .await?;
         for message in messages {
-            message.state = message
-                .copy()
-                .map_or(message.state, |copy| records.state(copy, message.state));
+            message.state = message.copy().map_or(message.state, |copy| {
+                records.state_of_found(copy, message.attempt_id, message.state)
+            });
         }
         Ok(records)
     }

@@ -255,6 +255,22 @@ impl Records {
         facts.state()
     }
 
+    /// Works like [`state`](Self::state) for a message that a search has found, with this `log_id`. A search among the retries also
+    /// finds the row of a cancelled predecessor.
+    pub(crate) fn state_of_found(
+        &self,
+        copy: MessageCopy<'_>,
+        log_id: Option<Uuid>,
+        place: MessageState,
+    ) -> MessageState {
+        match (place, log_id) {
+            (MessageState::Retrying, Some(id)) if self.is_of_predecessor(copy, id) => {
+                self.state(copy, MessageState::Waiting)
+            }
+            _ => self.state(copy, place),
+        }
+    }
+
     /// Returns the consumers that have a record of the message `id`.
     pub(crate) fn consumers(&self, id: Uuid, subject: Option<&str>) -> BTreeSet<&str> {
         let Some(rows) = self.by_id.get(&id) else {
@@ -309,12 +325,16 @@ impl Records {
 
     /// Returns the most reliable row of the attempt log.
     fn attempt(&self, copy: MessageCopy<'_>) -> Option<&AttemptRow> {
-        let rows = self.by_id.get(&copy.id)?;
-        // A cancelled message keeps its row until its consumer drops the message. Its successor can exist by then.
-        let successor = rows.successor_log_id(&self.inboxes(copy));
-        of_consumer(&rows.attempts, copy.consumer)
-            .filter(|attempt| successor.is_none_or(|id| id == attempt.log_id))
+        of_consumer(&self.by_id.get(&copy.id)?.attempts, copy.consumer)
+            .filter(|attempt| !self.is_of_predecessor(copy, attempt.log_id))
             .min_by_key(|attempt| attempt.fact)
+    }
+
+    /// A cancelled message keeps its row in the attempt log until its consumer drops the message. It can have a successor by then.
+    fn is_of_predecessor(&self, copy: MessageCopy<'_>, log_id: Uuid) -> bool {
+        let rows = self.by_id.get(&copy.id);
+        let successor = rows.and_then(|rows| rows.successor_log_id(&self.inboxes(copy)));
+        successor.is_some_and(|successor| successor != log_id)
     }
 
     /// Returns whether a discarded letter keeps the message for a restore.
