@@ -341,11 +341,7 @@ on_databases! {
     }
 
     async fn missing_permissions_and_wrong_clocks_are_named(db: TestDatabase) {
-        let clock = outbox::store::ManualClock::default();
-        let build = |connection: &sea_orm::DatabaseConnection| {
-            let builder = SeaOrm::builder(connection.clone()).clock(outbox::store::Clock::Manual(clock.clone()));
-            builder.build().expect("a store")
-        };
+        let build = |connection: &sea_orm::DatabaseConnection| SeaOrm::new(connection.clone());
         let warnings = async |store: SeaOrm| {
             let admin = outbox::Bus::new("shop", store).admin();
             let mut warnings = admin.servers().await.expect("the servers")[0].warnings.clone();
@@ -355,10 +351,11 @@ on_databases! {
         };
         migrated(build(&db.connection)).await;
         assert_eq!(warnings(build(&db.connection)).await, [""; 0]);
+        let clock = outbox::store::ManualClock::default();
         clock.advance(Duration::from_secs(3600));
-        let [found] = &warnings(build(&db.connection)).await[..] else { panic!("one wrong clock") };
+        let ahead = SeaOrm::builder(db.connection.clone()).clock(outbox::store::Clock::Manual(clock));
+        let [found] = &warnings(ahead.build().expect("a store")).await[..] else { panic!("one wrong clock") };
         assert!(found.contains("differ by 3") && found.contains("seconds"), "{found}");
-        clock.set(std::time::SystemTime::now());
         // MySQL allows 32 characters.
         let name = &outbox_tests::unique("user")[..32];
         let (create, tables, own) = match db.kind {
