@@ -118,8 +118,10 @@ async fn the_definitions_of_the_guide_need_no_permission_to_configure() {
         Service::new("shop", &broker).await,
         Service::new("depot", &broker).await,
     );
+    // The database records a consumer before the broker refuses it. `mails` would look like its new name.
+    let misnamed = Service::new("shop", &broker).await;
     assert!(
-        refusal(&shop, mails().named("unknown"))
+        refusal(&misnamed, mails().named("unknown"))
             .await
             .contains("no queue 'events.shop.unknown'")
     );
