@@ -337,8 +337,9 @@ async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
         failures.len()
     );
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    // Those that a run passes only when something took long are few.
-    assert!(passed_by.len() <= 3, "{passed_by:?}");
+    // A slow listing run also passes the points of periodic jobs, which a faster run misses.
+    let tolerated = (chosen.len() / 20).max(3);
+    assert!(passed_by.len() <= tolerated, "{passed_by:?}");
     assert!(passed_by.len() < chosen.len(), "no point was reached");
 }
 
