@@ -1,6 +1,6 @@
 //! A cancellation hits the messages that were published before it, and no later message with the same id.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use outbox::{
     Bus, PublishOptions, SqlValue, Transaction,
@@ -166,7 +166,12 @@ async fn a_job_replaces_a_running_or_retrying_job_with_its_id(cell: Cell) {
     .await;
     // The poll that ends the running job does not end the delay of the later job.
     commit(&world, &[Cancel(1), Publish(1, &all[0])]).await;
-    await_state(&world, 1, MessageState::Handled).await;
+    // The later job can stop waiting for the running job's inbox row before that poll. It returns after a short delay.
+    eventually("the later job's effect", DEADLINE, async || {
+        world.advance(Duration::from_millis(10)).await;
+        state(&world, 1).await == MessageState::Handled
+    })
+    .await;
     await_state(&world, 2, MessageState::Retrying).await;
     assert_eq!(world.probe.attempts(2), [1]);
     world.probe.repair();
