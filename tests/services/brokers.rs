@@ -1,6 +1,6 @@
 //! The services of one database share its relay, so they need the same broker.
 
-use std::assert_matches;
+use std::{assert_matches, time::Duration};
 
 use outbox::admin::Action;
 use outbox::{JetStream, admin::AdminError, error::RuntimeError, handlers};
@@ -103,6 +103,8 @@ async fn one_service_changes_its_broker_by_a_rolling_deploy() {
 /// One program of the service has forgotten `.broker(..)`.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_brokers_in_one_service_are_reported_after_the_time_of_a_deploy() {
+    // The real period is ten minutes.
+    outbox_tests::set_periods(|periods| periods.rollout = Duration::from_secs(10));
     let server = NatsServer::start().await;
     let db = database(Database::Postgres).await;
     let web = Service::new("shop", &db, None).await;
