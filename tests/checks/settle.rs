@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use outbox::{
     Context, DeadKeyPolicy, HandlerError, IntegrationEvent, PublishOptions, RelayOptions, State,
-    handler, handlers, store::ManualClock, testing::Test,
+    handler, handlers, health::RelayState, store::ManualClock, testing::Test,
 };
-use outbox_tests::{Operate, Periods, Proxy, TestDatabase, on_every_database, shorten_periods};
+use outbox_tests::{
+    Operate, Periods, Proxy, TestDatabase, eventually, on_every_database, shorten_periods,
+};
 use sea_orm::{ConnectionTrait, Database, DatabaseTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -66,6 +68,29 @@ async fn fan_out(
 #[handler(consumer = "steps", max_attempts = 2)]
 async fn retry_soon(_: Step) -> Result<(), HandlerError> {
     Err(HandlerError::retry_after("busy", Duration::from_millis(10)))
+}
+
+/// The process stands still for longer than the relay's lease, as at a debugger's breakpoint. The test's clock does not move.
+#[tokio::test]
+async fn a_test_settles_after_its_relay_has_lost_the_lease() {
+    const LEASE: Duration = Duration::from_secs(1);
+    let db = outbox_tests::Database::Sqlite.fresh().await;
+    let test = Test::new(db.connection.clone()).await.unwrap();
+    let bus = test.bus();
+    let relay = RelayOptions::default().lease_duration(LEASE);
+    let running = bus.runtime().relay(relay).start().await.unwrap();
+    eventually("the leader", crate::support::shop::DEADLINE, async || {
+        let relay = running.health().report().relay;
+        relay.is_some_and(|relay| relay.state == RelayState::Leader)
+    })
+    .await;
+
+    std::thread::sleep(LEASE * 2);
+    let tx = bus.begin().await.unwrap();
+    bus.publish(&tx, &Step(0)).await.unwrap();
+    tx.commit().await.unwrap();
+    test.settle().await.unwrap();
+    running.stop().await.unwrap();
 }
 
 /// A round trip takes longer than the retry's delay. A consumer that fetched after each such delay would never be idle.

@@ -64,6 +64,7 @@ impl<S: RelayStore> Relay<S> {
         let mut outage = OutageLog::new("taking the relay's lease", self.bus.metrics());
         let mut released = true;
         let mut has_logged_standby = false;
+        let mut lost_lease = None;
         while !stop.is_cancelled() {
             self.bus.metrics().relay_is_not_leader(target);
             let acquired = tokio::select! {
@@ -79,20 +80,26 @@ impl<S: RelayStore> Relay<S> {
                 Ok(Some(AcquiredLease { lease, .. })) => {
                     on_database_answered(self, &mut outage);
                     has_logged_standby = false;
-                    match lead(self, lease, &stop).await {
+                    match lead(self, lease.clone(), &stop).await {
                         LeadershipEnd::Stopped {
                             released: is_released,
                         } => {
                             released = is_released;
                             break;
                         }
-                        LeadershipEnd::LeaseLost => {}
+                        LeadershipEnd::LeaseLost => lost_lease = Some(lease),
                         LeadershipEnd::Yielded => yield_to_others(self, &stop).await,
                     }
                     continue;
                 }
                 Ok(None) => {
                     on_database_answered(self, &mut outage);
+                    // A lease ends in the process first. In the database, it never ends while a test's clock stands still.
+                    if let Some(lease) = &lost_lease
+                        && release(self.bus.store(), lease).await
+                    {
+                        lost_lease = None;
+                    }
                     if !has_logged_standby {
                         log_standby(self);
                         has_logged_standby = true;
