@@ -69,7 +69,7 @@ pub(crate) async fn insert(
     Ok(())
 }
 
-#[handler(consumer = "insert-batches")]
+#[handler(consumer = "insert")]
 pub(crate) async fn insert_batches(
     placed: Vec<Placed>,
     tx: &DatabaseTransaction,
@@ -82,9 +82,11 @@ pub(crate) async fn insert_batches(
     Ok(())
 }
 
-/// Removes the rows of an earlier measurement.
+/// Removes the rows of an earlier measurement. With its recorded position, a consumer would continue there.
 async fn reset(world: &World) -> Outcome {
     for table in [
+        "outbox_consumer",
+        "outbox_loss",
         "outbox_inbox",
         "outbox_attempt",
         "effects",

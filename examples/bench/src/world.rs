@@ -140,6 +140,7 @@ impl World {
     /// An empty stream, and an outbox with so many rows in a settled database.
     pub(crate) async fn fill(&self, rows: usize, keys: usize) -> Outcome {
         self.empty("outbox_event").await?;
+        self.empty("outbox_confirmed").await?;
         publish_many(&self.bus, rows, keys).await?;
         self.vacuum().await?;
         self.purge().await
