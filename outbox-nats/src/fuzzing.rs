@@ -1,6 +1,6 @@
 //! Exposes the parsers of untrusted input to the fuzz targets.
 
-use crate::{servers::Servers, subscription::AckSubject};
+use crate::{api::AckSubject, servers::Servers};
 
 /// Asserts that neither the displayed address nor an error shows the URL's credentials.
 pub fn server_url(url: &str) {
