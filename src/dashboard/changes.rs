@@ -13,7 +13,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -115,7 +115,7 @@ fn failure(form: &VerifiedForm, title: &str, error: &AdminError) -> Page {
     ))
 }
 
-fn go_back(form: &VerifiedForm) -> Markup {
+fn go_back(form: &VerifiedForm) -> Html {
     html! { a href=(form.user.urls.to_untrusted(form.get("back").unwrap_or("/"))) { "Go back" } }
 }
 

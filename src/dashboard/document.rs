@@ -5,9 +5,9 @@ use std::{fmt::Write as _, time::SystemTime};
 use axum::{
     body::to_bytes,
     http::{StatusCode, header::CONTENT_TYPE},
-    response::{Html, IntoResponse, Response},
+    response::{self, IntoResponse, Response},
 };
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{
     text::{prose, rfc3339},
@@ -23,7 +23,12 @@ pub(super) enum Refresh {
     Snapshot,
 }
 
-pub(super) fn document(urls: &Urls, title: &str, refresh: Refresh, body: &Markup) -> Html<String> {
+pub(super) fn document(
+    urls: &Urls,
+    title: &str,
+    refresh: Refresh,
+    body: &Html,
+) -> response::Html<String> {
     let page = html! {
         (DOCTYPE)
         html lang="en" data-now=(rfc3339(SystemTime::now())) data-live[refresh == Refresh::Live] {
@@ -44,11 +49,11 @@ pub(super) fn document(urls: &Urls, title: &str, refresh: Refresh, body: &Markup
         }
     };
     // The whole document is escaped at once, so that no page can forget to escape an error text or a key.
-    Html(escape_invisible(&page.into_string()))
+    response::Html(escape_invisible(&page.into_string()))
 }
 
 /// Renders a page that a visitor may see without signing in. The page has no navigation, and no data of the service.
-pub(super) fn simple_page(urls: &Urls, title: &str, content: &Markup) -> Html<String> {
+pub(super) fn simple_page(urls: &Urls, title: &str, content: &Html) -> response::Html<String> {
     let body = html! {
         header.top { div { a.brand href=(urls.to("/")) { b { "outbox" } } } }
         main #main { section.verdict.narrow { h1 { (title) } (content) } }
@@ -62,7 +67,7 @@ pub(super) fn refusal(urls: &Urls, status: StatusCode, text: &str) -> Response {
 }
 
 /// Works like [`refusal`], with `more` below the text.
-pub(super) fn refusal_with(urls: &Urls, status: StatusCode, text: &str, more: &Markup) -> Response {
+pub(super) fn refusal_with(urls: &Urls, status: StatusCode, text: &str, more: &Html) -> Response {
     let page = simple_page(urls, "Refused", &html! { p { (prose(text)) } (more) });
     (status, page).into_response()
 }

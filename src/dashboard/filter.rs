@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::{Deserialize, Deserializer, de::Error};
 
 use super::{paging::PAGE_SIZE, urls::Urls};
@@ -118,7 +118,7 @@ impl Filter {
         overview: &'a Overview,
         events: impl Iterator<Item = &'a str>,
         hidden: Option<HiddenField<'_>>,
-    ) -> Markup {
+    ) -> Html {
         let consumers = overview.consumers.iter().map(|consumer| &*consumer.name);
         let handled = overview
             .consumers
@@ -155,7 +155,7 @@ impl Filter {
 }
 
 /// Renders a drop-down list. The list always has the `chosen` value, and the empty value, which is shown as "all".
-fn select<'a>(name: &str, chosen: &'a str, mut options: Vec<&'a str>) -> Markup {
+fn select<'a>(name: &str, chosen: &'a str, mut options: Vec<&'a str>) -> Html {
     options.extend([chosen, ""]);
     options.sort_unstable();
     options.dedup();

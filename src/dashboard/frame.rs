@@ -9,7 +9,7 @@ use axum::{
     http::{StatusCode, request::Parts},
     response::{IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -55,13 +55,13 @@ const NAVIGATION: [(Section, &str, &str); 7] = [
 pub(super) struct Page {
     section: Section,
     title: String,
-    main: Markup,
+    main: Html,
     status: StatusCode,
     refresh: Refresh,
 }
 
 impl Page {
-    pub(super) fn new(section: Section, title: impl Into<String>, main: Markup) -> Self {
+    pub(super) fn new(section: Section, title: impl Into<String>, main: Html) -> Self {
         Self {
             section,
             title: title.into(),
@@ -88,7 +88,7 @@ impl Page {
     }
 
     /// Adds `more` below the page's content.
-    pub(super) fn and(self, more: &Markup) -> Self {
+    pub(super) fn and(self, more: &Html) -> Self {
         Self {
             main: html! { (self.main) (more) },
             ..self
@@ -223,7 +223,7 @@ impl Frame {
     }
 
     /// Renders a warning if the broker or another source of the page's data could not be read.
-    fn incomplete_notice(&self) -> Markup {
+    fn incomplete_notice(&self) -> Html {
         let hides_data = |problem: &&Problem| {
             matches!(problem.kind(), ProblemKind::Unknown | ProblemKind::Broker)
         };
@@ -246,7 +246,7 @@ impl Frame {
         }
     }
 
-    fn header(&self, page: &Page) -> Markup {
+    fn header(&self, page: &Page) -> Html {
         let urls = self.urls();
         let dead_letters = totals::dead_letters(&self.overview);
         let entries = NAVIGATION
@@ -282,7 +282,7 @@ impl Frame {
         }
     }
 
-    fn footer(&self) -> Markup {
+    fn footer(&self) -> Html {
         let operator = &self.user.operator;
         let permissions = match operator.role {
             Role::Viewer => "who may not open payloads or make changes",

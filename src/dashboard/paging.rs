@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 /// The number of rows on one page of a listing.
@@ -37,7 +37,7 @@ impl Paging {
     }
 
     /// Renders the links to the pages beside this one. `count` rows were read. `address` gets the number of a page.
-    pub(super) fn links(self, count: usize, address: impl Fn(&str) -> String) -> Markup {
+    pub(super) fn links(self, count: usize, address: impl Fn(&str) -> String) -> Html {
         let has_next = count > self.end() as usize;
         html! {
             @if has_next || self.number() > 1 {

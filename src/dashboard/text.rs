@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use outbox_core::internal::inflected;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use uuid::Uuid;
@@ -67,13 +67,13 @@ pub(super) fn time_of_day(at: SystemTime, precision: TimePrecision) -> String {
 }
 
 /// Renders a past time as "5 min ago". The exact time appears on hover.
-pub(super) fn ago(at: SystemTime) -> Markup {
+pub(super) fn ago(at: SystemTime) -> Html {
     let exact = rfc3339(at);
     html! { time.ago datetime=(exact) title=(exact) { (rough(at.elapsed().unwrap_or_default())) " ago" } }
 }
 
 /// Renders a future time as "in 5 min", or as "now" if the time has come. The exact time appears on hover.
-pub(super) fn due(at: SystemTime) -> Markup {
+pub(super) fn due(at: SystemTime) -> Html {
     let exact = rfc3339(at);
     html! {
         time datetime=(exact) title=(exact) {
@@ -87,7 +87,7 @@ pub(super) fn due(at: SystemTime) -> Markup {
 
 /// Renders an id. Of a UUID only the end is visible, because UUIDs of version 7 from one minute begin with the same
 /// digits. The beginning stays in the HTML, so that the operator can copy the whole id.
-pub(super) fn short_id(id: &str) -> Markup {
+pub(super) fn short_id(id: &str) -> Html {
     let parts = id
         .parse::<Uuid>()
         .ok()
@@ -101,7 +101,7 @@ pub(super) fn short_id(id: &str) -> Markup {
 }
 
 /// Renders a text, and sets the parts between backticks as code.
-pub(super) fn prose(text: &str) -> Markup {
+pub(super) fn prose(text: &str) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }

@@ -6,7 +6,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{access::Role, authenticator::Authenticated, session::secrets_match};
 use crate::dashboard::document::{refusal, refusal_with};
@@ -74,7 +74,7 @@ impl<S: Send + Sync> FromRequest<S> for VerifiedForm {
 }
 
 /// Renders what the operator has typed into the form of a refused `request`, so that it can be copied.
-pub(super) async fn typed_into(request: Request) -> Markup {
+pub(super) async fn typed_into(request: Request) -> Html {
     let is_form = !request.method().is_safe();
     match Form::<FormFields>::from_request(request, &()).await {
         Ok(Form(fields)) if is_form => typed_texts(&fields),
@@ -82,7 +82,7 @@ pub(super) async fn typed_into(request: Request) -> Markup {
     }
 }
 
-fn typed_texts(fields: &FormFields) -> Markup {
+fn typed_texts(fields: &FormFields) -> Html {
     let typed = fields
         .iter()
         .filter(|(name, value)| matches!(&**name, "payload" | "reason") && !value.is_empty());
@@ -90,7 +90,7 @@ fn typed_texts(fields: &FormFields) -> Markup {
 }
 
 /// Renders the hidden field with the CSRF token that [`VerifiedForm`] checks.
-pub(in crate::dashboard) fn csrf_field(user: &Authenticated) -> Markup {
+pub(in crate::dashboard) fn csrf_field(user: &Authenticated) -> Html {
     html! {
         @if let Some(token) = user.csrf_token() { input type="hidden" name=(CSRF_FIELD) value=(token); }
     }

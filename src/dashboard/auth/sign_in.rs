@@ -8,7 +8,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header::SET_COOKIE},
     response::{IntoResponse, Redirect, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -106,7 +106,7 @@ pub(super) fn required(
     urls: &Urls,
     wanted: &str,
     headers: &HeaderMap,
-    typed: &Markup,
+    typed: &Html,
 ) -> Response {
     if session_of(headers).is_none() {
         return page(auth, urls, wanted, None, typed);
@@ -136,7 +136,7 @@ fn page(
     urls: &Urls,
     next: &str,
     error: Option<&str>,
-    typed: &Markup,
+    typed: &Html,
 ) -> Response {
     if auth.method == SignInMethod::OneTimeLink {
         return refusal_with(urls, StatusCode::UNAUTHORIZED, LINK_USED, typed);

@@ -1,6 +1,6 @@
 //! Renders entries of the audit log.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::buttons::open_payload;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Renders the result of a change that the operator has just made.
-pub(in crate::dashboard) fn outcome(entry: &AuditEntry) -> Markup {
+pub(in crate::dashboard) fn outcome(entry: &AuditEntry) -> Html {
     html! {
         i.mark.hand {} " "
         b {
@@ -30,7 +30,7 @@ pub(in crate::dashboard) fn table(
     user: &Authenticated,
     caption: &str,
     entries: &[AuditEntry],
-) -> Markup {
+) -> Html {
     html! {
         section #audit {
             table {
@@ -46,7 +46,7 @@ pub(in crate::dashboard) fn table(
     }
 }
 
-fn row(user: &Authenticated, entry: &AuditEntry) -> Markup {
+fn row(user: &Authenticated, entry: &AuditEntry) -> Html {
     html! {
         tr id={ "entry-" (entry.id) } {
             td { (ago(entry.at)) }

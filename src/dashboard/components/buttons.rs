@@ -1,6 +1,6 @@
 //! Renders the buttons that begin a change or open a payload. An operator sees only the buttons that the role allows.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     admin::{Action, MessageFilter, MessageRef, ReplayOptions, Selection},
@@ -15,17 +15,13 @@ pub(in crate::dashboard) fn to_json(action: &Action) -> String {
 }
 
 /// Renders a form with one button, which leads to the page that asks the operator to confirm `action`.
-pub(in crate::dashboard) fn button(user: &Authenticated, action: &Action, label: &str) -> Markup {
+pub(in crate::dashboard) fn button(user: &Authenticated, action: &Action, label: &str) -> Html {
     html! { @if user.has(Role::Admin) { (plan_form(user, user.urls.current(), &submit(action, label))) } }
 }
 
 /// Renders a form whose [`submit`] buttons lead to the page that asks for confirmation. After the change, the operator
 /// returns to the page `back`.
-pub(in crate::dashboard) fn plan_form(
-    user: &Authenticated,
-    back: &str,
-    content: &Markup,
-) -> Markup {
+pub(in crate::dashboard) fn plan_form(user: &Authenticated, back: &str, content: &Html) -> Html {
     html! {
         form method="post" action=(user.urls.to("/plan")) {
             (csrf_field(user))
@@ -35,7 +31,7 @@ pub(in crate::dashboard) fn plan_form(
     }
 }
 
-pub(in crate::dashboard) fn submit(action: &Action, label: &str) -> Markup {
+pub(in crate::dashboard) fn submit(action: &Action, label: &str) -> Html {
     html! { button name="action" value=(to_json(action)) { (label) "…" } }
 }
 
@@ -52,7 +48,7 @@ impl LabelledAction {
 }
 
 /// Renders the buttons that apply `actions` to all messages that match the filter of a list, on any of its pages.
-pub(in crate::dashboard) fn for_all(user: &Authenticated, actions: &[LabelledAction]) -> Markup {
+pub(in crate::dashboard) fn for_all(user: &Authenticated, actions: &[LabelledAction]) -> Html {
     html! {
         @if user.has(Role::Admin) {
             div #all.acts.bulk {
@@ -67,7 +63,7 @@ pub(in crate::dashboard) fn for_all(user: &Authenticated, actions: &[LabelledAct
 pub(in crate::dashboard) struct SelectableRow {
     pub(in crate::dashboard) id: MessageRef,
     /// The row's `td` elements, without the enclosing `tr`.
-    pub(in crate::dashboard) cells: Markup,
+    pub(in crate::dashboard) cells: Html,
 }
 
 /// Returns the actions for all dead letters that match `filter`.
@@ -86,9 +82,9 @@ pub(in crate::dashboard) fn for_all_dead(filter: &MessageFilter) -> [LabelledAct
 pub(in crate::dashboard) fn selectable(
     user: &Authenticated,
     actions: &[LabelledAction],
-    head: &Markup,
+    head: &Html,
     rows: impl Iterator<Item = SelectableRow>,
-) -> Markup {
+) -> Html {
     let can_select = user.has(Role::Admin) && !actions.is_empty();
     let table = html! {
         table.list {
@@ -132,7 +128,7 @@ pub(in crate::dashboard) fn open_payload(
     field: &str,
     value: &str,
     label: &str,
-) -> Markup {
+) -> Html {
     html! {
         @if user.has(Role::Inspector) {
             form method="post" action=(user.urls.to("/payload")) {

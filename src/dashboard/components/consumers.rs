@@ -1,6 +1,6 @@
 //! Describes the state of consumers: in a few words, in sentences, and as a table.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use outbox_core::internal::Circumstance;
 
 use super::{
@@ -117,7 +117,7 @@ pub(in crate::dashboard) fn facts(
     urls: &Urls,
     consumer: &ConsumerOverview,
     causes: Option<&[DeadLetterCause]>,
-) -> Markup {
+) -> Html {
     let name = &*consumer.name;
     let recent: u64 = causes_of(causes.unwrap_or_default(), name)
         .map(|cause| cause.last_minute)
@@ -155,7 +155,7 @@ pub(in crate::dashboard) fn table(
     overview: &Overview,
     activity: Option<&[Activity]>,
     causes: Option<&[DeadLetterCause]>,
-) -> Markup {
+) -> Html {
     let sum = |count: fn(&ConsumerProgress) -> u64| {
         let counts = overview
             .consumers
@@ -207,7 +207,7 @@ fn row(
     consumer: &ConsumerOverview,
     activity: Option<&[Activity]>,
     causes: Option<&[DeadLetterCause]>,
-) -> Markup {
+) -> Html {
     let name = &*consumer.name;
     let progress = consumer.progress.as_ref();
     let state = state(overview, consumer);

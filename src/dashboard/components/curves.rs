@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     admin::{Activity, ConsumerOverview},
@@ -137,7 +137,7 @@ pub(in crate::dashboard) fn section(
     consumer: Option<&ConsumerOverview>,
     backlog: Option<u64>,
     since: Option<SystemTime>,
-) -> Markup {
+) -> Html {
     let name = consumer.map(|consumer| &*consumer.name);
     // The current minute is not over, so its lower count of failures would look like a recovery. The current minute
     // therefore shows at least the count of the previous minute.
@@ -195,7 +195,7 @@ fn edges(segment: &Range<usize>, start: usize) -> (f64, f64) {
 }
 
 /// Draws one curve from the minute `start` to the current minute. One unit on the x-axis is one minute.
-fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Markup {
+fn figure(curve: &Curve, start: usize, since: Option<SystemTime>) -> Html {
     let width = CURRENT_MINUTE - start;
     let segments = curve.segments(start);
     let values = || segments.iter().flat_map(|it| &curve.values[it.clone()]);

@@ -1,6 +1,6 @@
 //! Builds the links between pages. The functions named `to_…` return an address, and the others render HTML.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use uuid::Uuid;
 
 use crate::{
@@ -39,7 +39,7 @@ pub(in crate::dashboard) fn to_messages(
 }
 
 /// Renders the name of a consumer as a link to its page. For `None`, renders the words "the outbox".
-pub(in crate::dashboard) fn consumer(urls: &Urls, name: Option<&str>) -> Markup {
+pub(in crate::dashboard) fn consumer(urls: &Urls, name: Option<&str>) -> Html {
     html! {
         @match name {
             Some(name) => a href=(urls.with("/consumer", &[("name", name)])) { (name) },
@@ -48,7 +48,7 @@ pub(in crate::dashboard) fn consumer(urls: &Urls, name: Option<&str>) -> Markup 
     }
 }
 
-pub(in crate::dashboard) fn message(urls: &Urls, id: &MessageRef) -> Markup {
+pub(in crate::dashboard) fn message(urls: &Urls, id: &MessageRef) -> Html {
     let shown = match id {
         MessageRef::Message { id, .. } => id.to_string(),
         other => other.to_string(),
@@ -61,7 +61,7 @@ pub(in crate::dashboard) fn message_cell(
     urls: &Urls,
     id: &MessageRef,
     event_type: Option<&str>,
-) -> Markup {
+) -> Html {
     html! { td { (message(urls, id)) @if let Some(name) = event_type { br; small.soft { (name) } } } }
 }
 
@@ -72,7 +72,7 @@ pub(in crate::dashboard) fn identity_cells(
     event_type: Option<&str>,
     consumer_name: Option<&str>,
     key: Option<&str>,
-) -> Markup {
+) -> Html {
     html! {
         td {
             (message(urls, id))
@@ -85,11 +85,11 @@ pub(in crate::dashboard) fn identity_cells(
 }
 
 /// Renders a key in a table. A long key shows its first lines, and all of its text on hover.
-pub(in crate::dashboard) fn key(key: &str) -> Markup {
+pub(in crate::dashboard) fn key(key: &str) -> Html {
     html! { span.key title=(key) { (short_id(key)) } }
 }
 
-pub(in crate::dashboard) fn by_uuid(urls: &Urls, id: Uuid) -> Markup {
+pub(in crate::dashboard) fn by_uuid(urls: &Urls, id: Uuid) -> Html {
     message(urls, &id.into())
 }
 
@@ -100,7 +100,7 @@ pub(in crate::dashboard) struct Tab {
     pub(in crate::dashboard) is_current: bool,
 }
 
-pub(in crate::dashboard) fn tabs(tabs: &[Tab]) -> Markup {
+pub(in crate::dashboard) fn tabs(tabs: &[Tab]) -> Html {
     html! {
         nav.tabs aria-label="Listings" {
             ul {
@@ -112,11 +112,7 @@ pub(in crate::dashboard) fn tabs(tabs: &[Tab]) -> Markup {
     }
 }
 
-pub(in crate::dashboard) fn dead_letter_tabs(
-    urls: &Urls,
-    filter: &Filter,
-    current: &str,
-) -> Markup {
+pub(in crate::dashboard) fn dead_letter_tabs(urls: &Urls, filter: &Filter, current: &str) -> Html {
     let pages = [
         ("/dead-letters", "By cause"),
         ("/dead-letter-list", "One by one"),

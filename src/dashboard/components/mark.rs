@@ -1,6 +1,6 @@
 //! Defines the small coloured symbol that shows a state, such as "late" or "dead".
 
-use maud::Render;
+use maud::{Output, ToHtml};
 
 /// The symbol for a state. A mark renders as the CSS classes that `style.css` draws, as in `i class=(mark) {}`.
 #[derive(Clone, Copy, PartialEq, Default)]
@@ -20,9 +20,9 @@ pub(in crate::dashboard) enum Mark {
     Manual,
 }
 
-impl Render for Mark {
-    fn render_to(&self, html: &mut String) {
-        html.push_str(match self {
+impl ToHtml for Mark {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(match self {
             Self::Healthy => "mark",
             Self::Neutral => "mark none",
             Self::Late => "mark late",

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{curves, links, mark::Mark, problems, totals};
 use crate::{
@@ -34,7 +34,7 @@ struct Station {
 }
 
 impl Station {
-    fn render(&self) -> Markup {
+    fn render(&self) -> Html {
         html! {
             li class=(self.class) {
                 p.rail {
@@ -113,7 +113,7 @@ pub(in crate::dashboard) fn section(
     urls: &Urls,
     overview: &Overview,
     activity: Option<&[Activity]>,
-) -> Markup {
+) -> Html {
     let held_counts = held_counts(overview);
     let dead_in_outbox = totals::held(overview, HeldReason::Dead);
     let dead_in_consumers = overview.dead_messages;

@@ -1,6 +1,6 @@
 //! Renders the problems of the health report, each with its advice and the button that follows the advice.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{buttons::button, links, mark::Mark};
 use crate::{
@@ -41,7 +41,7 @@ pub(in crate::dashboard) fn title(problem: &Problem) -> String {
 }
 
 /// Renders the problem's mark and summary. The name of the problem's consumer becomes a link.
-fn headline(urls: &Urls, problem: &Problem) -> Markup {
+fn headline(urls: &Urls, problem: &Problem) -> Html {
     let component = problem.component();
     let is_consumer_name =
         |part: &str| matches!(&component, Some(Component::Consumer(name)) if name == part);
@@ -53,7 +53,7 @@ fn headline(urls: &Urls, problem: &Problem) -> Markup {
     }
 }
 
-fn error(problem: &Problem) -> Markup {
+fn error(problem: &Problem) -> Html {
     html! { @if let Some(error) = problem.error().filter(|error| !error.is_empty()) { pre.error { (error) } } }
 }
 
@@ -65,12 +65,12 @@ fn heading(problem: &Problem) -> &'static str {
     }
 }
 
-fn since(problem: &Problem) -> Markup {
+fn since(problem: &Problem) -> Html {
     html! { @if let Some(at) = problem.since() { "It began " (ago(at)) ". " } }
 }
 
 /// Renders the button or the link with which the operator follows a problem's advice.
-pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Markup {
+pub(in crate::dashboard) fn step(user: &Authenticated, problem: &Problem) -> Html {
     match Advice::of(problem).step {
         Step::Apply(action) => button(user, &action, &label(&action)),
         Step::Show(view) => {
@@ -113,8 +113,8 @@ pub(in crate::dashboard) fn list(
     user: &Authenticated,
     worst: &Problem,
     others: &[&Problem],
-    facts: &Markup,
-) -> Markup {
+    facts: &Html,
+) -> Html {
     html! {
         ol.wrong {
             li.lead {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::buttons::button;
 use crate::{
@@ -20,7 +20,7 @@ const SHOWN_WITH_DEAD_LETTERS: Duration = Duration::from_hours(24);
 /// The idle time after which a running replay is shown as making no progress, for example because no process runs it.
 const STALLED_AFTER: Duration = Duration::from_secs(45);
 
-pub(in crate::dashboard) fn recent(user: &Authenticated, replays: &[Replay]) -> Markup {
+pub(in crate::dashboard) fn recent(user: &Authenticated, replays: &[Replay]) -> Html {
     let is_recent = |replay: &&Replay| match replay.state {
         ReplayState::Running => true,
         _ if replay.dead > 0 => replay.idle < SHOWN_WITH_DEAD_LETTERS,
@@ -31,7 +31,7 @@ pub(in crate::dashboard) fn recent(user: &Authenticated, replays: &[Replay]) -> 
     html! { @for replay in replays.iter().filter(is_recent) { (progress(user, replay)) } }
 }
 
-pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> Markup {
+pub(in crate::dashboard) fn progress(user: &Authenticated, replay: &Replay) -> Html {
     let succeeded = replay
         .position()
         .saturating_sub(replay.failed + replay.unfinished);

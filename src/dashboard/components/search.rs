@@ -1,6 +1,6 @@
 //! Renders the results of searches: the causes and effects of a message, and the locations that a search has left out.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{links, mark::Mark};
 use crate::{
@@ -17,12 +17,12 @@ const MOST_COUNTS: usize = 30;
 const FEW_EFFECTS: usize = 3;
 
 /// Renders one paragraph per location that a search has not covered.
-pub(in crate::dashboard) fn gaps(gaps: &[String]) -> Markup {
+pub(in crate::dashboard) fn gaps(gaps: &[String]) -> Html {
     html! { @for gap in gaps { p.soft { (prose(&capitalized(gap))) "." } } }
 }
 
 /// Says how far a search has looked.
-pub(in crate::dashboard) fn extent(search_gaps: &[String]) -> Markup {
+pub(in crate::dashboard) fn extent(search_gaps: &[String]) -> Html {
     html! {
         @if search_gaps.is_empty() {
             p.soft { "All messages that the outbox, the broker and the dead letters still keep were searched." }
@@ -36,7 +36,7 @@ pub(in crate::dashboard) fn counts(
     caption: &str,
     counts: &[SubjectCount],
     link: impl Fn(&SubjectCount) -> Option<String>,
-) -> Markup {
+) -> Html {
     let total = counts.iter().map(|count| count.count).sum();
     html! {
         table.counts {
@@ -80,7 +80,7 @@ pub(in crate::dashboard) fn table<'a>(
     urls: &Urls,
     caption: Option<&str>,
     messages: impl IntoIterator<Item = &'a LocatedMessage>,
-) -> Markup {
+) -> Html {
     html! {
         table {
             @if let Some(caption) = caption { caption { (caption) } }
@@ -90,7 +90,7 @@ pub(in crate::dashboard) fn table<'a>(
     }
 }
 
-pub(in crate::dashboard) fn lineage(urls: &Urls, lineage: &Lineage) -> Markup {
+pub(in crate::dashboard) fn lineage(urls: &Urls, lineage: &Lineage) -> Html {
     html! {
         section #lineage {
             @if !lineage.causes.is_empty() { (table(urls, Some("Its causes, the earliest first"), &lineage.causes)) }
@@ -108,7 +108,7 @@ pub(in crate::dashboard) fn lineage(urls: &Urls, lineage: &Lineage) -> Markup {
     }
 }
 
-fn effects(urls: &Urls, effects: &[Effect]) -> Markup {
+fn effects(urls: &Urls, effects: &[Effect]) -> Html {
     html! {
         table {
             caption { "The events that it has caused" }
@@ -122,11 +122,11 @@ fn effects(urls: &Urls, effects: &[Effect]) -> Markup {
     }
 }
 
-fn headings() -> Markup {
+fn headings() -> Html {
     html! { th scope="col" { "When" } th scope="col" { "Message" } th scope="col" { "State" } }
 }
 
-fn cells(urls: &Urls, message: &LocatedMessage) -> Markup {
+fn cells(urls: &Urls, message: &LocatedMessage) -> Html {
     html! {
         td { (ago(message.at)) }
         (links::message_cell(urls, &message.id.into(), Some(&message.event_type)))

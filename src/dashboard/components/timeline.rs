@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{links, mark::Mark};
 use crate::{
@@ -20,10 +20,10 @@ use crate::{
 const MAX_LANES: usize = 6;
 
 struct TimelineRow<'a> {
-    time: Markup,
+    time: Html,
     lane: Lane<'a>,
     mark: Mark,
-    content: Markup,
+    content: Html,
 }
 
 /// The vertical line of the timeline on which a row's status symbol (its [`Mark`]) is drawn.
@@ -55,7 +55,7 @@ pub(in crate::dashboard) fn created_at(history: &MessageHistory) -> Option<Syste
 }
 
 /// Renders the time of a past step. The date is added unless the step happened today.
-fn exact_time(at: SystemTime) -> Markup {
+fn exact_time(at: SystemTime) -> Html {
     let time = rfc3339(at);
     let now = rfc3339(SystemTime::now());
     let date = time.get(..10).filter(|date| !now.starts_with(date));
@@ -68,11 +68,11 @@ fn exact_time(at: SystemTime) -> Markup {
 }
 
 /// Renders words in the place of a time, for a step whose time is unknown.
-fn time_label(text: &str) -> Markup {
+fn time_label(text: &str) -> Html {
     html! { span.time { (text) } }
 }
 
-pub(in crate::dashboard) fn section(urls: &Urls, history: &MessageHistory) -> Markup {
+pub(in crate::dashboard) fn section(urls: &Urls, history: &MessageHistory) -> Html {
     let rows = rows(urls, history);
     let layout = LaneLayout::new(&rows);
     html! {
@@ -255,7 +255,7 @@ fn waiting_row<'a>(
     }
 }
 
-fn dead_letter_content(urls: &Urls, consumer: Option<&str>, letter: &DeadLetterSummary) -> Markup {
+fn dead_letter_content(urls: &Urls, consumer: Option<&str>, letter: &DeadLetterSummary) -> Html {
     html! {
         h3 {
             @if consumer.is_some() { (links::consumer(urls, consumer)) } @else { "The relay" }

@@ -1,7 +1,7 @@
 //! Shows the dead letters grouped by their cause, with buttons that replay or discard a whole group.
 
 use axum::{extract::Query, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::{
@@ -139,7 +139,7 @@ fn page(
     Page::new(Section::DeadLetters, title, main)
 }
 
-fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
+fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Html {
     let user = &frame.user;
     let urls = frame.urls();
     let mut selection = filter.for_all_pages();
@@ -184,7 +184,7 @@ fn item(frame: &Frame, filter: &Filter, cause: &DeadLetterCause) -> Markup {
 }
 
 /// Renders a sentence that names the consumer or the relay, the event type, and the reason for the dead letters.
-fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Markup {
+fn explanation(frame: &Frame, cause: &DeadLetterCause) -> Html {
     const UNKNOWN_REASON: &str = "could not handle";
     let verb = match &*cause.reason {
         "not-published" => "could not publish",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{extract::Query, http::StatusCode, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::{
@@ -108,7 +108,7 @@ fn verdict(
     HealthVerdict { title, content }
 }
 
-fn last_message(consumer: &ConsumerOverview, last: LastMessage) -> Markup {
+fn last_message(consumer: &ConsumerOverview, last: LastMessage) -> Html {
     html! {
         p #last-message {
             @match last.received {
@@ -126,7 +126,7 @@ fn last_message(consumer: &ConsumerOverview, last: LastMessage) -> Markup {
 }
 
 /// Renders the buttons of a consumer, and the links to its messages.
-fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -> Markup {
+fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -> Html {
     let component = Component::Consumer(consumer.name.clone());
     let mut actions = vec![match consumer.paused {
         Some(_) => Action::Resume(component),
@@ -157,7 +157,7 @@ fn controls(frame: &Frame, consumer: &ConsumerOverview, problems: &[&Problem]) -
 fn handlers(
     description: &ConsumerDescription,
     statistics: &BTreeMap<String, HandlerStatistics>,
-) -> Markup {
+) -> Html {
     html! {
         section #handlers {
             table {
@@ -186,7 +186,7 @@ fn handlers(
     }
 }
 
-fn handler_row(handler: &HandlerDescription, statistics: Option<&HandlerStatistics>) -> Markup {
+fn handler_row(handler: &HandlerDescription, statistics: Option<&HandlerStatistics>) -> Html {
     html! {
         tr {
             th.text scope="row" {
@@ -211,7 +211,7 @@ fn failures(
     name: &str,
     retrying: &[PendingMessage],
     causes: &[DeadLetterCause],
-) -> Markup {
+) -> Html {
     let dead_rows = consumers::causes_of(causes, name)
         .take(ROWS)
         .map(|cause| cause_row(urls, cause));
@@ -239,7 +239,7 @@ fn failures(
     }
 }
 
-fn cause_row(urls: &Urls, cause: &DeadLetterCause) -> Markup {
+fn cause_row(urls: &Urls, cause: &DeadLetterCause) -> Html {
     html! {
         tr {
             td.more { (ago(cause.first)) }
@@ -255,7 +255,7 @@ fn cause_row(urls: &Urls, cause: &DeadLetterCause) -> Markup {
     }
 }
 
-fn retrying_row(urls: &Urls, message: &PendingMessage) -> Markup {
+fn retrying_row(urls: &Urls, message: &PendingMessage) -> Html {
     html! {
         tr {
             td.more { (ago(message.since)) }

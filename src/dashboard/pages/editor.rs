@@ -1,6 +1,6 @@
 //! Renders the form that edits the payload of a dead letter, also after an error, with the text that the operator has typed.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     admin::{Action, DeadLetterSummary, MessageContent, MessageRef},
@@ -28,7 +28,7 @@ pub(super) fn first(
     id: &MessageRef,
     letter: &DeadLetterSummary,
     content: &MessageContent,
-) -> Markup {
+) -> Html {
     // Only plain text can be edited here. A form would corrupt a binary payload. It would also change invisible
     // characters, because every page replaces them with escapes.
     match content
@@ -50,7 +50,7 @@ pub(in crate::dashboard) fn again(
     sent: &VerifiedForm,
     id: &MessageRef,
     version: Option<&str>,
-    notice: &Markup,
+    notice: &Html,
 ) -> Page {
     let version = version.or(sent.get("version")).unwrap_or_default();
     let main = html! {
@@ -70,7 +70,7 @@ fn form(
     version: &str,
     text: &str,
     reason: Option<&str>,
-) -> Markup {
+) -> Html {
     let fields = html! {
         input type="hidden" name="version" value=(version);
         @if let Some(reason) = reason { input type="hidden" name="reason" value=(reason); }

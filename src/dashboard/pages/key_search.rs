@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use uuid::Uuid;
 
@@ -111,7 +111,7 @@ fn cancel_buttons(
     key: &str,
     filter: &SearchFilter,
     listed: &[&LocatedMessage],
-) -> Markup {
+) -> Html {
     let unfinished = listed
         .iter()
         .filter(|message| message.state.is_unfinished());
@@ -143,7 +143,7 @@ fn cancel_buttons(
 }
 
 /// Renders links to the messages whose id ends with the searched text, or whose timer has that name.
-fn named_messages(urls: &Urls, named: &[Uuid]) -> Markup {
+fn named_messages(urls: &Urls, named: &[Uuid]) -> Html {
     html! {
         @if !named.is_empty() {
             p {

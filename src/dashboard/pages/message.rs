@@ -1,7 +1,7 @@
 //! Shows one message: where it is, what has happened to it, what happens next, and its causes and effects.
 
 use axum::{extract::Query, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -151,7 +151,7 @@ fn page(
     Page::new(Section::Other, title, main)
 }
 
-fn facts(frame: &Frame, history: &MessageHistory) -> Markup {
+fn facts(frame: &Frame, history: &MessageHistory) -> Html {
     html! {
         dl.facts {
             @if let Some(key) = &history.key {
@@ -215,7 +215,7 @@ fn obstacle<'a>(frame: &'a Frame, consumer: Option<&str>) -> Option<&'a Problem>
 }
 
 /// Renders the box "What happens next", with one paragraph per location in which the message waits or is dead.
-fn next_steps(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
+fn next_steps(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Html {
     let waiting: Vec<_> = history
         .entries
         .iter()
@@ -232,7 +232,7 @@ fn next_steps(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]
     }
 }
 
-fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry) -> Markup {
+fn next_of_waiting(frame: &Frame, history: &MessageHistory, entry: &HistoryEntry) -> Html {
     let urls = frame.urls();
     let consumer = entry.consumer.as_deref();
     let pending = history
@@ -291,7 +291,7 @@ fn next_of_dead(
     history: &MessageHistory,
     letter: &DeadLetterSummary,
     blocking: &[DeadLetterId],
-) -> Markup {
+) -> Html {
     let consumer = letter.consumer.as_deref();
     let label = consumer.map_or("Replay".to_owned(), |name| format!("Replay to {name}"));
     html! {
@@ -327,7 +327,7 @@ fn openable_copy(history: &MessageHistory) -> Option<MessageRef> {
 }
 
 /// Renders the stored copies of the message, with the buttons that open, discard, restore and erase them.
-fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Markup {
+fn copies(frame: &Frame, history: &MessageHistory, blocking: &[DeadLetterId]) -> Html {
     let user = &frame.user;
     let owner = |letter: &DeadLetterSummary| {
         letter

@@ -6,7 +6,7 @@ use axum::{
     extract::Query,
     response::{IntoResponse, Redirect, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::{
@@ -209,7 +209,7 @@ const fn explanation(state: MessageState) -> &'static str {
     }
 }
 
-fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Markup {
+fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Html {
     let details_heading = match state {
         MessageState::Retrying => "Error",
         MessageState::Running => "Progress",
@@ -231,7 +231,7 @@ fn table(frame: &Frame, state: MessageState, messages: &[PendingMessage]) -> Mar
     selectable(&frame.user, &actions(state, TICKED), &head, rows)
 }
 
-fn schedules_table(frame: &Frame, schedules: &[ScheduleSummary]) -> Markup {
+fn schedules_table(frame: &Frame, schedules: &[ScheduleSummary]) -> Html {
     html! {
         h2 { "Schedules" }
         table.list {
@@ -281,7 +281,7 @@ fn actions_for_all(state: MessageState, filter: &Filter) -> Vec<LabelledAction> 
     actions
 }
 
-fn cells(urls: &Urls, message: &PendingMessage) -> Markup {
+fn cells(urls: &Urls, message: &PendingMessage) -> Html {
     html! {
         (links::identity_cells(urls, &message.id, Some(&message.event_type), message.consumer.as_deref(), message.key.as_deref()))
         td.text { (details(urls, message)) }
@@ -290,7 +290,7 @@ fn cells(urls: &Urls, message: &PendingMessage) -> Markup {
 }
 
 /// Says how many checkpoints a job has saved. Their values can contain personal data, and are opened with the payload.
-pub(super) fn progress(message: &PendingMessage) -> Markup {
+pub(super) fn progress(message: &PendingMessage) -> Html {
     html! {
         @if let Some(progress) = message.progress {
             "Checkpoint " (number(progress.checkpoints)) " was saved " (ago(progress.saved_at)) "."
@@ -298,7 +298,7 @@ pub(super) fn progress(message: &PendingMessage) -> Markup {
     }
 }
 
-fn details(urls: &Urls, message: &PendingMessage) -> Markup {
+fn details(urls: &Urls, message: &PendingMessage) -> Html {
     html! {
         @match (message.state, &message.blocked_by) {
             (MessageState::Retrying, _) => {

@@ -1,7 +1,7 @@
 //! Shows the payload and the headers of a message, and the form that edits the payload of a dead letter.
 
 use axum::{http::StatusCode, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::editor;
 use crate::{
@@ -51,7 +51,7 @@ async fn load(admin: &Admin, form: &VerifiedForm) -> Result<Option<Page>, AdminE
 }
 
 /// Renders a payload as `text`, or as hexadecimal digits if the payload is not text.
-fn payload_block(payload: &[u8], text: Option<&str>) -> Markup {
+fn payload_block(payload: &[u8], text: Option<&str>) -> Html {
     html! {
         @match text {
             Some(text) => pre.error { (text) },
@@ -77,7 +77,7 @@ fn page(
     user: &Authenticated,
     id: &MessageRef,
     content: &MessageContent,
-    editor: Option<Markup>,
+    editor: Option<Html>,
 ) -> Page {
     let main = html! {
         section.verdict {

@@ -1,7 +1,7 @@
 //! Shows the processes of all services in the database, and the relay of each target.
 
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     admin::{Action, Component, MessageState, Process, TargetOverview},
@@ -79,7 +79,7 @@ fn page(frame: &Frame, mut processes: Vec<Process>) -> Page {
     Page::new(Section::Processes, title, main)
 }
 
-fn process_row(frame: &Frame, process: &Process) -> Markup {
+fn process_row(frame: &Frame, process: &Process) -> Html {
     let description = &process.description;
     let is_of_this_service = process.service == frame.overview.service;
     html! {
@@ -114,7 +114,7 @@ fn process_row(frame: &Frame, process: &Process) -> Markup {
     }
 }
 
-fn process_state(process: &Process) -> Markup {
+fn process_state(process: &Process) -> Html {
     // The problems in the last heartbeat of an ended process are out of date.
     let problems: &[_] = if process.is_live() {
         &process.status.problems
@@ -154,7 +154,7 @@ fn relay_role(frame: &Frame, process: &Process, target_name: &str) -> &'static s
     }
 }
 
-fn relay_row(frame: &Frame, target: &TargetOverview) -> Markup {
+fn relay_row(frame: &Frame, target: &TargetOverview) -> Html {
     let component = Component::Relay(target.name.clone());
     let mark = frame
         .overview

@@ -1,6 +1,6 @@
 //! Shows the plan of a change, and asks the operator to confirm the plan.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use uuid::Uuid;
 
 use crate::{
@@ -72,7 +72,7 @@ pub(in crate::dashboard) fn question(form: &VerifiedForm, plan: &Plan, asking: A
 
 /// Renders the form that applies the plan. The form carries the plan's digest, a hash with which the server detects
 /// that the plan has changed meanwhile.
-fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Markup {
+fn confirmation_form(form: &VerifiedForm, plan: &Plan, back: &str) -> Html {
     let urls = &form.user.urls;
     let typed = |name, default: u32| {
         form.get(name)
@@ -181,7 +181,7 @@ fn effect(plan: &Plan) -> String {
     text.to_owned()
 }
 
-fn counts(plan: &Plan) -> Markup {
+fn counts(plan: &Plan) -> Html {
     let counts = plan.counts();
     html! {
         section #counts {
@@ -205,7 +205,7 @@ fn counts(plan: &Plan) -> Markup {
     }
 }
 
-fn causes(urls: &Urls, plan: &Plan) -> Markup {
+fn causes(urls: &Urls, plan: &Plan) -> Html {
     html! {
         section {
             table {
@@ -233,7 +233,7 @@ fn causes(urls: &Urls, plan: &Plan) -> Markup {
     }
 }
 
-fn messages(urls: &Urls, plan: &Plan) -> Markup {
+fn messages(urls: &Urls, plan: &Plan) -> Html {
     let all = plan.messages().len();
     let shown = PAGE_SIZE as usize;
     html! {

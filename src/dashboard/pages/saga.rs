@@ -1,7 +1,7 @@
 //! Shows one saga with its deadlines, open steps and messages, and opens its state.
 
 use axum::{extract::Query, http::StatusCode, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     admin::{Action, MessageState, SagaDetails, SagaRef},
@@ -96,7 +96,7 @@ fn page(user: &Authenticated, saga: &SagaRef, details: &SagaDetails) -> Page {
     Page::new(Section::Sagas, format!("Saga {}", summary.name), main)
 }
 
-fn state_button(user: &Authenticated, saga: &SagaRef) -> Markup {
+fn state_button(user: &Authenticated, saga: &SagaRef) -> Html {
     html! {
         @if user.has(Role::Inspector) {
             form method="post" action=(user.urls.to("/saga-state")) {
@@ -109,7 +109,7 @@ fn state_button(user: &Authenticated, saga: &SagaRef) -> Markup {
     }
 }
 
-fn deadlines(urls: &Urls, details: &SagaDetails) -> Markup {
+fn deadlines(urls: &Urls, details: &SagaDetails) -> Html {
     html! {
         section {
             table {
@@ -135,7 +135,7 @@ fn deadlines(urls: &Urls, details: &SagaDetails) -> Markup {
     }
 }
 
-fn open_steps(urls: &Urls, details: &SagaDetails) -> Markup {
+fn open_steps(urls: &Urls, details: &SagaDetails) -> Html {
     html! {
         section {
             table {
@@ -158,7 +158,7 @@ fn open_steps(urls: &Urls, details: &SagaDetails) -> Markup {
     }
 }
 
-fn messages(urls: &Urls, details: &SagaDetails) -> Markup {
+fn messages(urls: &Urls, details: &SagaDetails) -> Html {
     html! {
         section {
             table {

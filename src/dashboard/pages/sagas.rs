@@ -1,7 +1,7 @@
 //! Lists the open sagas, the oldest first.
 
 use axum::{extract::Query, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::{
@@ -50,7 +50,7 @@ pub(in crate::dashboard) async fn get(
     frame.show(load).await
 }
 
-fn search_form(urls: &Urls, name: Option<&str>) -> Markup {
+fn search_form(urls: &Urls, name: Option<&str>) -> Html {
     html! {
         form.filter action=(urls.to("/saga")) {
             label { "Name" input name="name" value=[name] required; }
@@ -60,7 +60,7 @@ fn search_form(urls: &Urls, name: Option<&str>) -> Markup {
     }
 }
 
-fn count_table(urls: &Urls, counts: &[OpenSagas]) -> Markup {
+fn count_table(urls: &Urls, counts: &[OpenSagas]) -> Html {
     html! {
         section {
             table {
@@ -80,7 +80,7 @@ fn count_table(urls: &Urls, counts: &[OpenSagas]) -> Markup {
     }
 }
 
-fn saga_table(urls: &Urls, sagas: &[SagaSummary]) -> Markup {
+fn saga_table(urls: &Urls, sagas: &[SagaSummary]) -> Html {
     html! {
         table.list {
             caption { "The oldest first" }
