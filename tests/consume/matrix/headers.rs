@@ -21,6 +21,8 @@ use crate::consume::{
 matrix!(sea_orm: a_forwarded_header_follows_its_chain);
 
 const HOPS: usize = 6;
+/// The header `user` of each chain. Unlike the tenant, it is forwarded only because the bus names it.
+const USERS: [&str; 4] = ["ann", "bob", "eve", "joe"];
 
 #[derive(Clone, Serialize, Deserialize, IntegrationEvent)]
 #[event(subject = "shop.chain.passed", key = number)]
@@ -96,13 +98,18 @@ async fn pass_without_transaction(
 async fn a_forwarded_header_follows_its_chain(cell: Cell) {
     let mut world = World::open(cell).await;
     let builder = Bus::builder("shop", world.bus.store().clone());
-    world.bus = builder.forward_header("tenant").build();
+    world.bus = builder
+        .forward_header("tenant")
+        .forward_header("user")
+        .build();
     let (bus, seen) = (&world.bus, Seen::default());
     let tenants = [Some("a"), None, Some("b"), Some("a")];
     let tx = bus.begin().await.unwrap();
     let mut roots = Vec::new();
-    for tenant in tenants {
-        let mut options = PublishOptions::new().header("local", "not forwarded");
+    for (tenant, user) in tenants.into_iter().zip(USERS) {
+        let mut options = PublishOptions::new()
+            .header("local", "not forwarded")
+            .header("user", user);
         if let Some(tenant) = tenant {
             options = options.header("Tenant", tenant);
         }
@@ -131,9 +138,17 @@ async fn a_forwarded_header_follows_its_chain(cell: Cell) {
             5 => "TENANT",
             _ => "tenant",
         };
-        let expected = Vec::from_iter(tenant.as_deref().map(|tenant| (name, tenant)));
-        assert_eq!(Vec::from_iter(message.headers.iter()), expected, "{number}");
-        assert!(roots.contains(&message.correlation_id), "{number}");
+        let chain = roots
+            .iter()
+            .position(|root| *root == message.correlation_id);
+        let mut expected = Vec::from_iter(tenant.as_deref().map(|tenant| (name, tenant)));
+        expected.push((
+            "user",
+            USERS[chain.expect("the id of a chain's first event")],
+        ));
+        let mut headers = Vec::from_iter(message.headers.iter());
+        headers.sort_unstable();
+        assert_eq!(headers, expected, "{number}");
     }
 }
 
