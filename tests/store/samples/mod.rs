@@ -327,11 +327,15 @@ on_every_database! {
 
     async fn a_reply_that_cannot_find_its_first_saga_is_a_dead_letter(db: TestDatabase) {
         load(&db, "early").await;
-        let bus = service::bus(&db.connection, &ManualClock::new(service::written_at()));
+        let bus = service::bus(&db.connection, &ManualClock::new(service::written_at() + 2 * HOUR));
         bus.migrate().await.unwrap();
-        let running = bus.runtime().consumer(handlers![recount_without_key].start_at(StartAt::Beginning)).start().await.unwrap();
-        let letter = dead_letter_of(&bus, "cooked").await;
-        assert!(letter.error.contains("`saga_key`"), "{}", letter.error);
+        let runtime = bus.runtime().state(Build::New).consumer(service::kitchen());
+        let running = runtime.consumer(handlers![recount_without_key].start_at(StartAt::Beginning)).start().await.unwrap();
+        // The old build has answered `cooked`. This build answers the old request of `slow`, which names no asker.
+        for key in ["cooked", "slow"] {
+            let letter = dead_letter_of(&bus, key).await;
+            assert!(letter.error.contains("`saga_key`"), "{}", letter.error);
+        }
         running.stop().await.unwrap();
     }
 
