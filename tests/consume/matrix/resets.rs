@@ -111,12 +111,11 @@ async fn a_stream_without_its_beginning_needs_a_time_or_a_flag() {
         world.await_effects(again.clone().count() as i64).await;
         assert_eq!(sorted_effects(&world).await, Vec::from_iter(again));
     }
-    // A purge of messages that the last observation has counted as unread may be a loss.
+    // A purge of messages that the last observation has counted as unread or in flight may be a loss.
+    // The four deliveries distinguish an observation of the last replay from the one that the reset has stored.
+    let settled = r#"outbox_loss WHERE checkpoint LIKE '%"deliveries":4,"pending":0,"ack_pending":0}%"position"%'"#;
     eventually("an observation without a backlog", DEADLINE, async || {
-        world
-            .count(r#"outbox_loss WHERE checkpoint LIKE '%"pending":0,%"position"%'"#)
-            .await
-            == 1
+        world.count(settled).await == 1
     })
     .await;
     stream.purge().await.unwrap();
