@@ -11,6 +11,7 @@ mod interop;
 mod layouts;
 mod moving;
 mod namespaces;
+mod new_leader;
 mod ownership;
 mod permissions;
 mod positions;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
-use time::OffsetDateTime;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 pub(crate) use self::{
     ack_subject::AckSubject,
@@ -93,6 +93,11 @@ pub(crate) struct StreamInfo {
     pub(crate) ts: String,
 }
 
+/// Parses a time that the server has sent. Returns this host's current time if the text is invalid.
+pub(crate) fn server_time(text: &str) -> OffsetDateTime {
+    OffsetDateTime::parse(text, &Rfc3339).unwrap_or_else(|_| OffsetDateTime::now_utc())
+}
+
 /// Returns whether a stream with these settings is on several servers.
 pub(crate) fn is_replicated(stream: &JsonSettings) -> bool {
     stream
@@ -114,6 +119,14 @@ pub(crate) struct StreamState {
     pub(crate) first_seq: u64,
     #[serde(default)]
     pub(crate) last_seq: u64,
+}
+
+/// The server of a cluster that leads a consumer.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+struct Leadership {
+    leader: Option<String>,
+    /// Servers before 2.12 leave this out, and so does a consumer with one replica.
+    leader_since: Option<String>,
 }
 
 /// The settings and the state of a consumer.
@@ -139,9 +152,9 @@ pub(crate) struct ConsumerInfo {
     pub(crate) paused: bool,
     #[serde(default)]
     pub(crate) pause_remaining: u64,
-    /// The servers that replicate the consumer. A single server leaves this out.
+    /// A single server leaves this out.
     #[serde(default)]
-    cluster: Option<JsonSettings>,
+    cluster: Option<Leadership>,
     /// The time at which the consumer was created. It changes when the consumer is deleted and created again.
     #[serde(default)]
     pub(crate) created: String,

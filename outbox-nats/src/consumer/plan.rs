@@ -16,10 +16,9 @@ use tokio::time::timeout;
 
 use super::reader::{ConsumerReader, PlannedStream};
 use crate::{
-    api::{ApiError, ConsumerInfo, StreamInfo},
+    api::{ApiError, ConsumerInfo, StreamInfo, server_time},
     durable::{
         moved::{carries, has_unsettled, moved_at, moved_filter},
-        position::server_time,
         settings::{is_provisioned, recorded_subjects, subscribed},
     },
     stream::locate::LocatedStreams,

@@ -17,10 +17,10 @@ use std::{
 
 use outbox_core::broker::BrokerError;
 use parking_lot::{Mutex, MutexGuard};
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use time::OffsetDateTime;
 
 use super::settings::filters;
-use crate::api::{Api, ConsumerInfo, JsonSettings, Part, StreamInfo, code};
+use crate::api::{Api, ConsumerInfo, JsonSettings, Part, StreamInfo, code, server_time};
 
 /// The positions of all durables that this process reads.
 #[derive(Debug, Clone, Default)]
@@ -304,9 +304,4 @@ pub(crate) fn ack_floor(info: &ConsumerInfo) -> u64 {
     } else {
         info.ack_floor.stream_seq
     }
-}
-
-/// Parses a time that the server has sent. Returns this host's current time if the text is invalid.
-pub(crate) fn server_time(text: &str) -> OffsetDateTime {
-    OffsetDateTime::parse(text, &Rfc3339).unwrap_or_else(|_| OffsetDateTime::now_utc())
 }

@@ -11,12 +11,12 @@ use serde_json::Value;
 use time::OffsetDateTime;
 
 use super::{
-    position::{DurablePosition, KnownPosition, LastDelivery, ack_floor, server_time},
+    position::{DurablePosition, KnownPosition, LastDelivery, ack_floor},
     recorded::rewind_of,
     spec::Durable,
     start::Start,
 };
-use crate::api::{Api, ApiError, ConsumerInfo, Part, StreamInfo};
+use crate::api::{Api, ApiError, ConsumerInfo, Part, StreamInfo, server_time};
 
 /// The time by which a durable starts earlier than computed, because the clocks of servers and database differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(300);

@@ -8,10 +8,10 @@ use uuid::Uuid;
 
 use super::resubscribe::ResubscribeSignal;
 use crate::{
-    api::{Api, ConsumerInfo},
+    api::{Api, ConsumerInfo, server_time},
     durable::{
         backfill_state::BackfillState,
-        position::{DurablePosition, server_time, was_created_at},
+        position::{DurablePosition, was_created_at},
         recorded::rewind_of,
         spec::Durable,
         twin::{self, has_had_twin},
