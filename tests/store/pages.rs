@@ -165,8 +165,15 @@ async fn deliver_twice(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), Broker
     second.handle.ack().await
 }
 
+/// The pages that one statement has read in its rounds.
+#[derive(Debug)]
+struct Pages {
+    least: i64,
+    median: i64,
+}
+
 /// The pages that each recurring statement reads beside `rows` rows of each kind.
-async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str, i64)> {
+async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str, Pages)> {
     let only = db.connect(1).await;
     let store = SeaOrm::builder(only.clone()).share_connections();
     let store = migrated(store.build().expect("a store")).await;
@@ -220,9 +227,9 @@ async fn pages_beside(db: &TestDatabase, rows: u32) -> Vec<(Stage, &'static str,
                         $statement.await.expect($name);
                         *round = pages_read(db.kind, &only).await - before;
                     }
-                    // Background work that cannot be switched off only adds pages.
-                    let least = rounds.into_iter().skip(warm_up).min().expect("a round");
-                    pages.push((stage, $name, least));
+                    let rounds = &mut rounds[warm_up..];
+                    rounds.sort_unstable();
+                    pages.push((stage, $name, Pages { least: rounds[0], median: rounds[rounds.len() / 2] }));
                 })+
             }
         };
@@ -288,12 +295,14 @@ async fn more_rows_cost_no_more_pages(kind: Database) {
     let few = pages_beside(&small, 12_000).await;
     let many = pages_beside(&large, 48_000).await;
     assert!(
-        few.iter().any(|(.., pages)| *pages > 0),
+        few.iter().any(|(.., pages)| pages.least > 0),
         "nothing is counted"
     );
     let pairs = few.iter().zip(&many);
+    // The server's background work only adds pages, so the large tables count with their least.
+    // A new subscription counts its queue in a task. A rare round ends before that count, so the bound comes from the median.
     let grown: Vec<_> = pairs
-        .filter(|((.., few), (.., many))| *many > few + few / 4 + 40)
+        .filter(|((.., few), (.., many))| many.least > few.median + few.median / 4 + 40)
         .collect();
     assert!(grown.is_empty(), "{grown:?}");
 }
