@@ -51,6 +51,8 @@ async fn a_new_leader_does_not_hide_the_backlog() {
     let since = |time: OffsetDateTime| json!({ "leader": "one", "leader_since": time.format(&Rfc3339).unwrap() });
     let named = |leader: &str| json!({ "leader": leader });
     for (leaders, pending) in [
+        // During an election, the answers name no leader.
+        (vec![json!({}), json!({})], 1),
         (vec![since(now)], 1),
         (vec![named("one")], 1),
         (vec![named("one"), named("two")], 1),
