@@ -109,7 +109,7 @@ impl Cell {
 ///
 /// With the broker in the database, the tests `name::database::sqlx::mode::database` have sqlx's transaction.
 /// `matrix!(sea_orm: name)` leaves these out. `matrix!(direct: name)` leaves out RabbitMQ and Kafka, and `matrix!(sources: name)` has only these two.
-/// `tests/select` chooses the tests that run by default.
+/// `.config/nextest.toml` chooses the tests that run by default.
 macro_rules! matrix {
     ($($name:ident),+ $(,)?) => {
         $(matrix!(@guarantee $name: direct, sources);)+
@@ -190,7 +190,7 @@ pub(super) use matrix;
 
 /// Makes the tests `name::variant::database` of an `async fn name(cell: Cell)`, for the databases with a server.
 ///
-/// Each variant is a broker and a mode. Name it as a broker or a mode, so that `tests/select` knows it.
+/// Each variant is a broker and a mode. Name it as a broker or a mode, so that the filter in `.config/nextest.toml` knows it.
 macro_rules! on_servers {
     ($name:ident: $($(#[$cfg:meta])* $variant:ident = $broker:ident $mode:ident),+ $(,)?) => {
         mod $name {

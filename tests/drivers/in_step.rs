@@ -18,7 +18,7 @@ use outbox::{
     testing::Test,
 };
 use outbox_tests::{
-    Database, PgBouncer, TestDatabase, chain, eventually, of_database, on_every_database, rotation,
+    Database, PgBouncer, TestDatabase, chain, eventually, of_database, on_every_database, seed,
 };
 use sea_orm::{
     ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement, TransactionTrait,
@@ -56,7 +56,7 @@ struct Script {
 
 impl Script {
     fn new(number: i64) -> Self {
-        let mut rng = Rng::with_seed(rotation() as u64 * 10_000 + number as u64);
+        let mut rng = Rng::with_seed(seed() as u64 * 10_000 + number as u64);
         let operations_left = rng.usize(1..4);
         Self {
             rng,
@@ -319,12 +319,7 @@ async fn assert_handlers_have_their_effects(db: &TestDatabase, consumer: Consume
     .await;
     running.stop().await.unwrap();
 
-    assert_eq!(
-        *calls.misread.lock().unwrap(),
-        [0; 0],
-        "seed {}",
-        rotation()
-    );
+    assert_eq!(*calls.misread.lock().unwrap(), [0; 0], "seed {}", seed());
     let mut ended = effects(&db.connection).await;
     for letter in test.dead_letters().await.unwrap() {
         assert!(
@@ -357,7 +352,7 @@ async fn assert_commits_tell_the_truth(db: &TestDatabase, writer: Writer) {
     of_database!(db.kind, of_sqlx, assert_pool_is_in_step(test.bus()).await);
     let mut saved = effects(&db.connection).await;
     saved.retain(|number| !unknown.contains(number));
-    assert_eq!(saved, committed, "seed {}", rotation());
+    assert_eq!(saved, committed, "seed {}", seed());
 }
 
 on_every_database! {

@@ -10,7 +10,7 @@ use outbox_tests::{
         Handling, KEEP_NONE, KILL_AT, LISTING, PLACED, Plan, Publishing, SQLX, STOP_AT, Settings,
         Transport, World,
     },
-    rotation, test_on,
+    seed, test_on,
 };
 use url::Url;
 
@@ -22,7 +22,7 @@ const AT_ONCE: usize = 2;
 /// The seed for which the fewest orders take every path. Nearly all time goes into them.
 const SEED: u64 = 434_891;
 const ORDERS: i64 = 13;
-/// The environment variable that makes a walk take every crash point. Otherwise the rotation chooses every n-th.
+/// The environment variable that makes a walk take every crash point. Otherwise the seed chooses every n-th.
 const EVERYWHERE: &str = "WALK_EVERYWHERE";
 const KILLED_EVERY: usize = 10;
 /// A frozen process takes longer.
@@ -313,8 +313,7 @@ async fn walk(kind: Database, broker: Broker, library: Library, end: End) {
         End::Killed => KILLED_EVERY,
         End::Frozen => FROZEN_EVERY,
     };
-    // The database changes with each rotation. A hash keeps the crash points from changing in step with it.
-    let first = fastrand::Rng::with_seed(rotation() as u64).usize(..step);
+    let first = fastrand::Rng::with_seed(seed() as u64).usize(..step);
     let chosen: Vec<&String> = points.keys().skip(first).step_by(step).collect();
     let ended: Vec<_> = stream::iter(&chosen)
         .map(|point| async move { (point, end_at(kind, broker, library, point, end).await) })

@@ -1,11 +1,11 @@
-//! Random histories of three services with the default settings. The seed is the rotation, and reproduces plan and faults.
+//! Random histories of three services with the default settings. The seed reproduces plan and faults.
 
 use std::time::Duration;
 
 use outbox_tests::{
     Database,
     history::{Chain, Fault, Restart, Settings, Storm, Transport, World},
-    rotation, test_on,
+    test_on,
 };
 
 use super::crash_points::PROGRAM;
@@ -32,7 +32,7 @@ const ALWAYS: [Fault; 13] = [
 fn seed() -> u64 {
     let seed = std::env::var("HISTORY_SEED").ok();
     seed.and_then(|seed| seed.parse().ok())
-        .unwrap_or_else(|| rotation() as u64)
+        .unwrap_or_else(|| outbox_tests::seed() as u64)
 }
 
 fn settings(transport: Transport) -> Settings {

@@ -54,8 +54,8 @@ mod ports;
 mod process;
 mod process_table;
 mod proxy;
-mod rotation;
 mod rustc;
+mod seed;
 mod startup;
 mod stream;
 mod template;
@@ -79,8 +79,8 @@ pub use self::{
     ports::free_port,
     process::{Recipe, ServerProcess},
     proxy::{Direction, Proxy, meter::AnswerMeter, tap::PostgresTap},
-    rotation::rotation,
     rustc::Rustc,
+    seed::seed,
     servers::{
         certificates::Certificates,
         database_server::{DatabaseServer, connect},

@@ -125,6 +125,7 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn a_compacted_topic_gets_events_only_if_that_is_allowed() {
     let mut shop = open().await;
     shop.tool(
@@ -148,6 +149,7 @@ async fn a_compacted_topic_gets_events_only_if_that_is_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn a_topic_that_is_created_again_on_another_broker_continues() {
     let shop = open().await;
     shop.recreate_topic("1:2").await;
@@ -171,6 +173,7 @@ async fn a_topic_that_is_created_again_on_another_broker_continues() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn another_program_in_the_group_refuses_the_start() {
     for protocol in ["classic", "consumer"] {
         let shop = open().await;
@@ -192,6 +195,7 @@ async fn another_program_in_the_group_refuses_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn another_program_that_joins_later_is_a_problem_and_a_loss() {
     for protocol in ["classic", "consumer"] {
         let shop = open().await;
@@ -208,6 +212,7 @@ async fn another_program_that_joins_later_is_a_problem_and_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn deleted_records_and_a_refilled_topic_are_losses() {
     let shop = open().await;
     shop.run(0..0).await;
@@ -235,6 +240,7 @@ async fn deleted_records_and_a_refilled_topic_are_losses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn the_commands_of_the_errors_work() {
     let shop = open().await;
     let follow = async |error: String| {
@@ -264,6 +270,7 @@ async fn the_commands_of_the_errors_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn records_behind_an_open_transaction_are_counted_and_reported() {
     let shop = open().await;
     shop.fixture
@@ -309,6 +316,7 @@ async fn records_behind_an_open_transaction_are_counted_and_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn a_topic_without_the_right_to_read_is_one_lasting_problem() {
     outbox_tests::set_periods(|periods| *periods = outbox_tests::Periods::DEFAULT);
     let shop = open().await;
@@ -333,6 +341,7 @@ async fn a_topic_without_the_right_to_read_is_one_lasting_problem() {
 
 /// Each broker dies once, so the group's coordinator does, too.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a cluster of Apache Kafka: see tests/README.md"]
 async fn a_failover_only_delays_and_has_the_errors_of_kafka() {
     let shop = open().await;
     shop.recreate_topic("1:2:3,2:3:1,3:1:2").await;

@@ -27,6 +27,7 @@ async fn balancer(urls: [String; 3]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: `.ci/full cluster` runs it"]
 async fn each_node_dies_and_no_effect_is_lost_doubled_or_reordered() {
     let first = Box::pin(RabbitMqServer::start()).await;
     let (second, third) = (

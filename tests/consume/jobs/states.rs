@@ -7,7 +7,7 @@ use outbox::{
     admin::{Action, Admin, MessageFilter, MessageRef, MessageState, Selection},
     handler, handlers,
 };
-use outbox_tests::{eventually, rotation};
+use outbox_tests::{eventually, seed};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -436,8 +436,7 @@ impl Experiment {
 }
 
 async fn run(cell: Cell, consumer: fn() -> Consumer) {
-    let seed =
-        std::env::var("HISTORY_SEED").map_or(rotation() as u64, |seed| seed.parse().unwrap());
+    let seed = std::env::var("HISTORY_SEED").map_or(seed() as u64, |seed| seed.parse().unwrap());
     let mut random = fastrand::Rng::with_seed(seed);
     let (mut experiment, relay) = Experiment::open(cell, consumer).await;
     experiment.log.push(format!("seed {seed}"));
