@@ -37,7 +37,7 @@ pub use outbox_core::Schedule;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use outbox_core::{
-    Backoff, BoxError, Consumer, Context, Entity, Envelope, Extension, HandlerError,
+    Backoff, BatchContext, BoxError, Consumer, Context, Entity, Envelope, Extension, HandlerError,
     HandlerOptions, Headers, InboxLayer, InboxRow, Json, MayRepeat, SqlxGuard, State,
     broker::{Replace, StartAt},
     handlers, middleware,

@@ -340,6 +340,8 @@ pub enum PublishErrorKind {
     Key,
     /// The name of the timer is not allowed.
     Name,
+    /// The event names another tenant than the caller works for.
+    Tenant,
     /// An option does not fit this way of publishing, such as one id for several events.
     Options,
     /// Another request of the service has the request's id.

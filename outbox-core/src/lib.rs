@@ -28,6 +28,7 @@ mod bus;
 mod calls;
 mod component;
 mod consumer;
+mod copy_check;
 #[cfg(feature = "sea-orm")]
 mod driver_errors;
 mod handler;
@@ -39,6 +40,7 @@ mod pauses;
 mod policy;
 mod position;
 mod problem;
+mod record;
 mod redact;
 mod relay;
 mod runtime;
@@ -58,9 +60,9 @@ pub use error::BoxError;
 #[cfg(feature = "sea-orm")]
 pub use handler::SqlxGuard;
 pub use handler::{
-    Context, Entity, Extension, FromDelivery, HandlerCall, HandlerError, HandlerErrorKind,
-    HandlerOptions, InboxRow, Json, MayRepeat, MissingVersions, Payload, Rejection, ReplyTo,
-    Requirements, State, Unavailable, VersionError, VersionWithoutKind,
+    BatchContext, Context, Entity, Extension, FromDelivery, HandlerCall, HandlerError,
+    HandlerErrorKind, HandlerOptions, InboxRow, Json, MayRepeat, MissingVersions, Payload,
+    Rejection, ReplyTo, Requirements, State, Unavailable, VersionError, VersionWithoutKind,
 };
 pub use health::{Health, HealthReport};
 pub use message::{
@@ -81,10 +83,9 @@ pub use middleware::{
 pub use outbox_macros::{CoreIntegrationEvent as IntegrationEvent, core_handler as handler};
 pub use policy::{Backoff, DeadKeyPolicy};
 pub use problem::{FailureScope, Problem, ProblemKind, Severity};
+pub use record::BrokerConflict;
 pub use relay::{DispatchError, Dispatched, Relay, RelayOptions, RelayState, RelayStatus};
-pub use runtime::{
-    BrokerConflict, Running, Runtime, RuntimeError, ShutdownReport, listen_for_signals,
-};
+pub use runtime::{Running, Runtime, RuntimeError, ShutdownReport, listen_for_signals};
 #[cfg(feature = "cron")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
 pub use schedule::Schedule;
@@ -102,6 +103,7 @@ pub mod internal {
     pub use crate::{
         bus::{Due, SagaScope, SentEvents, SentSteps, TestHooks},
         consumer::ConsumerNeeds,
+        copy_check::CopyCheck,
         handler::{
             ArgumentRole, BeforeCommit, EventRole, HandlerOutput, LoadedArgument, ObservedReplies,
             SagaArgument, SagaCall, StartsSaga,
@@ -110,7 +112,7 @@ pub mod internal {
         message::{
             dead::{AnnouncedEvent, announcement_type},
             request::{ANSWERS, ReturnAddress},
-            round_trip::{LOSS_ADVICE, keeps_values},
+            round_trip::{find_loss, keeps_values},
             row::OWN_KEY_LINE,
             saga::{DEADLINE_OF, SagaHandler, answered_request},
             saga_address::SagaAddress,
@@ -124,6 +126,7 @@ pub mod internal {
             notices,
         },
         problem::{Circumstance, retries, stage, subjects},
+        record::{REPLY_CONSUMER, with_earlier_releases},
         runtime::{HandledMessages, ReadServiceState, ServiceNeeds, ServiceState},
         telemetry::Chain,
         text::{counted, inflected, one_line, rough},

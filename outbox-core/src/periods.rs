@@ -25,6 +25,8 @@ pub struct Periods {
     /// heartbeat of that reader. A runtime that cannot send heartbeats stops reading. So a reader that is still unknown
     /// after this time uses another copy of the database, and the start fails.
     pub copy_check: Duration,
+    /// How often a runtime asks the processes of its service whether they have its database.
+    pub copy_question: Duration,
     /// How often a runtime looks for losses, and counts the messages of consumers without a process.
     pub consumer_watch: Duration,
     /// How often a runtime reads the operators' overview for its metrics.
@@ -96,6 +98,7 @@ impl Periods {
         silent: Duration::from_secs(28),
         inactive: Duration::from_secs(35),
         copy_check: Duration::from_secs(25),
+        copy_question: Duration::from_secs(60),
         consumer_watch: Duration::from_secs(20),
         service_watch: Duration::from_secs(30),
         outbox_backlog: Duration::from_secs(5),

@@ -11,13 +11,14 @@ use crate::{
     ctxt::Ctxt,
     options::{self, Options},
     root::Root,
-    symbol::{IGNORE_SUBJECT_FIELDS, LOSSY, NAME, SAGA, SAGA_OPTIONS},
+    symbol::{IGNORE_SUBJECT_FIELDS, LOSSY, NAME, RENAMED_FROM, SAGA, SAGA_OPTIONS},
 };
 
 /// The checked options of `#[saga(..)]`.
 struct SagaAttr {
     /// This is empty after a mistake.
     name: String,
+    renamed_from: Option<String>,
     ignore_subject_fields: Option<LitBool>,
     lossy: Option<LitBool>,
     root: Root,
@@ -33,6 +34,7 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
     let ctxt = Ctxt::new();
     let SagaAttr {
         name,
+        renamed_from,
         ignore_subject_fields,
         lossy,
         root,
@@ -47,10 +49,12 @@ pub(crate) fn derive(input: TokenStream, root: Root) -> TokenStream {
         let ty = &input.ident;
         let ignores_fields = ignore_subject_fields.iter();
         let lossy = lossy.iter();
+        let renamed_from = renamed_from.iter();
         tokens.extend(quote! {
             #[automatically_derived]
             impl #private::SagaState for #ty {
                 const NAME: &'static #private::str = #name;
+                #(const RENAMED_FROM: #private::Option<&'static #private::str> = #private::Some(#renamed_from);)*
                 #(const IGNORE_SUBJECT_FIELDS: #private::bool = #ignores_fields;)*
                 #(const LOSSY: #private::bool = #lossy;)*
             }
@@ -63,6 +67,7 @@ impl SagaAttr {
     fn read(input: &DeriveInput, root: Root, ctxt: &Ctxt) -> Self {
         let mut this = Self {
             name: String::new(),
+            renamed_from: None,
             ignore_subject_fields: None,
             lossy: None,
             root,
@@ -89,6 +94,7 @@ impl SagaAttr {
     fn set(&mut self, option: &str, input: ParseStream<'_>) -> syn::Result<()> {
         match option {
             NAME => self.name = options::name(input, "saga")?,
+            RENAMED_FROM => self.renamed_from = Some(options::name(input, "saga")?),
             IGNORE_SUBJECT_FIELDS => self.ignore_subject_fields = Some(input.parse()?),
             LOSSY => self.lossy = Some(input.parse()?),
             _ => self.root.read_path(input)?,

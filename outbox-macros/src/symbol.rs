@@ -53,10 +53,11 @@ pub(crate) const EVENT_OPTIONS: &[&str] = &[
 pub(crate) const SAGA: &str = "saga";
 
 pub(crate) const NAME: &str = "name";
+pub(crate) const RENAMED_FROM: &str = "renamed_from";
 pub(crate) const IGNORE_SUBJECT_FIELDS: &str = "ignore_subject_fields";
 
 /// All options of `#[saga(..)]`.
-pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, IGNORE_SUBJECT_FIELDS, LOSSY, CRATE];
+pub(crate) const SAGA_OPTIONS: &[&str] = &[NAME, RENAMED_FROM, IGNORE_SUBJECT_FIELDS, LOSSY, CRATE];
 
 /// The attribute of a handler.
 pub(crate) const HANDLER: &str = "handler";
@@ -106,6 +107,7 @@ pub(crate) const CONSUMER_OPTIONS: &[&str] = &[
 pub(crate) const ENVELOPE_ARGUMENT: &str = "Envelope";
 pub(crate) const BATCH_ARGUMENT: &str = "Vec";
 pub(crate) const CONTEXT_ARGUMENT: &str = "Context";
+pub(crate) const BATCH_CONTEXT_ARGUMENT: &str = "BatchContext";
 pub(crate) const STATE_ARGUMENT: &str = "State";
 pub(crate) const SAGA_ARGUMENTS: [&str; 4] = ["Saga", "NewSaga", "MaybeEnded", "SagaEntry"];
 

@@ -10,11 +10,10 @@ use std::{
 use outbox_core::broker::{
     Broker, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
     DeliveryHandle, FoundMessage, History, Inspect, Instance, IntoBroker, MessageQuery, Owner,
-    Publisher, PublishingBroker, SearchResult, ServerInfo, StartAt, StreamChange, StreamPosition,
-    StreamWindow, SubscribingBroker, Subscription, WireMessage, async_trait,
+    Peers, Publisher, PublishingBroker, SearchResult, ServerInfo, StartAt, StreamChange,
+    StreamPosition, StreamWindow, SubscribingBroker, Subscription, WireMessage, async_trait,
 };
 use outbox_core::internal::ServiceNeeds;
-use serde_json::Value;
 
 use crate::{
     api::AckSubject,
@@ -38,11 +37,12 @@ use crate::{
     },
     layout::Layout,
     ownership,
+    peers::NatsPeers,
     provision::Provision,
     publisher::JetStreamPublisher,
     rights::{Rights, ServiceRights},
     scope::NatsScope,
-    stream::{change::stream_change, spec::StreamSpec},
+    stream::change::stream_change,
     subscription::JetStreamDelivery,
 };
 
@@ -192,26 +192,14 @@ impl JetStream {
         Ok(())
     }
 
-    /// Returns the age at which a stream deletes a message, or `None` if the stream has no age limit.
-    async fn max_age(&self, stream: &str) -> Result<Option<Duration>, BrokerError> {
-        match self.inner.api.stream(stream).await {
-            Ok(info) => {
-                let age = info.config.get("max_age").and_then(Value::as_u64);
-                Ok(age.filter(|age| *age > 0).map(Duration::from_nanos))
-            }
-            // Without the permission to read the stream's settings, the age comes from the `StreamSpec` that the
-            // application has configured.
-            Err(error) if error.is_denied() => {
-                let streams = &self.inner.provision.streams;
-                Ok(streams
-                    .iter()
-                    .find(|spec| spec.name == stream)
-                    .and_then(StreamSpec::age))
-            }
-            Err(error) => {
-                Err(error.while_doing(format_args!("read the settings of stream `{stream}`")))
-            }
-        }
+    /// Checks the consumer's name, the owner of the service, and the configured streams.
+    async fn check_service(&self, spec: &ConsumerSpec) -> Result<(), BrokerError> {
+        self.check_consumer(&spec.name)?;
+        // The dead-letter stream records which installation (one set of outbox's tables) owns the service's name. A new
+        // consumer has no durable yet that could show the owner. So without this check, a service of the same name in
+        // another installation could create that durable.
+        self.dlq.check_if_permitted().await?;
+        self.inner.provision.ensure_once().await
     }
 }
 
@@ -241,6 +229,14 @@ impl PublishingBroker for JetStream {
 
     fn can_lose_confirmed(&self) -> bool {
         true
+    }
+
+    fn peers(&self, service: &str) -> Option<Arc<dyn Peers>> {
+        Some(Arc::new(NatsPeers {
+            api: self.inner.api.clone(),
+            namespace: self.scope.namespace.clone(),
+            service: service.to_owned(),
+        }))
     }
 
     async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
@@ -300,12 +296,7 @@ impl SubscribingBroker for JetStream {
     }
 
     async fn subscribe(&self, spec: &ConsumerSpec) -> Result<Box<dyn Subscription>, BrokerError> {
-        self.check_consumer(&spec.name)?;
-        // The dead-letter stream records which installation (one set of outbox's tables) owns the service's name. A new
-        // consumer has no durable yet that could show the owner. So without this check, a service of the same name in
-        // another installation could create that durable.
-        self.dlq.check_if_permitted().await?;
-        self.inner.provision.ensure_once().await?;
+        self.check_service(spec).await?;
         let subscription = JetStreamSubscription::open(self.reader(spec)).await?;
         self.dlq.ensure().await?;
         Ok(subscription)
@@ -316,9 +307,7 @@ impl SubscribingBroker for JetStream {
         spec: &ConsumerSpec,
         instance: &Instance,
     ) -> Result<Box<dyn Subscription>, BrokerError> {
-        self.check_consumer(&spec.name)?;
-        self.dlq.check_if_permitted().await?;
-        self.inner.provision.ensure_once().await?;
+        self.check_service(spec).await?;
         JetStreamSubscription::open(ConsumerReader {
             instance: Some(*instance),
             ..self.reader(spec)
@@ -326,18 +315,14 @@ impl SubscribingBroker for JetStream {
         .await
     }
 
-    async fn redelivery_horizon(
-        &self,
-        spec: &ConsumerSpec,
-    ) -> Result<Option<Duration>, BrokerError> {
-        let mut longest = None;
-        for stream in self.reader(spec).streams().await? {
-            match self.max_age(&stream).await? {
-                None => return Ok(None),
-                age => longest = longest.max(age),
-            }
+    async fn check(&self, specs: &[ConsumerSpec]) -> Result<(), BrokerError> {
+        self.dlq.check_if_permitted().await?;
+        for spec in specs {
+            self.check_consumer(&spec.name)?;
+            self.inner.provision.ensure_once().await?;
+            self.reader(spec).check().await?;
         }
-        Ok(longest)
+        Ok(())
     }
 
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError> {

@@ -19,6 +19,7 @@ mod inspect;
 mod layout;
 mod namespace;
 mod ownership;
+mod peers;
 mod provision;
 mod publisher;
 mod rights;

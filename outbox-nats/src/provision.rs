@@ -9,20 +9,24 @@ use std::{
     time::Duration,
 };
 
-use outbox_core::broker::BrokerError;
+use outbox_core::{Backoff, broker::BrokerError};
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::{
-    api::{Api, JsonSettings},
+    api::{Api, JsonSettings, code},
     inspect::warnings::{LossySetting, check_confirms, losses, warnings},
-    stream::spec::StreamSpec,
+    stream::{ensure::Ensured, spec::StreamSpec},
     text::chain,
     topology::Topology,
 };
 
 /// The shortest time between two attempts to create a missing stream in the background.
 const RECREATE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The pauses between two looks at a stream to which this process has added subjects.
+const WATCH_SUBJECTS: Backoff =
+    Backoff::exponential(Duration::from_millis(500), Duration::from_secs(30));
 
 /// The streams that the application has configured, and the topology that says whether outbox may change them.
 #[derive(Debug)]
@@ -38,6 +42,8 @@ pub(crate) struct Provision {
     is_recreating: AtomicBool,
     /// The streams whose settings have passed [`check`](Self::check).
     accepted: Mutex<BTreeSet<String>>,
+    /// The streams to which this process has added subjects.
+    extended: Mutex<BTreeSet<String>>,
 }
 
 impl Provision {
@@ -50,6 +56,7 @@ impl Provision {
             is_ensured: AtomicBool::new(false),
             is_recreating: AtomicBool::new(false),
             accepted: Mutex::default(),
+            extended: Mutex::default(),
         }
     }
 
@@ -59,23 +66,65 @@ impl Provision {
 
     /// Creates the configured streams that are missing, and compares the others with their configuration. The topology
     /// decides what happens with a difference. After one success, further calls do nothing.
-    pub(crate) async fn ensure_once(&self) -> Result<(), BrokerError> {
+    pub(crate) async fn ensure_once(self: &Arc<Self>) -> Result<(), BrokerError> {
         if self.is_ensured.load(Ordering::Acquire) {
             return Ok(());
         }
         for stream in &self.streams {
-            stream.ensure(&self.api, self.topology).await?;
+            if stream.ensure(&self.api, self.topology).await? == Ensured::Changed {
+                self.watch_subjects(stream);
+            }
             self.check_once(&stream.name).await?;
         }
         self.is_ensured.store(true, Ordering::Release);
         Ok(())
     }
 
-    /// Creates those configured streams that do not exist.
-    pub(crate) async fn create_missing(&self) -> Result<(), BrokerError> {
-        if self.topology != Topology::Verify {
-            for stream in &self.streams {
-                stream.create_if_missing(&self.api).await?;
+    /// Keeps adding the subjects of `stream` for as long as the broker is in use. A process that has read the stream before this
+    /// one's change removes them with its own change, however late that arrives.
+    fn watch_subjects(self: &Arc<Self>, stream: &StreamSpec) {
+        if !self.extended.lock().insert(stream.name.clone()) {
+            return;
+        }
+        let provision = Arc::downgrade(self);
+        let stream = stream.clone();
+        tokio::spawn(async move {
+            for round in 1.. {
+                tokio::time::sleep(WATCH_SUBJECTS.delay(round)).await;
+                let Some(provision) = provision.upgrade() else {
+                    return;
+                };
+                // The error of a subject that has moved to another stream would repeat.
+                if let Err(error) = provision.restore_subjects(&stream).await {
+                    tracing::debug!("{}", chain(&error));
+                }
+            }
+        });
+    }
+
+    async fn restore_subjects(&self, stream: &StreamSpec) -> Result<(), BrokerError> {
+        let is_extended = self.extended.lock().contains(&stream.name);
+        if is_extended && stream.lacks_subjects(&self.api).await {
+            stream.ensure(&self.api, self.topology).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates those configured streams that do not exist, and adds the subjects again that this process has added before.
+    pub(crate) async fn create_missing(self: &Arc<Self>) -> Result<(), BrokerError> {
+        if self.topology == Topology::Verify {
+            return Ok(());
+        }
+        for stream in &self.streams {
+            let is_missing = self
+                .api
+                .stream(&stream.name)
+                .await
+                .is_err_and(|error| error.is(code::STREAM_NOT_FOUND));
+            if !is_missing {
+                self.restore_subjects(stream).await?;
+            } else if stream.ensure(&self.api, self.topology).await? == Ensured::Changed {
+                self.watch_subjects(stream);
             }
         }
         Ok(())

@@ -1,6 +1,9 @@
 //! Lists the permissions that a service needs, and compares them with those of the connected user.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures_util::future::join_all;
 use outbox_core::{
@@ -17,6 +20,7 @@ use crate::{
         settings::{is_provisioned, subscribed},
         transform::stored_filter,
     },
+    peers,
     provision::Provision,
     scope::NatsScope,
     stream::{locate::locate, spec::nanos},
@@ -37,7 +41,7 @@ pub struct Rights {
 
 /// A service on one JetStream.
 pub(crate) struct ServiceRights<'a> {
-    pub(crate) provision: &'a Provision,
+    pub(crate) provision: &'a Arc<Provision>,
     pub(crate) scope: &'a NatsScope,
     pub(crate) dlq: &'a Dlq,
     pub(crate) needs: &'a ServiceNeeds,
@@ -67,7 +71,7 @@ impl Uses {
 }
 
 impl ServiceRights<'_> {
-    const fn api(&self) -> &Api {
+    fn api(&self) -> &Api {
         &self.provision.api
     }
 
@@ -201,9 +205,17 @@ impl ServiceRights<'_> {
                 format!("$JS.ACK.*.*.{durable}.*.*.*.*.>"),
             ]);
         }
+        let peers = self
+            .scope
+            .service()
+            .map(|service| format!("{}.>", peers::prefix(&self.scope.namespace, service)));
+        publish.extend(peers.clone());
         Ok(Rights {
             publish: union(publish.iter().map(String::as_str)),
-            subscribe: vec![format!("{inbox_prefix}.>")],
+            subscribe: [format!("{inbox_prefix}.>")]
+                .into_iter()
+                .chain(peers)
+                .collect(),
         })
     }
 

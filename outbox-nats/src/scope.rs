@@ -149,9 +149,9 @@ impl NatsScope {
                  {installation} (database `{database}`), run `outbox take-over --service {service}`"
             ),
             Ownership::OtherInstallation => format!(
-                "{what} belongs to {}, but this process has installation {installation} (database `{database}`). If \
-                 this database replaces the other one, run `outbox take-over --service {service}`. A second database, \
-                 such as a tenant or staging, needs `JetStream::builder().namespace(..)`",
+                "{what} belongs to {}, but this process has installation {installation} (database `{database}`). A second \
+                 database, such as a tenant or staging, needs `JetStream::builder().namespace(..)`, and a copy first needs \
+                 `outbox prepare-copy`. Only if this database replaces the other one, run `outbox take-over --service {service}`",
                 installation_of(settings)
             ),
             Ownership::OtherName => format!(

@@ -310,6 +310,7 @@ impl SeaOrmBuilder {
                 notifier: Notifier::default(),
                 poll_rate: crate::state::poll_rate::PollRate::default(),
                 job_usage: JobUsage::default(),
+                last_subjects: Default::default(),
                 appended: Default::default(),
                 notices: Default::default(),
                 #[cfg(feature = "sagas")]

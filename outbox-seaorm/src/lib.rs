@@ -36,6 +36,7 @@ mod replication;
 #[cfg(feature = "sagas")]
 pub mod saga;
 mod schema;
+mod service_record;
 mod state;
 mod store;
 mod task;

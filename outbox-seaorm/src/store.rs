@@ -142,6 +142,9 @@ pub(crate) struct Inner {
     pub(crate) background: Background,
     pub(crate) poll_rate: PollRate,
     pub(crate) job_usage: JobUsage,
+    /// The subjects of each service, as this process has last read them.
+    pub(crate) last_subjects:
+        parking_lot::RwLock<HashMap<String, Arc<outbox_core::store::SubjectRecord>>>,
     pub(crate) appended: Appended,
     pub(crate) notices: Notices,
     #[cfg(feature = "sagas")]

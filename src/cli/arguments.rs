@@ -131,6 +131,12 @@ pub(crate) enum Command {
     ///
     /// Other services in the database can then use another broker
     Forget(ChangeFlags),
+    /// End a change of the broker, so that the named broker is refused
+    ForgetBroker(BrokerChange),
+    /// Prepare a copy of the database for staging, so that it cannot act for production
+    ///
+    /// This deletes the events, timers, waiting messages, dead letters and sagas of all services
+    PrepareCopy(ChangeFlags),
     /// List what operators have done, and the results, the latest first
     Audit {
         /// Print the payload that a dead letter had before the edit with this number. The audit log records this
@@ -326,6 +332,14 @@ pub(crate) struct MessageChange {
 #[derive(Debug, Args)]
 pub(crate) struct ConsumerChange {
     /// The consumer's name
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) options: ChangeFlags,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BrokerChange {
+    /// The broker, as `outbox check` prints it, such as `database` or `nats/staging`
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) options: ChangeFlags,

@@ -51,6 +51,9 @@ pub(crate) async fn run(
     options: &ChangeFlags,
 ) -> Result<Option<Outcome>, CommandError> {
     let CommandSession { admin, out, .. } = session;
+    if matches!(action, Action::PrepareCopy) {
+        crate::cli::output::note("waiting up to 25 s, to see whether a process uses this database");
+    }
     let plan = admin.plan(action).await?;
     let question = plan.question();
     if options.dry_run {

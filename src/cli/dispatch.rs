@@ -209,6 +209,10 @@ async fn requested_change<'a>(
         }
         Command::TakeOver(options) => R::new(Action::TakeOver, options),
         Command::Forget(options) => R::new(Action::ForgetService, options),
+        Command::ForgetBroker(change) => {
+            R::new(Action::ForgetBroker(change.name.clone()), &change.options)
+        }
+        Command::PrepareCopy(options) => R::new(Action::PrepareCopy, options),
         _ => return Ok(None),
     }))
 }

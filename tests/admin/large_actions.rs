@@ -157,10 +157,14 @@ async fn one_id_is_cancelled_without_reading_the_stream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_of_two_tenants_cancels_only_the_listed_message() {
     let shop = Shop::open(Database::Postgres.fresh().await).await;
-    for broker in [shop.bus.broker(), outbox::Broker::new(shop.broker.clone())] {
+    for (broker, old) in [
+        (shop.bus.broker(), "nats"),
+        (outbox::Broker::new(shop.broker.clone()), "database"),
+    ] {
         let runtime = || {
             shop.bus
                 .runtime()
+                .replaces_broker(old)
                 .broker(broker.clone())
                 .state(Script::always_ship())
         };

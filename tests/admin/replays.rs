@@ -12,7 +12,7 @@ use outbox::{
     Broker, Bus, DeadKeyPolicy, SeaOrm,
     admin::{Action, Admin, MessageFilter, Replay, ReplayOptions, ReplayOutcome, ReplayState},
 };
-use outbox_tests::{Database, Operate, TestDatabase, eventually, on_every_database, sentences};
+use outbox_tests::{Database, Operate, TestDatabase, eventually, on_every_database};
 
 use super::{client::Client, command_line::Cli};
 use crate::support::shop::{Act, DEADLINE, OrderPlaced, Running, Script, Shop, relay, shipping};
@@ -389,7 +389,6 @@ async fn dangerous_settings_are_named() {
     let jetstream = shop.nats.nats().jetstream().await;
     let stream = jetstream.get_stream("SHOP").await.unwrap();
     let mut config = stream.cached_info().config.clone();
-    config.max_age = Duration::from_secs(30 * 86_400);
     (config.max_messages, config.discard) = (10, async_nats::jetstream::stream::DiscardPolicy::Old);
     jetstream.update_stream(config).await.unwrap();
     let [database, broker] = shop
@@ -413,27 +412,4 @@ async fn dangerous_settings_are_named() {
             .any(|warning| warning.contains("`SHOP` drops its oldest")),
         "{warnings:?}"
     );
-
-    let mut config = jetstream
-        .get_stream("SHOP")
-        .await
-        .unwrap()
-        .cached_info()
-        .config
-        .clone();
-    config.discard = async_nats::jetstream::stream::DiscardPolicy::New;
-    jetstream.update_stream(config).await.unwrap();
-    let consumer = shop.consumer(&Script::always_ship(), shipping());
-    eventually("a warning of the retention", DEADLINE, async || {
-        let problems = sentences(&consumer.health.report());
-        match problems
-            .iter()
-            .any(|problem| problem.contains("the inbox forgets"))
-        {
-            true => Ok(()),
-            false => Err(format!("{problems:?}")),
-        }
-    })
-    .await;
-    consumer.stop().await;
 }

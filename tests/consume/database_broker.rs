@@ -119,7 +119,7 @@ on_every_database! {
         let script = Script::always_ship();
         let over_nats = || {
             let runtime = shop.bus.runtime().broker(shop.broker.clone()).relay(relay()).state(script.clone());
-            runtime.consumer(shipping().ack_wait(Duration::from_secs(2)))
+            runtime.replaces_broker("database").consumer(shipping().ack_wait(Duration::from_secs(2)))
         };
         let order = async |numbers: std::ops::RangeInclusive<i64>| {
             for number in numbers {

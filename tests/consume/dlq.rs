@@ -80,7 +80,7 @@ async fn a_copy_that_is_published_again_is_whole_and_keeps_its_id() {
                 runtime.consumer(
                     outbox::handlers![measure]
                         .named(name)
-                        .start_at(outbox::StartAt::Beginning),
+                        .independent_of(if name == "other" { "restored" } else { "other" }),
                 ),
             )
             .await

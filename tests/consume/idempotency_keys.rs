@@ -6,7 +6,8 @@ use std::{
 };
 
 use outbox::{
-    Bus, Consumer, Context, Envelope, HandlerError, IntegrationEvent, State, handler, handlers,
+    BatchContext, Bus, Consumer, Context, Envelope, HandlerError, IntegrationEvent, State, handler,
+    handlers,
 };
 use outbox_tests::{Database, TestDatabase, eventually};
 use sea_orm::DatabaseTransaction;
@@ -29,11 +30,6 @@ struct Provider(Arc<Mutex<BTreeMap<String, u32>>>);
 impl Provider {
     fn send(&self, key: String, number: u32) {
         self.0.lock().unwrap().entry(key).or_insert(number);
-    }
-
-    /// The macro cannot see this use of the context.
-    fn send_with(&self, cx: &Context, mail: &Mail) {
-        self.send(cx.idempotency_key(), mail.number);
     }
 
     fn sent(&self) -> Vec<u32> {
@@ -65,30 +61,12 @@ async fn sent_by(consumer: Consumer, done: &str, rows: u32) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn a_batch_gets_no_idempotency_key() {
-    #[handler(consumer = "mails")]
-    async fn send(
-        mails: Vec<Mail>,
-        provider: State<Provider>,
-        cx: Context,
-    ) -> Result<(), HandlerError> {
-        for mail in &mails {
-            provider.send_with(&cx, mail);
-        }
-        Ok(())
-    }
-    let refused =
-        "outbox_attempt WHERE last_error LIKE '%cx.for_message(&message).idempotency_key()%'";
-    assert_eq!(sent_by(handlers![send], refused, MAILS).await, [0; 0]);
-}
-
-#[tokio::test]
 async fn each_message_of_a_group_has_its_own_idempotency_key() {
     #[handler(consumer = "mails")]
     async fn in_batches(
         mails: Vec<Envelope<Mail>>,
         provider: State<Provider>,
-        cx: Context,
+        cx: BatchContext,
     ) -> Result<(), HandlerError> {
         for mail in &mails {
             let cx = cx.for_message(mail);
@@ -103,7 +81,7 @@ async fn each_message_of_a_group_has_its_own_idempotency_key() {
         provider: State<Provider>,
         cx: Context,
     ) -> Result<(), HandlerError> {
-        provider.send_with(&cx, &mail);
+        provider.send(cx.idempotency_key(), mail.number);
         Ok(())
     }
     for consumer in [

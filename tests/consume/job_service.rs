@@ -9,8 +9,8 @@ use std::{
 };
 
 use outbox::{
-    BoxError, Context, HandlerError, IntegrationEvent, PublishOptions, PublishTx, SeaOrm, State,
-    handler,
+    BatchContext, BoxError, Context, Envelope, HandlerError, IntegrationEvent, PublishOptions,
+    PublishTx, SeaOrm, State, handler,
 };
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 use serde::{Deserialize, Serialize};
@@ -231,13 +231,14 @@ pub(super) async fn run_job(
 
 #[handler(consumer = "worker")]
 pub(super) async fn work_in_batches(
-    jobs: Vec<Job>,
+    jobs: Vec<Envelope<Job>>,
     tx: &DatabaseTransaction,
     probe: State<Arc<Probe>>,
-    cx: Context,
+    cx: BatchContext,
 ) -> Result<(), HandlerError> {
     for job in jobs {
-        work(job, tx, probe.clone(), cx.clone()).await?;
+        let cx = cx.for_message(&job);
+        work(job.payload, tx, probe.clone(), cx).await?;
     }
     Ok(())
 }
@@ -288,13 +289,14 @@ pub(super) async fn redo(
 
 #[handler(consumer = "worker")]
 pub(super) async fn redo_in_batches(
-    events: Vec<Redo>,
+    events: Vec<Envelope<Redo>>,
     tx: &DatabaseTransaction,
     probe: State<Arc<Probe>>,
-    cx: Context,
+    cx: BatchContext,
 ) -> Result<(), HandlerError> {
     for event in events {
-        redo(event, tx, probe.clone(), cx.clone()).await?;
+        let cx = cx.for_message(&event);
+        redo(event.payload, tx, probe.clone(), cx).await?;
     }
     Ok(())
 }

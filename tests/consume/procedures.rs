@@ -44,7 +44,11 @@ async fn the_change_from_nats_to_the_database_keeps_the_order(database: Database
         .await;
 
     let rest = world.start().await;
-    let runtime = world.bus.runtime().state(Arc::clone(&world.probe));
+    let runtime = world
+        .bus
+        .runtime()
+        .replaces_broker("nats")
+        .state(Arc::clone(&world.probe));
     let running = runtime
         .consumer(Mode::Ordered.consumer())
         .start()
@@ -177,7 +181,7 @@ async fn each_process_of_a_consumer_reports_a_lost_broker() {
     let plain = Mode::Plain
         .consumer()
         .named("plain")
-        .start_at(outbox::StartAt::Beginning);
+        .independent_of("worker");
     let processes = [
         world.start().await,
         world.start().await,

@@ -130,8 +130,8 @@ on_every_database! {
         let reject_once = || Script::new(|_, before| if before == 0 { Act::Reject } else { Act::Ship });
         let (shipping_script, billing_script) = (reject_once(), reject_once());
         let relay = shop.relay();
-        let shipping = shop.consumer(&shipping_script, shipping().start_at(outbox::StartAt::Beginning));
-        let billing = shop.consumer(&billing_script, handlers![bill].start_at(outbox::StartAt::Beginning));
+        let shipping = shop.consumer(&shipping_script, shipping().independent_of("billing"));
+        let billing = shop.consumer(&billing_script, handlers![bill].independent_of("shipping"));
         shop.order(1).await;
         let dead = shop.await_dead_letters(2).await;
         let of = |name: &str| {

@@ -37,13 +37,14 @@ outbox_tests::per_database! {
 
     #[handler(consumer = "worker")]
     async fn work_in_batches(
-        jobs: Vec<Job>,
+        jobs: Vec<outbox::Envelope<Job>>,
         tx: &mut Transaction<'_, Db>,
         probe: State<Arc<Probe>>,
-        cx: Context,
+        cx: outbox::BatchContext,
     ) -> Result<(), HandlerError> {
         for job in jobs {
-            run_job(job, &mut *tx, &probe, &cx).await?;
+            let cx = cx.for_message(&job);
+            run_job(job.payload, &mut *tx, &probe, &cx).await?;
         }
         Ok(())
     }

@@ -255,7 +255,8 @@ async fn a_stream_without_its_server_delays_only_ordered_consumers() {
     let late = Mode::Ordered
         .larger_consumer()
         .named("late")
-        .start_at(outbox::StartAt::Beginning);
+        .independent_of("worker")
+        .independent_of("ordered");
     let late = world.start_consumer(late).await;
     for (running, name) in [
         (&running, "`worker`"),

@@ -37,7 +37,7 @@ mod to_the_database {
 
     pub(super) async fn start(bus: &Bus, nats: JetStream, consumer: fn() -> Consumer) -> Result<(Running, Running), BoxError> {
         let rest = bus.runtime().broker(nats).without_relay().consumer(consumer()).start().await?;
-        let running = bus.runtime().consumer(consumer()).start().await?; // from the database
+        let running = bus.runtime().replaces_broker("nats").consumer(consumer()).start().await?; // from the database
         Ok((running, rest)) // wait with `running.serve(..)`, then call `rest.stop()`
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use outbox::{
     __private::Handler,
-    Backoff, Bus, Context, Envelope, HandlerError, HandlerOptions, State,
+    Backoff, BatchContext, Bus, Context, Envelope, HandlerError, HandlerOptions, State,
     error::HandlerErrorKind,
     extract::{FromDelivery, HandlerCall, Requirements},
     handler, handlers,
@@ -169,7 +169,10 @@ async fn takes_enveloped(events: std::vec::Vec<Envelope<OrderPlaced>>) -> Result
 }
 
 #[handler(consumer = "batches")]
-async fn takes_named(events: Vec<OrderPlacedEnvelope>, _: Context) -> Result<(), HandlerError> {
+async fn takes_named(
+    events: Vec<OrderPlacedEnvelope>,
+    _: BatchContext,
+) -> Result<(), HandlerError> {
     drop(events);
     Ok(())
 }

@@ -552,19 +552,6 @@ async fn a_stream_that_can_lose_unread_messages_is_refused() {
     }
 }
 
-#[tokio::test]
-async fn the_horizon_is_the_age_of_the_stream() {
-    let server = NatsServer::start().await;
-    let week = Duration::from_secs(7 * 86_400);
-    let broker = JetStream::builder()
-        .stream(StreamSpec::new("SHOP", ["shop.>"]).max_age(week))
-        .connect(server.nats().url())
-        .await
-        .expect("connect");
-    let horizon = broker.redelivery_horizon(&spec("c", &["shop.a"])).await;
-    assert_eq!(horizon.expect("a horizon"), Some(week));
-}
-
 /// Processes that start at the same time agree.
 #[tokio::test]
 async fn many_may_start_at_once() {

@@ -220,3 +220,87 @@ async fn an_event_can_declare_that_it_loses_values() {
     let event = ForOtherLanguages(Computed { total: 1 });
     assert_eq!(payload(&bus, &event).unwrap(), r#"{"total":1}"#);
 }
+
+fn lower_case<'de, D: serde::Deserializer<'de>>(text: D) -> Result<String, D::Error> {
+    Ok(String::deserialize(text)?.to_lowercase())
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Contact {
+    #[serde(deserialize_with = "lower_case")]
+    address: String,
+    weight: Option<f32>,
+}
+
+events! {
+    struct Signed {
+        limit: Option<f64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        note: Option<Value>,
+        contacts: HashMap<String, Vec<Contact>>,
+        #[serde(flatten)]
+        own: Contact,
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_field_that_would_change() {
+    let db = Database::Sqlite.fresh().await;
+    let bus = Bus::new("shop", db.connection);
+    let contact = |address: &str, weight| Contact {
+        address: address.to_owned(),
+        weight,
+    };
+    let listed = |wrong| Signed {
+        contacts: [("secret".to_owned(), vec![contact("b", None), wrong])].into(),
+        ..Signed::default()
+    };
+    for (event, field, advice) in [
+        (
+            Signed {
+                limit: Some(f64::INFINITY),
+                ..Signed::default()
+            },
+            "`limit`",
+            "finite",
+        ),
+        (
+            Signed {
+                own: contact("", Some(f32::NAN)),
+                ..Signed::default()
+            },
+            "`weight`",
+            "finite",
+        ),
+        (
+            listed(contact("a", Some(f32::NEG_INFINITY))),
+            "`contacts.*.weight`",
+            "finite",
+        ),
+        (
+            listed(contact("Secret", None)),
+            "`contacts.*.address`",
+            "deserialize_with",
+        ),
+        (
+            Signed {
+                own: contact("Secret", None),
+                ..Signed::default()
+            },
+            "`address`",
+            "deserialize_with",
+        ),
+    ] {
+        let error = payload(&bus, &event).unwrap_err().to_string();
+        assert!(error.contains(field) && error.contains(advice), "{error}");
+        assert!(
+            !error.contains("ecret") && !error.contains("untagged"),
+            "{error}"
+        );
+    }
+    let with_null = Signed {
+        note: Some(Value::Null),
+        ..listed(contact("null", Some(1.5)))
+    };
+    payload(&bus, &with_null).unwrap();
+}

@@ -88,7 +88,13 @@ async fn one_service_changes_its_broker_by_a_rolling_deploy() {
     let new = Service::new("shop", &db, Some(&jetstream(&server, None).await)).await;
     let old_build = old.start(handlers![confirm]).await;
     old.place(0..10).await;
-    let new_build = new.start(handlers![confirm]).await;
+    let new_build = new
+        .try_run(
+            new.runtime([handlers![confirm]])
+                .replaces_broker("database"),
+        )
+        .await
+        .unwrap();
     old.place(10..20).await;
     new.place(20..30).await;
     stop([old_build]).await;
@@ -100,25 +106,46 @@ async fn one_service_changes_its_broker_by_a_rolling_deploy() {
     assert!(in_nats >= 10, "{in_nats}");
 }
 
-/// One program of the service has forgotten `.broker(..)`.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_brokers_in_one_service_are_reported_after_the_time_of_a_deploy() {
+async fn the_old_broker_is_allowed_and_reported_until_an_operator_forgets_it() {
     // The real period is ten minutes.
-    outbox_tests::set_periods(|periods| periods.rollout = Duration::from_secs(10));
+    outbox_tests::set_periods(|periods| periods.rollout = Duration::from_secs(1));
     let server = NatsServer::start().await;
     let db = database(Database::Postgres).await;
-    let web = Service::new("shop", &db, None).await;
-    let worker = Service::new("shop", &db, Some(&jetstream(&server, None).await)).await;
-    let serving = web.start(handlers![confirm]).await;
-    let working = worker.start(handlers![confirm]).await;
+    let old = Service::new("shop", &db, None).await;
+    let new = Service::new("shop", &db, Some(&jetstream(&server, None).await)).await;
+    stop([old.start(handlers![confirm]).await]).await;
+    let declared = |service: &Service| {
+        service
+            .runtime([handlers![confirm]])
+            .replaces_broker("database")
+    };
+    let changed = new.try_run(declared(&new)).await.unwrap();
     let is_reported = || {
-        let problems = sentences(&working.health().report());
-        problems
+        sentences(&changed.health().report())
             .iter()
-            .any(|it| it.contains("the same `.broker(..)`"))
+            .any(|it| it.contains("outbox forget-broker database"))
     };
     eventually("the report", DEADLINE, async || is_reported()).await;
-    stop([serving]).await;
+
+    // The new build without its `.broker(..)` contradicts its own declaration.
+    assert_matches!(
+        old.try_run(declared(&old)).await,
+        Err(RuntimeError::BrokerConflict(_))
+    );
+    let rolled_back = old.start(handlers![confirm]).await;
+    let forget = || Action::ForgetBroker("database".to_owned());
+    assert_matches!(
+        old.admin().run(forget(), "ann", "too early").await,
+        Err(AdminError::Refused(_))
+    );
+    stop([rolled_back]).await;
+
+    new.operate(forget()).await;
     eventually("its end", DEADLINE, async || !is_reported()).await;
-    stop([working]).await;
+    assert_matches!(
+        old.refusal(handlers![confirm]).await,
+        RuntimeError::BrokerConflict(_)
+    );
+    stop([changed, new.start(handlers![confirm]).await]).await;
 }

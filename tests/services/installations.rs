@@ -76,11 +76,13 @@ async fn a_second_database_is_refused_until_it_takes_over() {
         "take-over"
     );
     let running = new.start(handlers![confirm]).await;
-    assert_refused(&old, &first, &second).await;
+    let error = chain(&old.refusal(handlers![confirm]).await);
+    assert!(error.contains("also runs with another database"), "{error}");
     new.place(10..20).await;
     // Its inbox is empty, so only the durable's position keeps the first ten from being handled again.
     new.await_mails(10..20).await;
     stop([running]).await;
+    assert_refused(&old, &first, &second).await;
     assert_eq!(count(&new.db, "mails").await, 10);
     assert_eq!(count(&old.db, "mails").await, 10);
 }
@@ -149,7 +151,7 @@ async fn a_copy_with_the_same_name_is_refused_while_the_original_runs() {
     execute(&copy.connection, an_hour_later).await;
     let staging = Service::new("shop", &copy, Some(&jetstream(&server, None).await)).await;
     let error = chain(&staging.refusal(handlers![confirm]).await);
-    assert!(error.contains("If this database is a copy"), "{error}");
+    assert!(error.contains("outbox prepare-copy"), "{error}");
     shop.place(0..10).await;
     shop.await_mails(0..10).await;
     stop([running]).await;

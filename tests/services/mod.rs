@@ -2,9 +2,13 @@
 
 mod brokers;
 mod consumers;
+mod copies;
+mod deploys;
+mod identity;
 mod installations;
 mod jobs;
 mod operators;
 mod processes;
+mod record;
 mod renames;
 mod support;

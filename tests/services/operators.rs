@@ -157,7 +157,7 @@ async fn pauses_are_separate(kind: Database) {
     let (shop, depot) = (&pair.shop, &pair.depot);
     for service in [shop, depot] {
         stop([service
-            .start(handlers![confirm].start_at(outbox::StartAt::Beginning))
+            .start(handlers![confirm].independent_of("shop.mails"))
             .await])
         .await;
     }

@@ -37,6 +37,7 @@ async fn a_process_is_described_without_secrets_and_its_row_is_made_again() {
         bus: Bus::builder("shop", db.clone()).version("1.2.3").build(),
         db,
         nats: Some(nats.unwrap()),
+        outside: Default::default(),
     };
     let running = shop.start(handlers![confirm].concurrency(3)).await;
 

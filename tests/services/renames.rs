@@ -1,6 +1,6 @@
 //! Which consumers and services may begin to take a subject that another one has taken.
 
-use outbox::{Consumer, Context, HandlerError, IntegrationEvent, StartAt, handler, handlers};
+use outbox::{Consumer, Context, HandlerError, IntegrationEvent, handler, handlers};
 use outbox_tests::{Database, chain};
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,11 @@ async fn a_consumer_that_is_renamed_with_its_function_needs_a_declaration(
 
     for _ in 0..2 {
         let error = refusal(shop, [handlers![write_letter]]).await;
-        for part in ["consumer `letters`", r#".moved_from("mails")"#, "start_at"] {
+        for part in [
+            "consumer `letters`",
+            r#".moved_from("mails")"#,
+            r#".independent_of("mails")"#,
+        ] {
             assert!(error.contains(part), "{error}");
         }
     }
@@ -69,9 +73,7 @@ async fn two_programs_have_functions_of_one_name(kind: Database, sharing: Sharin
     let worker = shop.start(handlers![support::confirm]).await;
     shop.place(0..3).await;
     shop.await_mails(0..3).await;
-    let web = shop
-        .start(handlers![confirm].start_at(StartAt::Beginning))
-        .await;
+    let web = shop.start(handlers![confirm].independent_of("mails")).await;
     stop([worker]).await;
     let worker = shop.start(handlers![support::confirm]).await;
     shop.place(3..5).await;
@@ -89,7 +91,7 @@ async fn a_renamed_service_is_refused() {
         stop([pair.shop.start(handlers![support::confirm]).await]).await;
         let error = refusal(&pair.depot, [handlers![support::confirm]]).await;
         assert!(error.contains("keep the name `shop`"), "{error}");
-        let intended = handlers![support::confirm].start_at(StartAt::Beginning);
+        let intended = handlers![support::confirm].independent_of("shop.mails");
         stop([pair.depot.start(intended).await]).await;
     }
 }

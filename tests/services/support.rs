@@ -1,12 +1,17 @@
 //! A service with a consumer `mails`, whose effects are rows in the table `mails`.
 
-use std::{collections::BTreeSet, ops::Range, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use outbox::{
     Bus, Consumer, Context, HandlerError, IntegrationEvent, JetStream, Running, Runtime, SeaOrm,
-    StreamSpec, error::RuntimeError, handler, health::ConsumerState,
+    StreamSpec,
+    admin::{Action, Admin},
+    error::RuntimeError,
+    handler,
+    health::ConsumerState,
 };
 use outbox_tests::{Database, NatsServer, TestDatabase, chain, eventually};
+use parking_lot::Mutex;
 use sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, Statement};
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +70,10 @@ pub(super) async fn mail(
 
 /// A database with the tables of outbox and of the handlers.
 pub(super) async fn database(kind: Database) -> TestDatabase {
-    let db = kind.fresh().await;
+    prepare(kind.fresh().await).await
+}
+
+pub(super) async fn prepare(db: TestDatabase) -> TestDatabase {
     for sql in [
         "CREATE TABLE mails (owner VARCHAR(80) NOT NULL, number BIGINT NOT NULL, \
          mail_key VARCHAR(200) NOT NULL, arrival BIGINT NOT NULL)",
@@ -107,6 +115,35 @@ pub(super) struct Service {
     pub(super) db: DatabaseConnection,
     /// Without it, the database is the broker.
     pub(super) nats: Option<JetStream>,
+    pub(super) outside: Outside,
+}
+
+/// Another system, which records each call that handlers make to it.
+#[derive(Clone, Default)]
+pub(super) struct Outside(Arc<Mutex<Vec<String>>>);
+
+impl Outside {
+    /// Returns how often this call was made before.
+    pub(super) fn call(&self, call: impl Into<String>) -> usize {
+        let call = call.into();
+        let mut calls = self.0.lock();
+        let earlier = calls.iter().filter(|other| **other == call).count();
+        calls.push(call);
+        earlier
+    }
+
+    pub(super) fn calls(&self) -> Vec<String> {
+        self.0.lock().clone()
+    }
+
+    pub(super) async fn await_calls(&self, count: usize) -> Vec<String> {
+        let has_calls = async || {
+            Some(self.calls())
+                .filter(|calls| calls.len() >= count)
+                .ok_or(format!("{:?}", self.calls()))
+        };
+        eventually("the calls", SOON, has_calls).await
+    }
 }
 
 impl Service {
@@ -116,6 +153,7 @@ impl Service {
             bus: Bus::new(name, db.clone()),
             db,
             nats: nats.cloned(),
+            outside: Outside::default(),
         }
     }
 
@@ -123,13 +161,60 @@ impl Service {
         &self,
         consumers: impl IntoIterator<Item = Consumer>,
     ) -> Result<Running, RuntimeError> {
-        let runtime = consumers
-            .into_iter()
-            .fold(self.bus.runtime(), Runtime::consumer);
-        let running = match &self.nats {
-            Some(nats) => runtime.broker(nats.clone()).start().await?,
-            None => runtime.start().await?,
-        };
+        self.try_run(self.runtime(consumers)).await
+    }
+
+    /// Returns a runtime with the service's broker and its [`Outside`].
+    pub(super) fn runtime(&self, consumers: impl IntoIterator<Item = Consumer>) -> Runtime {
+        let runtime = self.bus.runtime().state(self.outside.clone());
+        let runtime = consumers.into_iter().fold(runtime, Runtime::consumer);
+        match &self.nats {
+            Some(nats) => runtime.broker(nats.clone()),
+            None => runtime,
+        }
+    }
+
+    pub(super) fn admin(&self) -> Admin {
+        match &self.nats {
+            Some(nats) => self.bus.admin().broker(nats.clone()),
+            None => self.bus.admin(),
+        }
+    }
+
+    pub(super) async fn operate(&self, action: Action) {
+        let done = self.admin().run(action, "ann", "a test").await;
+        done.unwrap_or_else(|error| panic!("{}", chain(&error)));
+    }
+
+    /// Waits until the dead letters have these reasons, in any order.
+    pub(super) async fn await_letters(&self, expected: &[&str]) {
+        eventually("the dead letters", SOON, async || {
+            let select = "SELECT reason FROM outbox_dead_letter WHERE state IN ('dead', 'replaying') ORDER BY reason";
+            let reasons: Vec<String> = column(&self.db, select).await;
+            (reasons == expected).then_some(()).ok_or(format!("{reasons:?}"))
+        })
+        .await;
+    }
+
+    /// Waits until the outbox is empty, and the consumer has settled each message.
+    pub(super) async fn await_drained(&self, consumer: &str) {
+        let admin = self.admin();
+        eventually("an empty backlog", SOON, async || {
+            let unsent = count(&self.db, "outbox_event").await;
+            let overview = admin.overview().await;
+            let progress = overview
+                .consumer(consumer)
+                .and_then(|it| it.progress.as_ref());
+            let left = (unsent, progress.map(|it| it.pending + it.ack_pending));
+            (left == (0, Some(0)))
+                .then_some(())
+                .ok_or(format!("{left:?}"))
+        })
+        .await;
+    }
+
+    pub(super) async fn try_run(&self, runtime: Runtime) -> Result<Running, RuntimeError> {
+        let running = runtime.start().await?;
         // On a busy machine, `start` returns before its checks have ended.
         let health = running.health();
         let started = async {
@@ -236,6 +321,52 @@ impl Pair {
             _servers: (first, second, server),
         }
     }
+
+    pub(super) fn with_clock(mut self, clock: &outbox::store::ManualClock) -> Self {
+        for service in [&mut self.shop, &mut self.depot] {
+            let store = SeaOrm::builder(service.db.clone())
+                .clock(outbox::store::Clock::Manual(clock.clone()))
+                .build()
+                .unwrap();
+            service.bus = Bus::new(service.bus.service(), store);
+        }
+        self
+    }
+
+    /// Waits until JetStream no longer drops the copies of the messages that it has.
+    pub(super) async fn forget_duplicates(&self) {
+        let Some(server) = &self._servers.2 else {
+            return;
+        };
+        let context = server.nats().jetstream().await;
+        let mut config = context
+            .get_stream("SHOP")
+            .await
+            .unwrap()
+            .cached_info()
+            .config
+            .clone();
+        config.duplicate_window = Duration::from_millis(100);
+        context.update_stream(config).await.unwrap();
+        let publish = async || {
+            let mut headers = async_nats::HeaderMap::new();
+            headers.insert(
+                async_nats::header::NATS_MESSAGE_ID,
+                "probe".parse::<async_nats::HeaderValue>().unwrap(),
+            );
+            context
+                .publish_with_headers("shop.probes", headers, "".into())
+                .await
+                .unwrap()
+                .await
+                .unwrap()
+        };
+        publish().await;
+        eventually("the end of the window", SOON, async || {
+            !publish().await.duplicate
+        })
+        .await;
+    }
 }
 
 /// Stops gracefully, so that no handler runs afterwards.
@@ -274,3 +405,28 @@ macro_rules! test_sharing {
 }
 
 pub(super) use test_sharing;
+
+/// Makes tests of `async fn name(kind: Database, sharing: Sharing)` for services in one database: on JetStream and on the
+/// broker in the database, each with these databases.
+macro_rules! test_brokers {
+    ($name:ident: $($kind:ident),+) => {
+        mod $name {
+            use outbox_tests::{Database, test_on};
+
+            use crate::services::support::Sharing;
+
+            async fn jetstream(kind: Database) {
+                super::$name(kind, Sharing::NatsAndDatabase).await;
+            }
+
+            async fn database(kind: Database) {
+                super::$name(kind, Sharing::Database).await;
+            }
+
+            test_on!(jetstream: $($kind),+);
+            test_on!(database: $($kind),+);
+        }
+    };
+}
+
+pub(super) use test_brokers;

@@ -50,7 +50,7 @@ async fn each_way_to_migrate_closes_the_tables() {
             "migrate_with" => named().migrate_with(&db.connection).await.unwrap(),
             "migration_sql" => run(&db.connection, &named().build().unwrap().migration_sql()).await,
             "scripts" => {
-                run_scripts(&db, &["v1", "v2", "v3"]).await;
+                run_scripts(&db, &["v1", "v2", "v3", "v4"]).await;
                 assert_eq!(readable(&db, &anon).await, 1);
                 run_scripts(&db, &["sagas", "v3/sagas"]).await;
             }

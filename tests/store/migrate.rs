@@ -158,7 +158,7 @@ on_every_database! {
         store(&alone).await;
         assert_eq!(together, schema(&alone).await);
         let migrations = number(&db.connection, "SELECT COUNT(*) FROM outbox_migration WHERE version = 1").await;
-        assert_eq!(migrations, 25, "one first version of each table");
+        assert_eq!(migrations, 26, "one first version of each table");
         assert_eq!(number(&db.connection, "SELECT COUNT(*) FROM outbox_installation").await, 1);
         use_all(&store(&db).await).await;
     }
@@ -220,7 +220,7 @@ on_every_database! {
     }
 
     async fn the_scripts_of_all_versions_do_the_same(db: TestDatabase) {
-        run_scripts(&db, &["v1", "v2", "sagas", "v3", "v3/sagas"]).await;
+        run_scripts(&db, &["v1", "v2", "sagas", "v3", "v3/sagas", "v4"]).await;
         let other = db.kind.fresh().await;
         store(&other).await;
         assert_eq!(schema(&db).await, schema(&other).await);

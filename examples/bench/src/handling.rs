@@ -86,6 +86,7 @@ pub(crate) async fn insert_batches(
 async fn reset(world: &World) -> Outcome {
     for table in [
         "outbox_consumer",
+        "outbox_service",
         "outbox_loss",
         "outbox_inbox",
         "outbox_attempt",

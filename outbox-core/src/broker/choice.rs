@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use super::{
-    BrokerError, BrokerInfo, Publisher, PublishingBroker, SourceBroker, SubscribingBroker,
+    BrokerError, BrokerInfo, Peers, Publisher, PublishingBroker, SourceBroker, SubscribingBroker,
 };
 
 /// Any broker, for a program that chooses one from its configuration. Cheap to clone.
@@ -58,6 +58,10 @@ impl PublishingBroker for Broker {
 
     async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
         self.publishing().check_loss_permissions().await
+    }
+
+    fn peers(&self, service: &str) -> Option<Arc<dyn Peers>> {
+        self.publishing().peers(service)
     }
 }
 

@@ -73,6 +73,9 @@ pub enum DeadReason {
     /// The publisher has used one id for two different messages, and the consumer has already handled the other
     /// message.
     ReusedId,
+    /// The handler that has published the message has run again, and has published another payload than in its first run. The
+    /// consumer has already got the first one.
+    SecondRun,
     /// The message has waited as long as allowed for another service, for an earlier version of its entity, or for the
     /// start of its saga.
     Unavailable,
@@ -107,6 +110,13 @@ impl DeadReason {
             self,
             Self::HandlerRemoved | Self::HandlerMoved | Self::SubjectExcluded
         )
+    }
+
+    /// Returns whether another message has the id, so that a replay needs a second one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn shares_id(self) -> bool {
+        matches!(self, Self::ReusedId | Self::SecondRun)
     }
 
     /// Returns whether the reason is the build that has got the message, so that a deploy can remove it.
@@ -160,7 +170,7 @@ impl DeadReason {
     }
 
     #[doc(hidden)]
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::HandlerMoved,
         Self::SubjectExcluded,
         Self::HandlerRemoved,
@@ -173,6 +183,7 @@ impl DeadReason {
         Self::Crashed,
         Self::TransactionEnded,
         Self::ReusedId,
+        Self::SecondRun,
         Self::Unavailable,
         Self::Operator,
         Self::SecondStart,
@@ -194,6 +205,7 @@ impl DeadReason {
             Self::Crashed => "crashed",
             Self::TransactionEnded => "transaction-ended",
             Self::ReusedId => "reused-id",
+            Self::SecondRun => "second-run",
             Self::Unavailable => "unavailable",
             Self::HandlerRemoved => "handler-removed",
             Self::HandlerMoved => "handler-moved",

@@ -77,6 +77,23 @@ impl BrokerInfo {
         self.kind == DATABASE
     }
 
+    /// Returns the name by which `replaces_broker` and `outbox forget-broker` know the broker: `database`, or the first word of
+    /// its kind in lower case. A namespace follows after a slash, as in `nats/staging`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let kind = self
+            .kind
+            .trim_start_matches("the ")
+            .split(' ')
+            .next()
+            .unwrap_or_default()
+            .to_lowercase();
+        match &self.namespace {
+            Some(namespace) => format!("{kind}/{namespace}"),
+            None => kind,
+        }
+    }
+
     /// Returns whether `self` and `other` describe one broker. They must have the same kind and namespace, and either a
     /// common address or no addresses.
     #[must_use]

@@ -7,6 +7,7 @@ mod error;
 mod identity;
 mod inspect;
 mod limits;
+mod peers;
 mod position;
 mod progress;
 mod publishing;
@@ -27,6 +28,7 @@ pub use self::{
     identity::{BrokerInfo, Owner},
     inspect::{Inspect, ServerInfo},
     limits::{ConsumerLimits, DeliveryMode, KeyLimit, Replace, TenantReader},
+    peers::{PeerAnswer, Peers},
     position::{
         DurableActivity, InheritedSubject, ReadPosition, RecordedStart, Resume, ServerMark,
     },

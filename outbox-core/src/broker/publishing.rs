@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
-use super::{error::BrokerError, identity::BrokerInfo};
+use super::{error::BrokerError, identity::BrokerInfo, peers::Peers};
 use crate::message::wire_message::WireMessage;
 
 /// A broker that a relay can publish to.
@@ -20,8 +20,8 @@ pub trait PublishingBroker: Send + Sync + 'static {
     /// Returns a [`BrokerError`] if the configuration is wrong. An unavailable broker is not an error.
     async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError>;
 
-    /// Identifies the broker, without a request to the server. The runtime refuses to start if another service uses a
-    /// different broker for the same outbox. The default implementation returns only the name of the Rust type.
+    /// Identifies the broker, without a request to the server. The runtime refuses to start if its service has used
+    /// another kind or namespace, or if another service uses a different broker for the same outbox. The default implementation returns only the name of the Rust type.
     fn describe(&self) -> BrokerInfo {
         BrokerInfo::new(std::any::type_name::<Self>())
     }
@@ -40,6 +40,13 @@ pub trait PublishingBroker: Send + Sync + 'static {
     /// [`Configuration`](super::BrokerErrorKind::Configuration), with the missing permissions.
     async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
         Ok(())
+    }
+
+    /// Returns the way to the live processes of `service`, if the broker has one.
+    #[doc(hidden)]
+    fn peers(&self, service: &str) -> Option<Arc<dyn Peers>> {
+        let _ = service;
+        None
     }
 }
 

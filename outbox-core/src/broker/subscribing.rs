@@ -82,17 +82,13 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
     /// The broker is unavailable, or refuses the change.
     async fn unsubscribe(&self, spec: &ConsumerSpec, subject: &str) -> Result<bool, BrokerError>;
 
-    /// Returns the longest time after which a stream of the consumer can still redeliver a message, or `None` if there
-    /// is no limit. The inbox must keep its rows for longer than this time. Otherwise the inbox would not recognise
-    /// such a redelivery as a copy.
+    /// Returns the errors of [`subscribe`](Self::subscribe) that show before a consumer is created or changed. Without `specs`, it
+    /// still fails if another database owns the service.
     ///
     /// # Errors
     ///
-    /// The broker is unavailable, or refuses the request.
-    async fn redelivery_horizon(
-        &self,
-        spec: &ConsumerSpec,
-    ) -> Result<Option<Duration>, BrokerError>;
+    /// As `subscribe`.
+    async fn check(&self, specs: &[ConsumerSpec]) -> Result<(), BrokerError>;
 
     /// Returns the age of the oldest message that the consumer has not settled, whether it was delivered or not.
     /// Returns `None` if there is no such message, or if the permission to ask the broker is missing.

@@ -25,10 +25,9 @@ use crate::{
         headers::{self, Headers},
         media_type, percent,
         request::{DEAD_SUBJECT, REPLY_TO},
-        round_trip::{LOSS_ADVICE, keeps_values},
         row::{
-            GIVEN_ID, MAX_KEY, MAX_TYPE, RequestTracking, STATED_TENANT, SUBJECT_FILTER,
-            is_valid_key,
+            DERIVED_ID, GIVEN_ID, MAX_KEY, MAX_TYPE, RequestTracking, STATED_TENANT,
+            SUBJECT_FILTER, is_valid_key,
         },
         subject,
         taken_request::{RequestFailure, TakenRequest},
@@ -185,7 +184,7 @@ impl EventEncoder {
         };
         let payload = serialise(event, encode)?;
         if self.settings.verify_payloads {
-            check_readable::<E>(&payload, encode)?;
+            check_readable(event, &payload, encode)?;
         }
         let encoded = EncodedEvent {
             event_type: E::TYPE,
@@ -259,9 +258,16 @@ impl EventEncoder {
         }
         let outgoing = self.outgoing(&event, &mut options, provenance)?;
         let tracking = track_request(&event, &mut options, provenance)?;
-        let id = options
+        check_tenant(&event, &outgoing, provenance)?;
+        let derived = options
             .id
-            .unwrap_or_else(|| provenance.next_id(&self.settings.service, event.event_type));
+            .is_none()
+            .then(|| provenance.next_id(&self.settings.service, event.event_type))
+            .flatten();
+        options
+            .attributes
+            .extend(derived.map(|_| (DERIVED_ID, "true".to_owned())));
+        let id = options.id.or(derived).unwrap_or_else(Uuid::now_v7);
         let trace = options
             .trace
             .unwrap_or_else(|| self.current_trace(id, &event, provenance));
@@ -515,6 +521,23 @@ fn push_event_headers(lines: &mut String, event: &EncodedEvent<'_>) {
     }
 }
 
+/// Refuses an event of another tenant than the caller's, because its handlers would run as that tenant.
+fn check_tenant(
+    event: &EncodedEvent<'_>,
+    outgoing: &OutgoingEvent<'_>,
+    provenance: &Provenance,
+) -> Result<(), PublishError> {
+    if event.is_announcement || !tenant::differ(outgoing.tenant(), provenance.tenant().as_deref()) {
+        return Ok(());
+    }
+    let message = format!(
+        "the `{}` of event `{}` names another tenant than the caller works for. Correct it. If the event is meant for that \
+         tenant, publish it inside `with_tenant(..)` for that tenant, or inside `without_tenant(..)`",
+        outgoing.tenant_name, event.event_type
+    );
+    Err(PublishError::new(PublishErrorKind::Tenant, message))
+}
+
 fn check_type(event: &EncodedEvent<'_>) -> Result<(), PublishError> {
     let length = event.event_type.len();
     if !(1..=MAX_TYPE).contains(&length) {
@@ -532,9 +555,9 @@ fn check_type(event: &EncodedEvent<'_>) -> Result<(), PublishError> {
 /// The function of a codec that writes the payload.
 type Encode<E> = fn(&E) -> Result<Vec<u8>, CodecError>;
 
-/// Refuses a payload that its own type cannot decode, or decodes as another value. For example, JSON writes `f64::NAN` as
-/// `null`, which is no `f64`.
+/// Refuses a payload that its own type cannot decode, or decodes as another value.
 fn check_readable<E: IntegrationEvent>(
+    event: &E,
     payload: &[u8],
     encode: Encode<E>,
 ) -> Result<(), PublishError> {
@@ -544,19 +567,29 @@ fn check_readable<E: IntegrationEvent>(
             format!("event `{}` {why}", E::TYPE),
         )
     };
-    let decoded = wire::decode_payload::<E>(E::VERSION, payload).map_err(|error| {
+    let decoded = wire::decode_payload::<E>(E::VERSION, payload);
+    let is_compared = <E::Codec as Codec<E>>::IS_COMPARABLE && !E::LOSSY;
+    if is_compared {
+        let read = decoded
+            .as_ref()
+            .ok()
+            .and_then(|decoded| encode(decoded).ok());
+        if let Some(loss) = E::Codec::find_loss(event, payload, read.as_deref()) {
+            let accept = if decoded.is_ok() {
+                ". If that is intended, add `lossy = true` to `#[event(..)]`"
+            } else {
+                ""
+            };
+            return Err(refuse(format!(
+                "would not reach its handlers as it is: {loss}{accept}"
+            )));
+        }
+    }
+    decoded.map(drop).map_err(|error| {
         refuse(format!(
             "would not read back from its own payload, so no consumer could handle it: {error}"
         ))
-    })?;
-    let is_compared = <E::Codec as Codec<E>>::IS_COMPARABLE && !E::LOSSY;
-    if is_compared && !encode(&decoded).is_ok_and(|read| keeps_values(payload, &read)) {
-        return Err(refuse(format!(
-            "would reach its handlers with a value lost or changed: {LOSS_ADVICE}. If the loss is intended, as with \
-             `skip_deserializing`, add `lossy = true` to `#[event(..)]`"
-        )));
-    }
-    Ok(())
+    })
 }
 
 fn check_key(event_type: &str, key: &str) -> Result<(), PublishError> {

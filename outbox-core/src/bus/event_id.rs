@@ -2,6 +2,9 @@
 //!
 //! A handler runs again if its database has lost the commit, and its events can have been published by then. With equal
 //! ids, the inbox of the next service drops the second copies.
+//!
+//! An id is derived only in the transaction that has the inbox row, or a checkpoint. Any other transaction can commit in each
+//! attempt, and a later attempt would give the id to another event.
 
 use std::{
     collections::HashMap,
@@ -15,7 +18,7 @@ use uuid::{Builder, Uuid};
 
 use crate::{
     message::envelope::Envelope,
-    store::{BeginRule, CheckpointCounts, UnitOfWork, in_source},
+    store::{BeginRule, BusTx, CheckpointCounts, MessageKey, Store, in_source},
 };
 
 /// A message's id gives the time of a derived id, unless the message has occurred this much later. A timer that sets
@@ -33,8 +36,19 @@ pub(crate) struct IdSource {
     /// For each handled message, the id behind its idempotency key.
     messages: Vec<Uuid>,
     rule: Arc<BeginRule>,
-    /// In a chunk of a long job, the checkpoint at which the chunk has begun.
-    chunk: Option<CheckpointCounts>,
+    place: Place,
+}
+
+/// The transaction in which an event is published.
+#[derive(Debug, Clone, Copy)]
+enum Place {
+    /// The transaction has neither the inbox row nor a checkpoint.
+    Other,
+    Inbox,
+    /// A chunk of a long job, which has begun at this checkpoint.
+    Chunk(CheckpointCounts),
+    /// Only the database knows whether the transaction has the row of this message, as a nested one has.
+    Unknown(MessageKey),
 }
 
 impl IdSource {
@@ -43,19 +57,48 @@ impl IdSource {
             inbox,
             messages,
             rule,
-            chunk: None,
+            place: Place::Other,
         }
     }
 
-    /// Returns the source for a transaction of `bus.begin()`. A transaction that may repeat has none, because each of its
-    /// commits is meant to publish new events.
-    pub(super) fn within(self, unit: &UnitOfWork) -> Option<Self> {
-        let chunk = Some(unit.chunk.as_ref()?.began_at);
-        Some(Self { chunk, ..self })
+    /// Returns the source for the events of `tx`.
+    pub(super) fn within<S: Store>(self, tx: &BusTx<'_, S>) -> Self {
+        let is_lent = |addresses: [usize; 2]| {
+            S::address(&tx.writer).is_some_and(|address| addresses.contains(&address))
+        };
+        let place = match (tx.unit.map(|unit| &unit.chunk), self.rule.inbox_row()) {
+            (Some(Some(chunk)), _) => Place::Chunk(chunk.began_at),
+            (_, None) => Place::Other,
+            (_, Some(row)) if row.addresses.is_some_and(is_lent) => Place::Inbox,
+            (Some(None), Some(row)) if row.addresses.is_some() => Place::Other,
+            (_, Some(row)) => Place::Unknown(row.message),
+        };
+        Self { place, ..self }
     }
 
-    /// Returns the id of the next event of this type. Returns `None` if the event can commit without the inbox row and
-    /// without a checkpoint, because a later attempt could give its id to another event.
+    pub(super) fn in_inbox_transaction(self) -> Self {
+        Self {
+            place: Place::Inbox,
+            ..self
+        }
+    }
+
+    /// Returns whether the handler inserts the inbox row itself, and so must run its statements in that transaction.
+    pub(super) fn offers_row(&self) -> bool {
+        self.rule
+            .inbox_row()
+            .is_some_and(|row| row.addresses.is_none())
+    }
+
+    /// Returns the inbox and the message whose row the database must look for, before an id can be derived.
+    pub(super) fn doubt(&self) -> Option<(&str, MessageKey)> {
+        match self.place {
+            Place::Unknown(message) => Some((&self.inbox, message)),
+            Place::Other | Place::Inbox | Place::Chunk(_) => None,
+        }
+    }
+
+    /// Returns the id of the next event of this type. Returns `None` if the event needs a new id.
     pub(super) fn next(
         &self,
         service: &str,
@@ -63,16 +106,15 @@ impl IdSource {
         event_type: &str,
         ordinals: &Ordinals,
     ) -> Option<Uuid> {
-        if self.chunk.is_none() && !self.rule.commits_with_inbox_row() {
-            return None;
-        }
+        let chunk = match self.place {
+            Place::Other | Place::Unknown(_) => return None,
+            Place::Inbox => String::new(),
+            Place::Chunk(chunk) => format!("{} {}", chunk.number.unwrap_or(-1), chunk.saves),
+        };
         let messages = causes.iter().zip(&self.messages);
         let mut messages =
             Vec::from_iter(messages.map(|(cause, id)| in_source(&cause.source, *id)));
         messages.sort_unstable();
-        let chunk = self.chunk.map_or_else(String::new, |chunk| {
-            format!("{} {}", chunk.number.unwrap_or(-1), chunk.saves)
-        });
         // Two services can have consumers of one name, which take the same message.
         let mut inputs = format!("{service}\n{}\n{event_type}\n{chunk}\n", self.inbox).into_bytes();
         inputs.extend(messages.iter().flat_map(Uuid::as_bytes));

@@ -294,7 +294,9 @@ impl<S: Store> Bus<S> {
         provenance: Provenance,
     ) -> Publishing<'a, Vec<Uuid>> {
         self.publishing(async move {
-            let records = records?;
+            let mut records = records?;
+            self.derive_ids(&bus_tx, &mut records, provenance.in_doubt())
+                .await?;
             self.track(&bus_tx, &records).await?;
             let is_delayed = records.iter().any(|record| record.delay.is_some());
             match bus_tx {
@@ -356,8 +358,11 @@ impl<S: Store> Bus<S> {
         provenance: &Provenance,
     ) -> Publishing<'a> {
         let saga = provenance.saga();
+        let in_doubt = provenance.in_doubt();
         self.publishing(async move {
             let mut record = record?;
+            self.derive_ids(&bus_tx, std::slice::from_mut(&mut record), in_doubt)
+                .await?;
             if self.track(&bus_tx, std::slice::from_ref(&record)).await? == Tracked::New {
                 self.follow_cancellation(&bus_tx, &mut record).await?;
                 self.write_event(bus_tx, &record).await?;
@@ -365,6 +370,24 @@ impl<S: Store> Bus<S> {
             }
             Ok(record.id)
         })
+    }
+
+    async fn derive_ids(
+        &self,
+        bus_tx: &Result<BusTx<'_, S>, StoreError>,
+        records: &mut [OutboxRecord],
+        in_doubt: Option<Box<Provenance>>,
+    ) -> Result<(), PublishError> {
+        let (Some(provenance), Ok(bus_tx), Some(first)) = (in_doubt, bus_tx, records.first())
+        else {
+            return Ok(());
+        };
+        let event_type = first.event_type.clone();
+        let deriving =
+            Box::pin(provenance.derive_ids(self.store(), self.service(), bus_tx, records));
+        deriving
+            .await
+            .map_err(|error| PublishError::store(&event_type, error))
     }
 
     /// Names the latest cancellation of a given id in a header, so that consumers do not apply it to `record`.

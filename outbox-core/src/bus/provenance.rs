@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     error::{PublishError, PublishErrorKind, StoreError},
-    message::envelope::Envelope,
-    store::{BusTx, Store},
+    message::{envelope::Envelope, headers, row::DERIVED_ID},
+    store::{BusTx, OutboxRecord, Store},
     tenant,
 };
 
@@ -64,20 +64,66 @@ impl Provenance {
 
     /// Returns the provenance of the events that are published in `tx`.
     pub(crate) fn within<S: Store>(mut self, tx: &Result<BusTx<'_, S>, StoreError>) -> Self {
-        if let Some(unit) = tx.as_ref().ok().and_then(|tx| tx.unit) {
-            self.ids = self.ids.and_then(|ids| ids.within(unit));
+        if let Ok(tx) = tx {
+            self.ids = self.ids.map(|ids| ids.within(tx));
         }
         self
     }
 
-    /// Returns the id of an event for which the publisher has given none.
-    pub(super) fn next_id(&self, service: &str, event_type: &str) -> Uuid {
-        let derived = self.ids.as_ref().zip(self.observers.as_ref());
-        derived
-            .and_then(|(ids, observers)| {
-                ids.next(service, &self.messages, event_type, &observers.ordinals)
-            })
-            .unwrap_or_else(Uuid::now_v7)
+    /// Returns the provenance of the events that outbox itself writes in the handler's transaction.
+    pub(crate) fn in_inbox_transaction(mut self) -> Self {
+        self.ids = self.ids.map(IdSource::in_inbox_transaction);
+        self
+    }
+
+    /// Returns the provenance of the events that become statements.
+    pub(crate) fn for_statements(self) -> Self {
+        if self.ids.as_ref().is_some_and(IdSource::offers_row) {
+            self.in_inbox_transaction()
+        } else {
+            self
+        }
+    }
+
+    /// Returns the derived id of the next event, or `None` if the event needs a new id.
+    pub(super) fn next_id(&self, service: &str, event_type: &str) -> Option<Uuid> {
+        let observers = self.observers.as_ref()?;
+        self.ids
+            .as_ref()?
+            .next(service, &self.messages, event_type, &observers.ordinals)
+    }
+
+    /// Returns a copy for [`derive_ids`](Self::derive_ids), if only the database can tell whether ids are derived.
+    pub(super) fn in_doubt(&self) -> Option<Box<Self>> {
+        self.ids.as_ref()?.doubt().map(|_| Box::new(self.clone()))
+    }
+
+    /// Replaces the new ids of `records` by derived ones, if `tx` turns out to have the inbox row.
+    pub(super) async fn derive_ids<S: Store>(
+        self,
+        store: &S,
+        service: &str,
+        tx: &BusTx<'_, S>,
+        records: &mut [OutboxRecord],
+    ) -> Result<(), StoreError> {
+        let Some((inbox, message)) = self.ids.as_ref().and_then(IdSource::doubt) else {
+            return Ok(());
+        };
+        if records.iter().all(|record| record.has_given_id)
+            || !tx
+                .watch(store.has_inbox_row(tx.writer.clone(), inbox, message))
+                .await?
+        {
+            return Ok(());
+        }
+        let provenance = self.in_inbox_transaction();
+        for record in records {
+            if let Some(id) = provenance.next_id(service, &record.event_type) {
+                record.id = id;
+                headers::push_line(&mut record.headers, &format!("ce-{DERIVED_ID}"), "true");
+            }
+        }
+        Ok(())
     }
 
     pub(crate) const fn none() -> Self {

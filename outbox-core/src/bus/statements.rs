@@ -15,11 +15,11 @@ impl<S: Store> Bus<S> {
         event: &E,
         options: PublishOptions,
     ) -> Result<Vec<SqlStatement>, PublishError> {
-        self.statements_of(
-            &self
-                .encoder()
-                .record(event, options, &Provenance::current())?,
-        )
+        self.statements_of(&self.encoder().record(
+            event,
+            options,
+            &Provenance::current().for_statements(),
+        )?)
     }
 
     /// Returns the statements that write an encoded event.

@@ -252,8 +252,12 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         };
         let keys: Vec<_> = group.iter().map(|attempt| attempt.message.key).collect();
         let recorded = self.store.look_up(&first.message.inbox, &keys).await;
-        let is_dropped =
-            |state: &Recorded| matches!(state, Recorded::Duplicate | Recorded::Cancelled);
+        let is_dropped = |state: &Recorded| {
+            matches!(
+                state,
+                Recorded::Duplicate | Recorded::Cancelled | Recorded::Dead
+            )
+        };
         !recorded.is_ok_and(|recorded| recorded.iter().all(is_dropped))
     }
 }

@@ -5,11 +5,14 @@
 //! attempt is also a lock: the log refuses other attempts at the message, so copies of the message cannot run at the
 //! same time. Heartbeats renew the lock. After a crash, it expires within the ack wait.
 //!
+//! During a move, two consumers get the message, and each has its log. So an exclusive attempt also locks the message in the log
+//! of each partner that the consumer has found at its start. The later of two processes knows the other one's consumer.
+//!
 //! A log belongs to the first event with its id. A different event with that id becomes a dead letter when it meets the log.
 //!
 //! Opening an attempt costs a commit, so it happens only where [`OpenPolicy`] asks for it.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -28,6 +31,7 @@ use crate::{
     broker::DeadReason,
     error::StoreErrorKind,
     message::row::GIVEN_ID,
+    middleware::second_run,
     store::{AttemptEnd, AttemptLog, Charge, MessageKey, OpenAttempt, Recorded, RuntimeStore},
     telemetry::Chain,
 };
@@ -103,13 +107,15 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         log: &AttemptLog,
     ) -> Option<LetterCause> {
         let own = self.copy_id(&attempt.message.key)?;
-        (log.copy_id? != own).then(|| LetterCause {
-            log_owner: LogOwner::OtherMessage,
-            ..LetterCause::new(
-                DeadReason::ReusedId,
-                SHARED_ID.to_owned(),
-                &AttemptLog::default(),
-            )
+        (log.copy_id? != own).then(|| {
+            let (reason, error) = match second_run(&attempt.message.envelope) {
+                Some(text) => (DeadReason::SecondRun, text),
+                None => (DeadReason::ReusedId, SHARED_ID.to_owned()),
+            };
+            LetterCause {
+                log_owner: LogOwner::OtherMessage,
+                ..LetterCause::new(reason, error, &AttemptLog::default())
+            }
         })
     }
 
@@ -159,18 +165,80 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             copy_id: self.copy_id(&attempt.message.key),
             tenant: attempt.message.key.tenant(),
         };
-        let Some(local) = OwnAttempt::new(id, open, &self.exclusive_attempts) else {
+        let Some(mut local) = OwnAttempt::new(id, open, &self.exclusive_attempts) else {
             return self.copy_is_running(attempt);
         };
-        let record = || self.store.open_attempt(consumer, id, &open);
-        match self.until_database_works(record).await {
-            Some(true) => {
-                *own = Some(local);
-                OpenOutcome::Opened
+        let partners = self
+            .settings
+            .partners(&attempt.message.envelope)
+            .filter(|_| !exclusive_for.is_zero());
+        // All consumers lock in the order of the names, so that one of them gets all locks.
+        let mut names = Vec::from_iter(partners.chain([consumer]));
+        names.sort_unstable();
+        names.dedup();
+        let mut is_opened = false;
+        for name in names {
+            let lock = || {
+                if name == consumer {
+                    self.store.open_attempt(name, id, &open)
+                } else {
+                    self.store.lock_attempts(name, id, &open)
+                }
+            };
+            let refusal = match self.until_database_works(lock).await {
+                Some(true) if name == consumer => {
+                    is_opened = true;
+                    continue;
+                }
+                Some(true) => {
+                    local.partners.push(Arc::clone(name));
+                    continue;
+                }
+                Some(false) => self.copy_is_running(attempt),
+                None => OpenOutcome::Refused(Settlement::REDELIVER_NOW),
+            };
+            self.unlock_partners(&local).await;
+            if is_opened {
+                self.end_without_charge(&local, open.attempt_id).await;
             }
-            Some(false) => self.copy_is_running(attempt),
-            None => OpenOutcome::Refused(Settlement::REDELIVER_NOW),
+            return refusal;
         }
+        *own = Some(local);
+        OpenOutcome::Opened
+    }
+
+    /// Releases the locks of an attempt in the logs of the consumer's partners. After an error, they expire.
+    async fn unlock_partners(&self, own: &OwnAttempt) {
+        for partner in &own.partners {
+            if let Err(error) = Box::pin(self.store.unlock_attempts(
+                partner,
+                own.id,
+                own.open.attempt_id,
+            ))
+            .await
+            {
+                tracing::debug!(%partner, error = %Chain(&error), "a message stays locked for the ack wait");
+            }
+        }
+    }
+
+    /// Ends an open attempt that says nothing about its message. Returns whether the end is recorded.
+    async fn end_without_charge(&self, own: &OwnAttempt, end_id: Uuid) -> bool {
+        let end = AttemptEnd {
+            attempt_id: end_id,
+            opened: true,
+            isolated: own.open.isolated,
+            charge: Charge::Nothing,
+            missing: None,
+            error: None,
+            copy_id: own.open.copy_id,
+        };
+        let consumer = &self.settings.name;
+        let ended = self.store.finish_attempt(consumer, own.id, &end).await;
+        let logged = ended.inspect_err(|error| {
+            tracing::debug!(%consumer, error = %Chain(error), "the end of an attempt could not be recorded, and can count as a crash");
+        });
+        logged.is_ok()
     }
 
     fn copy_is_running(&self, attempt: &Attempt<'_>) -> OpenOutcome {
@@ -202,23 +270,8 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let Some(own) = own.as_mut().filter(|own| !own.is_excused) else {
             return;
         };
-        let end = AttemptEnd {
-            // The end gets a new id. With the id of the open attempt, it would release the lock of an exclusive attempt.
-            attempt_id: Uuid::now_v7(),
-            opened: true,
-            isolated: own.open.isolated,
-            charge: Charge::Nothing,
-            missing: None,
-            error: None,
-            copy_id: own.open.copy_id,
-        };
-        let consumer = &self.settings.name;
-        match self.store.finish_attempt(consumer, own.id, &end).await {
-            Ok(_) => own.is_excused = true,
-            Err(error) => {
-                tracing::debug!(%consumer, error = %Chain(&error), "a stop could not be recorded, and a kill would count as a crash");
-            }
-        }
+        // The end gets a new id. With the id of the open attempt, it would release the lock of an exclusive attempt.
+        own.is_excused = self.end_without_charge(own, Uuid::now_v7()).await;
     }
 
     /// Records the end of an attempt, and returns the new log. Returns `None` if the runtime stops first.
@@ -228,6 +281,9 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         failure: &AttemptFailure,
     ) -> Option<AttemptLog> {
         let own = attempt.in_flight.own_attempt.lock().await.take();
+        if let Some(own) = &own {
+            self.unlock_partners(own).await;
+        }
         let opened = own.as_ref().is_some_and(|own| !own.is_excused);
         let open = own.map(|own| own.open);
         let progress = match attempt.progress {
@@ -275,6 +331,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         let own = in_flight.own_attempt.lock().await.take();
         if let Some(own) = own {
             Box::pin(self.clear_log(own.id, Some(own.open.attempt_id))).await;
+            self.unlock_partners(&own).await;
         }
     }
 

@@ -127,7 +127,9 @@ const fn outage_can_cause(class: FailureClass) -> bool {
         FailureClass::Unsupported(_)
             | FailureClass::Unavailable(_)
             | FailureClass::Early(_)
-            | FailureClass::Fatal(DeadReason::Undecodable | DeadReason::ReusedId)
+            | FailureClass::Fatal(
+                DeadReason::Undecodable | DeadReason::ReusedId | DeadReason::SecondRun
+            )
     )
 }
 
@@ -159,6 +161,9 @@ fn by_error(error: &BoxError, database: Option<StoreErrorKind>, phase: Phase) ->
         _ if find::<TransactionEnded>(error).is_some() => F::Fatal(DeadReason::TransactionEnded),
         Some(D::Handler(H::Undecodable)) => F::Fatal(DeadReason::Undecodable),
         Some(D::Handler(H::Reject)) => F::Fatal(DeadReason::of_rejection(error)),
+        Some(D::ReusedId) if DeadReason::of_rejection(error) == DeadReason::SecondRun => {
+            F::Fatal(DeadReason::SecondRun)
+        }
         Some(D::ReusedId) => F::Fatal(DeadReason::ReusedId),
         _ if find::<UnreadableState>(error).is_some() => {
             F::Unsupported(DeadReason::UnreadableState)

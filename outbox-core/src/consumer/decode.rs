@@ -65,7 +65,7 @@ pub(super) fn decode<'a>(
     message.ordered_on = delivered.handle.ordered_on();
     if let Some(replay) = delivered.replay {
         message.replayed_after = Some(replay.reason);
-        message.key = message.key.as_original(replay.fingerprint);
+        message.key = message.key.as_original(replay.fingerprint).replayed();
     }
     Ok(Attempt {
         in_flight,

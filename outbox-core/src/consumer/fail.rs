@@ -51,7 +51,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
     ) -> BoxFuture<'a, ()> {
         let failing = async move {
             match failure.class {
-                FailureClass::Cancelled if self.try_cancel(attempt).await => return,
+                FailureClass::Cancelled
+                    if self.try_cancel(attempt).await || self.try_stay_dead(attempt).await =>
+                {
+                    return;
+                }
                 FailureClass::Stopped | FailureClass::Cancelled | FailureClass::Outage => {}
                 // The database is at fault, so this counts as a wait. Failures would make the health report blame the
                 // handlers, and pausing the consumer would not help.

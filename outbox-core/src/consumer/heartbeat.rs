@@ -46,10 +46,24 @@ pub(super) async fn heartbeats<S: RuntimeStore>(
         }
     });
     let attempt_log = repeat(period, deliveries, |in_flight| async move {
-        if let Some(OwnAttempt { id, open, .. }) = &*in_flight.own_attempt.lock().await
-            && !open.exclusive_for.is_zero()
-            && let Err(error) = running.store.renew_attempt(consumer, *id, open).await
-        {
+        let own = in_flight.own_attempt.lock().await;
+        let Some(OwnAttempt {
+            id, open, partners, ..
+        }) = own.as_ref().filter(|own| !own.open.exclusive_for.is_zero())
+        else {
+            return;
+        };
+        let mut renewed = running.store.renew_attempt(consumer, *id, open).await;
+        for partner in partners {
+            renewed = renewed.and(
+                running
+                    .store
+                    .lock_attempts(partner, *id, open)
+                    .await
+                    .map(drop),
+            );
+        }
+        if let Err(error) = renewed {
             tracing::debug!(%consumer, error = %Chain(&error), "the lock of a running message could not be renewed");
         }
     });

@@ -102,6 +102,8 @@ pub(super) struct OwnAttempt {
     pub(super) open: OpenAttempt,
     /// The log no longer counts the attempt as open, because the runtime stops. The handler can still run.
     pub(super) is_excused: bool,
+    /// The other consumers in whose logs the attempt has locked the message.
+    pub(super) partners: Vec<Arc<str>>,
     /// For an exclusive attempt, the set that contains `id`. Dropping this value removes `id` from the set.
     exclusive: Option<ExclusiveAttempts>,
 }
@@ -120,6 +122,7 @@ impl OwnAttempt {
             id,
             open,
             is_excused: false,
+            partners: Vec::new(),
             exclusive,
         })
     }

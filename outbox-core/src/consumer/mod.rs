@@ -43,6 +43,7 @@ mod settings;
 mod settle;
 mod settlement;
 mod status;
+mod stay_dead;
 mod subjects;
 mod subscription_cache;
 

@@ -9,7 +9,7 @@ use super::{in_flight::Attempt, running_consumer::RunningConsumer, settlement::S
 use crate::{
     periods::Periods,
     policy::Backoff,
-    store::{EarlierOutcome, Recorded, RuntimeStore},
+    store::{Recorded, RuntimeStore},
 };
 
 /// The delay until a copy looks for its inbox row again.
@@ -72,30 +72,11 @@ impl<S: RuntimeStore> RunningConsumer<S> {
                 Err(_) => return Some(Settlement::blocked(attempt.in_flight)),
             }
         }
-        // The copies from the old consumer can still be on their way after the move is finished.
-        let may_be_copied = recorded.is_shared(name, &attempt.message.envelope.subject)
-            || self.started.elapsed() < Periods::current().rollout;
-        match may_be_copied {
-            true => self.settle_dead(attempt).await,
-            false => None,
-        }
-    }
-
-    /// Returns the settlement of a message that already is a dead letter of this consumer.
-    pub(super) async fn settle_dead(&self, attempt: &Attempt<'_>) -> Option<Settlement> {
-        if attempt.message.is_replayed() {
+        // Other consumers learn of the letter from their inbox.
+        if self.settings.has_inbox() || !recorded.is_shared(name, &attempt.message.envelope.subject)
+        {
             return None;
         }
-        let message = &attempt.message;
-        let read = || {
-            self.store
-                .earlier_outcome(&self.settings.name, message.key, &message.origin)
-        };
-        Some(match self.until_database_works(read).await {
-            Some(None) => return None,
-            Some(Some(EarlierOutcome::Dead)) => Settlement::SkipCopy,
-            Some(Some(EarlierOutcome::Blocking(reason))) => Settlement::StayDead(reason),
-            None => Settlement::REDELIVER_NOW,
-        })
+        self.settle_dead(attempt).await
     }
 }

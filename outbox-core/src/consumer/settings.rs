@@ -1,6 +1,11 @@
 //! This module defines the settings of a consumer and its handlers, after the builder has checked them.
 
-use std::{any::TypeId, sync::Arc, time::Duration};
+use std::{
+    any::TypeId,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::decide::RetryLimits;
 use crate::{
@@ -102,11 +107,14 @@ pub(crate) struct Grouping {
 
 /// What the program says about the past of a consumer's handlers.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub(crate) struct Declarations {
     /// Filters, each with the name of a consumer that has had the handlers of its subjects.
     pub(crate) moves: Vec<(String, String)>,
-    /// The program says where a new consumer or an added handler starts.
-    pub(crate) has_start: bool,
+    /// The consumers that have the same subjects, and other handlers.
+    pub(crate) independent_of: BTreeSet<String>,
+    /// The former name of each renamed saga, by its present name.
+    pub(crate) renamed_sagas: BTreeMap<String, String>,
     /// The consumer only stores replies, which does no harm twice.
     pub(crate) is_built_in: bool,
 }
@@ -125,6 +133,8 @@ pub(crate) struct ConsumerSettings {
     pub(crate) declared: Declarations,
     /// The recorded subjects with their inboxes, if a handler has moved to this consumer. The narrowest subject is first.
     pub(super) inboxes: Vec<(String, Arc<str>)>,
+    /// The subjects that had a partner when the runtime started, each with that consumer's name.
+    pub(super) partners: Vec<(String, Arc<str>)>,
     /// Whether one of the subjects had a partner in another consumer when the runtime started.
     pub(super) has_unfinished_move: bool,
     pub(crate) ack_wait: Duration,
@@ -240,6 +250,13 @@ impl ConsumerSettings {
         if self.is_every_instance() {
             return;
         }
+        let partners = self
+            .subjects
+            .iter()
+            .flat_map(|subject| recorded.partners(&self.name, subject));
+        self.partners = partners
+            .map(|partner| (partner.subject.clone(), Arc::from(&*partner.consumer)))
+            .collect();
         let shared = recorded.shared_subjects(&self.name);
         self.has_unfinished_move = recorded.has_copies_aside(&self.name)
             || self
@@ -260,6 +277,18 @@ impl ConsumerSettings {
             .iter()
             .map(|entry| (entry.subject.clone(), Arc::from(&*entry.inbox)))
             .collect();
+    }
+
+    /// Returns the other consumers that get this message, and record it in the same inbox.
+    pub(super) fn partners<T>(&self, message: &Envelope<T>) -> impl Iterator<Item = &Arc<str>> {
+        // A stream can store a message under another subject.
+        let subject = self
+            .handler(message)
+            .map_or(&*message.subject, |handler| handler.info.subject);
+        self.partners
+            .iter()
+            .filter(move |(filter, _)| overlaps(filter, subject))
+            .map(|(_, partner)| partner)
     }
 
     /// Returns the name of the inbox that records this message.
@@ -358,6 +387,7 @@ impl ConsumerSettings {
             global_concurrency: self.consumer_limits.global_concurrency,
             call_interval: self.call_interval,
             ack_wait: self.ack_wait,
+            declares_move: !self.declared.moves.is_empty(),
         }
     }
 

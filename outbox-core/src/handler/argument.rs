@@ -38,6 +38,8 @@ pub trait HandlerArgument<'a>: Sized {
 
 #[diagnostic::do_not_recommend]
 impl<'a, T: FromDelivery<'a>> HandlerArgument<'a> for T {
+    const ROLE: ArgumentRole = <T as FromDelivery<'a>>::ROLE;
+
     type Loading = Ready<Result<Option<LoadedArgument<'a, T>>, HandlerError>>;
 
     fn load(call: HandlerCall<'a>) -> Self::Loading {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     error::{BoxError, StoreError, StoreErrorKind},
-    message::round_trip::{LOSS_ADVICE, keeps_values},
+    message::round_trip::find_loss,
     store::{CallerKind, CheckpointCounts, InboxStore, Interruption, PublishTx},
 };
 
@@ -59,9 +59,10 @@ impl Context {
             });
             used.claim = claim;
             used.readers.insert(type_name::<T>(), |json| {
-                let read =
-                    serde_json::from_slice::<T>(json).and_then(|read| serde_json::to_vec(&read));
-                read.is_ok_and(|read| keeps_values(json, &read))
+                let read = serde_json::from_slice::<T>(json)
+                    .map_err(|_| "save a value of that type".to_owned())?;
+                let rewritten = serde_json::to_vec(&read).ok();
+                find_loss(&read, json, rewritten.as_deref()).map_or(Ok(()), Err)
             });
         }
         job.begin_rule.note_caller(CallerKind::LongJob);
@@ -159,6 +160,12 @@ impl Context {
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, StoreError> {
     let json = serde_json::to_vec(value).map_err(|error| misuse(SAVE, error))?;
+    if let Some(loss) = find_loss(value, &json, None) {
+        return Err(misuse(
+            SAVE,
+            format!("`cx.checkpoint()` could not read it back: {loss}"),
+        ));
+    }
     if json.len() > MAX_SIZE {
         let why = format!(
             "it has {} bytes, and can have {MAX_SIZE}: keep large data in your own table",
@@ -171,13 +178,18 @@ fn encode(value: &impl Serialize) -> Result<Vec<u8>, StoreError> {
 
 /// Refuses a checkpoint at which the next attempt could not continue.
 fn check_readable(used: &UsedCheckpoint, json: &[u8]) -> Result<(), StoreError> {
-    if used.readers.values().any(|accepts| accepts(json)) {
+    let Some(reasons) = used
+        .readers
+        .values()
+        .map(|reads| reads(json).err())
+        .collect::<Option<Vec<_>>>()
+    else {
         return Ok(());
-    }
+    };
     let why = format!(
-        "`cx.checkpoint()` could not read it back as `{}`: save a value of that type, without a NaN or an infinite number. \
-         If it is one, {LOSS_ADVICE}",
-        Vec::from_iter(used.readers.keys().copied()).join("` or `")
+        "`cx.checkpoint()` could not read it back as `{}`: {}",
+        Vec::from_iter(used.readers.keys().copied()).join("` or `"),
+        reasons.into_iter().next().unwrap_or_default()
     );
     Err(misuse(SAVE, why))
 }

@@ -43,8 +43,8 @@ use crate::{
 /// assert_eq!(cx.attempt(), 1);
 /// ```
 ///
-/// In a handler that takes a batch, [`for_message`](Self::for_message) returns the context of one message. The batch's
-/// context has the metadata of the first message, so `#[handler]` refuses a handler that reads it.
+/// A handler of a batch takes [`BatchContext`](crate::BatchContext) instead. In a layer around such a handler, the context has
+/// the metadata of the first message, and an idempotency key that belongs to exactly these messages.
 pub struct Context {
     inner: Arc<Inner>,
     /// Keeps the transaction alive while the reference that `begin` has returned can be used. The inbox can commit only
@@ -79,8 +79,6 @@ pub(crate) struct CallOptions {
     pub(crate) consumer: Arc<str>,
     /// The name of the handler's inbox. It differs from `consumer` after a move.
     pub(crate) inbox: Arc<str>,
-    /// The context stands for a batch, also if the batch has one message.
-    pub(crate) is_batch: bool,
     pub(crate) versions: VersionScope,
 }
 
@@ -144,7 +142,6 @@ impl Context {
             options: CallOptions {
                 consumer: Arc::from("test"),
                 inbox: Arc::from("test"),
-                is_batch: false,
                 versions: VersionScope::TEST,
             },
             origin: None,
@@ -220,27 +217,8 @@ impl Context {
         Ok(self.borrowed.get_or_init(|| cell))
     }
 
-    /// The context of one message of a batch. Events that are published with it have this message as their cause, and
-    /// take over its correlation id, its trace context and its forwarded headers. The context also has this message's
-    /// [idempotency key](Self::idempotency_key).
-    ///
-    /// ```
-    /// # use outbox_core::{Context, Envelope, HandlerError, IntegrationEvent, OpenTx, Store};
-    /// # use serde::{Deserialize, Serialize};
-    /// # #[derive(Serialize, Deserialize, IntegrationEvent)]
-    /// # #[event(subject = "shop.orders.placed")]
-    /// # struct OrderPlaced { order_id: u64 }
-    /// # #[derive(Serialize, Deserialize, IntegrationEvent)]
-    /// # #[event(subject = "shop.orders.booked")]
-    /// # struct OrderBooked { order_id: u64 }
-    /// # async fn book<S: Store>(orders: Vec<Envelope<OrderPlaced>>, tx: &impl OpenTx<S>, cx: Context) -> Result<(), HandlerError> {
-    /// // orders: Vec<Envelope<OrderPlaced>>
-    /// for order in orders {
-    ///     let booked = OrderBooked { order_id: order.payload.order_id };
-    ///     cx.for_message(&order).publish(tx, &booked).await?;
-    /// }
-    /// # Ok(()) }
-    /// ```
+    /// The context of one message of a batch, for a layer. It works as
+    /// [`BatchContext::for_message`](crate::BatchContext::for_message) does.
     #[must_use]
     pub fn for_message<T>(&self, message: &Envelope<T>) -> Self {
         let origin = self
@@ -252,10 +230,6 @@ impl Context {
             message: Arc::new(message.with_payload(Bytes::new())),
             others: Arc::default(),
             origin,
-            options: CallOptions {
-                is_batch: false,
-                ..self.inner.options.clone()
-            },
             ..(*self.inner).clone()
         })
     }
@@ -462,14 +436,7 @@ impl Context {
     ///
     /// A provider ignores a second call with the same key. So if a handler makes several calls, give each one its key
     /// with [`idempotency_key_for`](Self::idempotency_key_for).
-    ///
-    /// # Panics
-    ///
-    /// The context is that of a batch, whose messages each have a key: call [`for_message`](Self::for_message) first.
-    /// In the body of the handler, the mistake is a compile error. Elsewhere, the panic fails the attempt before a
-    /// provider gets a wrong key.
     #[must_use]
-    #[track_caller]
     pub fn idempotency_key(&self) -> String {
         self.key_with(self.idempotency_id())
     }
@@ -483,12 +450,7 @@ impl Context {
     /// ```
     ///
     /// `call` must be the same in each attempt and each build. In a loop, use the item's id.
-    ///
-    /// # Panics
-    ///
-    /// As [`idempotency_key`](Self::idempotency_key).
     #[must_use]
-    #[track_caller]
     pub fn idempotency_key_for(&self, call: impl fmt::Display) -> String {
         self.key_with(Uuid::new_v5(
             &self.idempotency_id(),
@@ -496,17 +458,14 @@ impl Context {
         ))
     }
 
-    #[track_caller]
     fn idempotency_id(&self) -> Uuid {
-        // No key is right for a batch, because a retry groups the messages differently. An error after the handler
-        // has returned would come after the calls.
-        assert!(
-            !self.inner.options.is_batch,
-            "each message of a batch has its own idempotency key: take `Vec<Envelope<..>>`, and write \
-             `cx.for_message(&message).idempotency_key()`"
-        );
-        let message = &self.inner.message;
-        store::in_source(&message.source, self.distinct_id(message))
+        let of = |message: &Envelope<Bytes>| {
+            store::in_source(&message.source, self.distinct_id(message))
+        };
+        let others = self.inner.others.iter();
+        others.fold(of(&self.inner.message), |id, other| {
+            Uuid::new_v5(&id, of(other).as_bytes())
+        })
     }
 
     /// Returns an id that no other message of the same source has.

@@ -2,7 +2,7 @@
 
 use std::{any::type_name, ops::Deref};
 
-use super::{Context, HandlerCall, HandlerError, Payload, Requirements};
+use super::{ArgumentRole, Context, HandlerCall, HandlerError, Payload, Requirements};
 use crate::message::envelope::Envelope;
 
 /// An argument of a handler that is created from the delivery.
@@ -43,6 +43,9 @@ pub trait FromDelivery<'a>: Sized {
 
     /// Declares what [`from_delivery`](Self::from_delivery) needs. The runtime checks this when it starts.
     fn requirements(_: &mut Requirements) {}
+
+    #[doc(hidden)]
+    const ROLE: ArgumentRole = ArgumentRole::Plain;
 }
 
 /// The first argument of a handler: the event, the event in its [`Envelope`], or a `Vec` of either.
@@ -99,6 +102,9 @@ impl<E: Payload> EventArgument for Vec<Envelope<E>> {
 }
 
 impl FromDelivery<'_> for Context {
+    #[doc(hidden)]
+    const ROLE: ArgumentRole = ArgumentRole::DescribesMessage;
+
     fn from_delivery(call: &HandlerCall<'_>) -> Result<Self, HandlerError> {
         Ok(call.context().clone())
     }

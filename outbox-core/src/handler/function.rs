@@ -117,6 +117,10 @@ const fn coordination_mistake(handler: &HandlerInfo) -> Option<&'static str> {
             "a function in this `handlers![..]` takes `InboxRow` and replies, and the reply would commit separately \
              from its effect: take a transaction of SeaORM or sqlx, or publish an event with `cx.statements`"
         }
+        _ if handler.takes_batches && handler.describes_message() => {
+            "a function in this `handlers![..]` takes a `Vec` and `Context`, which describes one message: take `BatchContext` \
+             and `Vec<Envelope<..>>`, and write `cx.for_message(&message)` for the id, the headers or the idempotency key"
+        }
         None if observes_replies => {
             "a function in this `handlers![..]` has `observes_replies`, and takes no saga, so it gets each reply anyway: \
              remove the option"

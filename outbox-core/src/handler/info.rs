@@ -72,6 +72,8 @@ pub enum EventRole {
 pub enum ArgumentRole {
     /// The argument changes nothing for the consumer.
     Plain,
+    /// The argument describes one message, so the handler cannot take a batch.
+    DescribesMessage,
     /// The argument locks a saga.
     LocksSaga(SagaArgument),
     /// The argument lets the handler reply later, to a request with this type.
@@ -85,6 +87,8 @@ pub enum ArgumentRole {
 pub struct SagaArgument {
     /// The saga's name in the database.
     pub name: &'static str,
+    /// The name in the saga's `renamed_from`.
+    pub renamed_from: Option<&'static str>,
     /// Returns the name of the state's Rust type.
     pub state_type: fn() -> &'static str,
     /// Returns whether a stored state fits that type.
@@ -105,6 +109,18 @@ pub enum StartsSaga {
 }
 
 impl HandlerInfo {
+    /// Returns whether the handler takes `Context`.
+    pub(crate) const fn describes_message(&self) -> bool {
+        let mut arguments = self.arguments;
+        while let [first, rest @ ..] = arguments {
+            if matches!(first, ArgumentRole::DescribesMessage) {
+                return true;
+            }
+            arguments = rest;
+        }
+        false
+    }
+
     /// Returns whether the handler takes `InboxRow`.
     pub(crate) const fn has_own_transaction(&self) -> bool {
         let mut arguments = self.arguments;

@@ -28,14 +28,16 @@ pub(crate) struct ClaimedCheckpoint {
     pub(crate) value: Result<SavedCheckpoint, Interruption>,
 }
 
+type CheckpointReader = fn(&[u8]) -> Result<(), String>;
+
 /// A checkpoint that the handler has read.
 #[derive(Clone)]
 pub(crate) struct UsedCheckpoint {
     pub(crate) claim: CheckpointClaim,
     /// The checkpoint's number when this attempt has begun.
     pub(crate) first_number: Option<i64>,
-    /// The types as which the handler has read the checkpoint, by name. Each function says whether its type reads each value of a JSON.
-    pub(super) readers: BTreeMap<&'static str, fn(&[u8]) -> bool>,
+    /// The types as which the handler has read the checkpoint, by name. Each function says why its type cannot read a JSON.
+    pub(super) readers: BTreeMap<&'static str, CheckpointReader>,
     /// This attempt has saved a higher number than `first_number`. The chunk need not have committed.
     pub(crate) has_advanced: bool,
     pub(crate) ending: Ending,

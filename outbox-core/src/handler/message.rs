@@ -54,10 +54,10 @@ impl ReceivedMessage {
         self.replayed_after.is_some()
     }
 
-    /// Returns whether the message is the replay of a `reused-id` dead letter. It is then handled although the inbox
+    /// Returns whether the message is the replay of a `reused-id` or `second-run` letter. It is then handled although the inbox
     /// has a different message with the same id.
     pub(crate) fn may_reuse_id(&self) -> bool {
-        self.replayed_after == Some(DeadReason::ReusedId)
+        self.replayed_after.is_some_and(DeadReason::shares_id)
     }
 
     /// Returns the id behind the idempotency key, if another message can have used the key of the message's own id. Equal

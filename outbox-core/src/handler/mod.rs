@@ -1,6 +1,7 @@
 //! This module defines what a handler is, with its arguments, options and errors.
 
 mod argument;
+mod batch_context;
 mod call;
 mod checkpoint;
 mod context;
@@ -30,6 +31,7 @@ mod versions;
 
 pub(crate) use self::job::{ClaimedCheckpoint, Ending, JobControl, UsedCheckpoint};
 pub use argument::{BeforeCommit, HandlerArgument, LoadedArgument};
+pub use batch_context::BatchContext;
 pub use call::{HandlerCall, HandlerFuture};
 pub use context::Context;
 pub use entity::Entity;

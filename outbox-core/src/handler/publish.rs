@@ -116,7 +116,9 @@ impl Context {
         options: PublishOptions,
     ) -> Result<Vec<SqlStatement>, PublishError> {
         let sink = self.sink();
-        let record = sink.encoder().record(event, options, &self.provenance())?;
+        let record = sink
+            .encoder()
+            .record(event, options, &self.provenance().for_statements())?;
         match sink {
             EventSink::Bus { bus, .. } => bus.statements_of(&record),
             EventSink::Test(_) => {
@@ -172,7 +174,7 @@ impl Context {
         options: PublishOptions,
     ) -> BoxFuture<'a, Result<(), HandlerError>> {
         let sink = self.sink();
-        let provenance = self.provenance();
+        let provenance = self.provenance().in_inbox_transaction();
         let record = sink.encoder().record(event, options, &provenance);
         Box::pin(async move {
             let record = record.map_err(HandlerError::reject)?;

@@ -9,7 +9,7 @@ use std::{
 use sqlx::{Database, Transaction};
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::{Context, cannot_begin};
+use super::{BatchContext, Context, cannot_begin};
 use crate::error::StoreError;
 
 /// The type as which a store lends a transaction of sqlx.
@@ -55,6 +55,19 @@ impl Context {
     #[must_use]
     pub fn with_sqlx_transaction<D: Database>(self, tx: Transaction<'static, D>) -> Self {
         self.with_transaction(Arc::new(SqlxCell::new(tx)))
+    }
+}
+
+impl BatchContext {
+    /// As [`Context::begin_sqlx`].
+    pub async fn begin_sqlx<D: Database>(&self) -> Result<SqlxGuard<'_, D>, StoreError> {
+        self.0.begin_sqlx().await
+    }
+
+    /// As [`Context::with_sqlx_transaction`].
+    #[must_use]
+    pub fn with_sqlx_transaction<D: Database>(self, tx: Transaction<'static, D>) -> Self {
+        Self(self.0.with_sqlx_transaction(tx))
     }
 }
 

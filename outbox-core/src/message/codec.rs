@@ -48,6 +48,12 @@ pub trait Codec<E> {
     #[doc(hidden)]
     const IS_COMPARABLE: bool = false;
 
+    /// Describes a value of `event` that the payload `written` lacks, or that its decoded value does not write as `read`.
+    #[doc(hidden)]
+    fn find_loss(_event: &E, _written: &[u8], _read: Option<&[u8]>) -> Option<String> {
+        None
+    }
+
     /// Writes the payload.
     ///
     /// # Errors
@@ -108,6 +114,11 @@ impl<E: Serialize + DeserializeOwned> Codec<E> for Json {
     const CONTENT_TYPE: &'static str = media_type::JSON;
     #[doc(hidden)]
     const IS_COMPARABLE: bool = true;
+
+    #[doc(hidden)]
+    fn find_loss(event: &E, written: &[u8], read: Option<&[u8]>) -> Option<String> {
+        super::round_trip::find_loss(event, written, read)
+    }
 
     #[doc(hidden)]
     fn encode_repeatably(event: &E) -> Result<Vec<u8>, CodecError> {

@@ -5,6 +5,7 @@ pub mod codec;
 pub(crate) mod dead;
 pub(crate) mod envelope;
 pub(crate) mod event;
+mod fields;
 pub mod foreign;
 pub(crate) mod headers;
 pub mod media_type;

@@ -2,26 +2,90 @@
 
 use std::collections::VecDeque;
 
+use serde::Serialize;
 use serde_json::{Number, Value};
 
-/// The usual causes of a loss, for error messages.
-pub const LOSS_ADVICE: &str = "look for an `untagged` enum in which an earlier variant also matches, and give it a `tag` \
-                               or `deny_unknown_fields`";
+use super::fields::{self, ANY_KEY, FieldPath};
 
-/// Returns whether the JSON `read` has each value of the JSON `written`. `read` is what the decoded value writes.
+/// Describes the field of `value` that would not arrive as it is, with a fix. `written` is the JSON of `value`, and `read` is what
+/// the decoded value writes. The text has no value, and no key of a map.
 ///
-/// The order of items does not count, because a `HashSet` has none. Further fields do not count either, because they are
-/// the defaults of skipped fields.
+/// A `null` equals an absent field, because `skip_serializing_if` turns one into the other.
+#[must_use]
+pub fn find_loss(
+    value: &(impl Serialize + ?Sized),
+    written: &[u8],
+    read: Option<&[u8]>,
+) -> Option<String> {
+    let has_null = str::from_utf8(written).is_ok_and(|json| json.contains("null"));
+    if has_null && let Some(path) = fields::find_non_finite(value) {
+        return Some(format!(
+            "{path} has a number that is NaN or infinite, which JSON writes as `null`: use a finite number, or `None`"
+        ));
+    }
+    let Alteration { mut path, kind } = compare(written, read?, Nulls::MayVanish).err()?;
+    let names = fields::names(value);
+    for key in path.0.iter_mut().filter(|key| !names.contains(*key)) {
+        ANY_KEY.clone_into(key);
+    }
+    Some(match kind {
+        AlterationKind::Missing => format!(
+            "{path} is lost when it is read. Remove its `skip_deserializing`, or skip it in both directions. In an `untagged` enum, \
+             an earlier variant can also match: give the enum a `tag` or `deny_unknown_fields`"
+        ),
+        AlterationKind::Rounded => format!(
+            "{path} is read as another number. Look for a `deserialize_with` or `skip_deserializing`, or an `untagged` enum that \
+             has a float before an integer"
+        ),
+        AlterationKind::Changed => format!(
+            "{path} is changed when it is read, as by `deserialize_with`, `from` or `skip_deserializing`. Give the field the value \
+             that it has after reading"
+        ),
+    })
+}
+
+/// Returns whether the JSON `read` has each value of the JSON `written`, also each `null`.
 #[must_use]
 pub fn keeps_values(written: &[u8], read: &[u8]) -> bool {
-    if written == read {
-        return true;
+    compare(written, read, Nulls::MustStay).is_ok()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Nulls {
+    MayVanish,
+    MustStay,
+}
+
+struct Alteration {
+    path: FieldPath,
+    kind: AlterationKind,
+}
+
+enum AlterationKind {
+    Missing,
+    Rounded,
+    Changed,
+}
+
+impl From<AlterationKind> for Alteration {
+    fn from(kind: AlterationKind) -> Self {
+        Self {
+            path: FieldPath::default(),
+            kind,
+        }
     }
-    let parsed = [written, read].map(|json| serde_json::from_slice(json).map(ordered));
-    match parsed {
-        [Ok(written), Ok(read)] => keeps(&written, &read),
+}
+
+/// The order of items does not count, because a `HashSet` has none. Further fields do not count either, because they are
+/// the defaults of skipped fields.
+fn compare(written: &[u8], read: &[u8], nulls: Nulls) -> Result<(), Alteration> {
+    if written == read {
+        return Ok(());
+    }
+    match [written, read].map(|json| serde_json::from_slice(json).map(ordered)) {
+        [Ok(written), Ok(read)] => keeps(&written, &read, nulls),
         // A `RawValue` can be deeper than the parser's limit. Such a payload is not compared.
-        _ => true,
+        _ => Ok(()),
     }
 }
 
@@ -44,23 +108,48 @@ fn ordered(mut value: Value) -> Value {
     value
 }
 
-fn keeps(written: &Value, read: &Value) -> bool {
+fn keeps(written: &Value, read: &Value, nulls: Nulls) -> Result<(), Alteration> {
     match (written, read) {
-        (Value::Object(written), Value::Object(read)) => written
-            .iter()
-            .all(|(name, written)| read.get(name).is_some_and(|read| keeps(written, read))),
-        (Value::Array(written), Value::Array(read)) => {
+        (Value::Object(written), Value::Object(read)) => {
+            written.iter().try_for_each(|(name, written)| {
+                let kept = match read.get(name) {
+                    Some(read) => keeps(written, read, nulls),
+                    None if written.is_null() && nulls == Nulls::MayVanish => Ok(()),
+                    None => Err(AlterationKind::Missing.into()),
+                };
+                kept.map_err(|Alteration { path, kind }| Alteration {
+                    path: path.within(name),
+                    kind,
+                })
+            })
+        }
+        (Value::Array(written), Value::Array(read)) if written.len() == read.len() => {
             let mut remaining = VecDeque::from_iter(read);
-            let has_partner = |written| {
-                let position = remaining.iter().position(|read| keeps(written, read));
-                position.and_then(|found| remaining.remove(found)).is_some()
-            };
-            written.len() == read.len() && written.iter().all(has_partner)
+            let mut unmatched = Vec::new();
+            for written in written {
+                match remaining
+                    .iter()
+                    .position(|read| keeps(written, read, nulls).is_ok())
+                {
+                    Some(found) => drop(remaining.remove(found)),
+                    None => unmatched.push(written),
+                }
+                // A few such items are enough to name the field, and each of them costs a search.
+                if unmatched.len() > 8 {
+                    break;
+                }
+            }
+            unmatched
+                .first()
+                .zip(remaining.front())
+                .map_or(Ok(()), |(written, read)| keeps(written, read, nulls))
         }
         (Value::Number(written), Value::Number(read)) => {
-            written == read || whole(written).is_some_and(|number| whole(read) == Some(number))
+            let is_equal =
+                written == read || whole(written).is_some_and(|number| whole(read) == Some(number));
+            is_equal.ok_or_else(|| AlterationKind::Rounded.into())
         }
-        _ => written == read,
+        _ => (written == read).ok_or_else(|| AlterationKind::Changed.into()),
     }
 }
 

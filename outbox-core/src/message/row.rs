@@ -24,6 +24,8 @@ pub(crate) const SUBJECT_FILTER: &str = "outbox-subject-filter";
 pub(crate) const STATED_TENANT: &str = "ce-outboxtenant";
 /// The attribute of an event that has a tenant, and an id that another tenant can have chosen, too.
 pub(crate) const GIVEN_ID: &str = "givenid";
+/// The attribute of an event whose id its handler gives again in a second run.
+pub(crate) const DERIVED_ID: &str = "derivedid";
 
 /// The start of the column `headers` of an announcement that has an ordering key. An announcement that has to wait loses
 /// the key in its column `ordering_key`, so that it blocks no other event. Its message gets the key from this header.

@@ -4,13 +4,13 @@
 //! value without a `HashMap` usually keeps its bytes, and with them the fingerprint that an inbox has stored.
 //! `serde_json::Value` could not do that: it sorts the fields of structs, too.
 
-use std::any::type_name;
-
 use serde::{
     Serialize, Serializer,
     ser::{self, Error as _},
 };
 use serde_json::value::{RawValue, to_raw_value};
+
+use super::fields::is_field_name;
 
 /// Wraps a value, or a part of a serializer. Each part wraps the values that it passes on.
 pub(super) struct Sorted<T>(pub(super) T);
@@ -187,9 +187,7 @@ impl<M: ser::SerializeMap> ser::SerializeMap for SortedMap<M> {
         key: &K,
         value: &V,
     ) -> Result<(), M::Error> {
-        // With `flatten` or `tag`, serde writes a struct as a map. The name of a field is then a bare `str`, which the
-        // key of a real map cannot be.
-        if type_name::<K>() == type_name::<str>() {
+        if is_field_name::<K>() {
             self.write_entries()?;
             return self.map.serialize_entry(key, &Sorted(value));
         }

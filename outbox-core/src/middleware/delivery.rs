@@ -111,11 +111,6 @@ impl Delivery {
         Ok(batch)
     }
 
-    /// Returns whether the handler takes a `Vec`, also if this delivery has one message.
-    pub(super) fn is_batch(&self) -> bool {
-        self.takes_groups && self.mode != InboxMode::Shared
-    }
-
     /// Sets the value that the handler gets as `State<T>` in this delivery.
     #[must_use]
     pub fn with_state<T: Clone + Send + Sync + 'static>(mut self, value: T) -> Self {
@@ -214,9 +209,10 @@ impl Delivery {
         }
     }
 
-    /// Interrupts the call if the inbox has found a cancellation. The executor then cancels the message, or splits the group.
+    /// Interrupts the call if the inbox has found a cancellation or a dead letter. The executor then settles the message, or splits
+    /// the group.
     pub(super) fn check_not_cancelled(&self, recorded: &[Recorded]) -> Result<(), DeliveryError> {
-        if !recorded.contains(&Recorded::Cancelled) {
+        if !recorded.contains(&Recorded::Cancelled) && !recorded.contains(&Recorded::Dead) {
             return Ok(());
         }
         self.call_state.job.interrupt(Interruption::Cancelled);

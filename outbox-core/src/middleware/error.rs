@@ -5,9 +5,11 @@ use std::{error::Error, fmt, time::Duration};
 use bytes::Bytes;
 
 use crate::{
+    broker::DeadReason,
     error::{BoxError, StoreError, StoreErrorKind},
     handler::{HandlerError, HandlerErrorKind},
     message::envelope::Envelope,
+    message::row::DERIVED_ID,
     store::Interruption,
     text::one_line,
 };
@@ -46,6 +48,12 @@ impl DeliveryError {
     }
 
     pub(crate) fn reused_id(message: &Envelope<Bytes>) -> Self {
+        if let Some(text) = second_run(message) {
+            return Self::new(
+                DeliveryErrorKind::ReusedId,
+                DeadReason::SecondRun.because(text),
+            );
+        }
         if message.event_type.is_empty() {
             let text = "this consumer has already handled a message with the same subject and id, and another \
                         payload; the id comes from the publisher, as `Nats-Msg-Id` does. If this message is a copy, \
@@ -62,7 +70,7 @@ impl DeliveryError {
     }
 
     pub(crate) fn id_of_other_tenant() -> Self {
-        let text = "this consumer has already handled a message of another tenant with the same id; derive each given id \
+        let text = "a message of another tenant with the same id is handled or dead in this consumer; derive each given id \
                     from its tenant, too. To handle this message, replay it";
         Self::new(DeliveryErrorKind::ReusedId, text)
     }
@@ -180,6 +188,18 @@ impl fmt::Display for PanicText {
 }
 
 impl Error for PanicText {}
+
+/// Explains a message whose id another payload has taken, if a handler has derived that id.
+pub(crate) fn second_run(message: &Envelope<Bytes>) -> Option<String> {
+    message.attribute(DERIVED_ID)?;
+    Some(format!(
+        "a handler of `{}` has run a second time, after a restore, a failover or a reset, and has published another payload than \
+         in the first run, which this consumer has got. The publisher's database has only the second run. If you replay this \
+         message, its handler runs for it, too, with a new idempotency key, and the first payload's effects stay. If you discard \
+         it, this service keeps only the first payload, with values such as ids that the publisher no longer has",
+        one_line(&message.source, 200)
+    ))
+}
 
 #[cfg(test)]
 mod tests {

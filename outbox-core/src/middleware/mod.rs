@@ -38,7 +38,7 @@ pub use self::{
 pub(crate) use self::{
     call_state::{CallReport, CallState, IDLE_MARGIN, Phase, ROLLBACK_WAIT},
     delivery::{InboxMode, TransactionOwner},
-    error::{Contended, NotReady, PanicText, TransactionEnded},
+    error::{Contended, NotReady, PanicText, TransactionEnded, second_run},
     inbox::{BuiltStack, build_stack, without_inbox},
 };
 #[doc(hidden)]

@@ -47,7 +47,6 @@ impl TransactionalDelivery {
             CallOptions {
                 consumer: Arc::clone(&delivery.consumer),
                 inbox: Arc::clone(delivery.inbox()),
-                is_batch: delivery.is_batch(),
                 versions: delivery.versions,
             },
             &delivery.call_state.job,

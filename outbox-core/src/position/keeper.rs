@@ -17,6 +17,7 @@ use crate::{
         PublishingBroker, ReadPosition, RecordedStart, StartAt, SubscribingBroker, Subscription,
     },
     bus::Bus,
+    copy_check::CopyCheck,
     error::BoxError,
     pauses::Pauses,
     periods::Periods,
@@ -64,6 +65,7 @@ pub(crate) struct PositionKeeper<S: RuntimeStore> {
     process: Uuid,
     pauses: Pauses,
     custody: Arc<Mutex<HashMap<String, Custody>>>,
+    copy_check: Option<CopyCheck<S>>,
 }
 
 impl<S: RuntimeStore> PositionKeeper<S> {
@@ -74,6 +76,15 @@ impl<S: RuntimeStore> PositionKeeper<S> {
             process,
             pauses: pauses.clone(),
             custody: Arc::default(),
+            copy_check: None,
+        }
+    }
+
+    /// Opens consumers only after `copy_check` has admitted the process.
+    pub(crate) fn after(self, copy_check: CopyCheck<S>) -> Self {
+        Self {
+            copy_check: Some(copy_check),
+            ..self
         }
     }
 
@@ -82,6 +93,9 @@ impl<S: RuntimeStore> PositionKeeper<S> {
         &self,
         spec: &ConsumerSpec,
     ) -> Result<Box<dyn Subscription>, BrokerError> {
+        if let Some(copy_check) = &self.copy_check {
+            copy_check.admit().await?;
+        }
         let store = self.bus.store();
         let Some(direct) = store.direct_broker(&self.broker).await? else {
             return store.subscribe(&self.broker, spec).await;

@@ -200,9 +200,14 @@ async fn stop_overdue(stop: &CancellationToken) {
 /// Leaves the lease to other relays for one lease's duration, or until this relay can reach the broker again.
 async fn yield_to_others<S: RelayStore>(relay: &Relay<S>, stop: &CancellationToken) {
     let reachable = async {
-        match relay.broker.publisher().await {
-            Ok(publisher) => until_connected(publisher.as_ref()).await,
-            Err(_) => std::future::pending().await,
+        loop {
+            match relay.broker.publisher().await {
+                Ok(publisher) => return until_connected(publisher.as_ref()).await,
+                Err(error) if error.kind() == BrokerErrorKind::Unavailable => {
+                    sleep(Duration::from_secs(1)).await
+                }
+                Err(_) => std::future::pending().await,
+            }
         }
     };
     tokio::select! {

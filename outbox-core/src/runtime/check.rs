@@ -108,7 +108,7 @@ impl<S: RuntimeStore> Runtime<S> {
         targets.extend(
             self.targets
                 .iter()
-                .map(|other| target(other.bus.target(), other.broker.clone())),
+                .map(|other| target(other.bus.target(), other.copy_check.describe())),
         );
         let settings = built.iter().map(|(built, _)| &built.settings);
         let (per_instance, shared): (Vec<_>, Vec<_>) =
@@ -129,6 +129,7 @@ impl<S: RuntimeStore> Runtime<S> {
                 .collect(),
             schedules: schedules.describe(),
             records_subjects: true,
+            has_record: true,
         }
     }
 }

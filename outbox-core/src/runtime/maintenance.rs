@@ -23,6 +23,7 @@ use crate::{
     Health,
     broker::{Broker, BrokerError, ConsumerSpec},
     bus::Bus,
+    copy_check::CopyCheck,
     error::BoxError,
     pauses::Pauses,
     periods::Periods,
@@ -32,7 +33,6 @@ use crate::{
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
-const CHECK_RETENTION_EVERY: Duration = Duration::from_secs(10);
 const COUNT_SAGAS_EVERY: Duration = Duration::from_secs(60);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// The number of rows that one statement deletes. Small steps keep locks short, so that the handlers' own writes to the
@@ -51,6 +51,10 @@ pub(super) struct Maintenance<S: RuntimeStore> {
     pub(super) health: Health,
     pub(super) pauses: Pauses,
     pub(super) positions: PositionKeeper<S>,
+    /// The check of the consumers' broker.
+    pub(super) copy_check: CopyCheck<S>,
+    /// The checks of all brokers that the runtime uses.
+    pub(super) copy_checks: Vec<CopyCheck<S>>,
     /// Whether the last poll has found cancellations or checkpoints.
     pub(super) has_jobs: Arc<AtomicBool>,
     pub(super) read_service_state: ReadServiceState<S>,
@@ -154,7 +158,7 @@ impl<S: RuntimeStore> Maintenance<S> {
         }
     }
 
-    /// Starts the jobs that check the settings of the database and the broker.
+    /// Starts the jobs that check the database.
     fn start_checks(&self, jobs: &mut PeriodicJobs<'_>) {
         jobs.add(
             "checking the database's settings",
@@ -162,11 +166,12 @@ impl<S: RuntimeStore> Maintenance<S> {
             self.clone(),
             |job| job.check_settings().boxed(),
         );
-        jobs.add(
-            "reading the streams' age limits",
-            CHECK_RETENTION_EVERY,
-            (self.clone(), self.durable.clone()),
-            |(job, unchecked)| job.check_retention(unchecked).boxed(),
+        let period = Periods::current().copy_question;
+        jobs.add_later(
+            "looking for a copy of the database",
+            period,
+            self.clone(),
+            |job| job.find_copy().boxed(),
         );
     }
 
@@ -187,13 +192,7 @@ impl<S: RuntimeStore> Maintenance<S> {
                 "updating the DLQ",
                 Periods::current().dead_letter_count,
                 self.clone(),
-                |job| {
-                    job.bus
-                        .store()
-                        .update_copies(&job.broker)
-                        .err_into()
-                        .boxed()
-                },
+                |job| job.update_dlq().boxed(),
             );
         }
         if !self.with_inbox.is_empty() || self.sagas.has_requests {
@@ -229,24 +228,22 @@ impl<S: RuntimeStore> Maintenance<S> {
         Ok(())
     }
 
-    /// Warns if a consumer's stream keeps messages for longer than its inbox does. A consumer stays in `unchecked`
-    /// until the broker has answered for it. So the warning also appears if the broker was unavailable when the runtime
-    /// started.
-    async fn check_retention(&self, unchecked: &mut Vec<ConsumerSpec>) -> Result<(), BoxError> {
-        let Some(broker) = self.bus.store().direct_broker(&self.broker).await? else {
-            return Ok(());
-        };
-        let mut result = Ok(());
-        for spec in std::mem::take(unchecked) {
-            match within_timeout(broker.redelivery_horizon(&spec)).await {
-                Ok(horizon) => compare_retention(&spec.name, self.retention, horizon, &self.health),
-                Err(error) => {
-                    result = Err(error);
-                    unchecked.push(spec);
-                }
-            }
+    /// Reports a process of the service that has another database. It can have started while this one did not answer.
+    async fn find_copy(&self) -> Result<(), BoxError> {
+        let mut found = None;
+        for check in &self.copy_checks {
+            found = found.or(check.find_copy().await?);
         }
-        result
+        self.health.set_found(
+            "copies",
+            found.map(|copy| Problem::setting("database", &copy)),
+        );
+        Ok(())
+    }
+
+    async fn update_dlq(&self) -> Result<(), BoxError> {
+        self.copy_check.admit().await?;
+        Ok(self.bus.store().update_copies(&self.broker).await?)
     }
 
     /// Deletes inbox rows and attempts of this runtime's consumers beyond their retention, in small steps. Rows of messages
@@ -408,37 +405,4 @@ async fn oldest_waiting(
         oldest = oldest.max(Some(age));
     }
     Ok(oldest)
-}
-
-/// Reports a stream that can redeliver messages for longer than the inbox remembers them. Such a message would be
-/// handled twice.
-fn compare_retention(
-    consumer: &str,
-    retention: Duration,
-    horizon: Option<Duration>,
-    health: &Health,
-) {
-    match horizon {
-        Some(horizon) if horizon > retention => {
-            tracing::warn!(
-                consumer,
-                ?retention,
-                ?horizon,
-                "the stream can redeliver messages that the inbox has forgotten; set `inbox_retention` above the stream's max age"
-            );
-            let about = format!("retention of {consumer}");
-            let error = format!(
-                "the inbox forgets messages of consumer `{consumer}` after {retention:?}, and its stream can deliver them \
-                 again for {horizon:?}: set `inbox_retention` above the stream's max age"
-            );
-            health.set_found(&about, [Problem::setting(&about, &error)]);
-        }
-        Some(_) => {}
-        None => tracing::info!(
-            consumer,
-            ?retention,
-            "the stream has no age limit; a handler that returns after `outbox remove-subject` gets messages \
-             again that the inbox has forgotten: set the stream's max age below `inbox_retention`"
-        ),
-    }
 }

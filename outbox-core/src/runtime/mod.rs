@@ -6,40 +6,39 @@
 mod backlog;
 mod cancellations;
 mod check;
-mod conflict;
 mod consumer_watch;
 mod coordination;
 mod dead_letters;
 mod handled;
 mod maintenance;
-mod moves;
 mod os_signals;
 mod periodic;
 mod provision;
+mod recording;
 mod registration;
 mod running;
 mod service_watch;
 mod start;
 mod stop;
-mod unknown_reader;
 mod wrong_subjects;
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     Health,
-    broker::{Broker, BrokerError, BrokerInfo, IntoBroker, PublishingBroker},
+    broker::{Broker, BrokerError, IntoBroker, PublishingBroker},
     bus::Bus,
     consumer::{Consumer, ConsumerError, RuntimeLayers, SharedConsumerStatus},
+    copy_check::CopyCheck,
     error::StoreError,
     handler::StateMap,
     middleware::{DeliveryLayer, TransactionLayer},
+    record::BrokerConflict,
     relay::{Relay, RelayOptions},
     schedule::{Recurring, ScheduleError},
     store::RuntimeStore,
 };
 
-pub use conflict::BrokerConflict;
 pub use handled::HandledMessages;
 pub use os_signals::listen_for_signals;
 pub use provision::ServiceNeeds;
@@ -52,6 +51,8 @@ pub use stop::ShutdownReport;
 pub struct Runtime<S: RuntimeStore> {
     bus: Bus<S>,
     broker: Broker,
+    /// The names in `replaces_broker`.
+    replaced_brokers: Vec<String>,
     state: StateMap,
     /// The names of types that were given to `state` twice.
     duplicate_states: Vec<&'static str>,
@@ -77,7 +78,7 @@ struct AddedConsumer {
 /// runtime's bus.
 struct OtherTarget<S: RuntimeStore> {
     bus: Bus<S>,
-    broker: BrokerInfo,
+    copy_check: CopyCheck<S>,
     relay: Relay<S>,
 }
 
@@ -87,6 +88,7 @@ impl<S: RuntimeStore> Bus<S> {
         Runtime {
             bus: self.clone(),
             broker,
+            replaced_brokers: Vec::new(),
             state: StateMap::default(),
             duplicate_states: Vec::new(),
             relay: Some(RelayOptions::default()),
@@ -127,7 +129,7 @@ pub enum RuntimeError {
         "the target `{0}` has two brokers: `.target(..)` is for each target besides that of the bus, once"
     )]
     TargetTwice(String),
-    /// Another service of the database has another broker for the same target.
+    /// The service has used another broker, or another service of the database has another one for the same target.
     #[error(transparent)]
     BrokerConflict(#[from] BrokerConflict),
     /// The tables are missing or have another version, or a setting is wrong.
@@ -151,6 +153,12 @@ impl<S: RuntimeStore> Runtime<S> {
         self
     }
 
+    /// Declares that the service has used the broker `old` before.
+    pub fn replaces_broker(mut self, old: impl Into<String>) -> Self {
+        self.replaced_brokers.push(old.into());
+        self
+    }
+
     /// Adds a value that handlers take as `State<T>`.
     pub fn state<T: Clone + Send + Sync + 'static>(mut self, value: T) -> Self {
         if let Err(name) = self.state.insert(value) {
@@ -168,13 +176,13 @@ impl<S: RuntimeStore> Runtime<S> {
     /// Adds a relay that publishes the events of another target to another broker.
     pub fn target(mut self, name: impl Into<Arc<str>>, broker: impl PublishingBroker) -> Self {
         let bus = self.bus.with_target(name);
-        let info = broker.describe();
-        let relay = Relay::new(bus.clone(), broker);
+        let copy_check = CopyCheck::new(&bus, broker);
+        let relay = Relay::new(bus.clone(), copy_check.clone());
         self.health
             .add_target(bus.target(), relay.shared_status().clone());
         self.targets.push(OtherTarget {
             bus,
-            broker: info,
+            copy_check,
             relay,
         });
         self

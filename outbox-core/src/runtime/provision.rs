@@ -3,10 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{
-    AddedConsumer, Runtime,
-    moves::{self, Starting},
-};
+use super::{AddedConsumer, Runtime, recording};
 use crate::{
     broker::{Broker, BrokerInfo, ConsumerSpec, History, PublishingBroker, RecordedStart, StartAt},
     bus::Bus,
@@ -15,6 +12,7 @@ use crate::{
     message::{dead::AnnouncedEvent, event::IntegrationEvent, subject::overlaps},
     pauses::Pauses,
     position::PositionKeeper,
+    record::{Program, ProgramConsumer},
     store::RuntimeStore,
 };
 
@@ -94,13 +92,25 @@ impl ServiceNeeds {
                 .iter()
                 .filter(|consumer| !consumer.is_on_every_instance),
         );
-        let build = Vec::from_iter(durable.iter().map(|consumer| Starting {
+        let consumers = durable.iter().map(|consumer| ProgramConsumer {
             name: consumer.name.clone(),
             subjects: consumer.subjects.clone(),
+            handlers: Vec::new(),
             declared: consumer.declared.clone(),
-        }));
-        let recorded = store.subscriptions().await?;
-        let plan = moves::plan(bus.service(), &build, &recorded, &store.processes().await?)?;
+            starts_now: consumer.starts_now,
+        });
+        let program = Program {
+            service: bus.service().to_owned(),
+            consumers: consumers.collect(),
+            ..Program::default()
+        };
+        let stored = store.service_records().await?;
+        // Only the start replaces an entry, and decides whether it may.
+        let names = durable
+            .iter()
+            .map(|consumer| consumer.name.clone())
+            .collect();
+        let plan = recording::compare(store, &program, &stored, &names).await?;
         let keeper = PositionKeeper::new(bus, broker, Uuid::nil(), &Pauses::default());
         let mut names = Vec::new();
         for consumer in durable {

@@ -1,22 +1,16 @@
-//! This module keeps a runtime's *entry*, its row in `outbox_process`, up to date, and compares it with the entries of
-//! other runtimes.
+//! This module keeps a runtime's *entry*, its row in `outbox_process`, up to date.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::{
-    RuntimeError,
-    conflict::{self, BrokerConflict},
-    moves::{self, Starting},
-    unknown_reader::find_unknown_reader,
-};
+use super::{RuntimeError, recording::Recording};
 use crate::{
     Health,
-    broker::{Broker, ConsumerSpec},
+    broker::{Broker, BrokerErrorKind},
     bus::Bus,
-    consumer::ConsumerSettings,
+    copy_check::CopyCheck,
     error::StoreError,
     periods::Periods,
     problem::Problem,
@@ -38,97 +32,54 @@ pub(super) struct Registration<S: RuntimeStore> {
     pub(super) id: Uuid,
     pub(super) bus: Bus<S>,
     description: ProcessDescription,
-    consumers: Vec<(Starting, ConsumerSpec)>,
-}
-
-/// The result of the checks against the entries of other runtimes.
-pub(super) enum RegistrationOutcome {
-    /// The runtime may start, with this record of its service's consumers.
-    Accepted(SubjectRecord),
-    /// The runtime must not start, for this reason.
-    Refused(RuntimeError),
+    recording: Recording<S>,
 }
 
 impl<S: RuntimeStore> Registration<S> {
-    pub(super) fn new<'a>(
+    pub(super) fn new(
         bus: &Bus<S>,
         description: ProcessDescription,
-        consumers: impl Iterator<Item = &'a ConsumerSettings>,
+        recording: Recording<S>,
     ) -> Self {
-        let durable = consumers.filter(|settings| !settings.is_every_instance());
-        let starting = |settings: &ConsumerSettings| {
-            let starting = Starting {
-                name: settings.name.to_string(),
-                subjects: settings.subjects.clone(),
-                declared: settings.declared.clone(),
-            };
-            (starting, settings.spec())
-        };
         Self {
-            consumers: durable.map(starting).collect(),
             id: Uuid::now_v7(),
             bus: bus.clone(),
             description,
+            recording,
         }
     }
 
-    /// Writes the runtime's entry, and decides whether the runtime may start.
+    /// Decides whether the runtime may start, and then writes its entry and its service's record. Returns the subjects of the
+    /// service.
     pub(super) async fn register(
-        &self,
+        &mut self,
         broker: &Broker,
-    ) -> Result<RegistrationOutcome, StoreError> {
-        let store = self.bus.store();
-        let service = self.bus.service();
-        if let Some(error) = find_unknown_reader(store, service, &self.description, broker).await? {
-            return Ok(RegistrationOutcome::Refused(error.into()));
-        }
-        // The other entries are read after this entry is written. Of two runtimes with different brokers that start
-        // together, at least one then sees the other.
-        let registered = self.heartbeat(&ProcessStatus::default()).await?;
-        match self.conflict(&registered) {
-            Some(conflict) => Ok(RegistrationOutcome::Refused(conflict.into())),
-            None => self.record_subjects(broker, &registered).await,
-        }
-    }
-
-    /// Records the subjects of the runtime's consumers, and gives moved handlers their unhandled messages.
-    async fn record_subjects(
-        &self,
-        broker: &Broker,
-        processes: &[Process],
-    ) -> Result<RegistrationOutcome, StoreError> {
-        if self.consumers.is_empty() {
-            return Ok(RegistrationOutcome::Accepted(SubjectRecord::default()));
-        }
-        let store = self.bus.store();
-        let build = Vec::from_iter(self.consumers.iter().map(|(starting, _)| starting.clone()));
-        loop {
-            let recorded = store.subscriptions().await?;
-            let plan = match moves::plan(self.bus.service(), &build, &recorded, processes) {
-                Ok(plan) => plan,
-                Err(error) => return Ok(RegistrationOutcome::Refused(error.into())),
-            };
-            for (_, spec) in &self.consumers {
-                for planned in plan.moves.iter().filter(|planned| planned.to == spec.name) {
-                    if let Err(error) = store.prepare_move(broker, spec, planned).await {
-                        return Ok(RegistrationOutcome::Refused(error.into()));
-                    }
+        copy_checks: &[CopyCheck<S>],
+    ) -> Result<SubjectRecord, RuntimeError> {
+        self.recording.check(broker).await?;
+        // While a broker is unavailable, its consumers and its relay repeat the check before they use it.
+        for check in copy_checks {
+            match check.admit().await {
+                Err(error) if error.kind() == BrokerErrorKind::Configuration => {
+                    return Err(error.into());
                 }
-            }
-            if plan.subscriptions == recorded
-                || store
-                    .record_subscriptions(&recorded, &plan.subscriptions, &plan.moves)
-                    .await?
-            {
-                return Ok(RegistrationOutcome::Accepted(plan.subscriptions));
+                _ => {}
             }
         }
+        self.bus
+            .store()
+            .heartbeat(self.id, &self.description, &ProcessStatus::default())
+            .await?;
+        self.recording.write(broker).await
     }
 
-    /// Deletes the entry after a refused start, so that other runtimes do not take its refused configuration for the
-    /// service's latest one.
+    /// Removes the traces of a refused start.
     pub(super) async fn withdraw(&self) {
-        let _ = timeout(STOP_TIMEOUT * 5, self.bus.store().delete_process(self.id)).await;
+        let removing = async {
+            self.bus.store().delete_process(self.id).await?;
+            self.recording.undo(self.id).await
+        };
+        let _ = timeout(STOP_TIMEOUT * 5, removing).await;
     }
 
     /// Marks the entry as stopped, and adds the samples since the last heartbeat.
@@ -145,12 +96,14 @@ impl<S: RuntimeStore> Registration<S> {
         .await;
     }
 
-    /// Sends heartbeats, and reports the problems that the other entries show.
+    /// Sends heartbeats, and reports a change of the broker that outlasts a deploy.
     pub(super) async fn maintain(self, health: Health) {
         let mut log = OutageLog::new("sending the heartbeat", self.bus.metrics());
         let mut sent = ProcessStatus::default();
         let mut sent_at = Instant::now();
-        let mut brokers_agreed_at = Instant::now();
+        let started = Instant::now();
+        // The runtimes that start during a change report it, so the others need not read the record again.
+        let mut may_change_broker = true;
         loop {
             sleep(SAMPLE_EVERY).await;
             let status = health.sample();
@@ -176,29 +129,18 @@ impl<S: RuntimeStore> Registration<S> {
             log.worked("runtime");
             health.database().heartbeat_stored();
             sent = status;
-            self.report_problems(&health, &processes, &mut brokers_agreed_at);
+            if may_change_broker
+                && started.elapsed() > Periods::current().rollout
+                && let Ok(change) = self.recording.unfinished_change().await
+            {
+                may_change_broker = change.is_some();
+                health.set_found(
+                    "brokers",
+                    change.map(|change| Problem::setting("broker", &change)),
+                );
+            }
             self.delete_outdated(&processes).await;
         }
-    }
-
-    /// Reports another runtime with a different broker.
-    fn report_problems(
-        &self,
-        health: &Health,
-        processes: &[Process],
-        brokers_agreed_at: &mut Instant,
-    ) {
-        let mixed =
-            conflict::within_service(self.bus.service(), &self.description.targets, processes);
-        if mixed.is_none() {
-            *brokers_agreed_at = Instant::now();
-        }
-        let conflict = self
-            .conflict(processes)
-            .map(|conflict| conflict.to_string())
-            .or(mixed.filter(|_| brokers_agreed_at.elapsed() > Periods::current().rollout))
-            .map(|conflict| Problem::setting("broker", &conflict));
-        health.set_found("processes", conflict);
     }
 
     async fn delete_outdated(&self, processes: &[Process]) {
@@ -215,10 +157,6 @@ impl<S: RuntimeStore> Registration<S> {
         let store = self.bus.store();
         store.heartbeat(self.id, &self.description, status).await?;
         store.processes().await
-    }
-
-    fn conflict(&self, processes: &[Process]) -> Option<BrokerConflict> {
-        conflict::find(self.bus.service(), &self.description.targets, processes)
     }
 }
 

@@ -1,6 +1,6 @@
 //! This module starts the relays, the consumers and the background tasks of a runtime.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use tokio::{sync::oneshot, task::JoinSet};
@@ -11,13 +11,14 @@ use super::{
     check::CheckedParts,
     maintenance::Maintenance,
     periodic::PeriodicJobs,
-    registration::{Registration, RegistrationOutcome},
+    recording::Recording,
+    registration::Registration,
     stop::{ShutdownReport, StartedParts, StopSignals},
 };
 use crate::{
-    broker::{Broker, ConsumerSpec, PublishingBroker},
-    bus::Bus,
-    consumer::{BuiltConsumer, ConsumerSet, DatabaseWatch, SharedConsumerStatus},
+    broker::{ConsumerSpec, PublishingBroker},
+    consumer::{BuiltConsumer, ConsumerSet, SharedConsumerStatus},
+    copy_check::{CopyCheck, Reading},
     error::StoreErrorKind,
     pauses::Pauses,
     policy::Backoff,
@@ -98,17 +99,16 @@ impl<S: RuntimeStore> Runtime<S> {
         {
             return Ok(None);
         }
-        let settings = consumers.iter().map(|(built, _)| &built.settings);
-        let registration = Registration::new(&self.bus, description.clone(), settings);
-        let maintenance = self.maintenance(&consumers, &description, registration.id);
-        let waiting = wait_for_database(
+        let settings = Vec::from_iter(consumers.iter().map(|(built, _)| &built.settings));
+        let recording = Recording::new(
             &self.bus,
-            &self.broker,
-            &maintenance.pauses,
-            &registration,
-            self.health.database(),
-            shutdown,
+            &description,
+            &settings,
+            self.replaced_brokers.clone(),
         );
+        let mut registration = Registration::new(&self.bus, description.clone(), recording);
+        let maintenance = self.maintenance(&consumers, &description, registration.id);
+        let waiting = wait_for_database(&maintenance, &mut registration, shutdown);
         match waiting.await? {
             DatabaseWait::Stopped => Ok(None),
             DatabaseWait::Registered(subscriptions) => {
@@ -207,7 +207,8 @@ impl<S: RuntimeStore> Runtime<S> {
 
         // The relay starts after the consumers have subscribed, so that they get the events that wait in the outbox.
         if let Some(options) = self.relay {
-            let relay = Relay::new(self.bus.clone(), self.broker.clone()).with_options(options);
+            let relay =
+                Relay::new(self.bus.clone(), maintenance.copy_check.clone()).with_options(options);
             self.health.set_relay(relay.shared_status().clone());
             parts.relays.spawn(run_relay(relay));
         }
@@ -225,8 +226,25 @@ impl<S: RuntimeStore> Runtime<S> {
         process: uuid::Uuid,
     ) -> Maintenance<S> {
         let pauses = Pauses::default();
+        let reading = Reading {
+            broker: self.broker.clone(),
+            consumers: description.consumers.clone(),
+        };
+        let copy_check =
+            CopyCheck::with_reading(&self.bus, Arc::new(self.broker.clone()), Some(reading));
+        let checks = [&copy_check]
+            .into_iter()
+            .chain(self.targets.iter().map(|other| &other.copy_check));
+        let used = description
+            .targets
+            .iter()
+            .zip(checks)
+            .filter(|(target, _)| description.used_targets().any(|used| used == *target));
         Maintenance {
-            positions: PositionKeeper::new(&self.bus, &self.broker, process, &pauses),
+            positions: PositionKeeper::new(&self.bus, &self.broker, process, &pauses)
+                .after(copy_check.clone()),
+            copy_checks: used.map(|(_, check)| check.clone()).collect(),
+            copy_check,
             has_jobs: Default::default(),
             bus: self.bus.clone(),
             broker: self.broker.clone(),
@@ -256,13 +274,18 @@ fn specs(
 /// Checks the tables and registers the runtime. While the database is unavailable, this function tries again until a
 /// stop is requested.
 async fn wait_for_database<S: RuntimeStore>(
-    bus: &Bus<S>,
-    broker: &Broker,
-    pauses: &Pauses,
-    registration: &Registration<S>,
-    database: &DatabaseWatch,
+    maintenance: &Maintenance<S>,
+    registration: &mut Registration<S>,
     shutdown: &CancellationToken,
 ) -> Result<DatabaseWait, RuntimeError> {
+    let Maintenance {
+        bus,
+        broker,
+        pauses,
+        copy_checks,
+        ..
+    } = maintenance;
+    let database = maintenance.health.database();
     let store = bus.store();
     let mut outage = OutageLog::new("checking the schema", bus.metrics());
     // The service is not ready before the database has answered.
@@ -270,9 +293,10 @@ async fn wait_for_database<S: RuntimeStore>(
     loop {
         let checking = async {
             store.check_schema().await?;
+            let subjects = Box::pin(registration.register(broker, copy_checks)).await?;
             // The pauses are read before any part starts, so that a paused consumer or relay does not run for a moment.
             pauses.replace(store.operator_state().await?.pauses);
-            Box::pin(registration.register(broker)).await
+            Ok(subjects)
         };
         let checked = tokio::select! {
             checked = checking => checked,
@@ -280,21 +304,13 @@ async fn wait_for_database<S: RuntimeStore>(
             () = shutdown.cancelled() => return Ok(DatabaseWait::Stopped),
         };
         match checked {
-            Ok(outcome) => {
+            Ok(subscriptions) => {
                 outage.worked("start");
                 database.mark_up();
-                return match outcome {
-                    RegistrationOutcome::Refused(refusal) => {
-                        registration.withdraw().await;
-                        Err(refusal)
-                    }
-                    RegistrationOutcome::Accepted(subscriptions) => {
-                        database.heartbeat_stored();
-                        Ok(DatabaseWait::Registered(subscriptions))
-                    }
-                };
+                database.heartbeat_stored();
+                return Ok(DatabaseWait::Registered(subscriptions));
             }
-            Err(error)
+            Err(RuntimeError::Store(error))
                 if matches!(
                     error.kind(),
                     StoreErrorKind::Unavailable | StoreErrorKind::Busy
@@ -308,8 +324,9 @@ async fn wait_for_database<S: RuntimeStore>(
                 }
             }
             Err(error) => {
+                registration.withdraw().await;
                 database.mark_up();
-                return Err(error.into());
+                return Err(error);
             }
         }
     }

@@ -39,14 +39,13 @@ impl Recurring {
         &self.record.subject
     }
 
-    /// Returns the event of a period. The event's id depends only on the service, the schedule and the period. So the
-    /// inbox drops the copy if a restored backup publishes the period again.
-    pub(super) fn event(&self, service: &str, period: SystemTime) -> OutboxRecord {
+    /// Returns the event of a period. The event's id depends only on the `salt` of the schedule's row, and on the period. So the
+    /// inbox drops the copy if a restored backup publishes the period again, and another database gives other ids.
+    pub(super) fn event(&self, salt: Uuid, period: SystemTime) -> OutboxRecord {
         let since = period.duration_since(SystemTime::UNIX_EPOCH);
         let name = format!("{SCHEDULE_PREFIX}{}", self.name);
-        let text = format!("{service} {name} {}", since.unwrap_or_default().as_secs());
         OutboxRecord {
-            id: Uuid::new_v5(&Uuid::NAMESPACE_OID, text.as_bytes()),
+            id: Uuid::new_v5(&salt, &since.unwrap_or_default().as_secs().to_be_bytes()),
             name: Some(name),
             ..self.record.clone()
         }

@@ -205,8 +205,13 @@ impl<S: RuntimeStore> ScheduleKeeper<S> {
             (ScheduleStep::Set(_), None) => false,
             (ScheduleStep::Set(period), Some(own)) => {
                 let targets: Vec<&str> = own.targets.iter().map(String::as_str).collect();
-                let event = own.event(self.bus.service(), period);
-                let set = store.set_period(stored, own.definition, period, &targets, &event);
+                let salt = stored.salt.unwrap_or_else(uuid::Uuid::new_v4);
+                let event = own.event(salt, period);
+                let salted = StoredSchedule {
+                    salt: Some(salt),
+                    ..stored.clone()
+                };
+                let set = store.set_period(&salted, own.definition, period, &targets, &event);
                 let is_set = set.await?;
                 if is_set {
                     log_skipped(own, stored, period);

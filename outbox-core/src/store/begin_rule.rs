@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::{
     jobs::CheckpointCounts,
+    message_key::MessageKey,
     preparation::{Isolation, Preparation},
 };
 use crate::error::{StoreError, StoreErrorKind};
@@ -42,10 +43,18 @@ struct RuleState {
     refusal: Option<&'static str>,
     /// The job's last committed checkpoint.
     checkpoint: CheckpointCounts,
-    has_inbox_transaction: bool,
+    inbox_row: Option<InboxRowPlace>,
     /// The isolation level and the preparations of each transaction of the message.
     isolation: Option<Isolation>,
     preparations: Vec<Preparation>,
+}
+
+/// The transaction that has the inbox row of the call's first message.
+#[derive(Debug, Clone)]
+pub(crate) struct InboxRowPlace {
+    pub(crate) message: MessageKey,
+    /// The [addresses](super::Store::addresses) of the inbox's transaction. `None` if the handler inserts the row itself.
+    pub(crate) addresses: Option<[usize; 2]>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +81,7 @@ impl BeginRule {
         let mut state = self.0.lock();
         state.isolation = isolation;
         state.preparations.clear();
+        state.inbox_row = None;
     }
 
     /// Lets `preparation` run in each later transaction. Returns `false` if its function does that already.
@@ -126,14 +136,13 @@ impl BeginRule {
         known.number = known.number.max(committed.number);
     }
 
-    pub(crate) fn note_inbox_transaction(&self) {
-        self.0.lock().has_inbox_transaction = true;
+    pub(crate) fn note_inbox_row(&self, place: InboxRowPlace) {
+        self.0.lock().inbox_row = Some(place);
     }
 
-    /// Returns whether a transaction that does not come from `bus.begin()` is expected to have the message's inbox row.
-    pub(crate) fn commits_with_inbox_row(&self) -> bool {
-        let state = self.0.lock();
-        state.caller == CallerKind::Handler || state.has_inbox_transaction
+    /// Returns `None` while no transaction can have the inbox row.
+    pub(crate) fn inbox_row(&self) -> Option<InboxRowPlace> {
+        self.0.lock().inbox_row.clone()
     }
 
     /// Returns why the handler must fail, even if it has ignored or replaced the error. A retry would be refused again.

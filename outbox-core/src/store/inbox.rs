@@ -463,6 +463,28 @@ pub trait InboxStore: Store {
         attempt: &OpenAttempt,
     ) -> Result<(), StoreError>;
 
+    /// Makes the log of `consumer` refuse other attempts at the message for `attempt.exclusive_for`, and counts no attempt. Returns
+    /// `false` while another attempt has that lock.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call renews the lock.
+    #[doc(hidden)]
+    async fn lock_attempts(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        attempt: &OpenAttempt,
+    ) -> Result<bool, StoreError>;
+
+    /// Releases the lock that the attempt `own` has taken with [`lock_attempts`](Self::lock_attempts).
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]. Repeating the call is harmless.
+    #[doc(hidden)]
+    async fn unlock_attempts(&self, consumer: &str, id: Uuid, own: Uuid) -> Result<(), StoreError>;
+
     /// Records the end of an attempt, and returns the message's log with this end.
     ///
     /// # Errors

@@ -1,6 +1,13 @@
 //! An [`InboxWriter`] carries what a store must remember between the statements of one inbox transaction.
 
-use std::{any::TypeId, sync::Arc, time::Duration};
+use std::{
+    any::TypeId,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -21,6 +28,7 @@ pub struct InboxWriter {
     server: Option<ServerMark>,
     isolation: Option<Isolation>,
     borrowed: Mutex<Option<TypeId>>,
+    checks_letters: AtomicBool,
 }
 
 impl InboxWriter {
@@ -34,7 +42,19 @@ impl InboxWriter {
             server: None,
             isolation: None,
             borrowed: Mutex::default(),
+            checks_letters: AtomicBool::new(false),
         }
+    }
+
+    /// Sets whether the INSERT of a single inbox row must fail if its message has a dead letter.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
+    pub fn set_checks_letters(&self, checks: bool) {
+        self.checks_letters.store(checks, Relaxed);
+    }
+
+    /// The value of [`set_checks_letters`](Self::set_checks_letters).
+    pub fn checks_letters(&self) -> bool {
+        self.checks_letters.load(Relaxed)
     }
 
     /// Lets the server end the transaction if this process sends nothing for `limit`. Otherwise a frozen process would

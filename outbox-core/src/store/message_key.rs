@@ -19,6 +19,8 @@ pub struct MessageKey {
     after_cancellation: Option<Uuid>,
     /// The id comes from a handler's `id` function, so the content does not count.
     trusts_id: bool,
+    /// The message is the replay of a dead letter, so no letter stops it.
+    is_replay: bool,
     tenant: Option<Uuid>,
 }
 
@@ -55,6 +57,7 @@ impl MessageKey {
             after_cancellation: None,
             content: Uuid::new_v5(&event_type, payload),
             trusts_id: false,
+            is_replay: false,
             tenant: None,
         }
     }
@@ -94,6 +97,19 @@ impl MessageKey {
     pub(crate) const fn trusting_its_id(mut self) -> Self {
         self.trusts_id = true;
         self
+    }
+
+    /// Returns the key of a message that is replayed.
+    pub(crate) const fn replayed(mut self) -> Self {
+        self.is_replay = true;
+        self
+    }
+
+    /// Returns whether the message is the replay of a dead letter.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_replay(&self) -> bool {
+        self.is_replay
     }
 
     /// The message's id. The inbox records the message under it, unless another source has used the same id.
@@ -231,13 +247,15 @@ pub enum Recorded {
     Duplicate,
     /// Another message of the same source was recorded with the same id.
     ReusedId,
-    /// A message of the same source and of another tenant was recorded with the same id.
+    /// A message of the same source and of another tenant was recorded with the same id, or is a dead letter.
     OtherTenant,
     /// The inbox row was saved by a COMMIT that the handler ran itself, before outbox had marked the row as finished. A
     /// part of the handler's work can be missing.
     Unfinished,
     /// The message is not handled, and the cancellation of this message or of another one in its call was requested.
     Cancelled,
+    /// The message is not handled, and this message or another one in its call is a dead letter. Only a replay runs it.
+    Dead,
 }
 
 impl Recorded {

@@ -36,6 +36,7 @@ mod relay;
 mod runtime;
 mod sagas;
 mod schedules;
+mod service_record;
 mod statement;
 mod subscriptions;
 mod timers;
@@ -62,11 +63,12 @@ pub use self::{
     },
     publishing::{BusTx, DEFAULT_TARGET, OpenTx, PoolKind, PublishTx, Store},
     queue_writer::{EncodedRow, QueueWriter, WriteOutcome},
-    queues::{Announcement, EarlierOutcome, QueueStore},
+    queues::{Announcement, EarlierLetter, LetterPlace, QueueStore},
     relay::{ReadQuery, RelayStore, SeqRuns, WatermarkProbe},
     runtime::RuntimeStore,
     sagas::{CanReadState, OpenSagas, SagaRows, Tracked},
     schedules::{PeriodState, StoredSchedule},
+    service_record::{RecordedHandler, ServiceRecord, ServiceRecords},
     statement::{SqlStatement, SqlValue},
     subscriptions::{Move, SubjectRecord, Subscribed},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},
@@ -74,7 +76,7 @@ pub use self::{
     versions::{KindVersion, VersionRow, VersionTarget},
 };
 pub(crate) use self::{
-    begin_rule::{BeginRule, CallerKind},
+    begin_rule::{BeginRule, CallerKind, InboxRowPlace},
     budget::{ConnectionBudget, ConnectionPermit, ConnectionShare, largest_share},
     field_values::FieldValues,
     preparation::Lender,

@@ -102,6 +102,21 @@ pub struct ProcessDescription {
     /// Whether the runtime records its consumers' subjects in `outbox_consumer`. Version 0.1 does not.
     #[doc(hidden)]
     pub records_subjects: bool,
+    /// Whether the runtime writes the record of its service. Version 0.2 does not.
+    #[doc(hidden)]
+    pub has_record: bool,
+}
+
+impl ProcessDescription {
+    /// Returns the targets whose broker the runtime publishes to, or reads from.
+    #[doc(hidden)]
+    pub fn used_targets(&self) -> impl Iterator<Item = &TargetDescription> {
+        let reads = !self.consumers.is_empty() || !self.instance_consumers.is_empty();
+        let targets = self.targets.iter().enumerate();
+        targets
+            .filter(move |(index, target)| target.relay || *index == 0 && reads)
+            .map(|(_, target)| target)
+    }
 }
 
 /// A target of a runtime.
@@ -159,6 +174,10 @@ pub struct ConsumerDescription {
     /// How long the broker waits for an acknowledgement or a heartbeat.
     #[serde(with = "serde_time")]
     pub ack_wait: Duration,
+    /// Whether the consumer has a `moved_from`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub declares_move: bool,
 }
 
 impl ConsumerDescription {

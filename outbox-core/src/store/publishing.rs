@@ -49,6 +49,34 @@ pub trait Store: Clone + Send + Sync + 'static {
         (wanted == TypeId::of::<Self::Tx>()).then_some(tx)
     }
 
+    /// Returns the addresses under which publishers can borrow `tx`. They hold until `tx` is moved.
+    #[doc(hidden)]
+    fn addresses(_tx: &Self::Tx) -> [usize; 2] {
+        [0; 2]
+    }
+
+    /// Returns the address of the transaction or connection that `writer` borrows.
+    #[doc(hidden)]
+    fn address(_writer: &Self::Writer<'_>) -> Option<usize> {
+        None
+    }
+
+    /// Returns whether `tx` sees the row of `message` in `inbox`. Before its commit, only the row's own transaction does, with its
+    /// nested ones.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`]; roll `tx` back.
+    #[doc(hidden)]
+    async fn has_inbox_row(
+        &self,
+        _tx: Self::Writer<'_>,
+        _inbox: &str,
+        _message: MessageKey,
+    ) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
     /// Writes `records` to the outbox of `target` inside `tx`, in order and in as few statements
     /// as the database allows. Records with a delay go to the held table.
     ///

@@ -24,13 +24,30 @@ pub struct Announcement {
     pub is_outcome: bool,
 }
 
-/// What a consumer has decided about a message before, although the broker counts no earlier delivery.
+/// The dead letter of a message that is delivered again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EarlierLetter {
+    /// How the letter relates to this delivery.
+    pub place: LetterPlace,
+    /// The letter's reason.
+    pub reason: DeadReason,
+    /// The letter's last error.
+    pub error: String,
+    /// The letter's number of attempts.
+    pub attempts: u32,
+}
+
+/// How a dead letter relates to a delivery of its message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EarlierOutcome {
-    /// The message is a dead letter.
-    Dead,
-    /// The message is a dead letter that has blocked its key in the consumer from which it has come.
-    Blocking(DeadReason),
+pub enum LetterPlace {
+    /// The consumer has the letter for this position in the stream.
+    ThisCopy,
+    /// As `ThisCopy`. The letter has come with a moved handler, and has blocked its key in the old consumer.
+    MustBlock,
+    /// The consumer has the letter for another copy of the message.
+    OtherCopy,
+    /// Only another consumer with the same inbox has the letter.
+    Partner,
 }
 
 /// Keeps the queues and the dead letters of a service's consumers.
@@ -74,26 +91,18 @@ pub trait QueueStore: Store {
         planned: &Move,
     ) -> Result<(), BrokerError>;
 
-    /// Replaces the record `old` by `new`. The same transaction copies the unhandled messages for `moves`. Returns `false`
-    /// and changes nothing if the record is no longer `old`.
-    async fn record_subscriptions(
-        &self,
-        old: &SubjectRecord,
-        new: &SubjectRecord,
-        moves: &[Move],
-    ) -> Result<bool, StoreError>;
-
     /// Deletes the dead letters whose message a partner has handled or discarded. Frees the keys that the letters of a
     /// moved handler block in its old consumer.
     async fn settle_moved_letters(&self) -> Result<(), StoreError>;
 
-    /// Returns whether the message at `origin` is a dead letter of `consumer`.
-    async fn earlier_outcome(
+    /// Returns the dead letter that `consumer`, or another consumer of `inbox`, has of the message at `origin`. A replay has none.
+    async fn earlier_letter(
         &self,
         consumer: &str,
+        inbox: &str,
         key: MessageKey,
         origin: &StreamPosition,
-    ) -> Result<Option<EarlierOutcome>, StoreError>;
+    ) -> Result<Option<EarlierLetter>, StoreError>;
 
     /// Returns the time until the next attempt at the message `id` of the attempt log, if the message waits for one.
     async fn retry_delay(

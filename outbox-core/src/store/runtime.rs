@@ -9,8 +9,9 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    Backlog, DatabaseServer, InboxStore, Loss, OpenSagas, OutboxRecord, Process,
-    ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows, StoredSchedule,
+    Backlog, DatabaseServer, InboxStore, Loss, Move, OpenSagas, OutboxRecord, Process,
+    ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows, ServiceRecord,
+    ServiceRecords, StoredSchedule,
 };
 use crate::{
     broker::{Broker, ConsumerSpec},
@@ -55,6 +56,27 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Deletes the entry of a runtime.
     async fn delete_process(&self, id: Uuid) -> Result<(), StoreError>;
 
+    /// Returns the records of all services. Only that of this service has its subjects.
+    async fn service_records(&self) -> Result<ServiceRecords, StoreError>;
+
+    /// Replaces the record of this service by `new`. The same transaction copies the unhandled messages for `moves`. Returns
+    /// `false` and changes nothing if the records are no longer `old`.
+    async fn replace_record(
+        &self,
+        old: &ServiceRecords,
+        new: &ServiceRecord,
+        moves: &[Move],
+    ) -> Result<bool, StoreError>;
+
+    /// Commits a random value, which shows other processes whether they have this database.
+    async fn add_probe(&self, value: Uuid) -> Result<(), StoreError>;
+
+    /// Returns whether a process has added this value, and not yet removed it.
+    async fn has_probe(&self, value: Uuid) -> Result<bool, StoreError>;
+
+    /// Removes a value, and returns whether the database had it.
+    async fn remove_probe(&self, value: Uuid) -> Result<bool, StoreError>;
+
     /// Returns the schedules of this service.
     async fn schedules(&self) -> Result<Vec<StoredSchedule>, StoreError>;
 
@@ -64,7 +86,7 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// the first timer.
     async fn add_schedule(&self, name: &str) -> Result<bool, StoreError>;
 
-    /// Saves `definition` and `period` in the schedule's row, and sets a timer that publishes `record` at the time
+    /// Saves `definition`, `period` and the salt of `old` in the schedule's row, and sets a timer that publishes `record` at the time
     /// `period`, in one transaction. The timer of the earlier period is not cancelled.
     ///
     /// Returns `false` and changes nothing if the row no longer equals `old`.

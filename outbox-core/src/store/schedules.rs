@@ -16,6 +16,8 @@ pub struct StoredSchedule {
     pub period: SystemTime,
     /// The state of the period's timer.
     pub state: PeriodState,
+    /// The random value that the ids of the events include. `None` until a period has been set with one.
+    pub salt: Option<Uuid>,
 }
 
 /// The state of the timer of a period.

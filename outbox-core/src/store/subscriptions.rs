@@ -23,7 +23,8 @@ pub struct Subscribed {
     pub inbox: String,
     /// Whether an operator has removed the subject. Its last messages can still be on their way.
     pub is_removed: bool,
-    /// After a move on JetStream, the positions of the old consumer.
+    /// Where the subject's messages begin: after a move on JetStream, at the positions of the old consumer. After a removal, at
+    /// the consumer's own positions of that time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub moved_at: Vec<ReadPosition>,
     /// After the removal of a partner, the last number in the consumer's queue that can wait outside the order of its key.

@@ -6,8 +6,9 @@ use super::shape::{Argument, Event, Shape};
 use crate::{
     ctxt::Ctxt,
     symbol::{
-        BATCH_ARGUMENT, CONNECTION_ARGUMENTS, CONTEXT_ARGUMENT, ENVELOPE_ARGUMENT, SAGA_ARGUMENTS,
-        SQLX_POOLS, SQLX_TRANSACTIONS, STATE_ARGUMENT, TRANSACTION_ARGUMENT,
+        BATCH_ARGUMENT, BATCH_CONTEXT_ARGUMENT, CONNECTION_ARGUMENTS, CONTEXT_ARGUMENT,
+        ENVELOPE_ARGUMENT, SAGA_ARGUMENTS, SQLX_POOLS, SQLX_TRANSACTIONS, STATE_ARGUMENT,
+        TRANSACTION_ARGUMENT,
     },
     tokens,
 };
@@ -110,7 +111,7 @@ fn event<'a>(
         let has_transaction = others.any(|other| is_reference(&other.ty));
         return if has_transaction { usable(elem) } else { None };
     }
-    for name in [CONTEXT_ARGUMENT, STATE_ARGUMENT]
+    for name in [CONTEXT_ARGUMENT, BATCH_CONTEXT_ARGUMENT, STATE_ARGUMENT]
         .into_iter()
         .chain(saga_name(ty))
     {
@@ -137,7 +138,12 @@ fn event<'a>(
 /// still generate the impl of `Handler`. Without that impl, `handlers!` would report a second error.
 fn misplaced<'a>(mut arguments: impl Iterator<Item = &'a PatType>) -> Option<Event<'a>> {
     let is_event = |ty: &&Type| {
-        let others = [CONTEXT_ARGUMENT, STATE_ARGUMENT, TRANSACTION_ARGUMENT];
+        let others = [
+            CONTEXT_ARGUMENT,
+            BATCH_CONTEXT_ARGUMENT,
+            STATE_ARGUMENT,
+            TRANSACTION_ARGUMENT,
+        ];
         !matches!(ty, Type::Reference(_)) && !others.iter().any(|name| tokens::is_named(ty, name))
     };
     let ty = arguments.find_map(|argument| Some(tokens::peel(&argument.ty)).filter(is_event));
@@ -189,7 +195,12 @@ fn argument<'a>(argument: &'a PatType, ctxt: &Ctxt) -> Option<Argument<'a>> {
     let Type::Reference(reference) = ty else {
         return Some(Argument::Extractor(ty));
     };
-    for name in [CONTEXT_ARGUMENT, STATE_ARGUMENT, ENVELOPE_ARGUMENT] {
+    for name in [
+        CONTEXT_ARGUMENT,
+        BATCH_CONTEXT_ARGUMENT,
+        STATE_ARGUMENT,
+        ENVELOPE_ARGUMENT,
+    ] {
         if tokens::is_named(&reference.elem, name) {
             ctxt.error(ty, format!("take `{name}` by value: remove the `&`"));
             return None;

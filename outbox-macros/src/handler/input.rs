@@ -13,7 +13,6 @@ pub(crate) struct Function {
     attrs: Vec<Attribute>,
     pub(crate) vis: Visibility,
     pub(crate) sig: Signature,
-    pub(crate) body: TokenStream,
 }
 
 const NOT_A_FUNCTION: &str = "`#[handler]` is for async functions";
@@ -39,13 +38,8 @@ impl Parse for Function {
         if input.peek(Token![;]) {
             return Err(input.error("a handler needs a body"));
         }
-        let body = input.parse()?;
-        Ok(Self {
-            attrs,
-            vis,
-            sig,
-            body,
-        })
+        input.parse::<TokenStream>()?;
+        Ok(Self { attrs, vis, sig })
     }
 }
 

@@ -1,7 +1,6 @@
 //! Implements `#[handler]`.
 
 mod attr;
-mod batch_context;
 mod body;
 mod check;
 mod expand;
@@ -34,9 +33,6 @@ fn expand(options: TokenStream, item: TokenStream, root: Root) -> syn::Result<To
     // calls the function, so that the compiler checks the function's types.
     let signature_errors = Ctxt::new();
     let shape = check::shape(&function.sig, &signature_errors);
-    if shape.takes_batches {
-        batch_context::check(&function, &ctxt);
-    }
     let handle_body = if signature_errors.is_clean() {
         HandleBody::CallFunction
     } else {

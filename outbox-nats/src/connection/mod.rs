@@ -79,6 +79,12 @@ impl ReconnectingClient {
         }
     }
 
+    /// Waits until the connection with this number is no longer the current one.
+    pub(crate) async fn lost(&self, number: u64) {
+        let mut state = self.state.clone();
+        let _ = state.wait_for(|state| !matches!(state, ClientState::Up(connection) if connection.number == number)).await;
+    }
+
     /// Sends a request and waits for its reply. If the connection is lost before the time-out, the request is sent
     /// again on the next connection, so the request must be idempotent.
     pub(crate) async fn request(

@@ -101,12 +101,7 @@ impl ConsumerReader {
     /// Decides which streams the consumer reads. If a subject has no stream, the configured streams are created first.
     pub(super) async fn plan(&self) -> Result<StreamPlan, BrokerError> {
         let provision = &self.provision;
-        let mut located = self.locate().await?;
-        if !located.missing.is_empty() {
-            // A configured stream can be missing because the server has restarted without its data.
-            provision.create_missing().await?;
-            located = self.locate().await?;
-        }
+        let located = self.locate_or_create().await?;
         let mut plan = StreamPlan {
             located,
             ..StreamPlan::default()

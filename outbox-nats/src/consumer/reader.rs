@@ -20,7 +20,7 @@ use crate::{
     scope::{NatsScope, holds_dead_letters},
     stream::{
         ensure::subjects,
-        locate::{LocatedStreams, locate},
+        locate::{LocatedStreams, locate, no_stream},
         sources::without_copies,
     },
     subscription::{ResubscribeSignal, StreamSubscription},
@@ -251,6 +251,45 @@ impl ConsumerReader {
             &info,
             resubscribe.clone(),
         )))
+    }
+
+    /// Fails for the streams, permissions and durables that [`open`](Self::open) would refuse. Creates no durable.
+    pub(crate) async fn check(&self) -> Result<(), BrokerError> {
+        let located = self.locate_or_create().await?;
+        if located.streams.is_empty() {
+            let subject = self.subjects().into_iter().next().unwrap_or_default();
+            return Err(no_stream(&self.provision.streams, &subject));
+        }
+        for (stream, subjects) in located.streams {
+            let planned = PlannedStream {
+                stream,
+                subjects,
+                ..PlannedStream::default()
+            };
+            if self.is_foreign(&planned).await? {
+                continue;
+            }
+            let settings = self.provision.settings(&planned.stream).await?;
+            self.provision.check(&planned.stream, &settings)?;
+            require_for_positions(&self.api, &planned.stream, Some(&self.name())).await?;
+            let durable = self.durable(&planned.stream, &planned.subjects, &settings)?;
+            durable.check_existing(&self.api).await?;
+        }
+        Ok(())
+    }
+
+    /// Works like [`locate`](Self::locate). If a subject has no stream, the configured streams are completed first.
+    pub(super) async fn locate_or_create(&self) -> Result<LocatedStreams, BrokerError> {
+        let mut located = self.locate().await?;
+        // The server can have restarted without its data. Another service's change of a stream can remove a subject again.
+        for _ in 0..3 {
+            if located.missing.is_empty() {
+                break;
+            }
+            self.provision.create_missing().await?;
+            located = self.locate().await?;
+        }
+        Ok(located)
     }
 
     /// Deletes the consumer's durable in each of `streams`. A failure is only logged, because the durable does no harm.

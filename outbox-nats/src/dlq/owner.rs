@@ -34,7 +34,10 @@ impl Dlq {
 
     /// Fails if the stream's settings differ from those of the code.
     pub(crate) async fn compare(&self) -> Result<(), BrokerError> {
-        self.spec.ensure(&self.api, Topology::Verify).await
+        self.spec
+            .ensure(&self.api, Topology::Verify)
+            .await
+            .map(drop)
     }
 
     /// Fails if the dead-letter stream belongs to another service or installation. Returns `None` if the check is

@@ -166,6 +166,15 @@ impl Durable {
             .check(self, &info.config, Some(&self.consumer), missing_owner)
     }
 
+    /// Fails if the server has a durable of this name that cannot be used.
+    pub(crate) async fn check_existing(&self, api: &Api) -> Result<(), BrokerError> {
+        let Ok(info) = api.consumer(&self.stream, &self.name).await else {
+            return Ok(());
+        };
+        self.check_owner(&info, MissingOwner::Accept)?;
+        self.check_immutable_settings(&info.config)
+    }
+
     /// Returns a filter that the code needs and the durable on the server lacks.
     pub(crate) fn missing_filter(&self, info: &ConsumerInfo) -> Option<&String> {
         let actual = subscribed(&info.config);

@@ -1,10 +1,13 @@
 //! Creates a configured stream, or compares an existing stream with its [`StreamSpec`].
 
+use std::time::Duration;
+
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind},
     subject::{covers, union},
 };
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::spec::StreamSpec;
 use crate::{
@@ -15,10 +18,48 @@ use crate::{
     },
 };
 
+/// How often a start reads a stream that other processes change at the same time.
+const ROUNDS: u32 = 10;
+const ROUND_PAUSE: Duration = Duration::from_millis(10);
+
+/// What [`StreamSpec::ensure`] has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ensured {
+    Unchanged,
+    /// This process or another one has created the stream.
+    Created,
+    /// With [`Topology::Ensure`], this process has added subjects.
+    Changed,
+}
+
 impl StreamSpec {
     /// Creates the stream if it is missing, or compares the existing stream with this specification. `topology` decides
     /// whether the server may be changed.
-    pub(crate) async fn ensure(&self, api: &Api, topology: Topology) -> Result<(), BrokerError> {
+    ///
+    /// NATS has no conditional update, so another process can overwrite a change. The stream is therefore read again after each.
+    pub(crate) async fn ensure(
+        &self,
+        api: &Api,
+        topology: Topology,
+    ) -> Result<Ensured, BrokerError> {
+        let mut result = Ensured::Unchanged;
+        for round in 0..ROUNDS {
+            match self.ensure_round(api, topology).await? {
+                Ensured::Unchanged => break,
+                Ensured::Created => {}
+                // The server can store a value in another form, so a repeated `Apply` might never end.
+                Ensured::Changed if topology == Topology::Apply => break,
+                Ensured::Changed => {
+                    result = Ensured::Changed;
+                    // The random pause keeps two processes from overwriting each other in step.
+                    sleep(ROUND_PAUSE * fastrand::u32(1..=4 * (round + 1))).await;
+                }
+            }
+        }
+        Ok(result)
+    }
+
+    async fn ensure_round(&self, api: &Api, topology: Topology) -> Result<Ensured, BrokerError> {
         let name = &self.name;
         let actual = match api.stream(name).await {
             Ok(info) => info.config,
@@ -27,26 +68,20 @@ impl StreamSpec {
                     Topology::Verify => Err(configuration(format!(
                         "stream `{name}` does not exist; create it with `outbox provision`, or let the application do so with `Topology::Ensure`"
                     ))),
-                    Topology::Ensure | Topology::Apply => self.create(api).await,
+                    Topology::Ensure | Topology::Apply => {
+                        self.create(api).await.map(|()| Ensured::Created)
+                    }
                 };
             }
             Err(error) if error.is_denied() => {
                 tracing::debug!("stream `{name}` is taken as it is: {error}");
-                return Ok(());
+                return Ok(Ensured::Unchanged);
             }
             Err(error) => {
                 return Err(error.while_doing(format_args!("read the settings of stream `{name}`")));
             }
         };
         self.reconcile(api, topology, actual).await
-    }
-
-    /// Creates the stream if it does not exist, and leaves it alone if it does.
-    pub(crate) async fn create_if_missing(&self, api: &Api) -> Result<(), BrokerError> {
-        match api.stream(&self.name).await {
-            Err(error) if error.is(code::STREAM_NOT_FOUND) => self.create(api).await,
-            _ => Ok(()),
-        }
     }
 
     async fn create(&self, api: &Api) -> Result<(), BrokerError> {
@@ -76,7 +111,7 @@ impl StreamSpec {
                 );
                 Ok(())
             }
-            // Another process has just created the stream. The stream's settings are compared at the next start.
+            // Another process has just created the stream.
             Err(error) if error.is(code::STREAM_NAME_IN_USE) => Ok(()),
             Err(error) if error.is(code::STREAM_OVERLAP) => {
                 Err(self.overlap_error(api, &error).await)
@@ -144,7 +179,7 @@ impl StreamSpec {
         api: &Api,
         topology: Topology,
         actual: JsonSettings,
-    ) -> Result<(), BrokerError> {
+    ) -> Result<Ensured, BrokerError> {
         let name = &self.name;
         if let Some(other) = self.namespace.other(&actual) {
             return Err(configuration(format!(
@@ -153,7 +188,7 @@ impl StreamSpec {
         }
         let found = differences(&actual, &self.desired_settings(topology, &actual));
         if found.is_empty() {
-            return Ok(());
+            return Ok(Ensured::Unchanged);
         }
         let (apply, leave): (Vec<Difference>, Vec<Difference>) = match topology {
             Topology::Apply => (found, Vec::new()),
@@ -174,7 +209,7 @@ impl StreamSpec {
             );
         }
         if apply.is_empty() {
-            return Ok(());
+            return Ok(Ensured::Unchanged);
         }
         tracing::warn!(
             "stream `{name}` differs and is changed: {}",
@@ -189,7 +224,16 @@ impl StreamSpec {
         metadata::copy(&actual, &mut settings);
         api.update_stream(name, settings)
             .await
-            .map_err(|error| self.api_error("change", &error))
+            .map_err(|error| self.api_error("change", &error))?;
+        Ok(Ensured::Changed)
+    }
+
+    /// Returns whether the stream exists, and lacks one of this specification's subjects.
+    pub(crate) async fn lacks_subjects(&self, api: &Api) -> bool {
+        api.stream(&self.name).await.is_ok_and(|info| {
+            let carried = subjects(&info.config);
+            self.desired_subjects(Topology::Ensure, carried.clone()) != carried
+        })
     }
 
     /// Returns the settings that an existing stream should have, given its `actual` settings.

@@ -84,7 +84,7 @@ pub enum Action {
     /// other consumer keeps the inbox.
     RemoveConsumer(String),
     /// Ends a consumer's subscription to a subject that no running process handles. A later handler of the subject
-    /// counts as a new handler, and misses the messages that are published in the meantime.
+    /// continues at the consumer's present position, if the broker still has these messages.
     RemoveSubject(SubjectRemoval),
     /// Makes a paused consumer handle the messages of its streams again when it is resumed. This cannot be undone.
     Reset(ConsumerReset),
@@ -96,10 +96,18 @@ pub enum Action {
     /// Makes this database the owner of the service's consumers and dead letters in the broker, after the database was
     /// recreated or renamed. The consumers keep their positions.
     TakeOver,
-    /// Deletes the database's records of the service's ended runtimes. These records name the service's broker. They
-    /// are deleted so that other services in the database can use another broker. Events of this service that wait in
-    /// the outbox then go to that broker, too.
+    /// Deletes the database's records of the service's broker and of its ended runtimes, so that other services in the database
+    /// can use another broker. Events of this service that wait in the outbox then go to that broker, too.
     ForgetService,
+    /// Ends a change of the service's broker. No runtime can then start with the broker of this
+    /// [name](outbox_core::broker::BrokerInfo::name).
+    ForgetBroker(String),
+    /// Prepares a copy of a database for another environment, such as staging. It concerns all services, and cannot be undone.
+    ///
+    /// It deletes all events, timers, waiting messages, dead letters and sagas, and what the database knows of brokers and
+    /// processes. The tables get a new id, so the original's consumers in NATS refuse the copy. The inboxes stay. The action is
+    /// refused if a process uses the database, and can watch the heartbeats for half a minute to find that out.
+    PrepareCopy,
 }
 
 /// The words that describe an action.
@@ -164,6 +172,8 @@ impl Action {
             Self::AcceptUnread(_) => ActionWords::new("accept-unread", "Accept", "accepted"),
             Self::TakeOver => ActionWords::new("take-over", "Take over", "taken over"),
             Self::ForgetService => ActionWords::new("forget", "Forget", "forgotten"),
+            Self::ForgetBroker(_) => ActionWords::new("forget-broker", "Forget", "forgotten"),
+            Self::PrepareCopy => ActionWords::new("prepare-copy", "Prepare", "prepared"),
         }
     }
 
@@ -171,6 +181,20 @@ impl Action {
         matches!(
             self,
             Self::Replay(_) | Self::StartReplay(..) | Self::Edit(..) | Self::EditHeaders(..)
+        )
+    }
+
+    /// Returns whether the action needs a change in a broker such as JetStream.
+    pub(super) const fn changes_broker(&self) -> bool {
+        matches!(
+            self,
+            Self::Erase(_)
+                | Self::RetryNow(_)
+                | Self::DeadLetterNow(_)
+                | Self::RemoveConsumer(_)
+                | Self::RemoveSubject(_)
+                | Self::Reset(_)
+                | Self::TakeOver
         )
     }
 
@@ -189,7 +213,8 @@ impl Action {
             | Self::RemoveConsumer(_)
             | Self::RemoveSubject(_)
             | Self::Reset(_)
-            | Self::AcceptUnread(_) => true,
+            | Self::AcceptUnread(_)
+            | Self::PrepareCopy => true,
             #[cfg(feature = "sagas")]
             Self::EraseSaga(_) | Self::ForgetRequests(_) => true,
             _ => false,

@@ -218,6 +218,8 @@ impl Admin {
             Action::AcknowledgeLoss(name) => self.acknowledge_loss(name, &plan.loss).await?,
             Action::AcceptUnread(filter) => self.accept_unread(filter).await?,
             Action::ForgetService => self.forget_service().await?,
+            Action::ForgetBroker(name) => self.forget_broker(name).await?,
+            Action::PrepareCopy => self.prepare_copy().await?,
             #[cfg(feature = "sagas")]
             Action::EraseSaga(saga) => self.erase_saga(saga).await?,
             #[cfg(feature = "sagas")]
@@ -225,7 +227,7 @@ impl Admin {
                 crate::saga::retention::forget_requests(store, event_type).await?
             }
             Action::TakeOver => {
-                let taken = match self.direct().await? {
+                let taken = match self.direct_to_change().await? {
                     Some(direct) => {
                         let taken = direct.take_over().await?;
                         self.adopt_positions(&*direct).await?;
@@ -381,7 +383,8 @@ impl Admin {
     async fn update_copies(&self) -> Result<&'static str, AdminError> {
         let is_done = match self.broker {
             Broker::Direct(_) => {
-                self.check_broker().await.is_ok()
+                self.direct_to_change().await.is_ok()
+                    && self.check_broker().await.is_ok()
                     && self.store().update_copies(&self.broker).await.is_ok()
             }
             _ => copies::outdated(self.store()).await?.is_empty(),
@@ -554,7 +557,7 @@ impl Admin {
         {
             return Ok(true);
         }
-        Ok(match self.direct().await? {
+        Ok(match self.direct_to_change().await? {
             Some(direct) => direct.redeliver(receipt).await?,
             None => false,
         })

@@ -1,19 +1,15 @@
-//! Removes a consumer that is no longer deployed, and deletes the process records of a service that is retired.
+//! Removes a consumer that is no longer deployed, a broker that was replaced, and the processes of a retired service.
 
 use outbox_core::{
-    broker::Broker,
+    broker::{Broker, BrokerInfo, PublishingBroker},
     internal::counted,
-    store::{Component, Process, QueueStore, RuntimeStore},
+    store::{Component, Process, QueueStore, RuntimeStore, ServiceRecord},
 };
 
-use super::{error::AdminError, handle::Admin, plan::Plan};
+use super::{error::AdminError, handle::Admin, names::check_name, plan::Plan};
 use crate::{
-    dead_letter::replay::schedule,
-    inbox::{prune, subscriptions},
-    ingest::source,
-    moves,
-    queue::consumers,
-    registry,
+    dead_letter::replay::schedule, inbox::prune, ingest::source, moves, queue::consumers, registry,
+    service_record, service_record::subscriptions,
 };
 
 impl Admin {
@@ -67,7 +63,7 @@ impl Admin {
         let store = self.store();
         let processes = self.own_processes().await?;
         self.fail_backlog(name).await?;
-        if let Some(direct) = self.direct().await? {
+        if let Some(direct) = self.direct_to_change().await? {
             direct.remove_consumer(name).await?;
         }
         if let Broker::Source(broker) = &self.broker {
@@ -100,18 +96,83 @@ impl Admin {
                 .retain(|consumer| consumer.name != name);
             registry::set_description(store, process.id, &description).await?;
         }
-        moves::change(store, |recorded| {
-            recorded.0.retain(|entry| entry.consumer != name)
-        })
-        .await?;
+        Ok(moves::change(store, |record| record.remove_consumer(name)).await?)
+    }
+
+    /// Checks that the broker `name` is one of two in a target, and that no process uses it.
+    pub(super) async fn plan_broker_removal(
+        &self,
+        name: &str,
+        plan: &mut Plan,
+    ) -> Result<(), AdminError> {
+        plan.subject = format!("broker {name} of service {}", plan.service);
+        let store = self.store();
+        let record = service_record::of(store, service_record::read(store).await?);
+        let changing = Vec::from_iter(
+            record
+                .brokers
+                .iter()
+                .filter(|(_, brokers)| brokers.len() > 1),
+        );
+        if changing.is_empty() {
+            return Err(AdminError::Refused(format!(
+                "service `{}` does not change its broker",
+                plan.service
+            )));
+        }
+        let names = changing
+            .iter()
+            .flat_map(|(_, brokers)| brokers.iter().map(BrokerInfo::name));
+        check_name("broker", name, Vec::from_iter(names))?;
+        for process in self
+            .own_processes()
+            .await?
+            .iter()
+            .filter(|process| process.is_live())
+        {
+            let mut targets = process.description.used_targets();
+            if targets.any(|target| {
+                target.broker.name() == name
+                    && changing.iter().any(|(changes, _)| **changes == target.name)
+            }) {
+                return Err(AdminError::Refused(format!(
+                    "a process still uses the broker `{name}` ({}): stop it first. A killed process counts as running for 50 seconds",
+                    process.description.host
+                )));
+            }
+        }
+        if self.broker.describe().name() == name && self.direct().await?.is_some() {
+            let consumers = store.consumers(&self.broker).await?;
+            if let Some(busy) = consumers.iter().find(|it| it.pending + it.ack_pending > 0) {
+                return Err(AdminError::Refused(format!(
+                    "consumer `{}` still has messages in `{name}`: let a runtime with that broker and `.without_relay()` handle them first",
+                    busy.name
+                )));
+            }
+        }
+        plan.warnings.push(format!(
+            "No runtime can start with `{name}` afterwards. Messages that still wait there are not handled."));
         Ok(())
+    }
+
+    pub(super) async fn forget_broker(&self, name: &str) -> Result<(), AdminError> {
+        let forget = |record: &mut ServiceRecord| {
+            for brokers in record
+                .brokers
+                .values_mut()
+                .filter(|brokers| brokers.len() > 1)
+            {
+                brokers.retain(|broker| broker.name() != name);
+            }
+        };
+        Ok(moves::change(self.store(), forget).await?)
     }
 
     pub(super) async fn forget_service(&self) -> Result<(), AdminError> {
         for process in self.ended_processes(None).await? {
             self.store().delete_process(process.id).await?;
         }
-        Ok(())
+        Ok(moves::change(self.store(), |record| record.brokers.clear()).await?)
     }
 
     /// Returns the processes of one consumer, or of the whole service. Fails if one of these processes is live.

@@ -190,7 +190,7 @@ impl Admin {
         &self,
         original: &Original,
     ) -> Result<Result<Vec<String>, String>, AdminError> {
-        if let Some(direct) = self.direct().await? {
+        if let Some(direct) = self.direct_to_change().await? {
             let erased = direct.erase(&original.origin, &original.consumer).await;
             return Ok(erased.map_err(|error| {
                 format!(

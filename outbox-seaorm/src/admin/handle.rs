@@ -29,6 +29,8 @@ use crate::{Bus, SeaOrm, queue::queue_row, registry};
 pub struct Admin {
     pub(super) bus: Bus,
     pub(super) broker: Broker,
+    /// The broker's address is from the tables. In a copy of the database, that is the broker of the original.
+    is_broker_guessed: bool,
 }
 
 impl Bus {
@@ -39,6 +41,7 @@ impl Bus {
         Admin {
             bus: self.clone(),
             broker: self.broker(),
+            is_broker_guessed: false,
         }
     }
 }
@@ -49,7 +52,18 @@ impl Admin {
     pub fn broker(self, broker: impl IntoBroker) -> Self {
         Self {
             broker: broker.into_broker(),
+            is_broker_guessed: false,
             ..self
+        }
+    }
+
+    /// Sets a broker whose address is known only from the tables. Actions read it, and never change it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_broker(self, broker: impl IntoBroker) -> Self {
+        Self {
+            is_broker_guessed: true,
+            ..self.broker(broker)
         }
     }
 
@@ -147,6 +161,25 @@ impl Admin {
     /// database, RabbitMQ and Kafka, whose consumers read from queues in the database.
     pub(super) async fn direct(&self) -> Result<Option<Arc<dyn SubscribingBroker>>, BrokerError> {
         self.store().direct_broker(&self.broker).await
+    }
+
+    /// Works like [`direct`](Self::direct), for a change in the broker.
+    pub(super) async fn direct_to_change(
+        &self,
+    ) -> Result<Option<Arc<dyn SubscribingBroker>>, AdminError> {
+        if self.is_broker_guessed {
+            return Err(AdminError::Refused(format!(
+                "this changes {}, whose address only the database names. A copy of the database names the same one, so set \
+                 NATS_URL to the broker that you mean",
+                self.broker.describe()
+            )));
+        }
+        // An outage shows in the change itself.
+        let check = outbox_core::internal::CopyCheck::new(self.bus.as_ref(), self.broker.clone());
+        if let Ok(Some(why)) = Box::pin(check.find_original()).await {
+            return Err(AdminError::Refused(why));
+        }
+        Ok(self.direct().await?)
     }
 
     pub(super) fn store(&self) -> &SeaOrm {

@@ -10,6 +10,7 @@ mod apply;
 mod audit;
 mod cancel;
 mod causes;
+mod copy;
 mod dead_letters;
 mod deployment;
 mod discarded;

@@ -43,7 +43,7 @@ impl Admin {
             .await
             .unwrap_or_default();
         known.extend(consumers.into_iter().map(|consumer| consumer.name));
-        let recorded = crate::inbox::subscriptions::read(self.store())
+        let recorded = crate::service_record::subscriptions::read(self.store())
             .await
             .unwrap_or_default();
         known.extend(recorded.0.into_iter().map(|entry| entry.consumer));

@@ -354,7 +354,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         self.compare_broker(&overview.processes)?;
         let mut progress = self.store().consumers(&self.broker).await?;
-        let recorded = crate::inbox::subscriptions::read(self.store()).await?;
+        let recorded = crate::service_record::subscriptions::read(self.store()).await?;
         for consumer in &mut progress {
             for subject in &consumer.subjects {
                 let partners = recorded.partners(&consumer.name, subject);

@@ -90,6 +90,9 @@ impl Admin {
     }
 
     async fn make_plan(&self, action: Action) -> Result<Plan, AdminError> {
+        if action.changes_broker() {
+            self.direct_to_change().await?;
+        }
         let mut plan = Plan {
             service: self.bus.service().to_owned(),
             action: action.clone(),
@@ -128,6 +131,8 @@ impl Admin {
             Action::Reset(reset) => self.plan_reset(reset, &mut plan).await?,
             Action::AcknowledgeLoss(name) => self.plan_acknowledgement(name, &mut plan).await?,
             Action::AcceptUnread(filter) => self.plan_acceptance(filter, &mut plan).await?,
+            Action::ForgetBroker(name) => self.plan_broker_removal(name, &mut plan).await?,
+            Action::PrepareCopy => self.plan_copy(&mut plan).await?,
             Action::TakeOver | Action::ForgetService => {
                 plan.subject = format!("service {}", plan.service);
                 if action == Action::ForgetService {

@@ -11,7 +11,7 @@ use super::{
     handle::Admin,
     plan::{Plan, PlannedMessage},
 };
-use crate::inbox::subscriptions;
+use crate::service_record::subscriptions;
 
 impl Admin {
     /// Returns those of the consumers `names` that neither the database nor the broker has.

@@ -5,11 +5,12 @@ use std::time::{Duration, SystemTime};
 use outbox_core::{
     broker::{
         Broker, ConsumerProgress, ConsumerSpec, History, PublishingBroker, ReadPosition,
-        RecordedStart, Resume, StartAt, SubscribingBroker,
+        RecordedStart, Resume, StartAt, StreamPosition, SubscribingBroker,
     },
     internal::{Baseline, counted, rough},
     periods::Periods,
     store::{Component, Loss, QueueStore},
+    subject::matches,
 };
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -20,9 +21,11 @@ use crate::{
         clock::{moment, time_micros},
         dialect::sql,
     },
-    inbox::{prune, subscriptions},
+    dead_letter::resolve,
+    inbox::prune,
     process::position,
     queue::{consumers, message::STREAM},
+    service_record::subscriptions,
 };
 
 const READ: &str = "plan the reset of a consumer";
@@ -33,6 +36,15 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 struct ShortenedStream {
     name: String,
     reaches_back_to: SystemTime,
+}
+
+/// The message from which a dead letter has come.
+struct LetterOrigin {
+    number: u64,
+    subject: String,
+    origin: StreamPosition,
+    /// The stream of the database has a message with the origin's number.
+    is_in_database: bool,
 }
 
 fn refused<T>(why: String) -> Result<T, AdminError> {
@@ -82,7 +94,8 @@ impl Admin {
                 .map(|handler| handler.name.as_str()),
         );
         plan.warnings.push(format!(
-            "When you resume the consumer, its handlers (`{}`) run again for {messages}, except discarded and cancelled ones. Their \
+            "When you resume the consumer, its handlers (`{}`) run again for {messages}, except discarded and cancelled ones. \
+             A dead message runs in its place, and its letter is deleted. The handlers' \
              writes and outside calls repeat, so remove their earlier results after the reset, and before you resume. Their \
              idempotency keys and the ids of their events are the same as before.",
             handlers.join("`, `")
@@ -106,8 +119,9 @@ impl Admin {
         let (progress, _) = self.check_reset(reset).await?;
         let store = self.store();
         let since = reset.since.unwrap_or(SystemTime::UNIX_EPOCH);
+        let subjects = progress.subjects.clone();
         // The position is changed first. If a later step fails, the consumer is still paused, and the reset can be repeated.
-        if let Some(direct) = self.direct().await? {
+        if let Some(direct) = self.direct_to_change().await? {
             self.reset_in_broker(&*direct, progress, since).await?;
         }
         consumers::reset(
@@ -122,7 +136,68 @@ impl Admin {
                 .map(|since| since.checked_sub(CLOCK_SKEW).unwrap_or(since));
             prune::forget_handled(store, inbox, since).await?;
         }
-        Ok(prune::forget_attempts(store, name).await?)
+        prune::forget_attempts(store, name).await?;
+        self.delete_reread_letters(name, &subjects, since).await
+    }
+
+    /// Deletes the dead letters whose messages the consumer reads again. Such a message runs in its place in the stream, and a
+    /// replay would come out of its order. If it fails again, it gets a new letter.
+    async fn delete_reread_letters(
+        &self,
+        name: &str,
+        subjects: &[String],
+        since: SystemTime,
+    ) -> Result<(), AdminError> {
+        let store = self.store();
+        let tables = store.tables();
+        let direct = self.direct().await?;
+        let stored = store.micros("stored_at");
+        let mut after = 0_u64;
+        loop {
+            let select = sql!(
+                "SELECT number, subject, origin_stream, origin_seq, {stored} AS stored_micros, \
+                 (SELECT COUNT(*) FROM {tables.stream_message} AS kept WHERE kept.seq = letter.origin_seq) AS in_database \
+                 FROM {tables.dead_letter} AS letter WHERE consumer = ${store.service.qualify(name)} AND state = 'dead' \
+                 AND number > ${after} ORDER BY number LIMIT 500"
+            );
+            let page = store.fetch(READ, store.statement(select), |row| {
+                Ok(LetterOrigin {
+                    number: row.get("number")?,
+                    subject: row.get("subject")?,
+                    origin: row.origin()?,
+                    is_in_database: row.get::<i64>("in_database")? > 0,
+                })
+            });
+            let page = page.await?;
+            let Some(last) = page.last() else {
+                return Ok(());
+            };
+            after = last.number;
+            for LetterOrigin {
+                number,
+                subject,
+                origin,
+                is_in_database,
+            } in page
+            {
+                let is_wanted = origin.stored_at >= since
+                    && subjects.iter().any(|filter| matches(filter, &subject));
+                let is_read_again = match &direct {
+                    _ if !is_wanted => false,
+                    Some(direct) => {
+                        origin.stream != STREAM
+                            && direct
+                                .read(&origin)
+                                .await
+                                .is_ok_and(|found| found.is_some())
+                    }
+                    None => origin.stream == STREAM && is_in_database,
+                };
+                if is_read_again {
+                    resolve::delete_twin(store, name, number).await?;
+                }
+            }
+        }
     }
 
     /// Records the new positions, and replaces the consumer's durables.

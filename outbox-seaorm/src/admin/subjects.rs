@@ -2,10 +2,10 @@
 //! messages that are published to the subject afterwards.
 
 use outbox_core::{
-    broker::{Broker, ConsumerSpec, DeadReason, History, StartAt},
+    broker::{Broker, ConsumerSpec, DeadReason, History, Resume, StartAt, StreamWindow},
     foreign::KeyFunctions,
     internal::counted,
-    store::{QueueStore, SubjectRecord, Subscribed},
+    store::{QueueStore, ServiceRecord, SubjectRecord, Subscribed},
     subject::{covers, matches, union},
 };
 
@@ -20,10 +20,12 @@ use super::{
     sql::{self, queued::QueuedMessage},
     waiting::BacklogPlace,
 };
-use crate::{inbox::subscriptions, ingest::source, moves, queue::consumers};
+use crate::{ingest::source, moves, queue::consumers, service_record::subscriptions};
 
 /// The most messages that a plan reads from the consumer's queue.
 const MAX_QUEUED: usize = 1_000_000;
+/// The most delivered messages that a removal reads from a stream. Each needs a request.
+const MAX_UNSETTLED: u64 = 10_000;
 
 impl Admin {
     /// Checks that the subject can be removed, and adds the warnings and the dead letters to discard to `plan`.
@@ -52,9 +54,8 @@ impl Admin {
             return Ok(());
         }
         plan.warnings.push(format!(
-            "The consumer keeps `{}`. A handler that returns later is a new one. It misses the messages that wait in the \
-             broker now, and those that are published until its deploy. Only a backfill from the stream of the database or of \
-             JetStream brings them back.",
+            "The consumer keeps `{}`. A handler that returns later continues at the present position, with the messages that the \
+             stream of the database or of JetStream still has then. With RabbitMQ, it misses the messages in between.",
             kept.subjects.join("`, `")
         ));
 
@@ -98,9 +99,10 @@ impl Admin {
     pub(super) async fn remove_subject(&self, removal: &SubjectRemoval) -> Result<(), AdminError> {
         let store = self.store();
         let kept = self.without_subject(removal).await?;
+        self.record_positions(removal, &kept).await?;
         // The subject is removed from the broker first, and from the consumer's queue in the database last. If a step
         // fails, the queue still lists the subject, so the operator can repeat the action.
-        if let Some(direct) = self.direct().await?
+        if let Some(direct) = self.direct_to_change().await?
             && !direct.unsubscribe(&kept, &removal.subject).await?
         {
             return Err(AdminError::Refused(format!(
@@ -115,8 +117,86 @@ impl Admin {
             is_removed(removal, &kept, subject)
         })
         .await?;
-        moves::change(store, |recorded| record_removal(recorded, removal, &kept)).await?;
+        let remove = |record: &mut ServiceRecord| {
+            removed_entries(&mut record.subjects, removal, &kept)
+                .for_each(|entry| entry.is_removed = true)
+        };
+        moves::change(store, remove).await?;
         Ok(consumers::keep_subjects(store, &kept.name, &kept.subjects).await?)
+    }
+
+    /// Records how far the consumer has got the subject's messages, while it still has the subject. A handler that returns begins
+    /// there, so it gets no message that the inbox has forgotten.
+    async fn record_positions(
+        &self,
+        removal: &SubjectRemoval,
+        kept: &ConsumerSpec,
+    ) -> Result<(), AdminError> {
+        let store = self.store();
+        let mut positions =
+            Vec::from_iter(consumers::position(store, &kept.name, &removal.subject).await?);
+        if let Some(direct) = self.direct().await? {
+            let subject = std::slice::from_ref(&removal.subject);
+            let progress = direct.progress(&kept.name, subject).await?;
+            // An earlier try has removed the subject from the broker, and has recorded its positions.
+            let Some(progress) = progress.filter(|progress| {
+                progress.is_transformed || progress.subjects.contains(&removal.subject)
+            }) else {
+                return Ok(());
+            };
+            for mut position in progress.positions {
+                if let Resume::After(settled) = &mut position.resume {
+                    *settled = self
+                        .last_finished(removal, &position.window, *settled)
+                        .await?;
+                }
+                positions.push(position);
+            }
+        }
+        let record = |record: &mut ServiceRecord| {
+            removed_entries(&mut record.subjects, removal, kept)
+                .for_each(|entry| entry.moved_at.clone_from(&positions));
+        };
+        Ok(moves::change(store, record).await?)
+    }
+
+    /// Returns the number after which the subject's handler has finished no message. A message that waits for a retry keeps
+    /// `settled` behind messages that are handled, and the inbox forgets these.
+    async fn last_finished(
+        &self,
+        removal: &SubjectRemoval,
+        window: &StreamWindow,
+        settled: u64,
+    ) -> Result<u64, AdminError> {
+        let unsettled = window.delivered_sequence.saturating_sub(settled);
+        // A delivered message that the position passes still comes back, and becomes a dead letter.
+        if unsettled == 0 || unsettled > MAX_UNSETTLED {
+            return Ok(settled.max(window.delivered_sequence));
+        }
+        let mut sequences = Vec::new();
+        let mut messages = Vec::new();
+        let visit = |message: PendingMessage, place| {
+            if let BacklogPlace::Stream { origin, .. } = place
+                && origin.stream == window.stream
+                && message
+                    .subject
+                    .as_ref()
+                    .is_some_and(|subject| matches(&removal.subject, subject))
+            {
+                sequences.push(origin.sequence);
+                messages.push(PlannedMessage::of_pending(message));
+            }
+        };
+        self.visit_backlog(Some(&removal.consumer), unsettled as usize, visit)
+            .await?;
+        self.set_planned_states(&mut messages, None).await?;
+        let finished = sequences
+            .into_iter()
+            .zip(messages)
+            .filter(|(_, message)| !message.state.is_unfinished());
+        Ok(finished
+            .map(|(sequence, _)| sequence)
+            .fold(settled, u64::max))
     }
 
     /// Returns the consumer as it will be after the removal. Fails while a live process handles the subject, if another
@@ -245,8 +325,12 @@ impl Admin {
     }
 }
 
-/// Marks the consumer's entries within the removed subject, except those that it keeps.
-fn record_removal(recorded: &mut SubjectRecord, removal: &SubjectRemoval, kept: &ConsumerSpec) {
+/// Returns the consumer's current entries within the removed subject, except those that it keeps. Adds missing entries first.
+fn removed_entries<'a>(
+    recorded: &'a mut SubjectRecord,
+    removal: &SubjectRemoval,
+    kept: &ConsumerSpec,
+) -> impl Iterator<Item = &'a mut Subscribed> {
     let name = &removal.consumer;
     for subject in kept.subjects.iter().chain([&removal.subject]) {
         if recorded.of(name).all(|entry| entry.subject != *subject) {
@@ -254,17 +338,16 @@ fn record_removal(recorded: &mut SubjectRecord, removal: &SubjectRemoval, kept: 
             recorded.0.push(entry);
         }
     }
-    for entry in recorded
-        .0
-        .iter_mut()
-        .filter(|entry| entry.consumer == *name)
-    {
+    recorded.0.iter_mut().filter(move |entry| {
         let is_kept = kept
             .subjects
             .iter()
             .any(|filter| covers(filter, &entry.subject));
-        entry.is_removed |= covers(&removal.subject, &entry.subject) && !is_kept;
-    }
+        entry.consumer == *name
+            && !entry.is_removed
+            && covers(&removal.subject, &entry.subject)
+            && !is_kept
+    })
 }
 
 /// Returns whether the consumer no longer gets `subject` after `removal`. `kept` is the consumer at that time.

@@ -132,7 +132,16 @@ impl Admin {
                 None => {}
             }
         }
-        for cause in plan.causes.iter().filter(|cause| cause.last_minute > 0) {
+        let is_second_run =
+            |reason: &str| reason == outbox_core::broker::DeadReason::SecondRun.to_string();
+        if plan.causes.iter().any(|cause| is_second_run(&cause.reason)) {
+            plan.warnings.push("A `second-run` letter has the effect of its payload in addition to that of the first run. If the difference does not matter, discard it instead.".to_owned());
+        }
+        for cause in plan
+            .causes
+            .iter()
+            .filter(|cause| cause.last_minute > 0 && !is_second_run(&cause.reason))
+        {
             plan.warnings.push(format!(
                 "Cause {} has made {} in the last minute. If it is not removed, the messages fail again.",
                 cause.id,

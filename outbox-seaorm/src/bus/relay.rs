@@ -3,7 +3,9 @@
 use std::borrow::Borrow;
 
 use futures_util::future::BoxFuture;
-use outbox_core::{DispatchError, Dispatched, RelayOptions, broker::PublishingBroker};
+use outbox_core::{
+    DispatchError, Dispatched, RelayOptions, broker::PublishingBroker, internal::CopyCheck,
+};
 
 use crate::{Bus, SeaOrm};
 
@@ -37,7 +39,11 @@ impl Relay {
     /// Creates a relay for the outbox of `bus`.
     #[must_use]
     pub fn new(bus: impl Borrow<Bus>, broker: impl PublishingBroker) -> Self {
-        Self(outbox_core::Relay::new(bus.borrow(), broker))
+        let bus = bus.borrow();
+        Self(outbox_core::Relay::new(
+            bus,
+            CopyCheck::for_relay(bus.as_ref(), broker),
+        ))
     }
 
     /// Replaces the options.

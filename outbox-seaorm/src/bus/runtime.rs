@@ -51,6 +51,16 @@ impl Runtime {
         Self(self.0.broker(broker))
     }
 
+    /// Declares that the service changes from the broker `old` to that of this runtime. The name is `database`, `nats`,
+    /// `rabbitmq` or `kafka`. A namespace follows after a slash, as in `nats/staging`.
+    ///
+    /// The database records the kind and the namespace of each target's broker. Without this declaration, the start refuses
+    /// another one, because consumers would miss events. After the change, runtimes can start with both brokers, until an
+    /// operator runs `outbox forget-broker`.
+    pub fn replaces_broker(self, old: impl Into<String>) -> Self {
+        Self(self.0.replaces_broker(old))
+    }
+
     /// Adds a value that handlers take as `State<T>`. Call this method once for each type.
     pub fn state<T: Clone + Send + Sync + 'static>(self, value: T) -> Self {
         Self(self.0.state(value))

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use outbox_core::broker::StreamPosition;
 use sea_orm::{DbErr, QueryResult};
 use uuid::Uuid;
 
@@ -16,6 +17,15 @@ impl SqlRow<'_> {
     /// Reads a column. NULL is an error, unless `T` is an `Option`.
     pub(crate) fn get<T: FromColumn>(self, column: &str) -> Result<T, DbErr> {
         T::decode(self.0, column)?.ok_or_else(|| DbErr::Type(format!("`{column}` is NULL")))
+    }
+
+    /// Reads the place in its stream from which a queued or dead message has come.
+    pub(crate) fn origin(self) -> Result<StreamPosition, DbErr> {
+        Ok(StreamPosition::new(
+            self.get("origin_stream")?,
+            self.get("origin_seq")?,
+            self.get("stored_micros")?,
+        ))
     }
 }
 

@@ -3,57 +3,42 @@
 use std::time::Duration;
 
 use outbox_core::{
-    broker::{DeadReason, StreamPosition},
+    broker::StreamPosition,
     error::StoreError,
-    store::{EarlierOutcome, MessageKey},
+    store::{EarlierLetter, LetterPlace, MessageKey, Recorded},
 };
 use uuid::Uuid;
 
 use super::resolve::WILL_BLOCK;
-use crate::{SeaOrm, db::dialect::sql, queue::message};
+use crate::{SeaOrm, db::dialect::sql, inbox::letter};
 
 const READ: &str = "look for the earlier outcome of a message";
 
-pub(crate) async fn outcome(
+pub(crate) async fn letter(
     store: &SeaOrm,
     consumer: &str,
+    inbox: &str,
     key: MessageKey,
     origin: &StreamPosition,
-) -> Result<Option<EarlierOutcome>, StoreError> {
-    let found = by_fingerprint(store, consumer, key.fingerprint(), origin).await?;
-    if found.is_some() || key.tenant().is_none() {
-        return Ok(found);
-    }
-    by_fingerprint(store, consumer, key.of_own_tenant().fingerprint(), origin).await
-}
-
-async fn by_fingerprint(
-    store: &SeaOrm,
-    consumer: &str,
-    fingerprint: Uuid,
-    origin: &StreamPosition,
-) -> Result<Option<EarlierOutcome>, StoreError> {
-    let stored = store.micros("stored_at");
-    // The table is usually empty. With a plain `=`, PostgreSQL then keeps a plan that reads all letters of the consumer.
-    let select = sql!(
-        "SELECT state, reason, blocking_seq, origin_stream, origin_seq, {stored} AS stored_micros \
-         FROM {store.tables().dead_letter} WHERE consumer = ${store.service.qualify(consumer)} \
-         AND fingerprint BETWEEN ${fingerprint} AND ${fingerprint} ORDER BY fingerprint"
-    );
-    let found = store.fetch_one(READ, store.statement(select), |row| {
-        if message::origin(row)? != *origin
-            || !matches!(&*row.get::<String>("state")?, "dead" | "replaying")
-        {
-            return Ok(None);
-        }
-        let reason =
-            DeadReason::from_name(&row.get::<String>("reason")?).unwrap_or(DeadReason::Rejected);
-        Ok(Some(match row.get::<Option<i64>>("blocking_seq")? {
-            Some(WILL_BLOCK) => EarlierOutcome::Blocking(reason),
-            _ => EarlierOutcome::Dead,
-        }))
-    });
-    Ok(found.await?.flatten())
+) -> Result<Option<EarlierLetter>, StoreError> {
+    let mut letters = letter::open_letters(store, None, inbox, &[key]).await?;
+    letters.retain(|letter| letter.compare(&key) == Some(Recorded::Dead));
+    letters.sort_by_key(|letter| letter.consumer != consumer);
+    Ok(letters.into_iter().find_map(|letter| {
+        let place = match (letter.consumer == consumer, letter.origin == *origin) {
+            (true, true) if letter.blocking_seq == Some(WILL_BLOCK) => LetterPlace::MustBlock,
+            (true, true) => LetterPlace::ThisCopy,
+            _ if !letter.stops_copies() => return None,
+            (true, false) => LetterPlace::OtherCopy,
+            (false, _) => LetterPlace::Partner,
+        };
+        Some(EarlierLetter {
+            place,
+            reason: letter.reason,
+            error: letter.error,
+            attempts: letter.attempts,
+        })
+    }))
 }
 
 /// Returns the time until the next attempt at a message, unless an operator has ended its delay.

@@ -5,7 +5,7 @@
 use futures_util::future::BoxFuture;
 use outbox_core::{
     Headers,
-    broker::{DeadLetter, DeadReason, Replayed},
+    broker::{DeadLetter, Replayed},
     error::StoreError,
     store::MessageKey,
     wire::AFTER_CANCELLATION,
@@ -20,7 +20,7 @@ use crate::{
         dialect::{Fragment, sql},
         system_transaction::SystemTransaction,
     },
-    inbox::{checkpoint, discard, failures, subscriptions},
+    inbox::{checkpoint, discard, failures},
     outbox::{cancellation, request_failure::CancelledRequest},
     queue::{
         claims,
@@ -28,6 +28,7 @@ use crate::{
         message::{CONTENT, lines},
         queue_row,
     },
+    service_record::subscriptions,
 };
 
 const CHANGE: &str = "change a dead letter";
@@ -167,7 +168,7 @@ fn key(letter: &DeadLetter) -> Option<MessageKey> {
 /// Returns the statements that record the message in the inbox as discarded, so that a later copy has no effect.
 async fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Result<Vec<Statement>, StoreError> {
     // A reused id belongs to another message, which can still need the inbox row.
-    let Some(key) = key(letter).filter(|_| letter.reason != DeadReason::ReusedId) else {
+    let Some(key) = key(letter).filter(|_| !letter.reason.shares_id()) else {
         return Ok(Vec::new());
     };
     let recorded = subscriptions::read(store).await?;
@@ -177,7 +178,7 @@ async fn suppress(store: &SeaOrm, letter: &DeadLetter) -> Result<Vec<Statement>,
     Ok(statements)
 }
 
-/// Deletes a letter whose message is the concern of another consumer with the same inbox, and unblocks its key.
+/// Deletes a letter whose message is the concern of another consumer with the same inbox, or is read again. Unblocks its key.
 pub(crate) async fn delete_twin(
     store: &SeaOrm,
     consumer: &str,

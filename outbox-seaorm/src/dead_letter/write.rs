@@ -9,7 +9,7 @@ use sea_orm::{DbErr, Statement};
 use uuid::Uuid;
 
 use super::{
-    announce::{self, FailedRequest},
+    announce::{self, FirstDeath},
     copies,
 };
 use crate::{
@@ -24,8 +24,8 @@ use crate::{
         system_transaction::SystemTransaction,
         tenant,
     },
-    inbox::subscriptions,
     queue::{delivery::chain, message::lines},
+    service_record::subscriptions,
 };
 
 const STORE: &str = "store a dead letter";
@@ -52,27 +52,32 @@ pub(crate) async fn store(
     let consumer = store.service.qualify(&letter.consumer);
     check_size(store, &letter.message).await?;
     // A handler that has ended its transaction needs an operator, also if a copy of its message has succeeded.
-    let is_first_outcome = announcement.is_some_and(|announcement| announcement.is_outcome)
-        && replayed.is_none()
-        && letter.reason != DeadReason::TransactionEnded;
-    let recorded = if is_first_outcome {
-        subscriptions::read(store).await?
-    } else {
-        Default::default()
+    let first_announcement = announcement
+        .filter(|_| replayed.is_none() && letter.reason != DeadReason::TransactionEnded);
+    let recorded = match first_announcement {
+        Some(_) => subscriptions::read(store).await?,
+        None => Default::default(),
     };
-    let request = key
-        .filter(|_| is_first_outcome)
-        .map(|message| FailedRequest {
-            consumer: recorded.inbox(&letter.consumer, &letter.message.subject),
-            message,
-        });
+    let subject = &letter.message.subject;
+    let partners = Vec::from_iter(
+        recorded
+            .partners(&letter.consumer, subject)
+            .map(|partner| store.service.qualify(&partner.consumer)),
+    );
+    let is_contested = first_announcement
+        .is_some_and(|announcement| announcement.is_outcome || !partners.is_empty());
+    let death = key.filter(|_| is_contested).map(|message| FirstDeath {
+        inbox: recorded.inbox(&letter.consumer, subject),
+        message,
+        partners: &partners,
+    });
     let mut row = LetterRow {
         store,
         consumer: &consumer,
         columns: failure_columns(store, &consumer, letter, dlq),
         dlq,
         announcement,
-        request,
+        death,
     };
     if let Some(number) = replayed {
         let is_same_replay = sql!("paced_by = 0 AND replays = {letter.replays}");
@@ -84,7 +89,7 @@ pub(crate) async fn store(
     let own = key.map(|key| key.of_own_tenant().fingerprint());
     let mut fingerprint = match key.zip(own) {
         None => by_position(&letter.origin),
-        Some((_, own)) if letter.reason == DeadReason::ReusedId => own,
+        Some((_, own)) if letter.reason.shares_id() => own,
         Some((key, _)) => key.fingerprint(),
     };
     let mut is_new = row.insert(fingerprint, &letter.origin).await?;
@@ -181,7 +186,7 @@ struct LetterRow<'a> {
     columns: Vec<LetterColumn>,
     dlq: DlqCopy,
     announcement: Option<&'a Announcement>,
-    request: Option<FailedRequest<'a>>,
+    death: Option<FirstDeath<'a>>,
 }
 
 #[derive(Clone)]
@@ -203,7 +208,7 @@ impl LetterRow<'_> {
         let mut columns = self.columns.clone();
         columns.extend(identity_columns(store, self.consumer, fingerprint, origin));
         columns.push(LetterColumn::new("state", sql!("'dead'")));
-        let write = |insert| announce::write(store, STORE, insert, self.announcement, self.request);
+        let write = |insert| announce::write(store, STORE, insert, self.announcement, self.death);
         store
             .insert_new_with(
                 insert_rows(store, &[columns]),
@@ -235,7 +240,7 @@ impl LetterRow<'_> {
             STORE,
             store.statement(update),
             self.announcement,
-            self.request,
+            self.death,
         )
         .await
         .map(drop)

@@ -103,6 +103,70 @@ pub(super) async fn renew_attempt(
     store.execute(OPEN, write.update).await.map(drop)
 }
 
+/// Takes or renews the lock of a row for the attempt of another consumer. The row's counters stay.
+pub(super) async fn lock(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    attempt: &OpenAttempt,
+) -> Result<bool, StoreError> {
+    let now = store.now();
+    let table = &store.tables().attempt;
+    let consumer = store.service.qualify(consumer);
+    let own = attempt.attempt_id;
+    let until = store.after(attempt.exclusive_for);
+    let update = sql!(
+        "UPDATE {table} SET last_start = ${own}, exclusive_until = {until} WHERE message_id = ${id} AND consumer = ${consumer} \
+         AND (last_start = ${own} OR exclusive_until IS NULL OR exclusive_until <= {now})"
+    );
+    let insert = sql!(
+        "INSERT INTO {table} (message_id, consumer, changed_at, open_starts, isolated_starts, last_start, exclusive_until, attempts, \
+         uncounted) VALUES (${id}, ${consumer}, {now}, 0, 0, ${own}, {until}, 0, 0)"
+    );
+    store
+        .upsert(
+            OPEN,
+            &Upsert {
+                update: store.statement(update),
+                key: KEY,
+                insert: store.statement(insert),
+            },
+        )
+        .await
+}
+
+/// Undoes [`lock`]. Deletes the row, unless its own consumer has written to it.
+pub(super) async fn unlock(
+    store: &SeaOrm,
+    consumer: &str,
+    id: Uuid,
+    own: Uuid,
+) -> Result<(), StoreError> {
+    let table = &store.tables().attempt;
+    let is_own = sql!(
+        "message_id = ${id} AND consumer = ${store.service.qualify(consumer)} AND last_start = ${own}"
+    );
+    let delete = sql!(
+        "DELETE FROM {table} WHERE {is_own} AND open_starts = 0 AND last_end IS NULL AND attempts = 0 AND waits IS NULL"
+    );
+    if store
+        .execute(END, store.statement(delete))
+        .await?
+        .rows_affected()
+        == 0
+    {
+        store
+            .execute(
+                END,
+                store.statement(sql!(
+                    "UPDATE {table} SET exclusive_until = NULL WHERE {is_own}"
+                )),
+            )
+            .await?;
+    }
+    Ok(())
+}
+
 /// Records the end of an attempt, and returns the log that includes this end.
 pub(super) async fn finish_attempt(
     store: &SeaOrm,

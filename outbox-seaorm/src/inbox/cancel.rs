@@ -1,19 +1,21 @@
-//! Finds the marks of cancellations for a consumer, and records a message as cancelled.
+//! Finds the marks of cancellations and the dead letters before a handler's transaction, and records a message as cancelled.
 
 use futures_util::future::BoxFuture;
 use outbox_core::{
-    error::StoreError,
+    error::{StoreError, StoreErrorKind},
     store::{Announcement, MessageKey, Recorded},
 };
 use uuid::Uuid;
 
 use super::{
-    checkpoint, coalesce::CoalescedStep, discard, outcome::InboxOutcome, read_beside::read_beside,
+    checkpoint, coalesce::CoalescedStep, discard, letter, outcome::InboxOutcome,
+    read_beside::read_beside,
 };
 use crate::{
     SeaOrm,
     db::{
         dialect::{Fragment, Query, padded, sql},
+        error::refused,
         handler_transaction::ResetOnDrop,
         id_pages::MAX_IDS,
         system_transaction::SystemTransaction,
@@ -31,7 +33,8 @@ pub(super) struct RecordedTransaction<'a> {
     pub(super) recorded: Vec<Recorded>,
 }
 
-/// Runs `beginning`, and finds out whether `consumer` must cancel one of `messages`.
+/// Runs `beginning`, and returns why `messages` must not run together: one of them is cancelled or dead, or another tenant has
+/// its id. Returns `New` otherwise.
 ///
 /// A mark that commits after this search finds a running message. Its inbox row then decides whether it is done or cancelled.
 pub(super) async fn search_with<'a>(
@@ -39,36 +42,41 @@ pub(super) async fn search_with<'a>(
     consumer: &str,
     messages: &[MessageKey],
     beginning: BoxFuture<'_, Result<RecordedTransaction<'a>, StoreError>>,
-) -> Result<(RecordedTransaction<'a>, bool), StoreError> {
-    let service = store.service.name().unwrap_or_default();
-    if messages.is_empty() || !store.inner.job_usage.may_have_cancellations(service) {
-        return Ok((beginning.await?, false));
-    }
+) -> Result<(RecordedTransaction<'a>, Recorded), StoreError> {
     if !store.dialect().has_server() {
         // The transaction can have waited for the write lock of a cancellation.
         let begun = beginning.await?;
-        let found = marked(store, Some(begun.tx.get()?), consumer, messages).await?;
-        return Ok((begun, !found.is_empty()));
+        let found = search(store, Some(begun.tx.get()?), consumer, messages).await?;
+        return Ok((begun, found));
     }
     // The search comes first. A transaction that waited for it could hold the connection that it needs, also in a pooler.
-    let is_marked = Box::pin(is_any_marked(store, consumer, messages)).await?;
-    Ok((beginning.await?, is_marked))
+    // Concurrent handlers share one query, unless one of their ids has a mark or a letter.
+    let rows = Vec::from_iter(messages.iter().map(CoalescedRow::of));
+    let mut found = Recorded::New;
+    if !Box::pin(store.coalesced(FIND, CoalescedStep::CheckHasNoMark, consumer, rows)).await {
+        found = Box::pin(search(store, None, consumer, messages)).await?;
+    }
+    Ok((beginning.await?, found))
 }
 
-/// Concurrent handlers share one query, unless one of their ids has a mark.
-async fn is_any_marked(
+async fn search(
     store: &SeaOrm,
+    tx: Option<&dyn Query>,
     consumer: &str,
     messages: &[MessageKey],
-) -> Result<bool, StoreError> {
-    let rows = Vec::from_iter(messages.iter().map(CoalescedRow::of));
-    if store
-        .coalesced(FIND, CoalescedStep::CheckHasNoMark, consumer, rows)
-        .await
-    {
-        return Ok(false);
+) -> Result<Recorded, StoreError> {
+    if !marked(store, tx, consumer, messages).await?.is_empty() {
+        return Ok(Recorded::Cancelled);
     }
-    Ok(!marked(store, None, consumer, messages).await?.is_empty())
+    let letters = letter::open_letters(store, tx, consumer, messages).await?;
+    let mut states = messages
+        .iter()
+        .map(|message| letter::state(&letters, message));
+    Ok(match states.find(|state| *state != Recorded::New) {
+        // The group is split, and the state then concerns one message.
+        Some(_) if messages.len() > 1 => Recorded::Dead,
+        state => state.unwrap_or(Recorded::New),
+    })
 }
 
 /// Returns those of `messages` that `consumer` must cancel. `tx` is their handler's transaction, if that should run the query.
@@ -108,6 +116,25 @@ pub(super) async fn record(
     outcome: Option<&Announcement>,
 ) -> Result<bool, StoreError> {
     let tx = SystemTransaction::begin(store, RECORD).await?;
+    // A cancellation without a tenant ends the message of one tenant. Another tenant's message waits here, and then runs.
+    if let Some(bind) = cancellation::bind_to_tenant(store, consumer, message) {
+        tx.execute(bind).await?;
+        if tx
+            .fetch(
+                store.statement(cancellation::hit_query(store, consumer, message)),
+                |_| Ok(()),
+            )
+            .await?
+            .is_empty()
+        {
+            tx.rollback().await;
+            return Err(refused(
+                StoreErrorKind::Busy,
+                RECORD,
+                "the cancellation has ended the message of another tenant",
+            ));
+        }
+    }
     let mut written = 0;
     for statement in discard::with_outcome(store, consumer, message, InboxOutcome::Cancelled) {
         written += tx.execute(statement).await?;

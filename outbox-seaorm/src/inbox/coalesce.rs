@@ -13,7 +13,7 @@ use outbox_core::{broker::ServerMark, error::StoreError};
 use sea_orm::{ConnectionTrait, ExecResult, Statement};
 use uuid::Uuid;
 
-use super::handler_commit::finished_on;
+use super::{handler_commit::finished_on, letter};
 use crate::{
     db::{
         batches::Batches,
@@ -40,9 +40,9 @@ const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) enum CoalescedStep {
     /// Records in the attempt log that the handler starts. For the given time, no copy of the message can start.
     OpenAttempt(Duration),
-    /// Checks that the inbox has no row for the message, and that its cancellation was not requested.
+    /// Checks that the message has no inbox row, no dead letter, and no request for its cancellation.
     CheckIsNew,
-    /// Checks only the cancellation. A handler with a transaction needs this step, and none of the others.
+    /// Checks only the dead letter and the cancellation. A handler with a transaction needs this step, and none of the others.
     CheckHasNoMark,
     /// Inserts the message's inbox row. Fails on another [server](crate::db::failover) than the given one.
     Record(Option<ServerMark>),
@@ -267,7 +267,7 @@ fn insert(
     statement
 }
 
-/// Returns the query that counts those of `ids` that have no cancellation, and meet `and_further` as `wanted.id`.
+/// Returns the query that counts those of `ids` that have no cancellation and no letter, and meet `and_further` as `wanted.id`.
 fn count_unmarked(
     store: &SeaOrm,
     consumer: &str,
@@ -280,8 +280,9 @@ fn count_unmarked(
     let name = store.service.unqualify(consumer).unwrap_or(consumer);
     // Unlike a join, a subquery per row uses the index even in a plan that was made while its table was empty.
     let marks = cancellation::marks(store, name, &sql!("wanted.id"));
+    let has_no_letter = letter::is_absent(store, name, &sql!("wanted.id"));
     let sql = sql!(
-        "SELECT COUNT(*) AS count FROM {id_rows} WHERE (SELECT 1 FROM {marks} LIMIT 1) IS NULL{and_further}"
+        "SELECT COUNT(*) AS count FROM {id_rows} WHERE (SELECT 1 FROM {marks} LIMIT 1) IS NULL AND {has_no_letter}{and_further}"
     );
     store.statement(sql)
 }

@@ -40,7 +40,7 @@ struct FailedLetter {
 pub(crate) async fn copy_from_letters(store: &SeaOrm, numbers: &[u64]) -> Result<(), StoreError> {
     // A cancelled message has a letter without a failure. The inbox row of a reused id is that of another message.
     let has_failed = unindexed(&sql!(
-        "state = 'replaying' AND deliveries > 0 AND reason <> 'reused-id' AND message_id IS NOT NULL"
+        "state = 'replaying' AND deliveries > 0 AND reason NOT IN ('reused-id', 'second-run') AND message_id IS NOT NULL"
     ));
     let select = sql!(
         "SELECT consumer, message_id, attempts, error FROM {store.tables().dead_letter} \

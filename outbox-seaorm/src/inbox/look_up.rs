@@ -1,4 +1,4 @@
-//! Reads whether messages are new, handled or to be cancelled, without a transaction.
+//! Reads whether messages are new, handled, dead or to be cancelled, without a transaction.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,10 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::record::{ExistingInboxRow, existing_rows, with_mark};
+use super::{
+    letter,
+    record::{ExistingInboxRow, existing_rows, with_mark},
+};
 use crate::{
     SeaOrm,
     db::dialect::{Fragment, padded, sql},
@@ -29,6 +32,8 @@ pub(super) async fn look_up(
     if messages.is_empty() {
         return Ok(Vec::new());
     }
+    // A replay writes the inbox row before it deletes the letter, so the letters are read first.
+    let letters = letter::open_letters(store, None, consumer, messages).await?;
     let own_ids = Vec::from_iter(messages.iter().map(MessageKey::id));
     let inbox_ids = messages
         .iter()
@@ -68,6 +73,8 @@ pub(super) async fn look_up(
         let mut marks = marks_by_id.get(&message.id()).into_iter().flatten();
         if marks.any(|(mark, tenant)| message.is_hit_by(*mark, *tenant)) {
             with_mark(recorded)
+        } else if recorded == Recorded::New {
+            letter::state(&letters, message)
         } else {
             recorded
         }

@@ -25,7 +25,7 @@ use uuid::Uuid;
 use super::{
     cancel::{self, RecordedTransaction},
     discard::can_yield,
-    handler_commit,
+    handler_commit, letter,
     outcome::InboxOutcome,
 };
 use crate::{
@@ -34,7 +34,7 @@ use crate::{
         combined_begin,
         dialect::{Column, Fragment, Items, literal, sql},
         driver::SqlLibrary,
-        error::{failed, is_duplicate},
+        error::{cause, failed, is_duplicate},
         failover::server_changed,
         guard::{self, BegunTransaction},
         handler_transaction::ResetOnDrop,
@@ -50,6 +50,8 @@ pub(crate) const RECORD: &str = "record a message in the inbox";
 /// How long a transaction waits for an inbox row that another transaction has inserted and not yet committed. The wait is
 /// short, because the other transaction may belong to a frozen process.
 const ROW_WAIT: Duration = Duration::from_secs(1);
+/// The SQLSTATE with which an INSERT fails that has found a dead letter.
+const NULL_VIOLATION: &str = "23502";
 
 impl SeaOrm {
     /// Returns whether a handler's further statements would each commit separately if its transaction ended early. They
@@ -171,8 +173,8 @@ async fn with_row_wait_limit<T>(
 
 /// Begins a handler's transaction, sets its [guard savepoint](crate::db::guard), and records `messages` in the inbox.
 ///
-/// `whole_call` has `messages`, and those that the transaction records later. If one of them has a cancellation, each new
-/// message is [`Recorded::Cancelled`].
+/// `whole_call` has `messages`, and those that the transaction records later. If one of them has a cancellation or a dead letter,
+/// each new message is [`Recorded::Cancelled`] or [`Recorded::Dead`].
 pub(crate) async fn begin(
     store: &SeaOrm,
     isolation: Option<IsolationLevel>,
@@ -181,25 +183,57 @@ pub(crate) async fn begin(
     whole_call: &[MessageKey],
 ) -> Result<(AnyTransaction, Vec<Recorded>), StoreError> {
     let isolation = store.isolation_level(writer.isolation()).or(isolation);
-    let beginning = Box::pin(begin_and_record(store, isolation, writer, messages));
-    let (begun, is_marked) =
-        match cancel::search_with(store, writer.consumer(), whole_call, beginning).await {
+    let (begun, obstacle) =
+        match begin_and_search(store, isolation, writer, messages, whole_call).await {
             Err(error) if Box::pin(store.has_left_server(writer.server(), &error)).await => {
                 return Err(server_changed(RECORD));
             }
             found => found?,
         };
     let RecordedTransaction { tx, mut recorded } = begun;
-    if is_marked {
-        // The mark can be that of a later message, whose row the transaction inserts without a further search.
+    if obstacle != Recorded::New {
+        // The obstacle can be that of a later message, whose row the transaction inserts without a further search.
         let precedes_others =
             whole_call.len() > messages.len() && recorded == [Recorded::Duplicate];
+        let stopped = |recorded| match (recorded, obstacle) {
+            (_, Recorded::Cancelled) => with_mark(recorded),
+            (Recorded::New, _) => obstacle,
+            _ => recorded,
+        };
         recorded = match precedes_others {
-            true => vec![Recorded::Cancelled],
-            false => recorded.into_iter().map(with_mark).collect(),
+            true => vec![obstacle],
+            false => recorded.into_iter().map(stopped).collect(),
         };
     }
     Ok((tx.into_inner()?, recorded))
+}
+
+/// Returns the transaction, with the result of [`cancel::search_with`].
+///
+/// While a service has no cancellations, a single message saves the round trip of that search. Its INSERT then looks for a letter,
+/// and fails if there is one.
+async fn begin_and_search<'a>(
+    store: &'a SeaOrm,
+    isolation: Option<IsolationLevel>,
+    writer: &InboxWriter,
+    messages: &[MessageKey],
+    whole_call: &[MessageKey],
+) -> Result<(RecordedTransaction<'a>, Recorded), StoreError> {
+    let service = store.service.name().unwrap_or_default();
+    if let [message] = whole_call
+        && !store.inner.job_usage.may_have_cancellations(service)
+    {
+        writer.set_checks_letters(!message.is_replay());
+        let begun = Box::pin(begin_and_record(store, isolation, writer, messages)).await;
+        writer.set_checks_letters(false);
+        match begun {
+            Err(error)
+                if cause(&error).is_some_and(|cause| cause.code() == Some(NULL_VIOLATION)) => {}
+            begun => return Ok((begun?, Recorded::New)),
+        }
+    }
+    let beginning = Box::pin(begin_and_record(store, isolation, writer, messages));
+    cancel::search_with(store, writer.consumer(), whole_call, beginning).await
 }
 
 async fn begin_and_record<'a>(
@@ -670,7 +704,12 @@ fn literal_insert(store: &SeaOrm, writer: &InboxWriter, row: NewInboxRow) -> Str
     let id = literal::id(backend, row.id);
     let fingerprint = literal::id(backend, row.fingerprint);
     let consumer = literal::text(backend, &store.service.qualify(writer.consumer()));
-    let unfinished = initial_unfinished(store);
+    let mut unfinished = sql!("{initial_unfinished(store)}");
+    if writer.checks_letters() {
+        unfinished = sql!(
+            "CASE WHEN {letter::is_absent(store, writer.consumer(), &id)} THEN {unfinished} END"
+        );
+    }
     let insert = sql!(
         "INSERT INTO {inbox} (message_id, fingerprint, consumer, unfinished, processed_at{tenant_column}) \
          VALUES ({id}, {fingerprint}, {consumer}, {unfinished}, {now}{tenant})"

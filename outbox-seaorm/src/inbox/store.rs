@@ -391,6 +391,19 @@ impl InboxStore for SeaOrm {
         attempt_log::renew_attempt(self, consumer, id, attempt).await
     }
 
+    async fn lock_attempts(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        attempt: &OpenAttempt,
+    ) -> Result<bool, StoreError> {
+        attempt_log::lock(self, consumer, id, attempt).await
+    }
+
+    async fn unlock_attempts(&self, consumer: &str, id: Uuid, own: Uuid) -> Result<(), StoreError> {
+        attempt_log::unlock(self, consumer, id, own).await
+    }
+
     async fn finish_attempt(
         &self,
         consumer: &str,

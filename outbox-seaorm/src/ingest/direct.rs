@@ -1,7 +1,10 @@
 //! Opens the consumers of a broker that can deliver directly to the handlers, such as JetStream.
 
-use outbox_core::broker::{
-    BrokerError, BrokerInfo, ConsumerSpec, DeliveryMode, SubscribingBroker, Subscription,
+use outbox_core::{
+    broker::{
+        BrokerError, BrokerInfo, ConsumerSpec, DeliveryMode, SubscribingBroker, Subscription,
+    },
+    store::Move,
 };
 
 use super::{
@@ -14,7 +17,13 @@ use super::{
     subscription::{QueuedSubscription, Upstream},
     transfer::Transfer,
 };
-use crate::{SeaOrm, dead_letter::resolve, queue};
+use crate::{
+    SeaOrm,
+    dead_letter::resolve,
+    inbox::prune,
+    queue::{self, broker_error},
+    service_record::subscriptions,
+};
 
 /// Opens a consumer. If the consumer needs them, also opens a queue in the database, and a [`Transfer`] that fills the
 /// queue from the broker.
@@ -104,4 +113,38 @@ fn ordered_transfer(
             BySubscription,
         ),
     }
+}
+
+/// Deletes a durable that an earlier start has created for the moved subjects, and that has delivered nothing. The consumer
+/// then begins at the position of the old one.
+pub(super) async fn prepare_move(
+    store: &SeaOrm,
+    broker: &dyn SubscribingBroker,
+    planned: &Move,
+) -> Result<(), BrokerError> {
+    let Move { from, to, subjects } = planned;
+    let Ok(Some(progress)) = broker.progress(to, subjects).await else {
+        return Ok(());
+    };
+    let is_unused = progress.windows.iter().all(|window| window.deliveries == 0);
+    if !is_unused
+        || !progress
+            .subjects
+            .iter()
+            .all(|subject| subjects.contains(subject))
+    {
+        return Ok(());
+    }
+    // Another process can have recorded this move meanwhile, and has then created the durable.
+    let recorded = subscriptions::read(store).await.map_err(broker_error)?;
+    if subjects
+        .iter()
+        .all(|subject| recorded.inbox(to, subject) != recorded.inbox(from, subject))
+    {
+        broker.remove_consumer(to).await?;
+        prune::forget_consumer(store, to)
+            .await
+            .map_err(broker_error)?;
+    }
+    Ok(())
 }

@@ -13,7 +13,7 @@ use crate::{
     SeaOrm,
     db::dialect::sql,
     process::{loss, position},
-    queue::{broker_error, message},
+    queue::broker_error,
 };
 
 const READ: &str = "look for the messages that a consumer already has";
@@ -106,7 +106,8 @@ impl KnownOrigins {
              AND COALESCE(blocking_seq, 0) >= 0"
         );
         let origins = store.fetch(READ, store.statement(select), |row| {
-            message::origin(row).map(|origin| (origin.sequence, origin.stored_at))
+            row.origin()
+                .map(|origin| (origin.sequence, origin.stored_at))
         });
         Ok(Self(origins.await?.into_iter().collect()))
     }

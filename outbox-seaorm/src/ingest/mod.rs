@@ -36,7 +36,7 @@ use outbox_core::{
     error::StoreError,
     internal::Chain,
     store::{
-        Announcement, ConsumerDescription, EarlierOutcome, MessageKey, Move, QueueStore,
+        Announcement, ConsumerDescription, EarlierLetter, MessageKey, Move, QueueStore,
         SubjectRecord,
     },
 };
@@ -50,11 +50,11 @@ use crate::{
         resolve,
         write::{self, DlqCopy},
     },
-    inbox::subscriptions,
     moves,
     queue::{
         self, broadcast::BroadcastSubscription, broker_error, consumer_queue::Queue, progress,
     },
+    service_record::subscriptions,
 };
 
 #[async_trait]
@@ -117,32 +117,27 @@ impl QueueStore for SeaOrm {
         spec: &ConsumerSpec,
         planned: &Move,
     ) -> Result<(), BrokerError> {
-        match broker {
-            Broker::Source(source) => source::prepare_move(self, source, spec, planned).await,
-            Broker::Direct(_) | Broker::Database(_) => Ok(()),
+        match (self.direct_broker(broker).await?, broker) {
+            (Some(direct), _) => direct::prepare_move(self, direct.as_ref(), planned).await,
+            (None, Broker::Source(source)) => {
+                source::prepare_move(self, source, spec, planned).await
+            }
+            (None, _) => Ok(()),
         }
-    }
-
-    async fn record_subscriptions(
-        &self,
-        old: &SubjectRecord,
-        new: &SubjectRecord,
-        planned: &[Move],
-    ) -> Result<bool, StoreError> {
-        moves::record(self, old, new, planned).await
     }
 
     async fn settle_moved_letters(&self) -> Result<(), StoreError> {
         moves::maintain(self).await
     }
 
-    async fn earlier_outcome(
+    async fn earlier_letter(
         &self,
         consumer: &str,
+        inbox: &str,
         key: MessageKey,
         origin: &StreamPosition,
-    ) -> Result<Option<EarlierOutcome>, StoreError> {
-        earlier::outcome(self, consumer, key, origin).await
+    ) -> Result<Option<EarlierLetter>, StoreError> {
+        earlier::letter(self, consumer, inbox, key, origin).await
     }
 
     async fn retry_delay(

@@ -19,9 +19,10 @@ use super::{
 use crate::{
     SeaOrm,
     db::id_pages::MAX_IDS,
-    inbox::{checkpoint::CHECKPOINT, subscriptions},
+    inbox::checkpoint::CHECKPOINT,
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED, TIMER},
     registry::{self, Statuses},
+    service_record::subscriptions,
 };
 
 /// A message whose records are read.

@@ -43,12 +43,14 @@ pub(crate) async fn prune(
          AND (SELECT 1 FROM {tables.dead_letter} AS letter \
            WHERE letter.message_id = {job}.message_id AND letter.consumer = {job}.consumer LIMIT 1) IS NULL"
     );
-    delete_all(store, &is_finished).await?;
+    let delete = sql!("DELETE FROM {job}");
+    change_all(store, &delete, &is_finished).await?;
 
     // A dead letter needs its mark when it is replayed.
     let is_older_than = |age| {
         sql!(
             "kind IN ('{MARK}', '{TIMER}', '{REPUBLISHED}') AND is_delivered IN (0, 1) AND changed_at < {store.ago(age)} \
+             AND COALESCE(message_due_at, changed_at) < {store.ago(age)} \
              AND (SELECT 1 FROM {tables.dead_letter} AS letter WHERE letter.message_id = {job}.message_id LIMIT 1) IS NULL"
         )
     };
@@ -56,6 +58,18 @@ pub(crate) async fn prune(
     if store.query(PRUNE, expired).await?.is_empty() {
         return Ok(());
     }
+    // An operator can have postponed the message, or the relay holds it. The retention then begins again.
+    let is_held = sql!(
+        "(SELECT 1 FROM {tables.held} AS held WHERE held.message_id = {job}.message_id AND held.reason <> 'discarded' LIMIT 1) IS NOT NULL"
+    );
+    let is_awaited = sql!("{is_older_than(retention)} AND {is_held}");
+    change_all(
+        store,
+        &sql!("UPDATE {job} SET message_due_at = {store.now()}"),
+        &is_awaited,
+    )
+    .await?;
+
     // A message that still waits needs its mark, also in a consumer of another runtime.
     let backlogs = match store.known_consumers(broker).await {
         Ok(backlogs) => backlogs,
@@ -70,7 +84,7 @@ pub(crate) async fn prune(
     let waited = backlogs.iter().filter_map(|backlog| backlog.oldest);
     let waited = waited.chain(unread.iter().map(|subject| subject.age)).max();
     let age = retention.max(waited.unwrap_or_default() + CLOCK_SKEW);
-    Ok(delete_all(store, &is_older_than(age)).await?)
+    Ok(change_all(store, &delete, &is_older_than(age)).await?)
 }
 
 fn first_page(store: &SeaOrm, condition: &Fragment) -> Fragment {
@@ -80,15 +94,18 @@ fn first_page(store: &SeaOrm, condition: &Fragment) -> Fragment {
     )
 }
 
-/// Deletes the service's rows that meet `condition`. They are read without locks, so that MySQL locks no running job.
-async fn delete_all(store: &SeaOrm, condition: &Fragment) -> Result<(), StoreError> {
+/// Runs `change` for the service's rows that meet `condition`, after which they no longer meet it. They are read without locks, so
+/// that MySQL locks no running job.
+async fn change_all(
+    store: &SeaOrm,
+    change: &Fragment,
+    condition: &Fragment,
+) -> Result<(), StoreError> {
     let is_own = store.service.owns("service");
     let still_applies = unindexed(&sql!("{is_own} AND {condition}"));
     let select = |_| first_page(store, condition);
     let delete = |_, ids: &[Uuid]| {
-        sql!(
-            "DELETE FROM {store.tables().job} WHERE message_id IN ({Fragment::list(padded(ids))}) AND {still_applies}"
-        )
+        sql!("{change} WHERE message_id IN ({Fragment::list(padded(ids))}) AND {still_applies}")
     };
     delete_in_pages(store, PRUNE, LastPage::NotFull, select, delete)
         .await

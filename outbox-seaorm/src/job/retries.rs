@@ -22,9 +22,9 @@ use crate::{
         index_scan::unindexed,
     },
     dead_letter::replay::delivery,
-    inbox::subscriptions,
     outbox::cancellation::{ALL_CONSUMERS, MARK, REPUBLISHED},
     queue::delivery::settle,
+    service_record::subscriptions,
 };
 
 const REDELIVER: &str = "redeliver cancelled messages";

@@ -139,7 +139,9 @@ impl RowReader<'_> {
             let letter = match row.get::<String>("state")?.as_str() {
                 "replaying" => LetterFact::Replaying,
                 "discarded" => LetterFact::Discarded,
-                _ if row.get::<String>("reason")? == DeadReason::ReusedId.as_str() => {
+                _ if DeadReason::from_name(&row.get::<String>("reason")?)
+                    .is_some_and(DeadReason::shares_id) =>
+                {
                     LetterFact::ReusedId
                 }
                 _ => LetterFact::Dead,

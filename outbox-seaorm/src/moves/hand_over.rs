@@ -174,8 +174,8 @@ pub(super) async fn copy_letters(
     loop {
         let select = sql!(
             "SELECT number, subject, headers FROM {table} AS letter WHERE consumer = ${from} AND state IN ('dead', 'replaying') \
-             AND number > ${after} AND NOT EXISTS (SELECT 1 FROM {table} AS twin WHERE twin.consumer = ${to} \
-               AND twin.fingerprint = letter.fingerprint) ORDER BY number LIMIT {PAGE}"
+             AND number > ${after} AND (SELECT 1 FROM {table} AS twin WHERE twin.consumer = ${to} \
+               AND twin.fingerprint BETWEEN letter.fingerprint AND letter.fingerprint ORDER BY twin.fingerprint LIMIT 1) IS NULL ORDER BY number LIMIT {PAGE}"
         );
         let page = tx.fetch(store.statement(select), |row| {
             let message = WireMessage {
@@ -190,16 +190,31 @@ pub(super) async fn copy_letters(
             return Ok(());
         };
         after = *last;
-        for (number, message) in page
-            .iter()
-            .filter(|(_, message)| is_moved(planned, &message.subject))
-        {
-            let insert = sql!(
-                "INSERT INTO {table} (consumer, state, chain, blocking_seq, copy_outdated_at, {kept}) \
-                 SELECT ${to}, 'dead', ${chain::of_letter(&to, message)}, CASE WHEN blocking_seq IS NOT NULL THEN {WILL_BLOCK} END, \
-                   CASE WHEN has_copy = 1 THEN {store.now()} END, {kept} FROM {table} WHERE number = ${number}"
-            );
-            tx.execute(store.statement(insert)).await?;
+        let moved = Vec::from_iter(
+            page.iter()
+                .filter(|(_, message)| is_moved(planned, &message.subject)),
+        );
+        if moved.is_empty() {
+            continue;
         }
+        // A chain depends on its consumer. `Items` cannot hold NULL, so 0 stands for a letter without a key.
+        let chains = moved
+            .iter()
+            .map(|(_, message)| chain::of_letter(&to, message).unwrap_or_default());
+        let columns = [
+            (
+                "old_number",
+                Items::Numbers(moved.iter().map(|(number, _)| *number).collect()),
+            ),
+            ("new_chain", Items::Numbers(chains.collect())),
+        ];
+        let pairs = store.dialect().parameter_rows("pair", &columns);
+        let insert = sql!(
+            "INSERT INTO {table} (consumer, state, chain, blocking_seq, copy_outdated_at, {kept}) \
+             SELECT ${to}, 'dead', NULLIF(pair.new_chain, 0), CASE WHEN blocking_seq IS NOT NULL THEN {WILL_BLOCK} END, \
+               CASE WHEN has_copy = 1 THEN {store.now()} END, {kept} \
+             FROM {pairs} {store.dialect().rows_first_join()} {table} AS letter ON letter.number = pair.old_number ORDER BY letter.number"
+        );
+        tx.execute(store.statement(insert)).await?;
     }
 }

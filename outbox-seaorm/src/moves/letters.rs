@@ -13,9 +13,9 @@ use crate::{
     SeaOrm,
     db::dialect::{Fragment, sql},
     dead_letter::resolve,
-    inbox::subscriptions,
     queue::{consumer_queue::Queue, delivery::aside},
     registry::{self, Statuses},
+    service_record::subscriptions,
 };
 
 const SETTLE: &str = "settle the dead letters of a moved handler";

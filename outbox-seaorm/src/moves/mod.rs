@@ -16,54 +16,69 @@ pub(crate) mod letters;
 use outbox_core::{
     error::StoreError,
     internal::Baseline,
-    store::{Move, SubjectRecord, Subscribed},
+    store::{Component, Move, RuntimeStore, ServiceRecord, ServiceRecords, Subscribed},
 };
 
 use crate::{
     SeaOrm,
+    audit::entry::AuditState,
     db::dialect::sql,
-    inbox::subscriptions,
-    process::loss::losses,
     queue::{
         queue_row,
         stream::counter::{self, LockedStream},
     },
+    service_record::{self, subscriptions},
 };
 
 const RECORD: &str = "record the subjects of consumers";
 
-/// Replaces the record `old` by `new`, and copies the unhandled messages of `moves`. Returns `false` if the record has changed.
+/// Replaces the service's record by `new`, and copies the unhandled messages of `moves`. Returns `false` if the records are no
+/// longer `old`.
 pub(crate) async fn record(
     store: &SeaOrm,
-    old: &SubjectRecord,
-    new: &SubjectRecord,
+    old: &ServiceRecords,
+    new: &ServiceRecord,
     moves: &[Move],
 ) -> Result<bool, StoreError> {
     // The positions are read before the queues, so that each message is before a position or in a queue.
     let rows = if moves.is_empty() {
         Vec::new()
     } else {
-        losses(store).await?
+        store.losses().await?
     };
+    for planned in moves {
+        copy_pause(store, planned).await?;
+    }
     let LockedStream { tx, counter } = counter::lock(store, RECORD).await?;
-    if subscriptions::read_in(&tx).await? != *old {
+    let stored = service_record::read_in(&tx).await?;
+    if stored != *old {
         tx.rollback().await;
         return Ok(false);
     }
+    let old = service_record::of(store, stored);
     let mut new = new.clone();
     for planned in moves {
         let positions = Baseline::of(rows.iter().find(|row| row.consumer == planned.from))
             .position()
             .streams;
-        for entry in &mut new.0 {
-            if entry.consumer == planned.to && planned.subjects.contains(&entry.subject) {
+        // A subject that an operator has removed from the old consumer begins at the position of its removal.
+        let mut running = planned.clone();
+        running.subjects.retain(|subject| {
+            old.subjects
+                .entry(&planned.from, subject)
+                .is_none_or(|entry| !entry.is_removed)
+        });
+        for entry in &mut new.subjects.0 {
+            if entry.consumer == planned.to && running.subjects.contains(&entry.subject) {
                 entry.moved_at.clone_from(&positions);
             }
         }
-        hand_over::copy_queue(store, &tx, counter, planned, &positions).await?;
+        if !running.subjects.is_empty() {
+            hand_over::copy_queue(store, &tx, counter, &running, &positions).await?;
+        }
         hand_over::copy_letters(&tx, planned).await?;
     }
-    subscriptions::write(&tx, old, &new).await?;
+    service_record::write(&tx, &old, &new).await?;
     tx.commit().await?;
     for Move { from, to, subjects } in moves {
         tracing::info!(
@@ -77,20 +92,46 @@ pub(crate) async fn record(
     Ok(true)
 }
 
-/// Changes the record for an operator's command, and returns it.
+/// Pauses the new consumer if the old one is paused, so that a deploy does not resume a handler.
+async fn copy_pause(store: &SeaOrm, Move { from, to, .. }: &Move) -> Result<(), StoreError> {
+    let [old, new] = [from, to].map(|name| Component::Consumer(name.clone()));
+    let subject = new.to_string();
+    let pauses = store.pause_entries().await?;
+    let Some(pause) = pauses.iter().find(|pause| pause.subject == old.to_string()) else {
+        return Ok(());
+    };
+    if pauses.iter().all(|pause| pause.subject != subject) {
+        let entry = store
+            .start_entry(&pause.operator, "pause", &subject, &pause.reason)
+            .await?;
+        store.pause(&new, entry).await?;
+        store
+            .finish_entry(
+                entry,
+                AuditState::Done,
+                &format!("{subject} is paused, because it has handlers of the paused {old}"),
+            )
+            .await?;
+    }
+    Ok(())
+}
+
+/// Changes the service's record for an operator's command.
 pub(crate) async fn change(
     store: &SeaOrm,
-    change: impl FnOnce(&mut SubjectRecord),
-) -> Result<SubjectRecord, StoreError> {
+    change: impl FnOnce(&mut ServiceRecord),
+) -> Result<(), StoreError> {
     let tx = counter::lock(store, RECORD).await?.tx;
-    let old = subscriptions::read_in(&tx).await?;
+    let old = service_record::of(store, service_record::read_in(&tx).await?);
     let mut new = old.clone();
     change(&mut new);
     let has_lost_partner = |entry: &Subscribed| {
-        new.shared_subjects(&entry.consumer).len() < old.shared_subjects(&entry.consumer).len()
+        new.subjects.shared_subjects(&entry.consumer).len()
+            < old.subjects.shared_subjects(&entry.consumer).len()
     };
-    let alone = Vec::from_iter(new.0.iter().map(has_lost_partner));
+    let alone = Vec::from_iter(new.subjects.0.iter().map(has_lost_partner));
     for (entry, _) in new
+        .subjects
         .0
         .iter_mut()
         .zip(alone)
@@ -99,9 +140,8 @@ pub(crate) async fn change(
         let queue = queue_row::lock(&tx, &store.service.qualify(&entry.consumer)).await?;
         entry.aside_until = queue.map(|queue| queue.last_seq);
     }
-    subscriptions::write(&tx, &old, &new).await?;
-    tx.commit().await?;
-    Ok(new)
+    service_record::write(&tx, &old, &new).await?;
+    tx.commit().await
 }
 
 /// Settles the letters of unfinished moves, and records which queues no longer have messages from the time of a move.
@@ -120,8 +160,9 @@ pub(crate) async fn maintain(store: &SeaOrm) -> Result<(), StoreError> {
             .await?
             .is_empty()
         {
-            let forget = |recorded: &mut SubjectRecord| {
-                recorded
+            let forget = |record: &mut ServiceRecord| {
+                record
+                    .subjects
                     .0
                     .iter_mut()
                     .filter(|other| *other == entry)

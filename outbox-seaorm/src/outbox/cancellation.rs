@@ -10,11 +10,11 @@
 //! written nil. A message names the latest cancellation that its publisher has seen, and only later ones hit it. So a
 //! cancellation hits the same messages, whenever they arrive.
 //!
-//! A cancellation with a `job_tenant` hits no message of another tenant.
+//! A cancellation with a `job_tenant` hits no message of another tenant. One without gets the tenant of the first message that
+//! it hits. A mark is kept for the retention after its `message_due_at`, if its message was still on its way.
 //!
 //! `consumer` is `service.*` if the row concerns all consumers of the service, as each row of the application does.
-//! Consumers only read these rows, and take no
-//! lock. So a cancellation never waits for a handler.
+//! A handler's transaction takes no lock on these rows, so a cancellation never waits for a handler.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -64,7 +64,7 @@ pub(super) async fn record(
         .await?
         .map(next)
         .unwrap_or_default();
-    let columns = columns(
+    let mut columns = columns(
         tx.store,
         ALL_CONSUMERS,
         &[id],
@@ -72,7 +72,39 @@ pub(super) async fn record(
         lowest.max(Uuid::now_v7()),
         tenant,
     );
+    if kind == MARK
+        && let Some(due) = due_time(tx, id).await?
+    {
+        columns.push(Column::around(
+            "message_due_at",
+            Items::Numbers(vec![due]),
+            |micros| tx.store.time_of(micros),
+        ));
+    }
     insert(tx, &columns).await
+}
+
+/// Returns the time in microseconds for which another service of the database has scheduled the message `id`.
+async fn due_time(tx: CallerTransaction<'_>, id: Uuid) -> Result<Option<i64>, StoreError> {
+    let store = tx.store;
+    let due = store.micros("due_at");
+    let select = store.statement(sql!("SELECT {due} AS due FROM {store.tables().held} WHERE message_id = ${id} AND reason = 'scheduled'"));
+    Ok(tx
+        .fetch(select, |row| row.get::<Option<i64>>("due"))
+        .await?
+        .into_iter()
+        .flatten()
+        .max())
+}
+
+/// Returns the UPDATE that gives the marks without a tenant to the tenant of `message`, the first message that they hit.
+pub(crate) fn bind_to_tenant(store: &Db, consumer: &str, message: MessageKey) -> Option<Statement> {
+    let tenant = message.tenant()?;
+    let [own, all] = [consumer, ALL_CONSUMERS].map(|name| store.service.qualify(name));
+    Some(store.statement(sql!(
+        "UPDATE {store.tables().job} SET job_tenant = ${tenant} WHERE message_id = ${message.id()} AND consumer IN (${own}, ${all}) \
+         AND kind = '{MARK}' AND job_tenant IS NULL"
+    )))
 }
 
 const fn next(cancellation: Uuid) -> Uuid {

@@ -54,6 +54,35 @@ impl Store for SeaOrm {
         tx.lend(wanted)
     }
 
+    fn addresses(tx: &AnyTransaction) -> [usize; 2] {
+        tx.addresses()
+    }
+
+    fn address(writer: &Writer<'_>) -> Option<usize> {
+        Some(writer.address)
+    }
+
+    async fn has_inbox_row(
+        &self,
+        writer: Writer<'_>,
+        inbox: &str,
+        message: MessageKey,
+    ) -> Result<bool, StoreError> {
+        let select = sql!(
+            "SELECT message_id FROM {self.tables().inbox} WHERE message_id IN (${message.id()}, ${message.id_in_source()}) \
+             AND consumer = ${self.service.qualify(inbox)} AND fingerprint = ${message.fingerprint()} AND discarded = 0"
+        );
+        let look_up: BoxFuture<'_, _> = Box::pin(async {
+            let tx = CallerTransaction {
+                store: self,
+                tx: writer.transaction(self, WRITE).await?,
+                operation: WRITE,
+            };
+            tx.fetch(self.statement(select), |_| Ok(())).await
+        });
+        Ok(!self.within_timeout(WRITE, look_up).await?.is_empty())
+    }
+
     fn notify(&self) {
         self.send_notification(Notification::Events, &[]);
     }
@@ -173,6 +202,7 @@ impl Store for SeaOrm {
                 tx: writer.transaction(self, WRITE).await?,
                 operation: WRITE,
             };
+            Timers::new(self, tx.tx).lock_id(message.id()).await?;
             cancellation::follow(tx, message).await
         });
         self.within_timeout(WRITE, follow).await

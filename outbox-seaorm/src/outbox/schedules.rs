@@ -32,13 +32,14 @@ pub(crate) async fn schedules(store: &SeaOrm) -> Result<Vec<StoredSchedule>, Sto
     let period_at = store.micros_or_zero("period_at");
     let is_own = store.service.owns("service");
     let sql = sql!(
-        "SELECT name, definition, {period_at} AS period_micros, state FROM {store.tables().schedule} WHERE {is_own}"
+        "SELECT name, definition, {period_at} AS period_micros, state, id_salt FROM {store.tables().schedule} WHERE {is_own}"
     );
     let schedules = store.fetch(READ, store.statement(sql), |row| {
         Ok(StoredSchedule {
             name: row.get("name")?,
             definition: row.get("definition")?,
             period: row.get("period_micros")?,
+            salt: row.get("id_salt")?,
             state: match row.get::<String>("state")?.as_str() {
                 "set" => PeriodState::Set,
                 "withdrawn" => PeriodState::Withdrawn,
@@ -75,6 +76,7 @@ pub(crate) async fn set_period(
         definition,
         period,
         state: PeriodState::Set,
+        salt: old.salt,
     };
     let Some(tx) = begin_change(store, old, &new).await? else {
         return Ok(false);
@@ -228,7 +230,7 @@ fn update(store: &SeaOrm, old: &StoredSchedule, new: &StoredSchedule) -> Stateme
     let condition = unchanged(store, old);
     let sql = sql!(
         "UPDATE {store.tables().schedule} SET definition = ${new.definition}, period_at = {store.timestamp(new.period)}, \
-         state = '{state(new.state)}' WHERE {condition}"
+         state = '{state(new.state)}', id_salt = ${new.salt} WHERE {condition}"
     );
     store.statement(sql)
 }

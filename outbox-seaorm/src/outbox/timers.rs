@@ -13,7 +13,7 @@ use outbox_core::{
     error::{StoreError, StoreErrorKind},
     internal::SagaAddress,
     store::{Cancellation, OutboxRecord, TimerRef},
-    tenant,
+    tenant, wire,
 };
 use uuid::Uuid;
 
@@ -77,7 +77,7 @@ struct LockedRow {
     is_step: bool,
     /// What the asker gets, if the event is a request.
     failure: Option<CancelledRequest>,
-    is_of_other_tenant: bool,
+    tenant: Option<String>,
 }
 
 impl<'a> Timers<'a> {
@@ -142,6 +142,7 @@ impl<'a> Timers<'a> {
                 rows = rows_of(&locked_names, name);
             }
             TimerRef::Id(id) => {
+                self.lock_id(*id).await?;
                 rows = self.find(*id, tenant).await?;
                 locked_names = self.lock_names_of(&rows).await?;
             }
@@ -152,6 +153,29 @@ impl<'a> Timers<'a> {
             self.delete_name(locked).await?;
         }
         Ok(result)
+    }
+
+    /// Makes other transactions that cancel or publish the message `id` wait for this one. Each of them then sees the
+    /// cancellations that have committed before it, so the later commit decides.
+    pub(super) async fn lock_id(&self, id: Uuid) -> Result<(), StoreError> {
+        let store = self.store;
+        let dialect = store.dialect();
+        if dialect.has_single_writer() {
+            return Ok(());
+        }
+        // No target has an empty name, so this is no timer's key. The deleted row stays locked until the commit.
+        let key = timer_names::key(store.service.name(), "", &id.to_string());
+        let no_row = dialect.fail_outside_transaction(&sql!("{NO_ROW}"));
+        let lock = dialect.insert_or_lock(
+            &store.tables().timer,
+            &["held_id"],
+            &sql!("${key}, {no_row}"),
+        );
+        self.caller().check_open().await?;
+        self.caller().execute(store.statement(lock)).await?;
+        self.caller()
+            .execute(timer_names::delete(store, key, NO_ROW))
+            .await
     }
 
     /// Locks the timer names of `rows`, and returns the names that the caller may delete. A name that a later event has
@@ -255,10 +279,17 @@ impl<'a> Timers<'a> {
         rows: &[TimerRow],
         tenant: Option<Uuid>,
     ) -> Result<Cancellation, StoreError> {
-        let locked = self.lock_rows(rows, tenant).await?;
-        if locked.iter().any(|row| row.is_of_other_tenant) {
+        let locked = self.lock_rows(rows).await?;
+        if locked
+            .iter()
+            .any(|row| tenant::differ(row.tenant.as_deref().map(tenant::id), tenant))
+        {
             let why =
                 "a delayed event of another tenant has this name: put the tenant into each name";
+            return Err(refused(StoreErrorKind::Configuration, CHANGE, why));
+        }
+        if BTreeSet::from_iter(locked.iter().filter_map(|row| row.tenant.as_ref())).len() > 1 {
+            let why = "delayed events of several tenants have this id: cancel it inside `with_tenant(..)`";
             return Err(refused(StoreErrorKind::Configuration, CHANGE, why));
         }
         if let Some(step) = locked.iter().find(|row| row.is_step) {
@@ -289,11 +320,7 @@ impl<'a> Timers<'a> {
     }
 
     /// Locks `rows`, and returns the ones that are still in the held table and are not discarded.
-    async fn lock_rows(
-        &self,
-        rows: &[TimerRow],
-        tenant: Option<Uuid>,
-    ) -> Result<Vec<LockedRow>, StoreError> {
+    async fn lock_rows(&self, rows: &[TimerRow]) -> Result<Vec<LockedRow>, StoreError> {
         let store = self.store;
         let held = &store.tables().held;
         let mut locked = Vec::new();
@@ -316,7 +343,7 @@ impl<'a> Timers<'a> {
                     copies: row.get("copies")?,
                     is_step: SagaAddress::of_asker(&event.headers).is_some(),
                     failure: CancelledRequest::of_row(store, &target, &event),
-                    is_of_other_tenant: differs_in(&event.headers, tenant),
+                    tenant: wire::stated_tenant_of_row(&event.headers),
                 };
                 Ok(is_own.then_some(locked_row))
             });

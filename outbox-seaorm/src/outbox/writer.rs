@@ -1,6 +1,6 @@
 //! Defines the kinds of transaction in which a publisher can write events.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, ptr, sync::Arc};
 
 use outbox_core::error::{StoreError, StoreErrorKind};
 use sea_orm::DatabaseTransaction;
@@ -21,6 +21,8 @@ use crate::{
 pub struct Writer<'a> {
     connection: Connection<'a>,
     state: TransactionState,
+    /// The address of the borrowed transaction or connection.
+    pub(super) address: usize,
     /// The record of the transaction's events with a key. `None` for a transaction of SeaORM or sqlx.
     pub(super) keyed_events: Option<&'a KeyedEvents>,
 }
@@ -41,10 +43,12 @@ pub(super) enum TransactionState {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) const fn of_sea_orm(connection: &'a dyn Query, state: TransactionState) -> Self {
+    pub(super) fn of_sea_orm(connection: &'a dyn Query, state: TransactionState) -> Self {
+        let address = ptr::from_ref(connection).addr();
         let connection = Connection::Shared(connection);
         Self {
             connection,
+            address,
             state,
             keyed_events: None,
         }
@@ -54,9 +58,11 @@ impl<'a> Writer<'a> {
         connection: &'a mut D::Connection,
         state: TransactionState,
     ) -> Self {
+        let address = ptr::from_ref(connection).addr();
         let connection = Connection::Exclusive(Arc::new(SqlxConnection::<D, _>::new(connection)));
         Self {
             connection,
+            address,
             state,
             keyed_events: None,
         }

@@ -15,7 +15,7 @@ use crate::{
         clock::duration_micros,
         dialect::{Fragment, literal, sql},
     },
-    inbox::subscriptions,
+    service_record::subscriptions,
 };
 
 const READ: &str = "read the records of lost messages";

@@ -13,8 +13,8 @@ use outbox_core::{
     error::StoreError,
     store::OperatorState,
     store::{
-        Backlog, DatabaseServer, Loss, OpenSagas, OutboxRecord, Process, ProcessDescription,
-        ProcessStatus, RuntimeStore, SagaRows, StoredSchedule,
+        Backlog, DatabaseServer, Loss, Move, OpenSagas, OutboxRecord, Process, ProcessDescription,
+        ProcessStatus, RuntimeStore, SagaRows, ServiceRecord, ServiceRecords, StoredSchedule,
     },
 };
 use uuid::Uuid;
@@ -23,9 +23,9 @@ use crate::{
     SeaOrm,
     db::error::is_denied,
     dead_letter::{read, retention},
-    job,
+    job, moves,
     outbox::{backlog, schedules},
-    queue, registry,
+    queue, registry, service_record,
 };
 
 #[async_trait]
@@ -38,6 +38,31 @@ impl RuntimeStore for SeaOrm {
         status: &ProcessStatus,
     ) -> Result<(), StoreError> {
         registry::heartbeat(self, id, description, status).await
+    }
+
+    async fn service_records(&self) -> Result<ServiceRecords, StoreError> {
+        service_record::read(self).await
+    }
+
+    async fn replace_record(
+        &self,
+        old: &ServiceRecords,
+        new: &ServiceRecord,
+        planned: &[Move],
+    ) -> Result<bool, StoreError> {
+        moves::record(self, old, new, planned).await
+    }
+
+    async fn add_probe(&self, value: Uuid) -> Result<(), StoreError> {
+        service_record::add_probe(self, value).await
+    }
+
+    async fn has_probe(&self, value: Uuid) -> Result<bool, StoreError> {
+        service_record::has_probe(self, value).await
+    }
+
+    async fn remove_probe(&self, value: Uuid) -> Result<bool, StoreError> {
+        service_record::remove_probe(self, value).await
     }
 
     async fn mark_stopped(&self, id: Uuid, status: &ProcessStatus) -> Result<(), StoreError> {
@@ -184,6 +209,7 @@ impl RuntimeStore for SeaOrm {
     }
 
     async fn prune_history(&self) -> Result<(), StoreError> {
+        service_record::prune_probes(self).await?;
         retention::prune(self).await?;
         match self.prune_audit_log().await {
             // The database's administrator wants to keep the log.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::SystemTime};
 
 use outbox_core::{
     DeadKeyPolicy,
-    broker::{ConsumerSpec, StartAt},
+    broker::{ConsumerSpec, ReadPosition, Resume, StartAt, StreamWindow},
     error::StoreError,
     internal::notices,
     store::InboxStore,
@@ -25,6 +25,7 @@ use crate::{
         system_transaction::SystemTransaction,
         tables::Table,
     },
+    service_record::subscriptions,
 };
 
 const REGISTER: &str = "register a consumer";
@@ -51,8 +52,27 @@ pub(crate) async fn register(store: &SeaOrm, spec: &ConsumerSpec) -> Result<(), 
     };
     let LockedStream { tx, counter } = counter::lock(store, REGISTER).await?;
     let mut queue = lock_or_create(&tx, counter, &spec.name, &name).await?;
-    let start_seq = start_after.unwrap_or(counter.last_seq);
-    add_subjects(&mut queue, &spec.subjects, spec.order, counter, start_seq);
+    let recorded = subscriptions::read_in(&tx).await?;
+    for subject in &spec.subjects {
+        let positions = recorded
+            .entry(&spec.name, subject)
+            .into_iter()
+            .flat_map(|entry| &entry.moved_at);
+        let returns_after = positions
+            .filter(|position| position.window.stream == STREAM)
+            .find_map(|position| match position.resume {
+                Resume::After(seq) => Some(seq.cast_signed()),
+                Resume::Origin | Resume::Since(_) => None,
+            });
+        let start_seq = returns_after.or(start_after).unwrap_or(counter.last_seq);
+        add_subjects(
+            &mut queue,
+            std::slice::from_ref(subject),
+            spec.order,
+            counter,
+            start_seq,
+        );
+    }
     tx.execute(queue.update(store)).await?;
     tx.commit().await?;
     if existing.is_none() && spec.start == StartAt::Beginning && counter.pruned_seq > 0 {
@@ -186,6 +206,52 @@ async fn create(
         delivered_seq,
         low_seq: delivered_seq + 1,
     })
+}
+
+/// Returns how far a consumer has finished the messages of `subject` in the stream, if its queue has that subject.
+pub(crate) async fn position(
+    store: &SeaOrm,
+    consumer: &str,
+    subject: &str,
+) -> Result<Option<ReadPosition>, StoreError> {
+    let LockedStream { tx, counter } = counter::lock(store, UNSUBSCRIBE).await?;
+    let name = store.service.qualify(consumer);
+    let queue = queue_row::lock(&tx, &name).await?;
+    // The handler has not finished the messages that are still in the queue.
+    let select = sql!(
+        "SELECT subject, MIN(origin_seq) AS seq FROM {store.tables().queue_message} WHERE queue = ${name} AND origin_stream = '{STREAM}' GROUP BY subject"
+    );
+    let queued = tx
+        .fetch(store.statement(select), |row| {
+            Ok((row.get::<String>("subject")?, row.get::<i64>("seq")?))
+        })
+        .await?;
+    let finished = queued
+        .iter()
+        .filter(|(queued, _)| subject::matches(subject, queued))
+        .map(|(_, seq)| seq - 1);
+    tx.commit().await?;
+    Ok(queue
+        .filter(|queue| queue.subjects.iter().any(|own| own == subject))
+        .map(|queue| {
+            let copied = queue
+                .copied_seqs
+                .get(subject)
+                .filter(|_| queue.state != QueueState::Live);
+            ReadPosition {
+                window: StreamWindow {
+                    stream: STREAM.to_owned(),
+                    ..StreamWindow::default()
+                },
+                observed_at: counter.read_at,
+                resume: Resume::After(
+                    finished
+                        .fold(*copied.unwrap_or(&counter.last_seq), i64::min)
+                        .cast_unsigned(),
+                ),
+                ..ReadPosition::default()
+            }
+        }))
 }
 
 /// Removes all subjects of a consumer's queue that `kept` does not cover. The queue keeps its messages.

@@ -2,7 +2,7 @@
 
 use outbox_core::{
     Headers,
-    broker::{FoundMessage, StreamPosition, WireMessage},
+    broker::{FoundMessage, WireMessage},
 };
 use sea_orm::DbErr;
 
@@ -65,17 +65,9 @@ pub(crate) fn read(row: SqlRow<'_>) -> Result<StoredMessage, DbErr> {
             headers: headers(&row.get::<String>("headers")?),
             payload: row.get("payload")?,
         },
-        origin: origin(row)?,
+        origin: row.origin()?,
         replay: None,
     })
-}
-
-pub(crate) fn origin(row: SqlRow<'_>) -> Result<StreamPosition, DbErr> {
-    Ok(StreamPosition::new(
-        row.get("origin_stream")?,
-        row.get("origin_seq")?,
-        row.get("stored_micros")?,
-    ))
 }
 
 /// Changes a list of columns so that the query returns empty payloads.

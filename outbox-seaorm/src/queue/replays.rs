@@ -13,7 +13,7 @@ use sea_orm::DbErr;
 use super::{
     consumer_queue::Queue,
     insert::{NewMessageRow, insert_rows},
-    message::{self, LETTERS},
+    message::LETTERS,
     queue_row::{self, QueuePosition, QueueRow},
 };
 use crate::{
@@ -148,7 +148,7 @@ pub(super) async fn identify(
     );
     let letters = store.fetch(READ, store.statement(sql), |row| {
         let replay = replayed(row)?;
-        Ok((replay.number, (replay, message::origin(row)?)))
+        Ok((replay.number, (replay, row.origin()?)))
     });
     let letters: HashMap<_, _> = letters.await?.into_iter().collect();
     for stored in replays {

@@ -23,6 +23,7 @@ type Loading<'a, T> = BoxFuture<'a, Result<Option<LoadedArgument<'a, T>>, Handle
 const fn role<S: SagaState>(starts: StartsSaga) -> ArgumentRole {
     ArgumentRole::LocksSaga(SagaArgument {
         name: S::NAME,
+        renamed_from: S::RENAMED_FROM,
         state_type: type_name::<S>,
         can_read: |stored| state::decode::<S>(stored).is_ok(),
         starts,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use outbox_core::{
     error::DecodeError,
-    internal::{LOSS_ADVICE, keeps_values},
+    internal::{find_loss, keeps_values},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
@@ -30,6 +30,9 @@ const MAX_BYTES: usize = 1 << 20;
 pub trait SagaState: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name under which the database keeps the sagas of this type: 1 to 64 ASCII letters, digits, `-` and `_`.
     const NAME: &'static str;
+    /// The name that these sagas had before. The start accepts the new name only while the old one has no open saga and no
+    /// process, because its messages would not find the open sagas.
+    const RENAMED_FROM: Option<&'static str> = None;
     /// Whether a message may have another tenant than the saga's start had, or another value in its subject. By
     /// default, such a message becomes a dead letter.
     const IGNORE_SUBJECT_FIELDS: bool = false;
@@ -149,18 +152,29 @@ pub(super) fn encode<S: SagaState>(state: &S, unknown: UnknownFields) -> Result<
         )
     };
     let mut json = serde_json::to_vec(state).map_err(unserialisable)?;
-    let read = serde_json::from_slice::<S>(&json).map_err(|error| {
+    let read = serde_json::from_slice::<S>(&json);
+    let rewritten = read
+        .as_ref()
+        .ok()
+        .and_then(|read| serde_json::to_vec(read).ok());
+    if !S::LOSSY
+        && let Some(loss) = find_loss(state, &json, rewritten.as_deref())
+    {
+        let accept = if read.is_ok() {
+            ". If that is intended, add `lossy = true` to `#[saga(..)]`"
+        } else {
+            ""
+        };
+        return Err(format!(
+            "the new state of saga `{name}` was not saved, because no later message could read it as it is: {loss}{accept}"
+        ));
+    }
+    read.map_err(|error| {
         format!(
             "the new state of saga `{name}` was not saved, because no later message could read it: it is {}",
             DecodeError::describe_json(&error)
         )
     })?;
-    if !S::LOSSY && !serde_json::to_vec(&read).is_ok_and(|read| keeps_values(&json, &read)) {
-        return Err(format!(
-            "the new state of saga `{name}` was not saved, because the next message would find a value lost or changed: \
-             {LOSS_ADVICE}. If the loss is intended, add `lossy = true` to `#[saga(..)]`"
-        ));
-    }
     if !unknown.is_empty()
         && let Some(known) = fields(&json)
     {

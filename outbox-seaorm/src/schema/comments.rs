@@ -46,6 +46,9 @@ pub(super) fn of(table: &Table) -> String {
         "outbox_consumer" => {
             "the subjects of each consumer, and the inboxes of moved handlers. Deleting a row can repeat effects"
         }
+        "outbox_service" => {
+            "the brokers and handlers that each service has had. Deleting a row turns checks of the start off"
+        }
         "outbox_loss" => "messages that the broker has deleted before a consumer handled them",
         "outbox_saga" => {
             "the states of sagas, and the replies to requests. Deleting a row loses its saga"

@@ -126,7 +126,11 @@ pub(super) fn all<'a>(dialect: &dyn Dialect, tables: &'a Tables) -> Vec<Definiti
         queues(dialect, tables),
         vec![dead_letters(types, tables)],
         administration(types, tables),
-        vec![jobs(types, tables), consumers(types, tables)],
+        vec![
+            jobs(types, tables),
+            consumers(types, tables),
+            services(types, tables),
+        ],
         Vec::from_iter(tables.has_sagas.then(|| sagas(types, tables))),
     ];
     groups.into_iter().flatten().collect()
@@ -426,6 +430,18 @@ fn consumers<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
    "service {name} NOT NULL,
     name {name} NOT NULL,
     subjects {headers} NOT NULL"))
+    .constraint("PRIMARY KEY (service, name)")
+}
+
+/// Defines the table that version 4 has added. `service_record` describes its rows.
+#[rustfmt::skip]
+fn services<'a>(types: &Types, tables: &'a Tables) -> Definition<'a> {
+    let Types { name, headers, time, .. } = types;
+    Definition::new(&tables.service, types.table, format!(
+   "service {name} NOT NULL,
+    name {name} NOT NULL,
+    content {headers} NOT NULL,
+    written_at {time} NOT NULL"))
     .constraint("PRIMARY KEY (service, name)")
 }
 

@@ -36,6 +36,8 @@ pub(crate) const UPGRADES: &[Upgrade] = &[
     tenant_of("outbox_job", &[tenant_column("job_tenant")]),
     tenant_of("outbox_entity_version", &[tenant_column("entity_tenant")]),
     tenant_of("outbox_saga", &[tenant_column("request_tenant")]),
+    SCHEDULE_SALT,
+    MARK_RETENTION,
 ];
 
 /// The columns for `latest_per_key` and the concurrency limits. `queue/delivery/key_limit` describes their use.
@@ -302,6 +304,30 @@ const STEP_MESSAGES: Upgrade = Upgrade {
         postgres: "UUID",
         mysql: "BINARY(16)",
         sqlite: "BLOB",
+    }],
+};
+
+/// The random value that the ids of a schedule's events include, so that two databases give different ids.
+const SCHEDULE_SALT: Upgrade = Upgrade {
+    table: "outbox_schedule",
+    version: 4,
+    changes: &[Change::AddColumn {
+        name: "id_salt",
+        postgres: "UUID",
+        mysql: "BINARY(16)",
+        sqlite: "BLOB",
+    }],
+};
+
+/// The time at which the message of a cancellation is due.
+const MARK_RETENTION: Upgrade = Upgrade {
+    table: "outbox_job",
+    version: 4,
+    changes: &[Change::AddColumn {
+        name: "message_due_at",
+        postgres: "TIMESTAMPTZ(6)",
+        mysql: "DATETIME(6)",
+        sqlite: "INTEGER",
     }],
 };
 

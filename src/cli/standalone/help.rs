@@ -44,6 +44,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "accept-unread",
             "remove-subject",
             "remove-consumer",
+            "forget-broker",
         ],
     ),
 ];
@@ -68,7 +69,7 @@ Exit codes: 0 done, 1 failed or unknown, 2 wrong usage, 3 a check has found a pr
 const ENVIRONMENT: &str = "\
 Environment:
   DATABASE_URL     the service's database: postgres://.., mysql://.. or sqlite://..
-  NATS_URL         the NATS servers. By default those that the service has recorded in the database
+  NATS_URL         the NATS servers. Without it, commands only read from those that the database names
   OUTBOX_OPERATOR  your name for the audit log. By default that of the system's user
   NATS_PASSWORD, NATS_TOKEN, NATS_NKEY_SEED, NATS_CREDS_TEXT
                    a secret for NATS";

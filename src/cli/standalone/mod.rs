@@ -164,13 +164,17 @@ async fn run_command(
     } else {
         UnknownService::Refuse
     };
-    let service = RecordedService::choose(store, arguments.service.as_deref(), unknown).await?;
+    let service = match command {
+        // The command is for all services, and needs no broker.
+        Command::PrepareCopy(_) => RecordedService::none(store),
+        _ => RecordedService::choose(store, arguments.service.as_deref(), unknown).await?,
+    };
     let mut admin = service.bus.admin();
     let mut connections = Connections {
         database: Some(location),
         ..Connections::default()
     };
-    match nats::url(service.broker()) {
+    match nats::url(service.broker()).filter(|_| !matches!(command, Command::PrepareCopy(_))) {
         None if is_takeover => {
             return Err(CommandError::usage(
                 "`take-over` changes the owner of consumers in NATS: set NATS_URL",
@@ -180,7 +184,11 @@ async fn run_command(
         Some(url) => match arguments.nats.connect(&url, service.last_broker()).await {
             Ok(nats) => {
                 connections.broker = Some(nats.describe().to_string());
-                admin = admin.broker(nats);
+                admin = if nats::has_url() {
+                    admin.broker(nats)
+                } else {
+                    admin.recorded_broker(nats)
+                };
             }
             Err(error) if error.code == "broker" => connections.broker_error = Some(error),
             Err(error) => return Err(error),
@@ -269,6 +277,11 @@ async fn provision(
     program: &str,
     out: &Output,
 ) -> Result<CommandOutcome, CommandError> {
+    if !nats::has_url() {
+        return Err(CommandError::usage(
+            "`provision` changes streams and consumers in NATS: set NATS_URL",
+        ));
+    }
     let name = arguments.service.as_deref().unwrap_or(&contract.service);
     let (store, location) = open_store(arguments, program).await?;
     let service = RecordedService::choose(store, Some(name), UnknownService::Accept).await?;

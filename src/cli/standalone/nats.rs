@@ -204,6 +204,11 @@ pub(super) fn url(recorded: Option<&BrokerInfo>) -> Option<String> {
     })
 }
 
+/// Returns whether the operator has named the servers.
+pub(super) fn has_url() -> bool {
+    url(None).is_some()
+}
+
 /// Returns the scheme of the service's own connection.
 fn scheme(recorded: &BrokerInfo) -> &str {
     recorded

@@ -30,6 +30,14 @@ pub(super) struct RecordedService {
 }
 
 impl RecordedService {
+    /// Returns the placeholder for a command that concerns all services.
+    pub(super) fn none(store: SeaOrm) -> Self {
+        Self {
+            bus: Bus::new(ANY_SERVICE, store),
+            processes: Vec::new(),
+        }
+    }
+
     /// Chooses the service that `--service` has `named`, or else the only service of the database.
     pub(super) async fn choose(
         store: SeaOrm,

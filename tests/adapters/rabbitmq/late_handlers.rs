@@ -27,11 +27,11 @@ fn tracking(name: &str, regions: &[&str]) -> Consumer {
     handlers![track]
         .named(name)
         .subjects(subjects)
-        .start_at(StartAt::Beginning)
+        .independent_of("early")
 }
 
 fn late_mails() -> Consumer {
-    mails().named("late").start_at(StartAt::Beginning)
+    mails().named("late").independent_of("mails")
 }
 
 /// Returns a service that has published a parcel of the region `eu`, and the runtime with its consumer of all regions.

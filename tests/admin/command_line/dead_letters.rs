@@ -136,7 +136,7 @@ on_every_database! {
     /// Each way to select dead letters of the relay and of a consumer. Then the plan is what happens, after a confirmation.
     async fn a_dry_run_changes_nothing(db: TestDatabase) {
         let shop = Shop::open(db).await;
-        let cli = Cli::new(&shop.db.url);
+        let cli = Cli::new(&shop.db.url).with("NATS_URL", shop.nats.nats().url());
         shop.order(1).await;
         shop.db.connection.execute_unprepared("UPDATE outbox_event SET headers = 'nonsense'").await.unwrap();
         shop.order(2).await;

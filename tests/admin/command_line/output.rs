@@ -247,7 +247,7 @@ async fn the_arguments_are_consistent() {
 #[tokio::test]
 async fn the_help_fits_on_two_screens_and_lists_each_command_in_a_group() {
     let help = Cli::new("").run("--help").await.stdout;
-    assert!(help.lines().count() <= 50, "{help}");
+    assert!(help.lines().count() <= 52, "{help}");
     assert!(help.lines().all(|line| line.len() <= 100), "{help}");
     assert!(help.contains("\nRepair messages:\n  retry "), "{help}");
     for command in Commands::augment_args(clap::Command::new("outbox")).get_subcommands() {

@@ -21,7 +21,7 @@ async fn ship_much_later(order: OrderPlaced, script: State<Script>) -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn retrying_messages_are_listed_retried_and_dead_lettered() {
     let shop = Shop::open(Database::Sqlite.fresh().await).await;
-    let cli = Cli::new(&shop.db.url);
+    let cli = Cli::new(&shop.db.url).with("NATS_URL", shop.nats.nats().url());
     let script = Script::new(|_, before| if before == 0 { Act::Fail } else { Act::Ship });
     let (relay, consumer) = (
         shop.relay(),

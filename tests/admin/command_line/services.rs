@@ -142,9 +142,13 @@ async fn a_service_is_removed() {
     order(&shop.bus, 1..2).await;
     shop.await_effects([1]).await;
     for command in ["remove-consumer shipping --yes", "forget"] {
-        Cli::new(&db.url).says(command, 1, "still runs").await;
+        says(db, nats, command, "still runs").await;
     }
     running.stop().await.unwrap();
+    // A copy of the database names the same NATS.
+    Cli::new(&db.url)
+        .says("remove-consumer shipping --yes", 1, "set NATS_URL")
+        .await;
     says(db, nats, "remove-consumer shipping", "--yes").await;
     assert_eq!(shop.count("outbox_inbox").await, 1);
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox::{Consumer, HandlerError, StartAt, handler, handlers};
+use outbox::{Consumer, HandlerError, handler, handlers};
 
 use super::fixture::{Broker, Fixture, order};
 use crate::support::shop::OrderPlaced;
@@ -28,7 +28,7 @@ pub(super) async fn long_jobs_and_waits_need_nobody(broker: Broker) {
 
     let fixture = Fixture::open(broker).await;
     // These consumers take the subject of another program, but none of its handlers.
-    let independent = |consumer: Consumer| consumer.start_at(StartAt::Beginning);
+    let independent = |consumer: Consumer| consumer.independent_of("shipping");
     let letters = handlers![send].rate_limit(1, Duration::from_secs(3600));
     let runtime = fixture
         .release(independent(handlers![report].concurrency(1)))

@@ -1,6 +1,8 @@
 //! Mistakes that `deliver_twice` finds.
 
-use outbox::{BoxError, Consumer, Context, Envelope, HandlerError, State, handler, handlers};
+use outbox::{
+    BatchContext, BoxError, Consumer, Context, Envelope, HandlerError, State, handler, handlers,
+};
 use sea_orm::DatabaseTransaction;
 
 use super::{Paid, Placed, Service, Verdict, cases, paid, placed, run};
@@ -104,7 +106,7 @@ async fn a_batch_without_keys(service: Service) -> Verdict {
     #[handler(consumer = "payments")]
     async fn charge(
         events: Vec<Envelope<Placed>>,
-        cx: Context,
+        cx: BatchContext,
         service: State<Service>,
     ) -> Result<(), HandlerError> {
         for event in &events {

@@ -84,7 +84,7 @@ async fn a_long_job_alone_is_no_backlog(database: Database) {
         .start(1, || {
             worker()
                 .named("narrow")
-                .start_at(outbox::StartAt::Beginning)
+                .independent_of("worker")
                 .concurrency(1)
         })
         .await;
@@ -164,7 +164,7 @@ async fn tolerated_failures_are_notices_until_nearly_nothing_succeeds(database: 
         .start(1, || handlers![deliver].tolerate_failures())
         .await;
     workers
-        .start(1, || handlers![audit].start_at(outbox::StartAt::Beginning))
+        .start(1, || handlers![audit].independent_of("worker"))
         .await;
     let world = &workers.world;
     let admin = world.real_clock_bus().admin();

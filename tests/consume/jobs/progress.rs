@@ -349,7 +349,7 @@ async fn a_checkpoint_that_cannot_be_read_back_is_refused() {
     .await;
     assert_eq!(status.checkpoint::<f64>().unwrap(), None);
     let error = status.last_error.unwrap();
-    assert!(error.contains("could not read it back as `f64`"), "{error}");
+    assert!(error.contains("NaN or infinite"), "{error}");
     running.stop().await.unwrap();
 }
 

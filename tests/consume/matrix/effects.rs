@@ -52,15 +52,25 @@ async fn copies_have_one_effect(cell: Cell) {
     first.stop().await.unwrap();
 }
 
-/// One copy dies, and another one is handled. The dead letter is replayed after the inbox's retention.
+/// One copy dies, and release 0.2, which does not look for letters, handles another one. The dead letter is replayed after the
+/// inbox's retention.
 async fn a_late_replay_has_no_second_effect(cell: Cell) {
     let world = World::open(cell).await;
     let jobs = third_has(3, &Step::Reject);
     world.publish(&jobs).await;
     let running = world.start().await;
     let letter = world.until_dead().await;
+    world.release_keys().await;
+    world.settle(&running).await;
     world.probe.repair();
+    world
+        .run("UPDATE outbox_dead_letter SET consumer = 'shop.hidden'")
+        .await;
     world.publish(&jobs).await;
+    world.until_effects(3).await;
+    world
+        .run("UPDATE outbox_dead_letter SET consumer = 'shop.worker'")
+        .await;
     world.finish(running, 1..=3, &["rejected"]).await;
     world.advance(Duration::from_hours(8 * 24)).await;
     let running = world.start().await;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use outbox::{Consumer, Context, Envelope, HandlerError, Json, State, handler, handlers};
+use outbox::{
+    BatchContext, Consumer, Context, Envelope, HandlerError, Json, State, handler, handlers,
+};
 use sea_orm::DatabaseTransaction;
 
 use crate::consume::{
@@ -29,13 +31,14 @@ async fn import(
 
 #[handler(consumer = "worker", subject = "shop.*.imported", id = number)]
 async fn import_in_batches(
-    jobs: Vec<Json<Job>>,
+    jobs: Vec<Envelope<Json<Job>>>,
     tx: &DatabaseTransaction,
     probe: State<Arc<Probe>>,
-    cx: Context,
+    cx: BatchContext,
 ) -> Result<(), HandlerError> {
     for job in jobs {
-        work(job.0, tx, probe.clone(), cx.clone()).await?;
+        let cx = cx.for_message(&job);
+        work(job.payload.0, tx, probe.clone(), cx).await?;
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use outbox::{
-    BoxError, Bus, Context, Envelope, InTransaction, IntegrationEvent, PublishOptions, State,
-    handler, handlers,
+    BatchContext, BoxError, Bus, Context, Envelope, InTransaction, IntegrationEvent,
+    PublishOptions, State, handler, handlers,
 };
 use outbox_tests::{Database, chain};
 use sea_orm::{DatabaseTransaction, DbErr};
@@ -63,7 +63,7 @@ async fn pass(
         5 => {
             next.tenant = Some("explicit".to_owned());
             let other = options.header("TENANT", "explicit");
-            cx.publish_with(tx, &next, other).await?;
+            outbox::without_tenant(async || cx.publish_with(tx, &next, other).await).await?;
         }
         _ => {}
     }
@@ -77,10 +77,11 @@ async fn pass_in_batches(
     tx: &DatabaseTransaction,
     bus: State<Bus>,
     seen: State<Seen>,
-    cx: Context,
+    cx: BatchContext,
 ) -> Result<(), BoxError> {
     for message in messages {
-        pass(message, tx, bus.clone(), seen.clone(), cx.clone()).await?;
+        let cx = cx.for_message(&message);
+        pass(message, tx, bus.clone(), seen.clone(), cx).await?;
     }
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! An operator resets a consumer, to rebuild its read model.
 
-use outbox::StartAt;
 use outbox_tests::{Database, eventually};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -128,11 +127,7 @@ async fn a_stream_without_its_beginning_needs_a_time_or_a_flag() {
     cli.says("check", 0, "no problems").await;
     running.stop().await.unwrap();
 
-    let late = world
-        .cell
-        .consumer()
-        .named("late")
-        .start_at(StartAt::Beginning);
+    let late = world.cell.consumer().named("late").independent_of("worker");
     let late = world.start_on_real_clock(late).await;
     eventually("a notice for the new consumer", DEADLINE, async || {
         let problems = problems(&late);

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use outbox::{Backoff, Consumer, Context, Envelope, HandlerError, State, handler, handlers};
+use outbox::{Backoff, BatchContext, Consumer, Envelope, HandlerError, State, handler, handlers};
 use outbox_tests::{Database, TestDatabase, eventually, on_every_database};
 use sea_orm::{ConnectionTrait, DatabaseTransaction, TransactionTrait};
 
@@ -40,7 +40,7 @@ async fn ship_together(
     orders: Vec<Envelope<OrderPlaced>>,
     tx: &DatabaseTransaction,
     recorder: State<Recorder>,
-    cx: Context,
+    cx: BatchContext,
 ) -> Result<(), HandlerError> {
     let numbers: Vec<i64> = orders.iter().map(|order| order.payload.number).collect();
     recorder.batches.lock().unwrap().push(numbers.clone());

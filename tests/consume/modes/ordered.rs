@@ -245,7 +245,7 @@ on_every_database! {
         shop.order_for(1, Some("a")).await;
         await_steps(&shop, "a", &[1]).await;
         running.stop().await;
-        let relay = Running::start(shop.bus.runtime().relay(relay()));
+        let relay = Running::start(shop.bus.runtime().replaces_broker("nats").relay(relay()));
         shop.order_for(2, Some("a")).await;
         shop.await_empty("outbox_event").await;
         let running = process(&shop.bus, shop.bus.broker(), &script, following());

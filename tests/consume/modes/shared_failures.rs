@@ -74,9 +74,12 @@ async fn messages_that_wait_share_a_transaction() {
     for (messages, transactions) in [(1, 200..=200), (20, 10..=40)] {
         // Each consumer gets all orders.
         let name = format!("counting-{messages}");
-        let consumer = handlers![count]
-            .named(&name)
-            .start_at(outbox::StartAt::Beginning);
+        let consumer = handlers![count].named(&name);
+        let consumer = if messages > 1 {
+            consumer.independent_of("counting-1")
+        } else {
+            consumer
+        };
         let consumer = consumer.messages_per_transaction(messages);
         let consumer = shop.consumer(&Script::always_ship(), consumer);
         shop.await_settled(&name).await;

@@ -1,7 +1,7 @@
 //! No start is dropped silently, two tenants share no saga by accident, and a key can start again.
 
 use outbox::{
-    HandlerError, IntegrationEvent, StartAt,
+    HandlerError, IntegrationEvent,
     admin::MessageFilter,
     handler, handlers,
     saga::{NewSaga, Saga, SagaEntry, SagaState},
@@ -243,7 +243,7 @@ async fn a_moved_handler_runs_no_discarded_reply(cell: Cell) {
             "shop",
             [
                 handlers![fork, give_up],
-                handlers![join].named("moved").start_at(StartAt::Beginning),
+                handlers![join].named("moved").independent_of("batches"),
             ],
         )
         .await;
@@ -275,7 +275,7 @@ async fn a_moved_handler_runs_no_dead_message_of_a_consumer_that_the_saga_does_n
     older.stop().await.unwrap();
 
     let newer = fixture
-        .start("shop", [batches().start_at(StartAt::Beginning)])
+        .start("shop", [batches().independent_of("cancellations")])
         .await;
     until_dead(&fixture, "discarded in another consumer").await;
     assert_eq!(fixture.saga("7").await, (Batch::default(), false));

@@ -95,7 +95,7 @@ async fn a_caller_gets_the_first_outcome_from_another_service(cell: Cell) {
     answering().await.stop().await.unwrap();
     let observing = credit.runtime().consumer(
         handlers![audit]
-            .start_at(outbox::StartAt::Beginning)
+            .independent_of("credit")
             .announce_dead_letters(),
     );
     let mut runtimes = vec![world.start_as_it_is(observing).await];

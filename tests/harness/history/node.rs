@@ -154,8 +154,9 @@ async fn run(
         }
         for mut consumer in consumers {
             // The services have consumers of the same names, and one can be stopped when another one first starts.
-            if has_defaults() && consumer.name() != "billing" {
-                consumer = consumer.start_at(StartAt::Beginning);
+            for other in Service::ALL {
+                let namesake = format!("{}.{}", other.name(), consumer.name());
+                consumer = consumer.independent_of(namesake);
             }
             runtime = runtime.consumer(if has_defaults() {
                 consumer

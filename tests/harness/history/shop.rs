@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use outbox::{
-    Bus, Context, Envelope, HandlerError, IntegrationEvent, OpenTx, PublishOptions, SeaOrm, handler,
+    BatchContext, Bus, Context, Envelope, HandlerError, IntegrationEvent, OpenTx, PublishOptions,
+    SeaOrm, handler,
 };
 use outbox_core::failpoint::Failpoint;
 use sea_orm::{
@@ -232,7 +233,7 @@ pub(super) async fn bill(
 pub(super) async fn book(
     shipped: Vec<Envelope<OrderShipped>>,
     tx: &DatabaseTransaction,
-    cx: Context,
+    cx: BatchContext,
 ) -> Result<(), HandlerError> {
     for order in shipped {
         let service = service(&cx.for_message(&order));

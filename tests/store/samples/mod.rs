@@ -303,7 +303,7 @@ on_every_database! {
         load(&db, "early").await;
         let bus = service::bus(&db.connection, &ManualClock::new(service::written_at()));
         bus.migrate().await.unwrap();
-        let running = bus.runtime().consumer(handlers![recount].start_at(StartAt::Beginning)).start().await.unwrap();
+        let running = bus.runtime().consumer(handlers![recount].independent_of("meals")).start().await.unwrap();
         let handled = "SELECT COUNT(*) AS number FROM outbox_inbox WHERE consumer = 'shop.recounts'";
         eventually("the four replies", DEADLINE, async || numbers(&db.connection, handled).await == [4]).await;
         running.stop().await.unwrap();
@@ -311,7 +311,7 @@ on_every_database! {
     }
 
     async fn a_first_saga_gets_another_type_with_the_id_of_its_start(db: TestDatabase) {
-        let (_, running) = repeat_id(&db, 0, handlers![recount].start_at(StartAt::Now)).await;
+        let (_, running) = repeat_id(&db, 0, handlers![recount].independent_of("meals").start_at(StartAt::Now)).await;
         await_effects(&db, &["served: 2 courses", "forgotten: reminded", "served: counted"]).await;
         running.stop().await.unwrap();
     }
@@ -330,7 +330,7 @@ on_every_database! {
         let bus = service::bus(&db.connection, &ManualClock::new(service::written_at() + 2 * HOUR));
         bus.migrate().await.unwrap();
         let runtime = bus.runtime().state(Build::New).consumer(service::kitchen());
-        let running = runtime.consumer(handlers![recount_without_key].start_at(StartAt::Beginning)).start().await.unwrap();
+        let running = runtime.consumer(handlers![recount_without_key].independent_of("meals")).start().await.unwrap();
         // The old build has answered `cooked`. This build answers the old request of `slow`, which names no asker.
         for key in ["cooked", "slow"] {
             let letter = dead_letter_of(&bus, key).await;
@@ -359,7 +359,7 @@ on_every_database! {
 
     async fn the_first_sagas_continue_after_the_scripts(db: TestDatabase) {
         load(&db, "early").await;
-        run_scripts(&db, &["early", "early/sagas", "v3", "v3/sagas"]).await;
+        run_scripts(&db, &["early", "early/sagas", "v3", "v3/sagas", "v4"]).await;
         continue_work(&db, &[]).await;
     }
 
@@ -371,7 +371,7 @@ on_every_database! {
 
     async fn the_sagas_and_jobs_of_version_2_continue_after_the_scripts(db: TestDatabase) {
         load(&db, "v2").await;
-        run_scripts(&db, &["v3", "v3/sagas"]).await;
+        run_scripts(&db, &["v3", "v3/sagas", "v4"]).await;
         continue_work(&db, &JOBS).await;
     }
 }

@@ -114,14 +114,24 @@ impl Consumer {
         let moves = of_handlers
             .chain(of_consumer)
             .map(|(filter, old)| (filter.to_owned(), old.to_owned()));
+        let sagas = self.handlers().filter_map(|handler| handler.saga());
+        let renamed =
+            sagas.filter_map(|saga| Some((saga.name.to_owned(), saga.renamed_from?.to_owned())));
         Declarations {
             moves: moves.collect(),
-            has_start: self.start_at.is_some(),
+            independent_of: self.independent_of.clone(),
+            renamed_sagas: renamed.collect(),
             is_built_in: self.handlers().all(|handler| handler.stores_replies()),
         }
     }
 
     fn check_moves(&self) -> Result<(), String> {
+        for other in &self.independent_of {
+            other
+                .splitn(2, '.')
+                .try_for_each(name::check)
+                .map_err(|why| format!("in its `independent_of`, the {why}"))?;
+        }
         for (_, old) in self.declarations().moves {
             name::check(&old).map_err(|why| format!("in its `moved_from`, the {why}"))?;
             if old == self.name() || !self.mode.is_durable() {
@@ -222,6 +232,7 @@ impl Consumer {
             call_interval: self.call_intervals.iter().copied().max(),
             declared: self.declarations(),
             inboxes: Vec::new(),
+            partners: Vec::new(),
             has_unfinished_move: false,
             ack_wait: self.ack_wait,
             unsupported_retry_delay: self

@@ -87,6 +87,7 @@ pub struct Consumer {
     inheriting_kinds: Vec<&'static str>,
     start_at: Option<StartAt>,
     moved_from: Vec<String>,
+    independent_of: std::collections::BTreeSet<String>,
     mode: ConsumerMode,
     ordered: bool,
     on_dead_event: Option<DeadKeyPolicy>,
@@ -124,6 +125,7 @@ impl Consumer {
             inheriting_kinds: Vec::new(),
             start_at: None,
             moved_from: Vec::new(),
+            independent_of: Default::default(),
             mode: ConsumerMode::WithInbox,
             ordered: false,
             on_dead_event: None,
@@ -179,7 +181,7 @@ impl Consumer {
     /// to 64 ASCII letters, digits, `-` and `_`.
     ///
     /// If another program of the service has the same subjects under another name, the new name needs
-    /// [`moved_from`](Self::moved_from) for a rename, or [`start_at`](Self::start_at) for a second deployment.
+    /// [`moved_from`](Self::moved_from) for a rename, or [`independent_of`](Self::independent_of) for a second deployment.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -196,6 +198,17 @@ impl Consumer {
     /// refuses the move until `old` has stopped and has no backlog in the broker.
     pub fn moved_from(mut self, old: impl Into<String>) -> Self {
         self.moved_from.push(old.into());
+        self
+    }
+
+    /// Declares that the consumer `other` has different handlers, although it takes the same subjects. Both then handle each
+    /// message. Call this method once per such consumer.
+    ///
+    /// The runtime asks for this declaration if a consumer begins to take a subject that another program of the service gives to
+    /// `other`, because that looks like a [move](Self::moved_from). One of the two consumers needs it, until both have run.
+    /// Name the consumer of another service as `service.consumer`.
+    pub fn independent_of(mut self, other: impl Into<String>) -> Self {
+        self.independent_of.insert(other.into());
         self
     }
 
@@ -399,10 +412,6 @@ impl Consumer {
 
     /// Where in the stream a new consumer starts. This also applies to a handler that is added to the consumer later.
     /// Default: the oldest message that the stream still has.
-    ///
-    /// The option also declares that the consumer is independent of the consumers that other programs of the service have
-    /// for the same subjects. Without it, the runtime refuses such a consumer, because it could be a
-    /// [moved](Self::moved_from) one. You can remove the option after the consumer's first start.
     pub const fn start_at(mut self, start: StartAt) -> Self {
         self.start_at = Some(start);
         self

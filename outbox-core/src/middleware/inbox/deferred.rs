@@ -19,7 +19,7 @@ use crate::{
         Delivery, DeliveryError, DeliveryOutcome, Phase, TransactionOwner, TransactionService,
     },
     policy::Backoff,
-    store::{AnyTxGuard, CheckpointClaim, InboxStore, Recorded},
+    store::{AnyTxGuard, CheckpointClaim, InboxRowPlace, InboxStore, Recorded},
     telemetry::Chain,
 };
 
@@ -193,7 +193,13 @@ async fn begin_for_handler<S: InboxStore>(
     }
     tx.prepare(&session.call_state.job.begin_rule.preparations())
         .await?;
-    Ok(Box::new(tx))
+    let tx = Box::new(tx);
+    let place = InboxRowPlace {
+        message: delivery.first().key,
+        addresses: Some(S::addresses(tx.get())),
+    };
+    session.call_state.job.begin_rule.note_inbox_row(place);
+    Ok(tx)
 }
 
 /// Tries once to begin a transaction and to insert the inbox rows.

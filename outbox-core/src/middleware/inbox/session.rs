@@ -13,7 +13,7 @@ use crate::{
         CallState, Delivery, DeliveryError, IDLE_MARGIN, Phase, ROLLBACK_WAIT, TransactionEnded,
         TransactionOwner, TransactionService, TransactionalDelivery,
     },
-    store::{CallFailure, CallerKind, InboxStore, InboxWriter, Recorded, TxGuard},
+    store::{CallFailure, CallerKind, InboxRowPlace, InboxStore, InboxWriter, Recorded, TxGuard},
 };
 
 const OTHER_RESPONSE: &str = "a layer inside the inbox returned the response to another delivery";
@@ -85,7 +85,6 @@ impl<S: InboxStore> InboxSession<S> {
     ) -> Result<InboxTransaction<S>, StoreError> {
         let permit = self.call_state.connection().await;
         let (tx, recorded) = begin.await?;
-        self.call_state.job.begin_rule.note_inbox_transaction();
         Ok(InboxTransaction {
             tx: TxGuard::of(self.store(), tx, permit),
             recorded,
@@ -139,7 +138,16 @@ impl<S: InboxStore> InboxSession<S> {
         };
         #[cfg(feature = "failpoints")]
         let called = delivery.with_messages(Arc::clone(&delivery.messages));
+        let message = delivery.first().key;
+        let addresses = cell.get().map(S::addresses);
+        let has_row = addresses.is_some() || delivery.owner == TransactionOwner::Handler;
         let request = TransactionalDelivery::new(delivery, self.sink.clone(), cell);
+        if has_row {
+            self.call_state
+                .job
+                .begin_rule
+                .note_inbox_row(InboxRowPlace { message, addresses });
+        }
         let calling = async move {
             request.prepare_with(self.bus.preparations()).await?;
             inner.call(request).await

@@ -21,10 +21,10 @@ use crate::{
         waiting::BacklogPlace,
     },
     db::page::{self, PAGE_BYTES},
-    inbox::subscriptions,
     job::{MessageState, discard::OperatorCancellation, records::Records},
     outbox::cancellation::ALL_CONSUMERS,
     queue::{self, consumer_queue::Queue},
+    service_record::subscriptions,
 };
 
 /// The error in the letter of a cancelled message.

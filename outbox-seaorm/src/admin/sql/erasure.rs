@@ -11,7 +11,6 @@ use crate::{
     admin::selection::MessageRef,
     db::dialect::{Fragment, padded, sql},
     queue::{
-        message,
         queue_row::{self, QueueRow, QueueState},
         stream::counter,
     },
@@ -133,7 +132,7 @@ pub(crate) async fn queue_copies(
             queue: row.get("queue")?,
             seq: row.get("seq")?,
             message_id: row.get("message_id")?,
-            origin: message::origin(row)?,
+            origin: row.origin()?,
         })
     });
     let mut copies = copies.await?;

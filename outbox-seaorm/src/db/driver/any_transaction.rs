@@ -85,6 +85,16 @@ impl AnyTransaction {
         }
     }
 
+    /// Returns the addresses of this value, and of the transaction or connection that it lends.
+    pub(crate) fn addresses(&self) -> [usize; 2] {
+        let own = std::ptr::from_ref(self).addr();
+        let lent = match &self.inner {
+            Inner::SeaOrm(tx) => std::ptr::from_ref(tx).addr(),
+            Inner::Sqlx(tx) => tx.address().unwrap_or(own),
+        };
+        [own, lent]
+    }
+
     /// Declares that a handler takes this type as an argument.
     #[doc(hidden)]
     pub fn require(required: &mut Requirements) {

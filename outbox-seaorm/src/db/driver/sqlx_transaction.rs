@@ -25,6 +25,9 @@ pub(super) trait ErasedTransaction: Any + Send + Sync {
     /// Returns the `SqlxCell` that handlers borrow.
     fn cell(&self) -> &(dyn Any + Send + Sync);
 
+    /// Returns the address of the connection that handlers borrow, unless one does that now.
+    fn address(&self) -> Option<usize>;
+
     /// Returns the number of transactions that the driver counts as open: this one, and its nested ones.
     async fn depth(&self) -> usize;
 
@@ -64,6 +67,11 @@ impl<D: SqlxDatabase> OwnedTransaction<D> {
 impl<D: SqlxDatabase> ErasedTransaction for OwnedTransaction<D> {
     fn connection(&self) -> &dyn Query {
         &self.connection
+    }
+
+    fn address(&self) -> Option<usize> {
+        let tx = self.connection.cell.try_lock().ok()?;
+        Some(std::ptr::from_ref::<D::Connection>(&tx).addr())
     }
 
     fn cell(&self) -> &(dyn Any + Send + Sync) {

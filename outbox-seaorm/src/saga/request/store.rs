@@ -22,7 +22,6 @@ use crate::{
 const STORE: &str = "store a reply";
 /// The name of the handler that stores the failures of a request.
 pub(crate) const STORES_FAILURES: &str = "outbox::store_failure";
-const CONSUMER: &str = "outbox-replies";
 
 /// Adds the handlers that store the outcomes of the request `Q`.
 pub fn store_outcomes_of<Q: Request>(consumer: Consumer) -> Consumer {
@@ -41,7 +40,7 @@ impl<Q: Request> Handler for StoreReply<Q> {
     type Event = Q::Reply;
 
     const NAME: &'static str = "outbox::store_reply";
-    const CONSUMER: &'static str = CONSUMER;
+    const CONSUMER: &'static str = outbox_core::internal::REPLY_CONSUMER;
     const TAKES_TRANSACTION: bool = false;
     const STORES_REPLIES: bool = true;
 
@@ -54,7 +53,7 @@ impl<Q: Request> Handler for StoreFailure<Q> {
     type Event = Dead<Q>;
 
     const NAME: &'static str = STORES_FAILURES;
-    const CONSUMER: &'static str = CONSUMER;
+    const CONSUMER: &'static str = outbox_core::internal::REPLY_CONSUMER;
     const TAKES_TRANSACTION: bool = false;
     const STORES_REPLIES: bool = true;
 

@@ -1,4 +1,4 @@
-use outbox::{Context, HandlerError, IntegrationEvent, handler};
+use outbox::{BatchContext, Context, HandlerError, IntegrationEvent, handler};
 use sea_orm::DatabaseTransaction;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ struct StockChanged {
 }
 
 #[handler(consumer = "a")]
-async fn has_one_key_for_a_batch(events: Vec<StockChanged>, cx: Context) -> Result<(), HandlerError> {
+async fn has_one_key_for_a_batch(events: Vec<StockChanged>, cx: BatchContext) -> Result<(), HandlerError> {
     for event in events {
         println!("{} {}", event.product, cx.idempotency_key());
         println!("{:?}", cx.headers().get("tenant"));

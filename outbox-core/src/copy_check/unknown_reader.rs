@@ -1,8 +1,7 @@
-//! This module recognises a copy of the database whose original is still in use.
+//! This module recognises a copy of the database whose original is in use, if no process of the original answers. Processes of
+//! release 0.2 never answer, and neither do those with RabbitMQ or Kafka.
 //!
-//! A copy on another server has the original's installation id. The database after a failover has the same id, too, so
-//! the id cannot tell the two cases apart. The difference is that the original of a copy still has runtimes. They read
-//! the broker's consumers, but this database gets no heartbeats from them. Such a runtime is an *unknown reader*.
+//! Such a process reads the broker's consumers, but this database gets no heartbeats from it. It is an *unknown reader*.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::{
     broker::{Broker, BrokerError, PublishingBroker, SourceSpec},
     error::StoreError,
     periods::Periods,
-    store::{ConsumerDescription, Process, ProcessDescription, RuntimeStore},
+    store::{ConsumerDescription, Process, RuntimeStore},
 };
 
 /// A runtime with a younger heartbeat than this can be the consumer's reader, even if the runtime has just stopped.
@@ -24,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ALLOWED_MISSES: u32 = 2;
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns an error if a consumer of `description` is read by a process that this database does not know. An
+/// Returns the reason for a refusal if one of `consumers` is read by a process that this database does not know. An
 /// unavailable broker counts as having no such reader.
 ///
 /// Call this function before the runtime registers. Otherwise two runtimes that start on the copy would each see the
@@ -32,17 +31,17 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn find_unknown_reader(
     store: &impl RuntimeStore,
     service: &str,
-    description: &ProcessDescription,
+    consumers: &[ConsumerDescription],
     broker: &Broker,
-) -> Result<Option<BrokerError>, StoreError> {
+) -> Result<Option<String>, StoreError> {
     // The broker in the database is copied together with the database, so a copy shares no consumer with its original.
-    if broker.describe().is_database() || description.consumers.is_empty() {
+    if broker.describe().is_database() || consumers.is_empty() {
         return Ok(None);
     }
     let is_recent = |other: &Process| other.service == service && other.heartbeat_age < RECENT;
     let end = Instant::now() + Periods::current().copy_check;
     // These are the consumers for which the database knows no runtime that could be their reader.
-    let mut unexplained: Vec<_> = description.consumers.iter().collect();
+    let mut unexplained: Vec<_> = consumers.iter().collect();
     let mut misses_left = 0;
     loop {
         let mut recent = store.processes().await?;
@@ -83,8 +82,8 @@ async fn first_read<'a>(
     consumers.get(index).copied()
 }
 
-/// Returns the error for the consumer `name`, which is read by a process that this database does not know.
-fn refusal(broker: &Broker, service: &str, name: &str) -> BrokerError {
+/// Describes the consumer `name`, which is read by a process that this database does not know.
+fn refusal(broker: &Broker, service: &str, name: &str) -> String {
     let resource = match broker {
         Broker::Source(_) => format!(
             "the queue or group `{service}.{name}` in {}",
@@ -96,10 +95,10 @@ fn refusal(broker: &Broker, service: &str, name: &str) -> BrokerError {
         Broker::Source(_) => "another service name, exchange or cluster",
         _ => "another `JetStream::builder().namespace(..)`",
     };
-    BrokerError::configuration(format!(
+    format!(
         "{resource} is read by a process that is not in this database, and each would get only a part of the messages. \
-         Stop that process. If this database is a copy, and its original is in use, give the copy {remedy}"
-    ))
+         Stop that process. If this database is a copy, run `outbox prepare-copy` on it, and give the copy {remedy}"
+    )
 }
 
 /// Returns whether the broker reports that any process reads the consumer.

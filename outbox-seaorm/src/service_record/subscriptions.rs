@@ -1,6 +1,6 @@
 //! Reads and writes `outbox_consumer`, which has the subjects of each consumer, and the inbox of each subject.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use outbox_core::{
     error::StoreError,
@@ -8,7 +8,10 @@ use outbox_core::{
 };
 use sea_orm::{DbErr, Statement};
 
-use crate::db::{Db, dialect::sql, rows::SqlRow, system_transaction::SystemTransaction};
+use crate::{
+    SeaOrm,
+    db::{Db, dialect::sql, rows::SqlRow, system_transaction::SystemTransaction},
+};
 
 const READ: &str = "read the subjects of the consumers";
 
@@ -29,10 +32,29 @@ fn entries(row: SqlRow<'_>) -> Result<Vec<Subscribed>, DbErr> {
     Ok(entries)
 }
 
-pub(crate) async fn read(store: &Db) -> Result<SubjectRecord, StoreError> {
-    Ok(SubjectRecord(
-        store.fetch(READ, select(store), entries).await?.concat(),
-    ))
+pub(crate) async fn read(store: &SeaOrm) -> Result<SubjectRecord, StoreError> {
+    let recorded = SubjectRecord(store.fetch(READ, select(store), entries).await?.concat());
+    store.remember_subjects(&recorded);
+    Ok(recorded)
+}
+
+impl SeaOrm {
+    fn remember_subjects(&self, recorded: &SubjectRecord) {
+        let service = self.service.name().unwrap_or_default().to_owned();
+        self.inner
+            .last_subjects
+            .write()
+            .insert(service, Arc::new(recorded.clone()));
+    }
+
+    /// Returns the record as this process has last read it. A runtime reads it at its start, and every few seconds while the
+    /// service has dead letters.
+    pub(crate) fn last_subjects(&self) -> Arc<SubjectRecord> {
+        let all = self.inner.last_subjects.read();
+        all.get(self.service.name().unwrap_or_default())
+            .cloned()
+            .unwrap_or_default()
+    }
 }
 
 /// Reads the record in a transaction that has locked the stream. Each writer of the record holds that lock.
