@@ -8,6 +8,7 @@ mod identity;
 mod installations;
 mod jobs;
 mod operators;
+mod previous_release;
 mod processes;
 mod record;
 mod renames;
