@@ -112,7 +112,7 @@ pub mod internal {
         message::{
             dead::{AnnouncedEvent, announcement_type},
             request::{ANSWERS, ReturnAddress},
-            round_trip::{find_loss, keeps_values},
+            round_trip::{find_loss, find_unreadable, find_unwritable, keeps_values},
             row::OWN_KEY_LINE,
             saga::{DEADLINE_OF, SagaHandler, answered_request},
             saga_address::SagaAddress,

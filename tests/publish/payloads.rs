@@ -304,3 +304,77 @@ async fn a_refusal_names_the_field_that_would_change() {
     };
     payload(&bus, &with_null).unwrap();
 }
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Delivery {
+    Parcel { shelves: BTreeMap<u32, u8> },
+    Note(String),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Shelves {
+    stock: HashMap<u32, u8>,
+}
+
+events! {
+    struct Delivered {
+        deliveries: BTreeMap<String, Delivery>,
+        routes: BTreeMap<(u8, u8), u8>,
+        #[serde(flatten)]
+        shelves: Shelves,
+    }
+}
+
+#[derive(Serialize, Deserialize, IntegrationEvent)]
+#[event(subject = "shop.shapes.sent", lossy = true)]
+struct Weighed(Contact);
+
+#[tokio::test]
+async fn a_refusal_names_the_field_that_serde_cannot_write_or_read() {
+    let db = Database::Sqlite.fresh().await;
+    let bus = Bus::new("shop", db.connection);
+    let delivered = |delivery| Delivered {
+        deliveries: [("secret".to_owned(), delivery)].into(),
+        ..Delivered::default()
+    };
+    let flattened = Delivered {
+        shelves: Shelves {
+            stock: [(1, 1)].into(),
+        },
+        ..Delivered::default()
+    };
+    let with_routes = Delivered {
+        routes: [((1, 1), 1)].into(),
+        ..Delivered::default()
+    };
+    for (event, expected) in [
+        (
+            delivered(Delivery::Parcel {
+                shelves: [(1, 1)].into(),
+            }),
+            "`deliveries.*.shelves` has numbers as keys",
+        ),
+        (flattened, "`stock` has numbers as keys"),
+        (
+            delivered(Delivery::Note("secret".to_owned())),
+            "`deliveries.*` cannot be written",
+        ),
+        (with_routes, "`routes` cannot be written"),
+    ] {
+        let error = payload(&bus, &event).unwrap_err().to_string();
+        assert!(
+            error.contains(expected) && !error.contains("secret"),
+            "{error}"
+        );
+    }
+    let lossy = Weighed(Contact {
+        address: "A".to_owned(),
+        weight: Some(f32::INFINITY),
+    });
+    let error = payload(&bus, &lossy).unwrap_err().to_string();
+    assert!(
+        error.contains("`weight`") && !error.contains("lossy"),
+        "{error}"
+    );
+}

@@ -569,26 +569,23 @@ fn check_readable<E: IntegrationEvent>(
     };
     let decoded = wire::decode_payload::<E>(E::VERSION, payload);
     let is_compared = <E::Codec as Codec<E>>::IS_COMPARABLE && !E::LOSSY;
-    if is_compared {
-        let read = decoded
-            .as_ref()
-            .ok()
-            .and_then(|decoded| encode(decoded).ok());
-        if let Some(loss) = E::Codec::find_loss(event, payload, read.as_deref()) {
-            let accept = if decoded.is_ok() {
-                ". If that is intended, add `lossy = true` to `#[event(..)]`"
-            } else {
-                ""
-            };
-            return Err(refuse(format!(
-                "would not reach its handlers as it is: {loss}{accept}"
-            )));
-        }
+    let read = decoded
+        .as_ref()
+        .ok()
+        .filter(|_| is_compared)
+        .and_then(|decoded| encode(decoded).ok());
+    if let Some(loss) = E::Codec::find_loss(event, payload, read.as_deref()) {
+        let accept = match E::Codec::find_loss(event, payload, None) {
+            Some(_) => "",
+            None => ". If that is intended, add `lossy = true` to `#[event(..)]`",
+        };
+        return Err(refuse(format!(
+            "would not reach its handlers as it is: {loss}{accept}"
+        )));
     }
     decoded.map(drop).map_err(|error| {
-        refuse(format!(
-            "would not read back from its own payload, so no consumer could handle it: {error}"
-        ))
+        let field = E::Codec::locate_error(event, Some(payload)).map_or_default(|field| format!("{field}; "));
+        refuse(format!("would not read back from its own payload, so no consumer could handle it: {field}{error}"))
     })
 }
 
@@ -611,7 +608,9 @@ fn serialise<E: IntegrationEvent>(event: &E, encode: Encode<E>) -> Result<Bytes,
         let reason = match error.0 {
             CodecFailure::Text(reason) => format!(": {reason}"),
             // The error of a `Serialize` implementation can quote values of the event, which must stay out of logs.
-            CodecFailure::Json(_) => String::new(),
+            CodecFailure::Json(_) => {
+                E::Codec::locate_error(event, None).map_or_default(|field| format!(": {field}"))
+            }
         };
         PublishError::new(
             PublishErrorKind::Payload,

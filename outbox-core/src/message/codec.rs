@@ -54,6 +54,12 @@ pub trait Codec<E> {
         None
     }
 
+    /// Names the field of `event` that cannot be written, or that cannot be read from its payload `written`.
+    #[doc(hidden)]
+    fn locate_error(_event: &E, _written: Option<&[u8]>) -> Option<String> {
+        None
+    }
+
     /// Writes the payload.
     ///
     /// # Errors
@@ -118,6 +124,14 @@ impl<E: Serialize + DeserializeOwned> Codec<E> for Json {
     #[doc(hidden)]
     fn find_loss(event: &E, written: &[u8], read: Option<&[u8]>) -> Option<String> {
         super::round_trip::find_loss(event, written, read)
+    }
+
+    #[doc(hidden)]
+    fn locate_error(event: &E, written: Option<&[u8]>) -> Option<String> {
+        match written {
+            Some(written) => super::round_trip::find_unreadable(event, written),
+            None => super::round_trip::find_unwritable(event),
+        }
     }
 
     #[doc(hidden)]

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Number, Value};
+
+use serde_path_to_error::{Path, Segment};
 
 use super::fields::{self, ANY_KEY, FieldPath};
 
@@ -23,11 +25,8 @@ pub fn find_loss(
             "{path} has a number that is NaN or infinite, which JSON writes as `null`: use a finite number, or `None`"
         ));
     }
-    let Alteration { mut path, kind } = compare(written, read?, Nulls::MayVanish).err()?;
-    let names = fields::names(value);
-    for key in path.0.iter_mut().filter(|key| !names.contains(*key)) {
-        ANY_KEY.clone_into(key);
-    }
+    let Alteration { path, kind } = compare(written, read?, Nulls::MayVanish).err()?;
+    let path = without_keys(path, value);
     Some(match kind {
         AlterationKind::Missing => format!(
             "{path} is lost when it is read. Remove its `skip_deserializing`, or skip it in both directions. In an `untagged` enum, \
@@ -42,6 +41,82 @@ pub fn find_loss(
              that it has after reading"
         ),
     })
+}
+
+/// Names the field of `value` that JSON cannot hold, with a fix.
+#[must_use]
+pub fn find_unwritable(value: &impl Serialize) -> Option<String> {
+    let error =
+        serde_path_to_error::serialize(value, &mut serde_json::Serializer::new(std::io::sink()))
+            .err()?;
+    let path = without_keys(field_path(error.path()), value);
+    Some(format!(
+        "{path} cannot be written as JSON. The keys of a map must be texts or numbers, a variant must not have `skip`, and a variant \
+         of an enum with `tag` must have fields"
+    ))
+}
+
+/// Names the field of `value` that its type cannot read from its JSON `written`.
+#[must_use]
+pub fn find_unreadable<T: Serialize + DeserializeOwned>(
+    value: &T,
+    written: &[u8],
+) -> Option<String> {
+    let error = serde_path_to_error::deserialize::<_, T>(
+        &mut serde_json::Deserializer::from_slice(written),
+    )
+    .err()?;
+    let mut path = field_path(error.path());
+    // Serde buffers the content of a `flatten`, `tag` or `untagged`, and then knows no path in it.
+    let json = serde_json::from_slice(written).unwrap_or_default();
+    let failed = error
+        .path()
+        .iter()
+        .try_fold(&json, |json: &Value, segment| match segment {
+            Segment::Seq { index } => json.get(index),
+            Segment::Map { key } | Segment::Enum { variant: key } => json.get(key),
+            Segment::Unknown => None,
+        });
+    if let Some(FieldPath(inner)) = failed.and_then(find_number_keys) {
+        path.0.splice(..0, inner);
+        return Some(format!(
+            "{} has numbers as keys, which serde cannot read below `flatten`, `tag` or `untagged`: use texts as keys",
+            without_keys(path, value)
+        ));
+    }
+    (!path.0.is_empty()).then(|| format!("{} cannot be read", without_keys(path, value)))
+}
+
+fn find_number_keys(json: &Value) -> Option<FieldPath> {
+    match json {
+        Value::Object(map)
+            if !map.is_empty() && map.keys().all(|key| key.parse::<i128>().is_ok()) =>
+        {
+            Some(FieldPath::default())
+        }
+        Value::Object(map) => map
+            .iter()
+            .find_map(|(name, field)| Some(find_number_keys(field)?.within(name))),
+        Value::Array(items) => items.iter().find_map(find_number_keys),
+        _ => None,
+    }
+}
+
+fn field_path(path: &Path) -> FieldPath {
+    let names = path.iter().rev().filter_map(|segment| match segment {
+        Segment::Map { key } | Segment::Enum { variant: key } => Some(key.clone()),
+        Segment::Seq { .. } | Segment::Unknown => None,
+    });
+    FieldPath(names.collect())
+}
+
+/// Hides the keys of maps, because they are data.
+fn without_keys(mut path: FieldPath, value: &(impl Serialize + ?Sized)) -> FieldPath {
+    let names = fields::names(value);
+    for key in path.0.iter_mut().filter(|key| !names.contains(*key)) {
+        ANY_KEY.clone_into(key);
+    }
+    path
 }
 
 /// Returns whether the JSON `read` has each value of the JSON `written`, also each `null`.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use outbox_core::{
     error::DecodeError,
-    internal::{find_loss, keeps_values},
+    internal::{find_loss, find_unreadable, find_unwritable, keeps_values},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
@@ -148,7 +148,8 @@ pub(super) fn encode<S: SagaState>(state: &S, unknown: UnknownFields) -> Result<
     // The error of a `Serialize` implementation can quote values of the state, which must stay out of logs.
     let unserialisable = |_| {
         format!(
-            "the state of saga `{name}` cannot be written as JSON: check that the keys of its maps are texts or numbers"
+            "the state of saga `{name}` was not saved: {}",
+            find_unwritable(state).unwrap_or_default()
         )
     };
     let mut json = serde_json::to_vec(state).map_err(unserialisable)?;
@@ -156,11 +157,10 @@ pub(super) fn encode<S: SagaState>(state: &S, unknown: UnknownFields) -> Result<
     let rewritten = read
         .as_ref()
         .ok()
+        .filter(|_| !S::LOSSY)
         .and_then(|read| serde_json::to_vec(read).ok());
-    if !S::LOSSY
-        && let Some(loss) = find_loss(state, &json, rewritten.as_deref())
-    {
-        let accept = if read.is_ok() {
+    if let Some(loss) = find_loss(state, &json, rewritten.as_deref()) {
+        let accept = if find_loss(state, &json, None).is_none() {
             ". If that is intended, add `lossy = true` to `#[saga(..)]`"
         } else {
             ""
@@ -171,7 +171,8 @@ pub(super) fn encode<S: SagaState>(state: &S, unknown: UnknownFields) -> Result<
     }
     read.map_err(|error| {
         format!(
-            "the new state of saga `{name}` was not saved, because no later message could read it: it is {}",
+            "the new state of saga `{name}` was not saved, because no later message could read it: {}it is {}",
+            find_unreadable(state, &json).map_or_default(|field| format!("{field}; ")),
             DecodeError::describe_json(&error)
         )
     })?;
