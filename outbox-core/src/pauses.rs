@@ -22,26 +22,40 @@ impl Default for Pauses {
     }
 }
 
+/// The key of a pause of all components. No operator ends it.
+const ALL: &str = "*";
+
+fn find<'a>(paused: &'a BTreeMap<String, String>, component: &str) -> Option<&'a String> {
+    paused.get(ALL).or_else(|| paused.get(component))
+}
+
 impl Pauses {
-    /// Replaces all pauses. Waiting tasks wake only if a pause has changed.
+    /// Replaces the pauses of operators. Waiting tasks wake only if a pause has changed.
     pub(crate) fn replace(&self, paused: BTreeMap<String, String>) {
         self.0.send_if_modified(|known| {
-            let changed = *known != paused;
-            *known = paused;
-            changed
+            let is_changed = *known != paused && !known.contains_key(ALL);
+            if is_changed {
+                *known = paused;
+            }
+            is_changed
         });
+    }
+
+    /// Pauses all components until the process ends.
+    pub(crate) fn pause_all(&self, why: &str) {
+        self.0
+            .send_replace([(ALL.to_owned(), why.to_owned())].into());
     }
 
     /// Returns the operator and the reason of the component's pause, or `None` if the component is not paused.
     pub(crate) fn of(&self, component: &str) -> Option<String> {
-        self.0.borrow().get(component).cloned()
+        find(&self.0.borrow(), component).cloned()
     }
 
     pub(crate) fn state(&self, component: &str) -> PauseState {
-        if self.0.borrow().contains_key(component) {
-            PauseState::Paused
-        } else {
-            PauseState::NotPaused
+        match find(&self.0.borrow(), component) {
+            Some(_) => PauseState::Paused,
+            None => PauseState::NotPaused,
         }
     }
 
@@ -50,7 +64,7 @@ impl Pauses {
         let _ = self
             .0
             .subscribe()
-            .wait_for(|paused| paused.contains_key(component))
+            .wait_for(|paused| find(paused, component).is_some())
             .await;
     }
 
@@ -58,7 +72,7 @@ impl Pauses {
         let _ = self
             .0
             .subscribe()
-            .wait_for(|paused| !paused.contains_key(component))
+            .wait_for(|paused| find(paused, component).is_none())
             .await;
     }
 }

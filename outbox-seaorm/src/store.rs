@@ -119,19 +119,11 @@ pub(crate) struct CaughtUpLease {
     pub(crate) lease: Lease,
 }
 
-/// The identity of one set of tables.
-#[derive(Clone)]
-pub(crate) struct InstallationId {
-    pub(crate) id: Uuid,
-    /// The name of the database that has the tables.
-    pub(crate) database: String,
-}
-
 /// The state that all clones of a store share, also those of different services.
 pub(crate) struct Inner {
     /// Whether the server of the MySQL dialect is MariaDB. The first publish finds out.
     pub(crate) is_mariadb: OnceLock<bool>,
-    pub(crate) installation: OnceCell<InstallationId>,
+    pub(crate) installation: OnceCell<outbox_core::store::Installation>,
     pub(crate) message_retention: Duration,
     /// The number of rows that this process has moved to the held table. [`SeaOrm::plan_hint`] takes it for the table's
     /// size.

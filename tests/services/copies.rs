@@ -3,14 +3,14 @@
 use std::{assert_matches, time::Duration};
 
 use outbox::{
-    PublishOptions,
+    JetStream, PublishOptions, StreamSpec,
     admin::{Action, AdminError},
     handlers,
     relay::Relay,
 };
 use outbox_tests::{
-    Database, NatsServer, Postgres, TestDatabase, chain, count_messages, eventually, sentences,
-    set_periods, test_on,
+    Database, NatsServer, Postgres, Proxy, TestDatabase, chain, count_messages, eventually,
+    sentences, test_on,
 };
 
 use super::support::{
@@ -107,8 +107,8 @@ async fn a_copy_that_starts_without_nats_stays_out_when_nats_returns() {
     let (_server, copy) = production.copy().await;
     execute(&copy.connection, "DELETE FROM outbox_lease").await;
 
-    let link = outbox_tests::Proxy::start(nats.nats().url()).await;
-    let behind_link = outbox::JetStream::connect(link.through(nats.nats().url()))
+    let link = Proxy::start(nats.nats().url()).await;
+    let behind_link = JetStream::connect(link.through(nats.nats().url()))
         .await
         .unwrap();
     link.cut().await;
@@ -135,37 +135,118 @@ async fn a_copy_that_starts_without_nats_stays_out_when_nats_returns() {
     stop([running, started]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn two_databases_that_have_started_apart_report_each_other() {
-    set_periods(|periods| periods.copy_question = Duration::from_secs(1));
+/// What production cannot reach while its copy starts.
+#[derive(Clone, Copy)]
+enum Outage {
+    Nats,
+    Database,
+}
+
+async fn a_copy_that_starts_during_an_outage_is_displaced(outage: Outage) {
     let nats = NatsServer::start().await;
-    let link = outbox_tests::Proxy::start(nats.nats().url()).await;
-    let first = database(Database::Postgres).await;
-    let shop = Service::new(
-        "shop",
-        &first,
-        Some(
-            &outbox::JetStream::connect(link.through(nats.nats().url()))
-                .await
-                .unwrap(),
+    let production = Production::start().await;
+    let url = production.server.server().database_url(&production.name);
+    let (to_nats, to_database) = (
+        Proxy::start(nats.nats().url()).await,
+        Proxy::start(&url).await,
+    );
+    let broker = JetStream::builder().stream(StreamSpec::new("SHOP", ["shop.>"]));
+    let broker = broker
+        .connect(to_nats.through(nats.nats().url()))
+        .await
+        .unwrap();
+    let behind_link = TestDatabase::on(Database::Postgres, to_database.through(&url)).await;
+    let shop = Service::new("shop", &behind_link, Some(&broker)).await;
+    let running = shop.start(handlers![confirm]).await;
+    let other = database(Database::Postgres).await;
+    let depot = Service::new("depot", &other, Some(&jetstream(&nats, None).await)).await;
+    let publishing = depot.try_start([]).await.unwrap();
+    let (_server, copy) = production.copy().await;
+    let staging = Service::new("shop", &copy, depot.nats.as_ref()).await;
+
+    let link = match outage {
+        Outage::Nats => &to_nats,
+        Outage::Database => &to_database,
+    };
+    link.cut().await;
+    let admitted = staging.start(handlers![confirm]).await;
+    depot.place(0..20).await;
+    eventually("the copy's mails", SOON, async || {
+        count(&staging.db, "mails").await > 0
+    })
+    .await;
+    link.restore().await;
+
+    let is_displaced = || {
+        let report = admitted.health().report();
+        report.consumers.iter().all(|consumer| consumer.paused)
+            && sentences(&report)
+                .iter()
+                .any(|problem| problem.contains("outbox prepare-copy"))
+    };
+    eventually("the copy's pause", SOON, async || is_displaced()).await;
+    depot.place(20..40).await;
+    shop.await_mails(0..40).await;
+    assert_eq!(count(&staging.db, "mails WHERE number >= 20").await, 0);
+    stop([running]).await;
+    // The copy stays out during a deploy of production.
+    let running = shop.start(handlers![confirm]).await;
+    assert!(is_displaced());
+    stop([running, admitted, publishing]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_starts_while_production_lacks_nats_is_displaced() {
+    a_copy_that_starts_during_an_outage_is_displaced(Outage::Nats).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_starts_while_production_lacks_its_database_is_displaced() {
+    a_copy_that_starts_during_an_outage_is_displaced(Outage::Database).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_under_another_name_needs_a_command() {
+    let nats = NatsServer::start().await;
+    let production = Production::start().await;
+    let shop = Service::new("shop", &production.db, Some(&jetstream(&nats, None).await)).await;
+    stop([shop.try_start([]).await.unwrap()]).await;
+    shop.place(0..3).await;
+    let admin = outbox_tests::connect(production.server.server().url(), 1)
+        .await
+        .unwrap();
+    let name = &production.name;
+    execute(
+        &admin,
+        &format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false"),
+    )
+    .await;
+    execute(
+        &admin,
+        &format!(
+            "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = '{name}'"
         ),
     )
     .await;
-    let running = shop.try_start([]).await.unwrap();
-    link.cut().await;
-    let second = database(Database::Postgres).await;
-    let other = Service::new("shop", &second, Some(&jetstream(&nats, None).await)).await;
-    let admitted = other.try_start([]).await.unwrap();
-    link.restore().await;
+    execute(&admin, &format!("CREATE DATABASE staging TEMPLATE {name}")).await;
+    let copy = TestDatabase::on(
+        Database::Postgres,
+        production.server.server().database_url("staging"),
+    )
+    .await;
 
-    let is_reported = || {
-        sentences(&running.health().report())
-            .iter()
-            .any(|problem| problem.contains("also runs with another database"))
-    };
-    eventually("the report", SOON, async || is_reported()).await;
-    stop([admitted]).await;
-    eventually("its end", SOON, async || !is_reported()).await;
+    let own = NatsServer::start().await;
+    let staging = Service::new("shop", &copy, Some(&jetstream(&own, None).await)).await;
+    let error = chain(&staging.try_start([]).await.unwrap_err());
+    assert!(error.contains("outbox prepare-copy"), "{error}");
+    let relay = Relay::new(&staging.bus, staging.nats.clone().unwrap());
+    let error = chain(&relay.dispatch_batch().await.unwrap_err());
+    assert!(error.contains("outbox take-over --service shop"), "{error}");
+    assert_eq!(count(&staging.db, "outbox_event").await, 3);
+
+    staging.operate(Action::TakeOver).await;
+    let running = staging.start(handlers![confirm]).await;
+    staging.await_mails(0..3).await;
     stop([running]).await;
 }
 

@@ -1,6 +1,6 @@
 //! Random rolling deploys of one service. Each is refused, or leaves each message with one effect and one outside call.
 //!
-//! The service has one handler, whose subject has a lane. A build gives lanes to consumers.
+//! The service has one handler, whose subject has a topic. A build gives topics to consumers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,13 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use super::support::{Outside, Pair, SOON, Service, Sharing, column, stop, test_brokers};
 
-const LANES: [char; 4] = ['a', 'b', 'c', 'd'];
+const TOPICS: [char; 4] = ['a', 'b', 'c', 'd'];
 const DEPLOYS: usize = 24;
 
 #[derive(Serialize, Deserialize, IntegrationEvent)]
-#[event(subject = "shop.mails.{lane}")]
+#[event(subject = "shop.mails.{topic}")]
 struct SendMail {
-    lane: String,
+    topic: String,
     number: i64,
 }
 
@@ -50,22 +50,22 @@ async fn stray(_: Unstored) -> Result<(), HandlerError> {
 
 #[derive(Debug, Clone, Default)]
 struct Plan {
-    lanes: BTreeSet<char>,
+    topics: BTreeSet<char>,
     moved_from: BTreeSet<String>,
     has_start: bool,
 }
 
 type Build = BTreeMap<String, Plan>;
 
-fn subject(lane: char) -> String {
-    format!("shop.mails.{lane}")
+fn subject(topic: char) -> String {
+    format!("shop.mails.{topic}")
 }
 
 fn consumers(build: &Build) -> Vec<Consumer> {
     let consumer = |(name, plan): (&String, &Plan)| {
         let consumer = handlers![send]
             .named(name)
-            .subjects(plan.lanes.iter().copied().map(subject));
+            .subjects(plan.topics.iter().copied().map(subject));
         let consumer = plan.moved_from.iter().fold(consumer, Consumer::moved_from);
         if plan.has_start {
             consumer.start_at(StartAt::Beginning)
@@ -76,10 +76,10 @@ fn consumers(build: &Build) -> Vec<Consumer> {
     build.iter().map(consumer).collect()
 }
 
-fn owner(build: &Build, lane: char) -> Option<&String> {
+fn owner(build: &Build, topic: char) -> Option<&String> {
     build
         .iter()
-        .find(|(_, plan)| plan.lanes.contains(&lane))
+        .find(|(_, plan)| plan.topics.contains(&topic))
         .map(|(name, _)| name)
 }
 
@@ -96,50 +96,50 @@ impl History<'_> {
         self.accepted.last().cloned().unwrap_or_default()
     }
 
-    fn last_owner(&self, lane: char) -> Option<String> {
+    fn last_owner(&self, topic: char) -> Option<String> {
         self.accepted
             .iter()
             .rev()
-            .find_map(|build| owner(build, lane))
+            .find_map(|build| owner(build, topic))
             .cloned()
     }
 
     /// Returns the next build. One in three of those that need a `moved_from` lacks it.
     fn next_build(&mut self) -> Build {
         let mut build = self.current();
-        let lane = self.rng.choice(LANES).unwrap();
+        let topic = self.rng.choice(TOPICS).unwrap();
         let name = format!("mails-{}", self.rng.u8(..6));
         let from = self
-            .last_owner(lane)
+            .last_owner(topic)
             .filter(|from| *from != name && self.rng.u8(..3) > 0);
-        let lanes = match (self.rng.u8(..8), owner(&build, lane).cloned()) {
+        let topics = match (self.rng.u8(..8), owner(&build, topic).cloned()) {
             (0, _) if !self.accepted.is_empty() => {
                 return self.rng.choice(&self.accepted).unwrap().clone();
             }
             (1, Some(old)) => {
-                build.get_mut(&old).unwrap().lanes.remove(&lane);
+                build.get_mut(&old).unwrap().topics.remove(&topic);
                 BTreeSet::new()
             }
-            (2 | 3, Some(old)) => build.remove(&old).unwrap().lanes,
+            (2 | 3, Some(old)) => build.remove(&old).unwrap().topics,
             (_, old) => {
-                old.map(|old| build.get_mut(&old).unwrap().lanes.remove(&lane));
-                [lane].into()
+                old.map(|old| build.get_mut(&old).unwrap().topics.remove(&topic));
+                [topic].into()
             }
         };
         let plan = build.entry(name).or_default();
-        plan.lanes.extend(lanes);
+        plan.topics.extend(topics);
         plan.moved_from.extend(from);
         plan.has_start |= self.rng.bool();
-        build.retain(|_, plan| !plan.lanes.is_empty());
+        build.retain(|_, plan| !plan.topics.is_empty());
         build
     }
 
     async fn send_mails(&mut self) {
-        let mail = |(lane, number): (char, i64)| SendMail {
-            lane: lane.to_string(),
+        let mail = |(topic, number): (char, i64)| SendMail {
+            topic: topic.to_string(),
             number,
         };
-        let mails = Vec::from_iter(LANES.into_iter().zip(self.sent..).map(mail));
+        let mails = Vec::from_iter(TOPICS.into_iter().zip(self.sent..).map(mail));
         self.sent += mails.len() as i64;
         self.shop.publish(&mails).await;
     }
@@ -179,7 +179,7 @@ impl History<'_> {
     /// Lets an operator remove a subject. The command refuses a subject that is in use.
     async fn remove_subject(&mut self) {
         let name = format!("mails-{}", self.rng.u8(..6));
-        let removal = SubjectRemoval::new(name, subject(self.rng.choice(LANES).unwrap()));
+        let removal = SubjectRemoval::new(name, subject(self.rng.choice(TOPICS).unwrap()));
         let result = self
             .shop
             .admin()
@@ -188,23 +188,23 @@ impl History<'_> {
         println!("{removal:?}: {}", result.is_ok());
     }
 
-    /// Returns a build that has each lane.
+    /// Returns a build that has each topic.
     fn complete_build(&self) -> Build {
         let mut build = self.current();
-        for lane in LANES
+        for topic in TOPICS
             .into_iter()
-            .filter(|lane| owner(&self.current(), *lane).is_none())
+            .filter(|topic| owner(&self.current(), *topic).is_none())
         {
             let moved_from = self
                 .accepted
                 .iter()
-                .filter_map(|build| owner(build, lane))
+                .filter_map(|build| owner(build, topic))
                 .cloned()
                 .collect();
             build.insert(
-                format!("last-{lane}"),
+                format!("last-{topic}"),
                 Plan {
-                    lanes: [lane].into(),
+                    topics: [topic].into(),
                     moved_from,
                     has_start: false,
                 },
@@ -248,7 +248,7 @@ async fn random_deploys_are_refused_or_have_one_effect(kind: Database, sharing: 
     eventually("each effect", SOON, async || {
         let effects = effects().await;
         let missing = Vec::from_iter(expected.iter().filter(|number| !effects.contains(number)));
-        // On a slow machine, the messages of a lane without a consumer become dead letters. Only an operator replays these.
+        // On a slow machine, the messages of a topic without a consumer become dead letters. Only an operator replays these.
         for name in complete.keys() {
             shop.operate(Action::Replay(MessageFilter::for_consumer(name).into()))
                 .await;

@@ -35,4 +35,6 @@ pub trait Peers: Send + Sync + 'static {
 pub struct PeerAnswer {
     pub has_value: bool,
     pub host: String,
+    /// A UUIDv7 of the time since which the answerer's database has had an admitted process.
+    pub admission: Uuid,
 }

@@ -7,39 +7,42 @@
 //! |---|---|
 //! | a yes | is admitted |
 //! | only no | is refused |
-//! | none | is admitted, unless `unknown_reader.rs` refuses it |
+//! | none | is admitted, unless `unknown_reader.rs` refuses it. `watch.rs` displaces it if an earlier process says no later |
 //!
 //! Only an admitted process answers, reads from the broker, and publishes to it.
 
+mod questions;
 mod unknown_reader;
+mod watch;
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use futures_util::StreamExt;
 use tokio::{
-    sync::OnceCell,
-    time::{Instant, sleep, timeout_at},
+    sync::{
+        OnceCell,
+        watch::{Receiver, Sender},
+    },
+    time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use self::unknown_reader::find_unknown_reader;
+pub(crate) use self::watch::Standing;
+use self::{
+    questions::{Awaited, Questions, undecided},
+    unknown_reader::find_unknown_reader,
+    watch::Watch,
+};
 use crate::{
-    broker::{Broker, BrokerError, BrokerInfo, PeerAnswer, Peers, Publisher, PublishingBroker},
+    broker::{Broker, BrokerError, BrokerInfo, Publisher, PublishingBroker},
     bus::Bus,
-    error::StoreError,
-    store::{ConsumerDescription, RuntimeStore, ServiceRecords, this_host},
-    text::one_line,
+    record,
+    store::{ConsumerDescription, RuntimeStore},
 };
 
-/// The longest wait for answers. It passes only if a process listens and does not say yes.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
-/// The wait for a yes after a no. It is short, so that `start` returns the refusal.
-const TIME_AFTER_NO: Duration = Duration::from_secs(1);
-/// The most questions that a process answers at the same time.
-const CONCURRENT_ANSWERS: usize = 4;
-const LISTEN_RETRY: Duration = Duration::from_secs(1);
+/// The longest wait for the end of a doubt.
+const DOUBT_TIME: Duration = Duration::from_secs(5);
 
 /// A broker to which this process publishes only after it is admitted. Clones share the decision.
 #[doc(hidden)]
@@ -48,48 +51,53 @@ pub struct CopyCheck<S: RuntimeStore>(Arc<Inner<S>>);
 
 struct Inner<S: RuntimeStore> {
     bus: Bus<S>,
-    broker: Arc<dyn PublishingBroker>,
-    peers: Option<Arc<dyn Peers>>,
-    /// Whether the process is a relay without a runtime, which has not been compared with the record.
-    is_lone_relay: bool,
-    reading: Option<Reading>,
+    questions: Questions<S>,
+    role: Role,
     verdict: OnceCell<CopyVerdict>,
+    standing: Sender<Standing>,
 }
 
-/// The consumers that the process is going to read.
-pub(crate) struct Reading {
-    pub(crate) broker: Broker,
-    pub(crate) consumers: Vec<ConsumerDescription>,
+/// What a process does with the broker.
+pub(crate) enum Role {
+    Publishing,
+    /// It is a relay without a runtime, so nothing has compared it with the record.
+    BareRelay,
+    Reading {
+        broker: Broker,
+        consumers: Vec<ConsumerDescription>,
+    },
 }
 
 enum CopyVerdict {
     Admitted {
-        _answering: Option<AbortOnDropHandle<()>>,
+        _watch: Option<AbortOnDropHandle<()>>,
     },
     /// A refusal is final. Otherwise the copy would begin to work when the original pauses for a deploy.
     Refused(String),
 }
 
-/// The answer for which a question stops waiting.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Awaited {
-    Yes,
-    No,
-}
-
 impl<S: RuntimeStore> CopyCheck<S> {
     /// Creates the check for a process that only publishes.
     pub fn new(bus: &Bus<S>, broker: impl PublishingBroker) -> Self {
-        Self::with_reading(bus, Arc::new(broker), None)
+        Self::with_role(bus, Arc::new(broker), Role::Publishing)
     }
 
     /// Creates the check for a relay without a runtime. It also refuses a broker that the record of the service lacks.
     pub fn for_relay(bus: &Bus<S>, broker: impl PublishingBroker) -> Self {
-        let mut check = Self::new(bus, broker);
-        if let Some(inner) = Arc::get_mut(&mut check.0) {
-            inner.is_lone_relay = true;
-        }
-        check
+        Self::with_role(bus, Arc::new(broker), Role::BareRelay)
+    }
+
+    pub(crate) fn with_role(bus: &Bus<S>, broker: Arc<dyn PublishingBroker>, role: Role) -> Self {
+        Self(Arc::new(Inner {
+            bus: bus.clone(),
+            questions: Questions {
+                store: bus.store().clone(),
+                broker,
+            },
+            role,
+            verdict: OnceCell::new(),
+            standing: Sender::default(),
+        }))
     }
 
     /// Describes a live process of the service that has another database, unless one has this database.
@@ -98,27 +106,11 @@ impl<S: RuntimeStore> CopyCheck<S> {
     ///
     /// The broker or the database cannot be reached.
     pub async fn find_original(&self) -> Result<Option<String>, BrokerError> {
-        let service = self.0.bus.service();
-        let answer = self
-            .ask(service, Awaited::Yes)
-            .await?
-            .filter(|answer| !answer.has_value);
-        Ok(answer.map(|answer| self.describe_copy(service, &answer)))
-    }
-
-    pub(crate) fn with_reading(
-        bus: &Bus<S>,
-        broker: Arc<dyn PublishingBroker>,
-        reading: Option<Reading>,
-    ) -> Self {
-        Self(Arc::new(Inner {
-            bus: bus.clone(),
-            peers: broker.peers(bus.service()),
-            broker,
-            reading,
-            is_lone_relay: false,
-            verdict: OnceCell::new(),
-        }))
+        let Inner { bus, questions, .. } = &*self.0;
+        let answer = questions.ask(bus.service(), Awaited::Yes).await?;
+        Ok(answer
+            .filter(|answer| !answer.has_value)
+            .map(|no| questions.describe(bus.service(), &no)))
     }
 
     /// Decides once whether this process may use the broker.
@@ -127,207 +119,122 @@ impl<S: RuntimeStore> CopyCheck<S> {
     ///
     /// `Configuration` is a refusal. After `Unavailable`, a later call decides.
     pub(crate) async fn admit(&self) -> Result<(), BrokerError> {
-        match self
+        let verdict = self
             .0
             .verdict
             .get_or_try_init(|| Box::pin(self.decide()))
-            .await?
-        {
-            CopyVerdict::Admitted { .. } => Ok(()),
-            CopyVerdict::Refused(why) => Err(BrokerError::configuration(why.clone())),
+            .await?;
+        match (verdict, &*self.0.standing.borrow()) {
+            (CopyVerdict::Refused(why), _) | (_, Standing::Displaced(why)) => {
+                Err(BrokerError::configuration(why.clone()))
+            }
+            _ => Ok(()),
         }
+    }
+
+    /// Returns whether this process is admitted, and no process with another database can have settled its messages.
+    pub(crate) async fn is_sole(&self) -> bool {
+        let mut standing = self.standing();
+        let known = timeout(
+            DOUBT_TIME,
+            standing.wait_for(|standing| *standing != Standing::InDoubt),
+        )
+        .await;
+        matches!(self.0.verdict.get(), Some(CopyVerdict::Admitted { .. }))
+            && known.is_ok_and(|known| known.is_ok_and(|standing| *standing == Standing::Sole))
+    }
+
+    pub(crate) fn standing(&self) -> Receiver<Standing> {
+        self.0.standing.subscribe()
     }
 
     async fn decide(&self) -> Result<CopyVerdict, BrokerError> {
         let Inner {
             bus,
-            broker,
-            peers,
-            reading,
-            is_lone_relay,
+            questions,
+            role,
+            standing,
             ..
         } = &*self.0;
-        let records = bus.store().service_records().await.map_err(undecided)?;
+        let store = bus.store();
+        let records = store.service_records().await.map_err(undecided)?;
         let own = bus.service();
-        if *is_lone_relay
-            && let Some(why) = describe_other_broker(&records, bus.target(), &broker.describe())
-        {
-            return Ok(CopyVerdict::Refused(why));
+        if matches!(role, Role::BareRelay) {
+            let installation = store.installation().await.map_err(undecided)?;
+            if let Err(conflict) = record::check_relay(
+                &records,
+                &installation,
+                bus.target(),
+                &questions.broker.describe(),
+            ) {
+                return Ok(CopyVerdict::Refused(conflict.to_string()));
+            }
         }
         // A relay also publishes the events of the database's other services.
         let others = records
             .iter()
             .filter(|(name, record)| *name != own && record.brokers.contains_key(bus.target()));
-        let mut is_answered = false;
+        let mut admission = None;
         for service in Vec::from_iter(
             [own]
                 .into_iter()
                 .chain(others.map(|(name, _)| name.as_str())),
         ) {
-            match self.ask(service, Awaited::Yes).await? {
-                Some(answer) if !answer.has_value => {
-                    return Ok(CopyVerdict::Refused(self.describe_copy(service, &answer)));
+            match questions.ask(service, Awaited::Yes).await? {
+                Some(no) if !no.has_value => {
+                    return Ok(CopyVerdict::Refused(questions.describe(service, &no)));
                 }
-                Some(_) => {
-                    is_answered = true;
+                Some(yes) => {
+                    admission = Some(yes.admission);
                     break;
                 }
                 None => {}
             }
         }
-        if !is_answered && let Some(Reading { broker, consumers }) = reading {
-            let found = find_unknown_reader(bus.store(), own, consumers, broker).await;
+        if admission.is_none()
+            && let Role::Reading { broker, consumers } = role
+        {
+            let found = find_unknown_reader(store, own, consumers, broker).await;
             if let Some(why) = found.map_err(undecided)? {
                 return Ok(CopyVerdict::Refused(why));
             }
         }
-        let answering = peers
-            .clone()
-            .map(|peers| tokio::spawn(answer_all(bus.store().clone(), peers)));
+        let watch = questions.broker.peers(own).map(|peers| Watch {
+            questions: questions.clone(),
+            service: own.to_owned(),
+            peers,
+            admission: admission.unwrap_or_else(Uuid::now_v7),
+            standing: standing.clone(),
+        });
         Ok(CopyVerdict::Admitted {
-            _answering: answering.map(AbortOnDropHandle::new),
+            _watch: watch.map(|watch| AbortOnDropHandle::new(tokio::spawn(watch.run()))),
         })
-    }
-
-    /// Describes a process with another database that runs beside this admitted one.
-    pub(crate) async fn find_copy(&self) -> Result<Option<String>, BrokerError> {
-        if !matches!(self.0.verdict.get(), Some(CopyVerdict::Admitted { .. })) {
-            return Ok(None);
-        }
-        let service = self.0.bus.service();
-        let answer = self
-            .ask(service, Awaited::No)
-            .await?
-            .filter(|answer| !answer.has_value);
-        Ok(answer.map(|answer| self.describe_copy(service, &answer)))
-    }
-
-    /// Returns the `awaited` answer, or else another one.
-    async fn ask(
-        &self,
-        service: &str,
-        awaited: Awaited,
-    ) -> Result<Option<PeerAnswer>, BrokerError> {
-        let Some(peers) = self.0.broker.peers(service) else {
-            return Ok(None);
-        };
-        let store = self.0.bus.store();
-        let value = Uuid::new_v4();
-        store.add_probe(value).await.map_err(undecided)?;
-        let asking = async {
-            let mut answers = peers.ask(value).await?;
-            let mut end = Instant::now() + ANSWER_TIME;
-            let mut last = None;
-            while let Ok(Some(answer)) = timeout_at(end, answers.next()).await {
-                if !answer.has_value {
-                    end = end.min(Instant::now() + TIME_AFTER_NO);
-                }
-                if last.insert(answer).has_value == (awaited == Awaited::Yes) {
-                    break;
-                }
-            }
-            Ok::<_, BrokerError>(last)
-        };
-        let answer = asking.await;
-        // After a failover, the own database can lack the value, too. A no then shows nothing.
-        if !store.remove_probe(value).await.map_err(undecided)? {
-            return Err(BrokerError::unavailable(
-                "the database has lost a commit during the check for a copy",
-            ));
-        }
-        answer
-    }
-
-    fn describe_copy(&self, service: &str, answer: &PeerAnswer) -> String {
-        format!(
-            "service `{service}` also runs with another database ({}) on {}, and each database would get only a part of the messages. If \
-             one of them is a copy, run `outbox prepare-copy` on it, and give it another broker or \
-             `JetStream::builder().namespace(..)`. If this database replaces the other one, stop that process",
-            one_line(&answer.host, 200),
-            self.0.broker.describe()
-        )
     }
 }
 
 impl<S: RuntimeStore> std::fmt::Debug for CopyCheck<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("CopyCheck")
-            .field(&self.0.broker.describe())
-            .finish()
+        f.debug_tuple("CopyCheck").field(&self.describe()).finish()
     }
 }
 
 #[async_trait]
 impl<S: RuntimeStore> PublishingBroker for CopyCheck<S> {
     async fn publisher(&self) -> Result<Arc<dyn Publisher>, BrokerError> {
-        let publisher = self.0.broker.publisher().await?;
+        let publisher = self.0.questions.broker.publisher().await?;
         self.admit().await?;
         Ok(publisher)
     }
 
     fn describe(&self) -> BrokerInfo {
-        self.0.broker.describe()
+        self.0.questions.broker.describe()
     }
 
     fn can_lose_confirmed(&self) -> bool {
-        self.0.broker.can_lose_confirmed()
+        self.0.questions.broker.can_lose_confirmed()
     }
 
     async fn check_loss_permissions(&self) -> Result<(), BrokerError> {
-        self.0.broker.check_loss_permissions().await
+        self.0.questions.broker.check_loss_permissions().await
     }
-}
-
-/// Describes a service whose record lacks `broker`. A relay without a runtime declares and records nothing.
-fn describe_other_broker(
-    records: &ServiceRecords,
-    target: &str,
-    broker: &BrokerInfo,
-) -> Option<String> {
-    records.iter().find_map(|(service, record)| {
-        let recorded = record.brokers.get(target)?;
-        let used = recorded.last()?;
-        recorded.iter().all(|known| known.name() != broker.name()).then(|| {
-            format!(
-                "service `{service}` uses {used} for target `{target}`, and this relay has {broker}, so consumers would miss its \
-                 events. Give the relay the same broker. To change the broker, start a runtime with `.replaces_broker(\"{}\")` first",
-                used.name()
-            )
-        })
-    })
-}
-
-fn undecided(error: StoreError) -> BrokerError {
-    BrokerError::unavailable("the check for a copy of the database has not ended")
-        .with_source(error)
-}
-
-async fn answer_all<S: RuntimeStore>(store: S, peers: Arc<dyn Peers>) {
-    loop {
-        let Ok(questions) = peers.questions().await else {
-            sleep(LISTEN_RETRY).await;
-            continue;
-        };
-        let answer = async |value| {
-            // A process that cannot reach its database stays silent.
-            if let Ok(has_value) = look_for(&store, value).await {
-                let host = this_host().to_owned();
-                peers.answer(value, &PeerAnswer { has_value, host }).await;
-            }
-        };
-        questions
-            .for_each_concurrent(CONCURRENT_ANSWERS, answer)
-            .await;
-    }
-}
-
-async fn look_for(store: &impl RuntimeStore, value: Uuid) -> Result<bool, StoreError> {
-    if store.has_probe(value).await? {
-        return Ok(true);
-    }
-    // A former primary or a replica lacks the value, too, but commits nothing.
-    let own = Uuid::new_v4();
-    store.add_probe(own).await?;
-    store.remove_probe(own).await?;
-    store.has_probe(value).await
 }

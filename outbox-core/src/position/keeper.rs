@@ -155,6 +155,9 @@ impl<S: RuntimeStore> PositionKeeper<S> {
         server: &DatabaseServer,
         progress: &[ConsumerProgress],
     ) -> Result<(), BoxError> {
+        if !self.is_sole().await {
+            return Ok(());
+        }
         let own = progress.iter().find(|progress| progress.name == spec.name);
         let present = own.map(|own| own.positions.clone()).unwrap_or_default();
         let observed = Observation::new(&spec.name, rows, server.clone(), present);
@@ -172,8 +175,34 @@ impl<S: RuntimeStore> PositionKeeper<S> {
         }
     }
 
+    /// Makes consumers return to their positions, because a process with another database can have settled their messages.
+    pub(crate) async fn doubt(&self, specs: &[ConsumerSpec]) {
+        let store = self.bus.store();
+        let request = async || {
+            for row in store.losses().await? {
+                if row.rewind.is_none() && specs.iter().any(|spec| spec.name == row.consumer) {
+                    store.request_rewind(&row.consumer, Some(&row)).await?;
+                }
+            }
+            Ok::<_, BoxError>(())
+        };
+        while request().await.is_err() {
+            sleep(Periods::current().recovery).await;
+        }
+    }
+
+    async fn is_sole(&self) -> bool {
+        match &self.copy_check {
+            Some(check) => check.is_sole().await,
+            None => true,
+        }
+    }
+
     /// Writes the last position of a consumer that has stopped, so that the next start reads nothing again.
     pub(crate) async fn record_last(&self, spec: &ConsumerSpec) -> Result<(), BoxError> {
+        if !self.is_sole().await {
+            return Ok(());
+        }
         let store = self.bus.store();
         let Some(direct) = store.direct_broker(&self.broker).await? else {
             return Ok(());

@@ -4,7 +4,7 @@
 use super::program::Program;
 use crate::{
     broker::BrokerInfo,
-    store::{Process, ServiceRecord, ServiceRecords, TargetDescription},
+    store::{Installation, Process, ServiceRecord, ServiceRecords, TargetDescription},
 };
 
 /// The runtime has another broker than its service has used, or than another service of the database. The text says what to
@@ -48,6 +48,57 @@ pub(super) fn compare(program: &Program, record: &mut ServiceRecord) -> Result<(
             )));
         }
         recorded.push(broker.clone());
+    }
+    Ok(())
+}
+
+/// Refuses a dump that was loaded under another name. It would send its original's events again, and repeat its calls.
+pub(super) fn check_installation(
+    records: &ServiceRecords,
+    own: &Installation,
+) -> Result<(), BrokerConflict> {
+    for (service, record) in records {
+        // The broker in the database is copied with it.
+        let has_server = record
+            .brokers
+            .values()
+            .flatten()
+            .any(|broker| !broker.is_database());
+        if let Some(recorded) = record
+            .installation
+            .as_ref()
+            .filter(|recorded| has_server && recorded.id != own.id)
+        {
+            return Err(BrokerConflict(format!(
+                "service `{service}` has run in database `{}`, and these tables are in database `{}`. If it is a copy, run \
+                 `outbox prepare-copy` on it, and give it another broker or namespace. Only if this database replaces the other \
+                 one, run `outbox take-over --service {service}`",
+                recorded.database, own.database
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Compares a relay without a runtime, which declares and records nothing.
+pub(crate) fn check_relay(
+    records: &ServiceRecords,
+    installation: &Installation,
+    target: &str,
+    broker: &BrokerInfo,
+) -> Result<(), BrokerConflict> {
+    check_installation(records, installation)?;
+    for (service, record) in records {
+        let recorded = record.brokers.get(target).map_or_default(Vec::as_slice);
+        if let Some(used) = recorded.last()
+            && recorded.iter().all(|known| known.name() != broker.name())
+        {
+            return Err(BrokerConflict(format!(
+                "service `{service}` uses {used} for target `{target}`, and this relay has {broker}, so consumers would miss its \
+                 events. Give the relay the same broker. To change the broker, start a runtime with `.replaces_broker(\"{}\")` first",
+                used.name()
+            )));
+        }
     }
     Ok(())
 }

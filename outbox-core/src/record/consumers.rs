@@ -247,10 +247,10 @@ impl ChangedConsumer<'_> {
             .iter()
             .any(|known| known.consumer == *name);
         if is_known || self.before.of(name).next().is_none() {
-            self.consumer
-                .handlers
-                .iter()
-                .try_for_each(|handler| self.check_new_type(handler))?;
+            self.consumer.handlers.iter().try_for_each(|handler| {
+                self.check_new_type(handler)
+                    .and(self.check_function(handler))
+            })?;
         }
         Ok(())
     }
@@ -358,6 +358,42 @@ impl ChangedConsumer<'_> {
                     "it begins to handle `{events}`, which consumer `{old}` has handled with another inbox, and this program does \
                      not give to `{old}`. The handlers of `{common}` can only move together, to a consumer that lacks this subject \
                      and has `.moved_from(\"{old}\")`. If the two are independent, add `.independent_of(\"{old}\")`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a function that another consumer has lost, although that consumer still handles the function's events.
+    fn check_function(&self, handler: &RecordedHandler) -> Result<(), String> {
+        let is_same = |other: &&RecordedHandler| {
+            other.function == handler.function && other.takes_events_of(handler)
+        };
+        let recorded = || self.record.handlers.iter().filter(is_same);
+        let inbox = |known: &RecordedHandler| {
+            self.record
+                .subjects
+                .inbox(&known.consumer, &handler.subject)
+                .to_owned()
+        };
+        if recorded().any(|known| inbox(known) == inbox(handler)) {
+            return Ok(());
+        }
+        for RecordedHandler {
+            consumer: old,
+            subject,
+            function,
+            ..
+        } in recorded()
+        {
+            let common = intersection(subject, &handler.subject);
+            let heirs = self.heirs(old, &common);
+            let mut kept = heirs.iter().flat_map(|heir| &heir.handlers).filter(is_same);
+            if !heirs.is_empty() && kept.next().is_none() && !self.is_independent(old, &common) {
+                return Err(format!(
+                    "its handler `{function}` has run in consumer `{old}`, which now has another handler for `{common}`, so its \
+                     effects would repeat. Keep `{function}` in `{old}`, and give the new handler the other consumer. If the two \
+                     functions only share their name, add `.independent_of(\"{old}\")`"
                 ));
             }
         }

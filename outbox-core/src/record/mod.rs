@@ -5,8 +5,8 @@
 //!
 //! | file | compares | declaration |
 //! |---|---|---|
-//! | `brokers.rs` | the kind and the namespace of each target's broker | `replaces_broker` |
-//! | `consumers.rs` | the subjects, types and inboxes of the consumers | `moved_from`, `independent_of` |
+//! | `brokers.rs` | the kind and the namespace of each target's broker, and the database's name | `replaces_broker` |
+//! | `consumers.rs` | the subjects, handlers and inboxes of the consumers | `moved_from`, `independent_of` |
 //! | `sagas.rs` | the saga of each handler | `renamed_from` |
 
 mod brokers;
@@ -21,13 +21,13 @@ pub use self::{
     brokers::BrokerConflict, consumers::REPLY_CONSUMER, earlier::with_earlier_releases,
 };
 pub(crate) use self::{
-    brokers::unfinished_change,
+    brokers::{check_relay, unfinished_change},
     earlier::lacks,
     program::{Program, ProgramConsumer, Usage},
 };
 use crate::{
     consumer::ConsumerError,
-    store::{Move, Process, ServiceRecord, ServiceRecords},
+    store::{Installation, Move, Process, ServiceRecord, ServiceRecords},
 };
 
 /// The record after an accepted start, and the moves that lead to it.
@@ -49,13 +49,18 @@ pub(crate) enum Refused {
 /// Decides whether `program` may start. Without `usage`, each consumer and each saga counts as in use.
 pub(crate) fn compare(
     program: &Program,
+    installation: &Installation,
     stored: &ServiceRecords,
     processes: &[Process],
     usage: Option<&Usage>,
 ) -> Result<Accepted, Refused> {
+    brokers::check_installation(stored, installation)?;
     let mut others = with_earlier_releases(stored, processes);
     let before = others.remove(&program.service).unwrap_or_default();
-    let mut record = before.clone();
+    let mut record = ServiceRecord {
+        installation: Some(installation.clone()),
+        ..before.clone()
+    };
     brokers::compare(program, &mut record)?;
     brokers::compare_with_others(program, &others, processes)?;
     consumers::check_namesakes(program, &before, &others, processes)?;

@@ -52,11 +52,13 @@ impl ProgramConsumer {
                 .find(|known| known.is_same(handler))
             {
                 None => record.handlers.push(handler.clone()),
-                Some(known) if handler.saga.is_some() && known.saga != handler.saga => {
-                    let former = std::mem::replace(&mut known.saga, handler.saga.clone());
-                    known.former_sagas.extend(former);
+                Some(known) => {
+                    known.function.clone_from(&handler.function);
+                    if handler.saga.is_some() && known.saga != handler.saga {
+                        let former = std::mem::replace(&mut known.saga, handler.saga.clone());
+                        known.former_sagas.extend(former);
+                    }
                 }
-                Some(_) => {}
             }
         }
         let independent = &self.declared.independent_of;

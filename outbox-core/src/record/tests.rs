@@ -8,8 +8,8 @@ use super::{Program, ProgramConsumer, Usage, compare};
 use crate::{
     broker::BrokerInfo,
     store::{
-        ConsumerDescription, Process, ProcessDescription, RecordedHandler, ServiceRecords,
-        TargetDescription,
+        ConsumerDescription, Installation, Process, ProcessDescription, RecordedHandler,
+        ServiceRecords, TargetDescription,
     },
 };
 
@@ -17,7 +17,11 @@ fn target(broker: &str) -> TargetDescription {
     let (kind, namespace) = broker
         .split_once('/')
         .map_or((broker, None), |(kind, namespace)| (kind, Some(namespace)));
-    let mut broker = BrokerInfo::new(kind);
+    let mut broker = if kind == "database" {
+        BrokerInfo::database()
+    } else {
+        BrokerInfo::new(kind)
+    };
     broker.namespace = namespace.map(str::to_owned);
     TargetDescription {
         name: "default".to_owned(),
@@ -30,7 +34,7 @@ fn target(broker: &str) -> TargetDescription {
 /// Reads a program. Its parts are `service=NAME`, `@BROKER`, `replaces=BROKER`, and consumers.
 ///
 /// A consumer is `name:handler,handler`, followed by `<old` for `moved_from`, `!other` for `independent_of`, or `~old` for the
-/// `renamed_from` of its saga. A handler is `subject`, with an optional `/type` and `#saga`.
+/// `renamed_from` of its saga. A handler is `subject`, with an optional `/type`, `#saga` and `+function`.
 fn program(text: &str) -> Program {
     let mut program = Program {
         service: "shop".to_owned(),
@@ -60,6 +64,7 @@ fn program(text: &str) -> Program {
 fn consumer(text: &str) -> ProgramConsumer {
     let (name, handlers) = text.split_once(':').unwrap();
     let handler = |text: &str| {
+        let (text, function) = text.split_once('+').unwrap_or((text, "handle"));
         let (text, saga) = text
             .split_once('#')
             .map_or((text, None), |(text, saga)| (text, Some(saga.to_owned())));
@@ -68,6 +73,7 @@ fn consumer(text: &str) -> ProgramConsumer {
             consumer: name.to_owned(),
             subject: subject.to_owned(),
             event_type: Some(event_type.to_owned()),
+            function: function.to_owned(),
             saga,
             ..RecordedHandler::default()
         }
@@ -85,13 +91,15 @@ fn consumer(text: &str) -> ProgramConsumer {
 
 /// Runs a history, whose steps are separated by `|`. Returns the refusal of the last step.
 ///
-/// A step is a program, `remove CONSUMER SUBJECT`, `unused CONSUMER`, or `open SAGA`.
+/// A step is a program, `remove CONSUMER SUBJECT`, `unused CONSUMER`, `open SAGA`, or a `dump` into another database.
 fn refusal(history: &str) -> Option<String> {
     let mut records = ServiceRecords::new();
     let mut usage = Usage::default();
+    let mut installation = Installation::default();
     let mut steps = history.split('|').peekable();
     while let Some(step) = steps.next() {
         match Vec::from_iter(step.split_whitespace())[..] {
+            ["dump"] => installation.id = Uuid::new_v4(),
             ["unused", name] => drop(usage.unused_consumers.insert(name.to_owned())),
             ["open", name] => drop(usage.open_sagas.insert(name.to_owned())),
             ["remove", name, subject] => {
@@ -101,13 +109,13 @@ fn refusal(history: &str) -> Option<String> {
             }
             _ => {
                 let program = program(step);
-                let accepted = match compare(&program, &records, &[], Some(&usage)) {
+                let accepted = match compare(&program, &installation, &records, &[], Some(&usage)) {
                     Err(refused) if steps.peek().is_none() => return Some(refused.to_string()),
                     accepted => accepted.unwrap(),
                 };
                 records.insert(program.service.clone(), accepted.record);
                 // A restart needs no look-up, and changes nothing.
-                let again = compare(&program, &records, &[], None).unwrap();
+                let again = compare(&program, &installation, &records, &[], None).unwrap();
                 assert_eq!(
                     (&again.record, again.moves),
                     (&records[&program.service], Vec::new()),
@@ -140,6 +148,10 @@ fn safe_changes_are_accepted() {
         "mails:a/x | mails:a/x,a/y | mails:a/x,a/y search:a/y",
         "@database | replaces=database | @database | ",
         "replaces=database",
+        "@database mails:a | dump | @database mails:a",
+        "mails:a+confirm | mails:a+send | mails:a+confirm",
+        "mails:a+confirm | mails:a+confirm letters:a+thank",
+        "mails:a+confirm | mails:a+thank letters:a+confirm !mails",
         "mails:a | service=depot mails:a !shop.mails",
         "mails:a | service=depot stock:a",
         "sales:a#order | open order | sales:a#order,b#order",
@@ -186,6 +198,29 @@ fn each_refusal_shows_the_line_to_write() {
         ),
         ("mails:a | mails:a letters:a <mails", "shares an inbox"),
         (
+            "mails:a+confirm | mails:a+thank letters:a+confirm",
+            "Keep `confirm` in `mails`",
+        ),
+        (
+            "mails:a+send search:a+index | mails:a+index search:a+send",
+            "Keep `index` in `search`",
+        ),
+    ] {
+        assert_refused(history, line);
+    }
+}
+
+fn assert_refused(history: &str, line: &str) {
+    let refusal = refusal(history).unwrap_or_default();
+    assert!(refusal.contains(line), "{history}: {refusal}");
+}
+
+#[test]
+fn each_refusal_of_a_broker_or_a_name_shows_the_line_to_write() {
+    for (history, line) in [
+        (" | dump | ", "outbox prepare-copy"),
+        (" | dump | service=depot", "outbox take-over --service shop"),
+        (
             "mails:a | letters:a !mails | letters:a <mails",
             "Remove the declaration",
         ),
@@ -222,8 +257,7 @@ fn each_refusal_shows_the_line_to_write() {
             "still has open sagas",
         ),
     ] {
-        let refused = refusal(history).unwrap_or_default();
-        assert!(refused.contains(line), "{history}: {refused}");
+        assert_refused(history, line);
     }
 }
 
@@ -251,8 +285,16 @@ fn the_first_record_comes_from_the_entries_of_earlier_releases() {
         }
     };
     let processes = [ended("database"), ended("nats")];
-    let is_accepted =
-        |text| compare(&program(text), &ServiceRecords::new(), &processes, None).is_ok();
+    let is_accepted = |text| {
+        compare(
+            &program(text),
+            &Installation::default(),
+            &ServiceRecords::new(),
+            &processes,
+            None,
+        )
+        .is_ok()
+    };
     assert_eq!(
         [
             "mails:a",

@@ -17,6 +17,7 @@ use super::{
     consumer_watch::ConsumerWatch,
     dead_letters::DeadLetterWatch,
     periodic::{PeriodicJobs, is_outage},
+    second_database,
     service_watch::{ReadServiceState, ServiceWatch},
 };
 use crate::{
@@ -166,13 +167,13 @@ impl<S: RuntimeStore> Maintenance<S> {
             self.clone(),
             |job| job.check_settings().boxed(),
         );
-        let period = Periods::current().copy_question;
-        jobs.add_later(
-            "looking for a copy of the database",
-            period,
-            self.clone(),
-            |job| job.find_copy().boxed(),
-        );
+        for (index, check) in self.copy_checks.iter().enumerate() {
+            jobs.tasks.spawn(second_database::watch(
+                self.clone(),
+                check.clone(),
+                format!("copies {index}"),
+            ));
+        }
     }
 
     /// Starts the jobs that delete old rows, and the job that keeps the DLQ up to date.
@@ -224,19 +225,6 @@ impl<S: RuntimeStore> Maintenance<S> {
         self.health.set_found(
             "settings",
             error.map(|error| Problem::setting("database", &error)),
-        );
-        Ok(())
-    }
-
-    /// Reports a process of the service that has another database. It can have started while this one did not answer.
-    async fn find_copy(&self) -> Result<(), BoxError> {
-        let mut found = None;
-        for check in &self.copy_checks {
-            found = found.or(check.find_copy().await?);
-        }
-        self.health.set_found(
-            "copies",
-            found.map(|copy| Problem::setting("database", &copy)),
         );
         Ok(())
     }

@@ -17,6 +17,7 @@ mod provision;
 mod recording;
 mod registration;
 mod running;
+mod second_database;
 mod service_watch;
 mod start;
 mod stop;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::{
     task::JoinSet,
-    time::{Instant, Interval, MissedTickBehavior, error::Elapsed, interval, interval_at},
+    time::{MissedTickBehavior, error::Elapsed, interval},
 };
 
 use crate::{
@@ -36,37 +36,11 @@ impl PeriodicJobs<'_> {
         &mut self,
         name: &'static str,
         period: Duration,
-        state: T,
-        run: fn(&mut T) -> JobRun<'_>,
-    ) {
-        self.spawn(name, interval(period), state, run);
-    }
-
-    /// Works like [`add`](Self::add), but the first run follows the first period.
-    pub(super) fn add_later<T: Send + 'static>(
-        &mut self,
-        name: &'static str,
-        period: Duration,
-        state: T,
-        run: fn(&mut T) -> JobRun<'_>,
-    ) {
-        self.spawn(
-            name,
-            interval_at(Instant::now() + period, period),
-            state,
-            run,
-        );
-    }
-
-    fn spawn<T: Send + 'static>(
-        &mut self,
-        name: &'static str,
-        mut ticks: Interval,
         mut state: T,
         run: fn(&mut T) -> JobRun<'_>,
     ) {
         let health = self.health.clone();
-        let period = ticks.period();
+        let mut ticks = interval(period);
         self.tasks.spawn(async move {
             let mut log = OutageLog::new(name, health.metrics());
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -187,7 +187,8 @@ pub(super) async fn compare(
     with_inbox: &BTreeSet<String>,
 ) -> Result<Accepted, RuntimeError> {
     let processes = store.processes().await?;
-    if let Ok(accepted) = record::compare(program, stored, &processes, None) {
+    let installation = store.installation().await?;
+    if let Ok(accepted) = record::compare(program, &installation, stored, &processes, None) {
         return Ok(accepted);
     }
     let mut usage = Usage::default();
@@ -230,5 +231,11 @@ pub(super) async fn compare(
             .map(|open| open.name)
             .collect();
     }
-    Ok(record::compare(program, stored, &processes, Some(&usage))?)
+    Ok(record::compare(
+        program,
+        &installation,
+        stored,
+        &processes,
+        Some(&usage),
+    )?)
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     broker::{ConsumerSpec, PublishingBroker},
     consumer::{BuiltConsumer, ConsumerSet, SharedConsumerStatus},
-    copy_check::{CopyCheck, Reading},
+    copy_check::{CopyCheck, Role},
     error::StoreErrorKind,
     pauses::Pauses,
     policy::Backoff,
@@ -226,12 +226,11 @@ impl<S: RuntimeStore> Runtime<S> {
         process: uuid::Uuid,
     ) -> Maintenance<S> {
         let pauses = Pauses::default();
-        let reading = Reading {
+        let reading = Role::Reading {
             broker: self.broker.clone(),
             consumers: description.consumers.clone(),
         };
-        let copy_check =
-            CopyCheck::with_reading(&self.bus, Arc::new(self.broker.clone()), Some(reading));
+        let copy_check = CopyCheck::with_role(&self.bus, Arc::new(self.broker.clone()), reading);
         let checks = [&copy_check]
             .into_iter()
             .chain(self.targets.iter().map(|other| &other.copy_check));

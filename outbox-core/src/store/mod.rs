@@ -68,7 +68,7 @@ pub use self::{
     runtime::RuntimeStore,
     sagas::{CanReadState, OpenSagas, SagaRows, Tracked},
     schedules::{PeriodState, StoredSchedule},
-    service_record::{RecordedHandler, ServiceRecord, ServiceRecords},
+    service_record::{Installation, RecordedHandler, ServiceRecord, ServiceRecords},
     statement::{SqlStatement, SqlValue},
     subscriptions::{Move, SubjectRecord, Subscribed},
     timers::{Cancellation, SCHEDULE_PREFIX, TimerRef},

@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    Backlog, DatabaseServer, InboxStore, Loss, Move, OpenSagas, OutboxRecord, Process,
-    ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows, ServiceRecord,
+    Backlog, DatabaseServer, InboxStore, Installation, Loss, Move, OpenSagas, OutboxRecord,
+    Process, ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows, ServiceRecord,
     ServiceRecords, StoredSchedule,
 };
 use crate::{
@@ -67,6 +67,9 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
         new: &ServiceRecord,
         moves: &[Move],
     ) -> Result<bool, StoreError>;
+
+    /// Identifies this set of tables.
+    async fn installation(&self) -> Result<Installation, StoreError>;
 
     /// Commits a random value, which shows other processes whether they have this database.
     async fn add_probe(&self, value: Uuid) -> Result<(), StoreError>;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{ConsumerDescription, SubjectRecord};
 use crate::{
@@ -19,6 +20,8 @@ pub type ServiceRecords = BTreeMap<String, ServiceRecord>;
 pub struct ServiceRecord {
     /// The brokers of each target, the newest last. A target has several during a change of its broker.
     pub brokers: BTreeMap<String, Vec<BrokerInfo>>,
+    /// The installation in which the service has last started.
+    pub installation: Option<Installation>,
     /// The handlers of all consumers.
     pub handlers: Vec<RecordedHandler>,
     /// For each consumer, the names in the `independent_of` of its latest build.
@@ -26,6 +29,15 @@ pub struct ServiceRecord {
     /// The subjects and inboxes of the consumers. They have a separate table, which release 0.2 writes, too.
     #[serde(skip)]
     pub subjects: SubjectRecord,
+}
+
+/// One set of outbox's tables.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Installation {
+    /// A copy of the tables has another id if its database has another name.
+    pub id: Uuid,
+    /// The name of the database.
+    pub database: String,
 }
 
 /// The messages that one handler of a consumer takes.
@@ -38,6 +50,8 @@ pub struct RecordedHandler {
     pub subject: String,
     /// The type of the events. `None` if the handler takes each type.
     pub event_type: Option<String>,
+    /// The name that the handler's function has had last.
+    pub function: String,
     /// The saga that the handler has taken last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saga: Option<String>,
@@ -70,6 +84,7 @@ impl RecordedHandler {
                 consumer: consumer.name.clone(),
                 subject: intersection(subject, declared),
                 event_type: handler.event_type.clone(),
+                function: handler.name.clone(),
                 saga: handler.saga.clone(),
                 former_sagas: BTreeSet::new(),
             }));

@@ -235,6 +235,7 @@ impl Admin {
                     }
                     None => Vec::new(),
                 };
+                crate::service_record::adopt_installation(store).await?;
                 let names = taken.join(", ");
                 if names.is_empty() {
                     return Ok(format!("no other database owns anything of {subject}"));

@@ -40,7 +40,8 @@ impl Admin {
         }));
         if moved.is_empty() || !own.is_empty() {
             plan.warnings.push(format!(
-                "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay. The asker of a \
+                "This deletes the consumer's inbox, and {} that it has not handled. Its dead letters stay. A later \
+                 consumer with this name handles the whole stream again. The asker of a \
                  request that no other consumer answers gets the failure `cancelled`.",
                 counted(count, "message")
             ));

@@ -13,8 +13,9 @@ use outbox_core::{
     error::StoreError,
     store::OperatorState,
     store::{
-        Backlog, DatabaseServer, Loss, Move, OpenSagas, OutboxRecord, Process, ProcessDescription,
-        ProcessStatus, RuntimeStore, SagaRows, ServiceRecord, ServiceRecords, StoredSchedule,
+        Backlog, DatabaseServer, Installation, Loss, Move, OpenSagas, OutboxRecord, Process,
+        ProcessDescription, ProcessStatus, RuntimeStore, SagaRows, ServiceRecord, ServiceRecords,
+        StoredSchedule,
     },
 };
 use uuid::Uuid;
@@ -51,6 +52,10 @@ impl RuntimeStore for SeaOrm {
         planned: &[Move],
     ) -> Result<bool, StoreError> {
         moves::record(self, old, new, planned).await
+    }
+
+    async fn installation(&self) -> Result<Installation, StoreError> {
+        self.read_installation().await
     }
 
     async fn add_probe(&self, value: Uuid) -> Result<(), StoreError> {

@@ -4,13 +4,13 @@
 use outbox_core::{
     broker::Owner,
     error::{StoreError, StoreErrorKind},
+    store::Installation,
 };
 use uuid::Uuid;
 
 use crate::{
     SeaOrm,
     db::{dialect::sql, error::refused},
-    store::InstallationId,
 };
 
 const READ: &str = "read the id of the installation";
@@ -22,15 +22,22 @@ impl SeaOrm {
         let Some(service) = self.service.name() else {
             return Ok(None);
         };
-        let known = self.inner.installation.get_or_try_init(|| read(self));
-        let InstallationId { id, database } = known.await?.clone();
+        let Installation { id, database } = self.read_installation().await?;
         Ok(Some(Owner::new(service.to_owned(), id, database)))
+    }
+
+    pub(crate) async fn read_installation(&self) -> Result<Installation, StoreError> {
+        self.inner
+            .installation
+            .get_or_try_init(|| read(self))
+            .await
+            .cloned()
     }
 }
 
 /// Reads the stored id, and hashes it with the database's name. A copy of the database has the same stored id. With the
 /// hash, a copy under another name still counts as another installation.
-async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
+async fn read(store: &SeaOrm) -> Result<Installation, StoreError> {
     let tables = store.tables();
     let sql = sql!(
         "SELECT id, {store.dialect().database_name(tables)} AS database_name FROM {tables.installation}"
@@ -47,7 +54,7 @@ async fn read(store: &SeaOrm) -> Result<InstallationId, StoreError> {
     })?;
     // Only the name of a SQLite file counts, because its folder differs between a container and the container's host.
     let name = database_name.rsplit(['/', '\\']).next().unwrap_or_default();
-    Ok(InstallationId {
+    Ok(Installation {
         id: Uuid::new_v5(&id, name.as_bytes()),
         database: name.to_owned(),
     })

@@ -17,6 +17,7 @@ use crate::{
         Db, clock::duration_micros, dialect::sql, rows::SqlRow,
         system_transaction::SystemTransaction,
     },
+    queue::stream::counter::{self, LockedStream},
 };
 
 const READ: &str = "read the records of the services";
@@ -145,4 +146,25 @@ pub(crate) async fn prune_probes(store: &Db) -> Result<(), StoreError> {
         .execute(PROBE, store.statement(delete))
         .await
         .map(drop)
+}
+
+/// Records that these tables are the original for all of their services, although their database has another name.
+pub(crate) async fn adopt_installation(store: &SeaOrm) -> Result<(), StoreError> {
+    let installation = Some(store.read_installation().await?);
+    let LockedStream { tx, .. } =
+        counter::lock(store, "take over the records of the services").await?;
+    for (service, record) in read_in(&tx).await? {
+        if record.installation.is_some() {
+            write_facts(
+                &tx,
+                &service,
+                &ServiceRecord {
+                    installation: installation.clone(),
+                    ..record
+                },
+            )
+            .await?;
+        }
+    }
+    tx.commit().await
 }
