@@ -3,6 +3,8 @@
 //! The rule: a consumer begins to take a subject or a type. Another consumer is recorded for it, and does not take it in this
 //! program. Then the program must declare a move, or that the two are independent.
 
+use std::collections::BTreeSet;
+
 use super::program::{Program, ProgramConsumer, Usage};
 use crate::{
     consumer::ConsumerError,
@@ -261,15 +263,31 @@ impl ChangedConsumer<'_> {
 
     /// Returns the program's other consumers that take `subject` with the inbox of `old`.
     fn heirs(&self, old: &str, subject: &str) -> Vec<&ProgramConsumer> {
-        let others = self
-            .program
+        let inbox = self.inbox(old, subject);
+        self.others_with(&[inbox])
+            .into_iter()
+            .filter(|other| other.takes(subject) && self.inbox(&other.name, subject) == inbox)
+            .collect()
+    }
+
+    /// Returns the program's other consumers that use one of `inboxes` for any subject. A look-up for each pair of consumers is slow.
+    fn others_with(&self, inboxes: &[&str]) -> Vec<&ProgramConsumer> {
+        let entries = self
+            .record
+            .subjects
+            .0
+            .iter()
+            .filter(|entry| inboxes.contains(&&*entry.inbox));
+        let mut names = BTreeSet::from_iter(
+            entries
+                .map(|entry| &*entry.consumer)
+                .chain(inboxes.iter().copied()),
+        );
+        names.remove(&*self.consumer.name);
+        self.program
             .consumers
             .iter()
-            .filter(|other| other.name != self.consumer.name);
-        others
-            .filter(|other| {
-                other.takes(subject) && self.inbox(&other.name, subject) == self.inbox(old, subject)
-            })
+            .filter(|other| names.contains(&*other.name))
             .collect()
     }
 
@@ -338,19 +356,24 @@ impl ChangedConsumer<'_> {
                 .iter()
                 .filter(|known| known.takes_events_of(handler))
         };
+        if same_events()
+            .any(|known| known.consumer == *name && covers(&known.subject, &handler.subject))
+        {
+            return Ok(());
+        }
         for other in same_events() {
             let old = &other.consumer;
             let common = intersection(&other.subject, &handler.subject);
             let inbox = self.inbox(name, &common);
-            let is_known = same_events().any(|known| {
+            let has_inbox = |known: &RecordedHandler| {
                 covers(&known.subject, &common) && self.inbox(&known.consumer, &common) == inbox
-            });
+            };
             let mut kept = self
                 .heirs(old, &common)
                 .into_iter()
                 .flat_map(|heir| &heir.handlers);
-            if !is_known
-                && !kept.any(|kept| kept.takes_events_of(other))
+            if !kept.any(|kept| kept.takes_events_of(other))
+                && !same_events().any(has_inbox)
                 && !self.is_independent(old, &common)
             {
                 let events = handler.event_type.as_ref().unwrap_or(&common);
@@ -376,7 +399,9 @@ impl ChangedConsumer<'_> {
                 .inbox(&known.consumer, &handler.subject)
                 .to_owned()
         };
-        if recorded().any(|known| inbox(known) == inbox(handler)) {
+        if recorded().any(|known| known.consumer == handler.consumer)
+            || recorded().any(|known| inbox(known) == inbox(handler))
+        {
             return Ok(());
         }
         for RecordedHandler {
@@ -403,12 +428,7 @@ impl ChangedConsumer<'_> {
     /// Refuses two consumers of one program that share an inbox and a subject. Each message would have only one of their effects.
     fn check_partners(&self) -> Result<(), String> {
         let name = &self.consumer.name;
-        for other in self
-            .program
-            .consumers
-            .iter()
-            .filter(|other| other.name != *name)
-        {
+        for other in self.others_with(&self.record.subjects.inboxes(name)) {
             let mut common = self.common_subjects(other.subjects.iter());
             if let Some(subject) =
                 common.find(|subject| self.inbox(name, subject) == self.inbox(&other.name, subject))
