@@ -52,7 +52,7 @@ async fn other_consumers_wait_for_an_isolated_message() {
         .bus
         .runtime()
         .state(script.clone())
-        .consumer(failing())
+        .consumer(failing().independent_of("observer"))
         .consumer(handlers![observe])
         .start()
         .await

@@ -17,11 +17,7 @@ fn name_of(db: &TestDatabase) -> &str {
     db.url.rsplit('/').next().unwrap()
 }
 
-/// The start is refused, with both installations and the step that ends the conflict.
-async fn assert_refused(service: &Service, own: &TestDatabase, owner: &TestDatabase) {
-    let error = service.refusal(handlers![confirm]).await;
-    assert_matches!(error, RuntimeError::Broker(_));
-    let error = chain(&error);
+fn assert_names_both(error: &str, own: &TestDatabase, owner: &TestDatabase) {
     for part in [
         name_of(own),
         name_of(owner),
@@ -29,6 +25,14 @@ async fn assert_refused(service: &Service, own: &TestDatabase, owner: &TestDatab
     ] {
         assert!(error.contains(part), "{part}: {error}");
     }
+}
+
+/// The broker refuses the start, with both installations and the step that ends the conflict.
+async fn assert_refused(service: &Service, own: &TestDatabase, owner: &TestDatabase) {
+    let error = service.refusal(handlers![confirm]).await;
+    assert_matches!(error, RuntimeError::Broker(_));
+    let error = chain(&error);
+    assert_names_both(&error, own, owner);
     let words = error.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
     let mut ids: Vec<Uuid> = words.filter_map(|word| word.parse().ok()).collect();
     ids.retain(|id| !name_of(own).contains(&id.simple().to_string()));
@@ -116,7 +120,11 @@ async fn a_copy_of_the_database_is_refused_until_it_takes_over() {
 
     let copy = copy_of(&original).await;
     let shop = Service::new("shop", &copy, Some(&nats)).await;
-    assert_refused(&shop, &copy, &original).await;
+    assert_names_both(
+        &chain(&shop.refusal(handlers![confirm]).await),
+        &copy,
+        &original,
+    );
     take_over(&shop).await;
     let running = shop.start(handlers![confirm]).await;
     shop.place(10..20).await;

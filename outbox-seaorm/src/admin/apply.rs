@@ -235,7 +235,14 @@ impl Admin {
                     }
                     None => Vec::new(),
                 };
-                crate::service_record::adopt_installation(store).await?;
+                let installation = store.read_installation().await?;
+                let locked = crate::queue::stream::counter::lock(
+                    store,
+                    "take over the records of the services",
+                )
+                .await?;
+                crate::service_record::adopt_installation(&locked.tx, &installation).await?;
+                locked.tx.commit().await?;
                 let names = taken.join(", ");
                 if names.is_empty() {
                     return Ok(format!("no other database owns anything of {subject}"));

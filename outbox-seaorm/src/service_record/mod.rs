@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use outbox_core::{
     error::StoreError,
-    store::{ServiceRecord, ServiceRecords},
+    store::{Installation, ServiceRecord, ServiceRecords},
 };
 use sea_orm::{DbErr, Statement};
 use uuid::Uuid;
@@ -17,7 +17,6 @@ use crate::{
         Db, clock::duration_micros, dialect::sql, rows::SqlRow,
         system_transaction::SystemTransaction,
     },
-    queue::stream::counter::{self, LockedStream},
 };
 
 const READ: &str = "read the records of the services";
@@ -149,22 +148,22 @@ pub(crate) async fn prune_probes(store: &Db) -> Result<(), StoreError> {
 }
 
 /// Records that these tables are the original for all of their services, although their database has another name.
-pub(crate) async fn adopt_installation(store: &SeaOrm) -> Result<(), StoreError> {
-    let installation = Some(store.read_installation().await?);
-    let LockedStream { tx, .. } =
-        counter::lock(store, "take over the records of the services").await?;
-    for (service, record) in read_in(&tx).await? {
+pub(crate) async fn adopt_installation(
+    tx: &SystemTransaction<'_>,
+    installation: &Installation,
+) -> Result<(), StoreError> {
+    for (service, record) in read_in(tx).await? {
         if record.installation.is_some() {
             write_facts(
-                &tx,
+                tx,
                 &service,
                 &ServiceRecord {
-                    installation: installation.clone(),
+                    installation: Some(installation.clone()),
                     ..record
                 },
             )
             .await?;
         }
     }
-    tx.commit().await
+    Ok(())
 }
