@@ -33,11 +33,20 @@ impl Credentials {
                 options.user_and_password(user, read_text(&path).await?.trim_end().to_owned())
             }
             Self::Token(token) => options.token(token),
-            Self::NKey(seed) => options.nkey(seed),
-            Self::File(path) => options.credentials(&read_text(&path).await?)?,
-            Self::Text(text) => options.credentials(&text)?,
+            Self::NKey(seed) => options.nkey(seed.trim().to_owned()),
+            Self::File(path) => options.credentials(&tidy(&read_text(&path).await?))?,
+            Self::Text(text) => options.credentials(&tidy(&text))?,
         })
     }
+}
+
+/// The parser of async-nats needs a line break after each line, and no blank before it.
+fn tidy(credentials: &str) -> String {
+    credentials
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .flat_map(|line| [line.trim(), "\n"])
+        .collect()
 }
 
 /// Reads a file as editors save it: in UTF-8, or with a BOM also in UTF-16.

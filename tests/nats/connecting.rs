@@ -264,3 +264,39 @@ async fn errors_have_their_causes_as_sources() {
         assert_eq!(text.matches(cause).count(), 1, "{text}");
     }
 }
+
+/// A shell's `$(cat ..)` and many stores of secrets drop the last line break.
+#[tokio::test]
+async fn credentials_work_as_people_save_them() {
+    const SEED: &str = "SUAJRVFRR6WK4ZGSJRQYMWTF7NF3LKVTZZVJ6UX2POZTX45JYVZP5NNJKU";
+    let lines = [
+        "-----BEGIN NATS USER JWT-----",
+        "e30.e30.e30",
+        "------END NATS USER JWT------",
+        "",
+        "-----BEGIN USER NKEY SEED-----",
+        SEED,
+        "------END USER NKEY SEED------",
+    ];
+    let server = NatsServer::start().await;
+    let dir = WorkDir::new("credentials");
+    let file = dir.path().join("user.creds");
+    for text in [
+        lines.join("\n"),
+        lines.join(" \t\r\n"),
+        format!("\u{feff}  {}\n\n", lines.join("\n  ")),
+    ] {
+        std::fs::write(&file, &text).unwrap();
+        for builder in [
+            shop().credentials(&text),
+            shop().credentials_file(&file),
+            shop().nkey(format!("{SEED}\n")),
+        ] {
+            let connected = builder.connect(server.nats().url()).await;
+            assert!(
+                connected.as_ref().is_ok_and(JetStream::is_connected),
+                "{text:?}: {connected:?}"
+            );
+        }
+    }
+}
