@@ -170,12 +170,19 @@ pub(super) async fn copy_letters(
            SELECT DISTINCT fingerprint FROM {table} WHERE consumer = ${from} AND state IN ('dead', 'replaying')) AS open_letter)"
     );
     tx.execute(store.statement(delete)).await?;
-    let mut after = 0_i64;
-    loop {
+    // With a `LIMIT` in place of these ranges, each page would look for the twins of all later letters.
+    let is_open = sql!("consumer = ${from} AND state IN ('dead', 'replaying')");
+    let select = sql!("SELECT number FROM {table} WHERE {is_open} ORDER BY number");
+    let numbers: Vec<i64> = tx
+        .fetch(store.statement(select), |row| row.get("number"))
+        .await?;
+    for page in numbers.chunks(PAGE) {
+        let [first, last] =
+            [page.first(), page.last()].map(|number| number.copied().unwrap_or_default());
         let select = sql!(
-            "SELECT number, subject, headers FROM {table} AS letter WHERE consumer = ${from} AND state IN ('dead', 'replaying') \
-             AND number > ${after} AND (SELECT 1 FROM {table} AS twin WHERE twin.consumer = ${to} \
-               AND twin.fingerprint BETWEEN letter.fingerprint AND letter.fingerprint ORDER BY twin.fingerprint LIMIT 1) IS NULL ORDER BY number LIMIT {PAGE}"
+            "SELECT number, subject, headers FROM {table} AS letter WHERE {is_open} \
+             AND number BETWEEN ${first} AND ${last} AND (SELECT 1 FROM {table} AS twin WHERE twin.consumer = ${to} \
+             AND twin.fingerprint BETWEEN letter.fingerprint AND letter.fingerprint ORDER BY twin.fingerprint LIMIT 1) IS NULL ORDER BY number"
         );
         let page = tx.fetch(store.statement(select), |row| {
             let message = WireMessage {
@@ -186,10 +193,6 @@ pub(super) async fn copy_letters(
             Ok((row.get::<i64>("number")?, message))
         });
         let page = page.await?;
-        let Some((last, _)) = page.last() else {
-            return Ok(());
-        };
-        after = *last;
         let moved = Vec::from_iter(
             page.iter()
                 .filter(|(_, message)| is_moved(planned, &message.subject)),
@@ -217,4 +220,5 @@ pub(super) async fn copy_letters(
         );
         tx.execute(store.statement(insert)).await?;
     }
+    Ok(())
 }
