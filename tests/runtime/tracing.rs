@@ -111,7 +111,7 @@ async fn one_trace_leads_from_the_request_to_the_last_event() {
     assert_eq!(attribute(handled, "error.type"), None);
     assert_eq!(attribute(sent, "messaging.system").as_deref(), Some("nats"));
     for (name, value) in [
-        ("messaging.system", "nats"),
+        ("messaging.system.name", "nats"),
         ("messaging.operation.type", "process"),
         ("messaging.destination.name", "shop.orders.placed"),
         ("messaging.consumer.group.name", "shipping"),

@@ -202,6 +202,8 @@ mod otel {
         if span.is_disabled() {
             return;
         }
+        span.set_attribute("messaging.system.name", system);
+        // The conventions have this name up to version 1.44, and backends recognise a messaging span by it.
         span.set_attribute("messaging.system", system);
         span.set_attribute("messaging.operation.name", operation);
         span.set_attribute("messaging.operation.type", kind);
