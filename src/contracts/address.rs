@@ -19,3 +19,12 @@ pub(super) fn fill(address: &str, value: &str) -> String {
         .collect();
     tokens.join(".")
 }
+
+/// Returns what the namespace in a contract's settings for NATS puts before each subject.
+pub(super) fn prefix(nats: Option<&serde_json::Value>) -> String {
+    nats.and_then(|nats| nats["namespace"].as_str())
+        .map_or_default(|namespace| format!("{namespace}."))
+}
+
+/// The extension of the document with the service's streams and names in NATS.
+pub(crate) const NATS: &str = "x-outbox-nats";

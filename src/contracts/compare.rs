@@ -190,6 +190,11 @@ fn messages_of<'a>(document: &'a Value, operation: &'a Value) -> Vec<DocumentedM
         Some(listed) => listed.iter().collect(),
         None => members(&channel["messages"]).collect(),
     };
+    // A namespace belongs to a deployment, and only some documents name it.
+    let address = channel["address"].as_str().unwrap_or_default();
+    let address = address
+        .strip_prefix(&address::prefix(document.get(address::NATS)))
+        .unwrap_or(address);
     let describe = |reference| {
         // The operation refers to an entry of the channel, and that entry refers to the document's components.
         let message = resolve(document, resolve(document, reference));
@@ -198,7 +203,7 @@ fn messages_of<'a>(document: &'a Value, operation: &'a Value) -> Vec<DocumentedM
             .or_else(|| document["defaultContentType"].as_str());
         DocumentedMessage {
             name: message["name"].as_str(),
-            address: channel["address"].as_str().unwrap_or_default(),
+            address,
             version: message["x-event-version"].as_u64().unwrap_or(1),
             content_type: content_type.unwrap_or(media_type::JSON),
             payload: message

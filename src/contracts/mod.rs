@@ -55,8 +55,7 @@ pub struct Contract {
 
 /// The extension of the document with the service's consumers and subjects.
 pub(crate) const NEEDS: &str = "x-outbox-needs";
-/// The extension of the document with the service's streams and names in NATS.
-pub(crate) const NATS: &str = "x-outbox-nats";
+pub(crate) use self::address::NATS;
 
 /// The protocol binding of CloudEvents, which decides the names of the headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -289,10 +288,15 @@ impl Contract {
         let mut messages = Map::new();
         let mut operations = Map::new();
         for (name, operation) in &self.operations {
-            let id = channel_id(&channels, operation.subject);
+            let address = format!(
+                "{}{}",
+                address::prefix(self.nats.as_ref()),
+                operation.subject
+            );
+            let id = channel_id(&channels, operation.subject, &address);
             let channel = channels
                 .entry(id.clone())
-                .or_insert_with(|| json!({ "address": operation.subject, "messages": {} }));
+                .or_insert_with(|| json!({ "address": address, "messages": {} }));
             for parameter in address::parameters(operation.subject) {
                 let description = format!("The event's `{parameter}`.");
                 channel["parameters"][parameter] = json!({ "description": description });
@@ -376,11 +380,11 @@ impl Operation {
 }
 
 /// Returns the key of the channel of `subject`. The key gets a suffix if another subject has the same [`identifier`].
-fn channel_id(channels: &Map<String, Value>, subject: &str) -> String {
+fn channel_id(channels: &Map<String, Value>, subject: &str, address: &str) -> String {
     let mut id = identifier(subject);
     while channels
         .get(&id)
-        .is_some_and(|channel| channel["address"] != subject)
+        .is_some_and(|channel| channel["address"] != address)
     {
         id.push('_');
     }
@@ -447,8 +451,15 @@ fn message(event_type: &str, version: u16, content_type: &str, binding: Binding)
     ];
     let required = attributes.iter().filter(|(_, is_required, _)| *is_required);
     let required = Vec::from_iter(required.map(|(name, ..)| binding.header(name)));
-    let properties =
+    let mut properties =
         Map::from_iter(attributes.map(|(name, _, schema)| (binding.header(name), schema)));
+    // The other bindings have the protocol's own place for the content type.
+    if binding == Binding::Nats {
+        properties.insert(
+            binding.header("datacontenttype"),
+            json!({ "const": content_type }),
+        );
+    }
     json!({
         "name": event_type,
         "contentType": content_type,

@@ -210,3 +210,30 @@ async fn a_contract_has_each_handler_of_its_runtime() {
         "cannot tell: a handler of `legacy.>`",
     );
 }
+
+#[test]
+fn a_document_has_the_subject_and_the_headers_of_the_wire() {
+    #[derive(Serialize, Deserialize, JsonSchema, IntegrationEvent)]
+    #[event(subject = "shop.paid")]
+    struct Paid {}
+
+    let staging = outbox::JetStream::builder().namespace("staging");
+    let publisher = Contract::new("shop", "1")
+        .publishes::<Paid>()
+        .nats(&staging)
+        .document();
+    assert_eq!(
+        publisher["channels"]["shop.paid"]["address"],
+        "staging.shop.paid"
+    );
+    let headers =
+        &publisher["components"]["messages"]["publish.shop.paid"]["headers"]["properties"];
+    assert_eq!(
+        headers["ce-datacontenttype"],
+        json!({ "const": "application/json" })
+    );
+    let consumer = Contract::new("depot", "1")
+        .handles::<Paid>("stock")
+        .document();
+    assert_eq!(misfits(&publisher, &consumer), [""; 0]);
+}
