@@ -237,7 +237,7 @@ pub enum StoreErrorKind {
     Configuration,
     /// The relay has lost its lease, so the statement changed nothing.
     Fenced,
-    /// The database has restarted or failed over since an ordered message got its turn. Only a new delivery can succeed.
+    /// The database has crashed or failed over since an ordered message got its turn. Only a new delivery can succeed.
     ServerChanged,
     /// The error has none of the other kinds.
     Other,
@@ -301,7 +301,7 @@ impl fmt::Display for StoreError {
             StoreErrorKind::Schema => "a table was not found, or has another version",
             StoreErrorKind::Configuration => "the configuration is wrong",
             StoreErrorKind::Fenced => "the relay's lease was lost to another process",
-            StoreErrorKind::ServerChanged => "the database has restarted or failed over",
+            StoreErrorKind::ServerChanged => "the database has crashed or failed over",
             StoreErrorKind::Other => "the database reported an error",
         };
         write!(f, "could not {}: {what}", self.operation)

@@ -121,7 +121,6 @@ pub mod internal {
         },
         name::check as check_name,
         position::{
-            MAX_REREAD,
             baseline::{Baseline, RecordedPosition},
             notices,
         },

@@ -29,6 +29,8 @@ pub struct Periods {
     pub copy_question: Duration,
     /// How often a runtime looks for losses, and counts the messages of consumers without a process.
     pub consumer_watch: Duration,
+    /// A consumer that would repeat the work of a longer time needs an operator, because its outside calls would repeat.
+    pub longest_repeat: Duration,
     /// How often a runtime reads the operators' overview for its metrics.
     pub service_watch: Duration,
     /// How often the leader's process measures the backlog of the outbox.
@@ -100,6 +102,7 @@ impl Periods {
         copy_check: Duration::from_secs(25),
         copy_question: Duration::from_secs(60),
         consumer_watch: Duration::from_secs(20),
+        longest_repeat: Duration::from_hours(1),
         service_watch: Duration::from_secs(30),
         outbox_backlog: Duration::from_secs(5),
         consumer_backlog: Duration::from_secs(10),

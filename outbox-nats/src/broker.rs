@@ -7,21 +7,23 @@ use std::{
     time::Duration,
 };
 
+use futures_util::stream::BoxStream;
 use outbox_core::broker::{
     Broker, BrokerError, BrokerErrorKind, BrokerInfo, ConsumerProgress, ConsumerSpec, DeadLetter,
     DeliveryHandle, FoundMessage, History, Inspect, Instance, IntoBroker, MessageQuery, Owner,
-    Peers, Publisher, PublishingBroker, SearchResult, ServerInfo, StartAt, StreamChange,
-    StreamPosition, StreamWindow, SubscribingBroker, Subscription, WireMessage, async_trait,
+    PassedMessage, PassedRange, Peers, Publisher, PublishingBroker, SearchResult, ServerInfo,
+    StartAt, StreamChange, StreamPosition, StreamWindow, SubscribingBroker, Subscription,
+    WireMessage, async_trait,
 };
 use outbox_core::internal::ServiceNeeds;
 
 use crate::{
-    api::AckSubject,
-    api::Api,
+    api::{AckSubject, Api, SideConnection},
     connection::{ConnectSettings, ReconnectingClient},
     consumer::{ConsumerReader, JetStreamSubscription},
     dlq::Dlq,
     durable::{
+        passed,
         position::{DurablePositions, oldest_unsettled},
         twin::TwinWatch,
     },
@@ -340,6 +342,19 @@ impl SubscribingBroker for JetStream {
         Ok(oldest)
     }
 
+    async fn read_passed(
+        &self,
+        range: &PassedRange,
+    ) -> Result<Vec<BoxStream<'static, Result<PassedMessage, BrokerError>>>, BrokerError> {
+        passed::read(
+            &self.inner.api,
+            &SideConnection::new(&self.inner.settings),
+            &self.scope.namespace,
+            range,
+        )
+        .await
+    }
+
     async fn copy_dead_letter(&self, letter: &DeadLetter) -> Result<(), BrokerError> {
         self.dlq.check_if_permitted().await?;
         self.dlq.store(letter).await.map(drop)
@@ -478,7 +493,12 @@ impl Inspect for JetStream {
     }
 
     async fn is_repaired(&self, before: &StreamWindow) -> Result<bool, BrokerError> {
-        is_repaired(&self.inner.api, before).await
+        is_repaired(
+            &self.inner.api,
+            SideConnection::new(&self.inner.settings),
+            before,
+        )
+        .await
     }
 }
 

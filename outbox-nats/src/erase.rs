@@ -4,7 +4,7 @@ use outbox_core::{broker::StreamPosition, subject};
 
 use crate::{
     api::{Api, ApiError, ListedConsumer, Part, origin},
-    durable::settings::filters,
+    durable::{added::AddedFilters, position::ack_floor, settings::filters},
 };
 
 /// Deletes the message at `position`, unless consumers still need it. Returns their names. The message is erased for the
@@ -33,12 +33,15 @@ pub(crate) async fn erase(
             || filters
                 .iter()
                 .any(|filter| subject::matches(filter, &stored.subject));
+        // The count of pending messages is no proof, because the consumer's server can lag behind the stream.
         let passed = if name == own {
-            &info.delivered
+            info.delivered.stream_seq
         } else {
-            &info.ack_floor
+            ack_floor(info)
         };
-        takes_it && passed.stream_seq < *sequence && info.num_pending + info.num_ack_pending > 0
+        takes_it
+            && passed < *sequence
+            && !AddedFilters::read(&info.config).excludes(&stored.subject, stored.stored_at)
     };
     let consumers = api.consumers(stream, "").await?.into_iter();
     let waiting = Vec::from_iter(consumers.filter(needs_it).map(|consumer| consumer.name));

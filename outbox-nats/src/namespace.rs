@@ -125,3 +125,13 @@ impl Namespace {
 fn each(list: &mut Value) -> impl Iterator<Item = &mut Value> {
     list.as_array_mut().into_iter().flatten()
 }
+
+/// Returns whether `subject` matches only `filters` that begin with a wildcard. Such a filter also matches the subjects of other
+/// namespaces.
+pub(crate) fn is_matched_by_accident(filters: &[String], subject: &str) -> bool {
+    let mut matching = filters
+        .iter()
+        .filter(|filter| outbox_core::subject::matches(filter, subject))
+        .peekable();
+    matching.peek().is_some() && matching.all(|filter| filter.starts_with(['*', '>']))
+}

@@ -29,7 +29,7 @@ use crate::{
 /// The token with which a check fills a wildcard.
 const SAMPLE: &str = "outbox-check";
 /// The functions of the API with which relays and consumers look into a stream.
-const LOOK: [&str; 3] = ["STREAM.INFO", "STREAM.MSG.GET", "CONSUMER.CREATE"];
+const LOOK: [&str; 2] = ["STREAM.INFO", "STREAM.MSG.GET"];
 
 /// The subjects that a service with [`Topology::Verify`](crate::Topology::Verify) uses.
 #[doc(hidden)]
@@ -90,9 +90,18 @@ impl ServiceRights<'_> {
         located.streams.remove(&self.dlq.stream);
         uses.without_stream.extend(located.missing);
         for stream in located.streams.keys() {
-            uses.add(&LOOK, stream);
+            self.look_into(uses, stream).await;
         }
         Ok(located.streams.into_keys().collect())
+    }
+
+    /// The permission for a temporary consumer also lets a user overwrite each other consumer of the stream. So only a stream
+    /// behind a link gets it, whose large messages cannot be read in another way.
+    async fn look_into(&self, uses: &mut Uses, stream: &str) {
+        uses.add(&LOOK, stream);
+        if self.api().domain().is_some() || self.api().is_remote(stream).await.unwrap_or_default() {
+            uses.add(&["CONSUMER.CREATE"], stream);
+        }
     }
 
     async fn uses(&self) -> Result<Uses, BrokerError> {
@@ -101,7 +110,7 @@ impl ServiceRights<'_> {
             .extend(["INFO", "STREAM.NAMES", "CONSUMER.LIST.*"].map(str::to_owned));
         uses.add(&["STREAM.INFO"], &self.dlq.stream);
         for stream in &self.provision.streams {
-            uses.add(&LOOK, &stream.name);
+            self.look_into(&mut uses, &stream.name).await;
         }
         let publishes = &self.needs.publishes;
         self.streams(&mut uses, publishes).await?;
@@ -138,13 +147,11 @@ impl ServiceRights<'_> {
         uses.add(&["CONSUMER.INFO.*"], &name);
         // The consumer also reads a stream that has lost its subject, or whose last handler is removed.
         for stream in self.durables(&name).await.into_keys() {
-            uses.add(&LOOK, &stream);
+            self.look_into(uses, &stream).await;
             streams.push(stream);
         }
-        uses.add(
-            &["STREAM.MSG.GET", "STREAM.MSG.DELETE", "CONSUMER.CREATE"],
-            &self.dlq.stream,
-        );
+        self.look_into(uses, &self.dlq.stream).await;
+        uses.add(&["STREAM.MSG.DELETE"], &self.dlq.stream);
         uses.subjects.insert(self.dlq.subjects_of(&consumer.name));
         for stream in streams {
             let durable = format!("{stream}.{name}");

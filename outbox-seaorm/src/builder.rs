@@ -302,6 +302,7 @@ impl SeaOrmBuilder {
             }),
             inner: Opaque::new(Inner {
                 is_mariadb: OnceLock::new(),
+                lacks_control_file: false.into(),
                 background: crate::state::background::Background::default(),
                 installation: tokio::sync::OnceCell::new(),
                 message_retention: self.message_retention,

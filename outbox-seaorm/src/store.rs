@@ -138,6 +138,8 @@ pub(crate) struct Inner {
     pub(crate) last_subjects:
         parking_lot::RwLock<HashMap<String, Arc<outbox_core::store::SubjectRecord>>>,
     pub(crate) appended: Appended,
+    /// Whether PostgreSQL has denied this role the functions that read its control file.
+    pub(crate) lacks_control_file: std::sync::atomic::AtomicBool,
     pub(crate) notices: Notices,
     #[cfg(feature = "sagas")]
     pub(crate) reply_waiters: crate::state::reply_waiters::ReplyWaiters,

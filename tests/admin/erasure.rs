@@ -93,7 +93,7 @@ async fn erase_a_letter_and_an_edit(shop: &Shop, is_on_nats: bool) {
             .await;
         let entry = edit.unwrap().entry.unwrap();
         shop.await_effects(12..=10 + number).await;
-        shop.await_empty("outbox_dead_letter WHERE state <> 'superseded'")
+        shop.await_empty("outbox_dead_letter WHERE state <> 'superseded' AND NOT (state = 'deleted' AND has_copy = 0)")
             .await;
         let name = if names_the_letter { letter } else { id };
         assert_eq!(erase(&admin, &name).await, "1 message erased");

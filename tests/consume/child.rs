@@ -2,11 +2,7 @@
 //!
 //! The process is this program, and runs the same test. The test calls [`serve_if_spawned`] first.
 
-use std::{
-    env,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{env, sync::Arc, time::Duration};
 
 use outbox::{Bus, Consumer, Running};
 use outbox_tests::{Child, connect};
@@ -24,7 +20,6 @@ const NATS: &str = "CHILD_NATS_URL";
 
 /// Starts the process. It prints `N running` whenever the number of its running handlers changes.
 pub(super) fn spawn(world: &World) -> Child {
-    world.ends_abruptly.store(true, SeqCst);
     let nats = world
         .nats
         .as_ref()

@@ -128,7 +128,9 @@ async fn each_limit_is_reported_after_a_time_without_a_process() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_limit_is_reported_when_it_deletes_a_message_that_waits_for_a_retry() {
-    futures_util::future::join_all(LIMITS.map(async |limit| {
+    // A message that `max_age` would delete becomes a dead letter.
+    let [_, others @ ..] = LIMITS;
+    futures_util::future::join_all(others.map(async |limit| {
         let world = open(limit).await;
         let running = world.start_on_real_clock(Mode::Plain.consumer()).await;
         let waiting = || vec![Step::UnavailableFor(Duration::from_hours(1))];

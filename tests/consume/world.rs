@@ -1,12 +1,6 @@
 //! The database, the broker and the test clock of one cell.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use async_nats::jetstream;
 use outbox::{
@@ -37,8 +31,6 @@ pub(super) struct World {
     pub(super) source: Option<Source>,
     /// The test creates a stream again, so health can say that a consumer may have lost messages.
     pub(super) recreates_stream: bool,
-    /// A process can end before it has recorded the position, so health can say that a consumer reads messages again.
-    pub(super) ends_abruptly: AtomicBool,
 }
 
 pub(super) struct Nats {
@@ -78,7 +70,6 @@ impl World {
             nats,
             source: Box::pin(Source::start(cell.broker)).await,
             recreates_stream: false,
-            ends_abruptly: AtomicBool::new(false),
         };
         world.declare("worker", Job::SUBJECT).await;
         let id = match cell.database {
@@ -299,7 +290,6 @@ impl World {
                 .retain(|it| !(it.is_notice() && it.code() == "handlers-failing"));
             let mut problems = own_problems(&report);
             problems.retain(|it| !(self.recreates_stream && it.contains("was created again")));
-            problems.retain(|it| !(self.ends_abruptly.load(SeqCst) && it.contains("reads up to")));
             problems.is_empty().then_some(()).ok_or(problems.join("; "))
         })
         .await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_tests::{
     Database,
-    history::{Chain, Fault, Restart, Settings, Storm, Transport, World},
+    history::{Chain, ChainFault, Fault, Restart, Settings, Storm, Transport, World},
     test_on,
 };
 
@@ -105,11 +105,10 @@ mod random_faults {
     test_on!(database: mariadb, sqlite);
 }
 
-/// NATS loses writes, a database fails over, a durable is deleted, a handler moves and returns, and a process is killed.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_chain_of_services_has_one_effect_per_order() {
+async fn run_chain(faults: &[ChainFault]) {
     let seed = seed();
     let mut chain = Box::pin(Chain::open(PROGRAM.into(), seed)).await;
+    chain.only(faults);
     Box::pin(chain.rage(Duration::ZERO)).await;
     let findings = Box::pin(chain.check()).await;
     println!("HISTORY_SEED={seed}: {findings}");
@@ -118,4 +117,21 @@ async fn a_chain_of_services_has_one_effect_per_order() {
         "HISTORY_SEED={seed}: {findings}\n{}",
         chain.log()
     );
+}
+
+/// NATS loses writes, a database fails over, a durable is deleted, a handler moves and returns, and a process is killed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_of_services_has_one_effect_per_order() {
+    use ChainFault::{DeleteDurable, FailOver, Kill, LoseWrites, Move};
+    run_chain(&[LoseWrites, FailOver, DeleteDurable, Move, Kill]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_of_services_shows_nothing_of_routine_events() {
+    run_chain(&ChainFault::ROUTINE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_and_a_kill_replace_no_durable_of_a_chain() {
+    run_chain(&[ChainFault::FailOver, ChainFault::Kill, ChainFault::Deploy]).await;
 }

@@ -340,6 +340,24 @@ async fn the_documented_permissions_cause_no_violation() {
     for running in running {
         running.stop().await.expect("it had started");
     }
+    // The next relay does not know the size of the kept events that it looks for.
+    let relay = bus.runtime().broker(bound(&server, "relay", &owner).await);
+    let running = relay.start().await.expect("the relay starts");
+    let tx = db.connection.begin().await.expect("begin");
+    bus.publish(&tx, &OrderPlaced { number: 3 })
+        .await
+        .expect("published");
+    tx.commit().await.expect("commit");
+    eventually("the next event", RECOVERY, async || {
+        numbers(
+            &db.connection,
+            "SELECT COUNT(*) AS number FROM outbox_event",
+        )
+        .await
+            == [0]
+    })
+    .await;
+    running.stop().await.expect("it had started");
     let log = server.log();
     let refused: Vec<_> = log
         .lines()
@@ -370,7 +388,6 @@ async fn the_start_names_the_permissions_that_positions_need() {
     let error = chain(&refused.map(drop).expect_err("refused"));
     for missing in [
         "STREAM.MSG.GET.SHOP`",
-        "CONSUMER.CREATE.SHOP`",
         "CONSUMER.DELETE.SHOP.shop_shipping`",
     ] {
         assert!(error.contains(missing), "{error}");

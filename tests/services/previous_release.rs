@@ -9,10 +9,13 @@ use outbox::{
     admin::{Action, MessageFilter, Selection},
     handlers,
 };
-use outbox_tests::{Child, Database, NatsServer, chain, eventually};
+use outbox_tests::{Child, Database, NatsServer, Postgres, TestDatabase, chain, eventually};
 
 use self::mails::{MailDue, send};
-use super::support::{SOON, Service, column, execute, jetstream, stop};
+use super::{
+    scene::{Scene, await_silence, pass_two_watches},
+    support::{SOON, Service, column, execute, jetstream, stop},
+};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a build of the previous release: `.ci/full previous` runs it"]
@@ -98,4 +101,66 @@ async fn both_releases_share_a_move_a_dead_letter_and_a_rollback() {
     for table in ["mails", "calls"] {
         assert_eq!(numbers(table).await, Vec::from_iter(0..90), "{table}");
     }
+}
+
+/// The position stays where the previous release reads it, so that release needs no inbox row before it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a build of the previous release: `.ci/full previous` runs it"]
+async fn an_upgrade_and_a_rollback_after_pruning_repeat_nothing() {
+    let program =
+        std::env::var("OUTBOX_TEST_PREVIOUS_RELEASE").expect("run `tests/previous-release/run`");
+    let postgres = Postgres::start().await;
+    let url = postgres.create_database().await;
+    let mut scene = Scene::with(TestDatabase::on(Database::Postgres, url).await).await;
+    for table in ["calls", "mails", "closed"] {
+        execute(
+            &scene.db.connection,
+            &format!("CREATE TABLE {table} (number BIGINT)"),
+        )
+        .await;
+    }
+    let start_old = async |scene: &Scene| {
+        let old = Child::spawn(&program, &[&scene.db.url, scene.nats.nats().url()], &[]);
+        old.line_with("started", SOON).await;
+        old
+    };
+    let handle = async |scene: &Scene, numbers: Range<i64>| {
+        scene
+            .web
+            .publish(&Vec::from_iter(numbers.map(|number| MailDue { number })))
+            .await;
+        scene.await_published().await;
+        scene.await_acknowledged(0).await;
+    };
+
+    // The killed process leaves its durable ahead of its position.
+    let old = start_old(&scene).await;
+    handle(&scene, 0..10).await;
+    old.kill();
+    let durables = scene.durables().await;
+    scene.shop.bus.migrate().await.unwrap();
+    scene.new_process().await;
+    let runtime = scene
+        .shop
+        .runtime([handlers![send]])
+        .state(scene.shop.db.clone());
+    let new = scene.shop.try_run(runtime).await.unwrap();
+    handle(&scene, 10..20).await;
+    postgres.stop().await;
+    postgres.restart().await;
+    handle(&scene, 20..30).await;
+    pass_two_watches().await;
+    await_silence(&new).await;
+    stop([new]).await;
+
+    execute(&scene.db.connection, "DELETE FROM outbox_inbox").await;
+    let _old = start_old(&scene).await;
+    handle(&scene, 30..40).await;
+    assert_eq!(scene.durables().await, durables);
+    let calls: Vec<i64> = column(
+        &scene.db.connection,
+        "SELECT number FROM calls ORDER BY number",
+    )
+    .await;
+    assert_eq!(calls, Vec::from_iter(0..40));
 }

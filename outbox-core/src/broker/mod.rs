@@ -30,7 +30,8 @@ pub use self::{
     limits::{ConsumerLimits, DeliveryMode, KeyLimit, Replace, TenantReader},
     peers::{PeerAnswer, Peers},
     position::{
-        DurableActivity, InheritedSubject, ReadPosition, RecordedStart, Resume, ServerMark,
+        Comparer, DurableActivity, InheritedSubject, PassedMessage, PassedRange, ReadPosition,
+        RecordedStart, Resume, ServerMark,
     },
     progress::ConsumerProgress,
     publishing::{Confirmed, FailureKind, PublishAck, PublishFailure, Publisher, PublishingBroker},

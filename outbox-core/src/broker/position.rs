@@ -1,11 +1,13 @@
 //! This module describes how far a consumer has read a stream, in the form that the database records.
 
-use std::time::Duration;
+use std::{fmt, sync::Arc};
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::window::StreamWindow;
+use super::{error::BrokerError, window::StreamWindow};
+use crate::message::wire_message::{StreamPosition, WireMessage};
 
 /// A consumer's position in one stream. Times are microseconds since 1970, by the broker's clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +21,9 @@ pub struct ReadPosition {
     pub resume: Resume,
     /// The broker's settings of the consumer, with the subjects of all builds. Empty if they are not known.
     pub settings: String,
+    /// In a record: the database may lack messages up to this sequence, so the position passes them only in a comparison.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubted_until: Option<u64>,
     /// What only a new observation knows.
     #[serde(skip)]
     pub activity: DurableActivity,
@@ -43,10 +48,6 @@ pub enum Resume {
 pub struct DurableActivity {
     /// The time at which the broker has created the consumer.
     pub created_at: i64,
-    /// The time of the last delivery or acknowledgement.
-    pub last_active: i64,
-    /// Whether a process waits for messages.
-    pub has_reader: bool,
     /// The [rewind](RecordedStart::rewind) after which the consumer was created.
     pub rewind: Option<Uuid>,
     /// Whether another consumer can have settled messages of this one since the last recorded position.
@@ -70,7 +71,9 @@ impl ReadPosition {
         self.window.pending + self.window.ack_pending == 0
     }
 
-    pub(crate) const fn settled(&self) -> u64 {
+    /// Returns the sequence up to which all messages are settled, or 0 if the position has no sequence.
+    #[must_use]
+    pub const fn settled(&self) -> u64 {
         match self.resume {
             Resume::After(sequence) => sequence,
             Resume::Origin | Resume::Since(_) => 0,
@@ -84,19 +87,50 @@ impl ReadPosition {
             || self.window.ack_pending < earlier.window.ack_pending
             || self.settings != earlier.settings
     }
+}
 
-    /// Returns for how long the consumer has worked since `earlier`.
-    pub(crate) fn worked_since(&self, earlier: &Self) -> Duration {
-        let micros = self
-            .activity
-            .last_active
-            .saturating_sub(earlier.observed_at);
-        Duration::from_micros(micros.try_into().unwrap_or_default())
-    }
+/// The messages of one stream that a consumer has passed since its recorded position.
+#[derive(Debug, Clone)]
+pub struct PassedRange {
+    /// The recorded position.
+    pub recorded: ReadPosition,
+    /// The present position.
+    pub present: ReadPosition,
+    /// The last sequence of the range. Later messages belong to the range only if a backfill has read them.
+    pub until: u64,
+}
+
+/// A message of a [`PassedRange`].
+#[derive(Debug)]
+pub struct PassedMessage {
+    /// The message, as its consumer gets it.
+    pub message: WireMessage,
+    /// The position of the message in its stream.
+    pub origin: StreamPosition,
+    /// Whether the consumer has settled the message for certain. After the ack floor, the broker does not say that.
+    pub is_settled: bool,
+}
+
+/// Compares a consumer's streams with its database. The transfer of a consumer calls it, so that no later message enters the
+/// queue before a lost one.
+#[async_trait]
+pub trait Comparer: fmt::Debug + Send + Sync + 'static {
+    /// Returns whether the runtime's watch has found a range to compare.
+    fn is_due(&self) -> bool;
+
+    /// Notes that the database has lost commits.
+    fn note_loss(&self);
+
+    /// Copies the messages that the database lacks into the consumer's queue.
+    ///
+    /// # Errors
+    ///
+    /// The broker or the database is unavailable, or the consumer waits for an operator.
+    async fn compare(&self) -> Result<(), BrokerError>;
 }
 
 /// What the database knows about the start of a consumer in its broker.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct RecordedStart {
     /// The recorded position in each stream. A consumer that the broker lacks is created there.
     pub positions: Vec<ReadPosition>,
@@ -104,6 +138,8 @@ pub struct RecordedStart {
     pub rewind: Option<Uuid>,
     /// The subjects that have come from another consumer.
     pub moved: Vec<InheritedSubject>,
+    /// `None` if no runtime runs the consumer.
+    pub comparer: Option<Arc<dyn Comparer>>,
 }
 
 /// A subject that a consumer has taken over from another one.
@@ -115,6 +151,6 @@ pub struct InheritedSubject {
     pub positions: Vec<ReadPosition>,
 }
 
-/// A number that differs between the servers of one database.
+/// A number that changes when the database can have lost commits, and that survives a clean restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerMark(pub i64);

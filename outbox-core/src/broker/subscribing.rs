@@ -8,7 +8,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use futures_util::future::BoxFuture;
+use futures_util::{future::BoxFuture, stream::BoxStream};
 use uuid::Uuid;
 
 use super::{
@@ -18,8 +18,7 @@ use super::{
     identity::Owner,
     inspect::Inspect,
     limits::{ConsumerLimits, DeliveryMode},
-    position::RecordedStart,
-    position::ServerMark,
+    position::{PassedMessage, PassedRange, RecordedStart, ServerMark},
 };
 use crate::{
     message::saga::SagaRouting,
@@ -99,6 +98,17 @@ pub trait SubscribingBroker: PublishingBroker + Inspect {
     ///
     /// Returns a [`BrokerError`] if the age is not known now, for example before the consumer has subscribed.
     async fn oldest_unsettled(&self, spec: &ConsumerSpec) -> Result<Option<Duration>, BrokerError>;
+
+    /// Reads the messages of `range` that the consumer has taken, without a change of the consumer. Each of the returned streams has
+    /// some of the messages, in their order.
+    ///
+    /// # Errors
+    ///
+    /// The broker is unavailable, or refuses the request.
+    async fn read_passed(
+        &self,
+        range: &PassedRange,
+    ) -> Result<Vec<BoxStream<'static, Result<PassedMessage, BrokerError>>>, BrokerError>;
 
     /// Publishes the copy of a dead letter to the broker's DLQ, or replaces its older copy. Repeating the call changes
     /// nothing.
@@ -370,6 +380,12 @@ pub trait DeliveryHandle: fmt::Debug + Send + Sync + 'static {
     /// Returns whether the consumer can have got the message before it has returned to its recorded position. The count of
     /// deliveries has then begun again.
     fn is_read_again(&self) -> bool {
+        false
+    }
+
+    /// Returns whether only a stream has the message, and can delete it before a redelivery after `delay`.
+    async fn expires_within(&self, delay: Duration) -> bool {
+        let _ = delay;
         false
     }
 

@@ -124,7 +124,14 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         if let Some(cause) = self.refusal_of_shared_id(attempt, &log) {
             return Admission::Settle(Settlement::DeadLetter(cause));
         }
-        if let Some(delay) = self.remaining_delay(attempt, &log) {
+        if let Some(delay) = self.remaining_delay(attempt, &log)
+            && !attempt
+                .in_flight
+                .delivered
+                .handle
+                .expires_within(delay)
+                .await
+        {
             return Admission::Settle(Settlement::Retry(delay));
         }
         // Another delivery of this message has locked it in the attempt log (an exclusive attempt, see

@@ -8,13 +8,16 @@ use tracing::Span;
 use super::{
     decide::Progress,
     in_flight::{Attempt, InFlightDelivery},
+    running_consumer::RunningConsumer,
     settings::{ConsumerSettings, HandlerSettings},
 };
 use crate::{
+    broker::{StreamPosition, WireMessage},
     error::DecodeError,
     handler::ReceivedMessage,
     message::{envelope::Envelope, foreign, subject, wire},
-    store::AttemptLog,
+    position::{Identified, Identify},
+    store::{AttemptLog, RuntimeStore},
 };
 
 /// Decodes the headers of a message, and finds the key under which the inbox knows the message.
@@ -23,7 +26,54 @@ pub(super) fn decode<'a>(
     in_flight: &'a InFlightDelivery,
 ) -> Result<Attempt<'a>, DecodeError> {
     let delivered = &in_flight.delivered;
-    let mut envelope = wire::incoming(&delivered.message, delivered.origin.stored_at)?;
+    let mut message = receive(settings, &delivered.message, &delivered.origin)?;
+    message.deliveries = delivered.deliveries;
+    message.ordered_on = delivered.handle.ordered_on();
+    if let Some(replay) = delivered.replay {
+        message.replayed_after = Some(replay.reason);
+        message.key = message.key.as_original(replay.fingerprint).replayed();
+    }
+    Ok(Attempt {
+        in_flight,
+        message,
+        log: AttemptLog::default(),
+        rejoins_batch: false,
+        has_inherited_log: false,
+        is_read_again: delivered.handle.is_read_again(),
+        progress: Progress::Unchanged,
+        failed_in: Span::none(),
+    })
+}
+
+impl<S: RuntimeStore> Identify for RunningConsumer<S> {
+    fn has_inbox(&self) -> bool {
+        self.settings.has_inbox()
+    }
+
+    fn key_scheme(&self) -> String {
+        self.settings.describe().key_scheme()
+    }
+
+    fn identify(&self, message: &WireMessage, origin: &StreamPosition) -> Option<Identified> {
+        let ReceivedMessage {
+            key,
+            inbox,
+            envelope,
+            ..
+        } = receive(&self.settings, message, origin).ok()?;
+        Some(Identified {
+            key,
+            inbox: self.settings.handler(&envelope).map(|_| inbox),
+        })
+    }
+}
+
+fn receive(
+    settings: &ConsumerSettings,
+    message: &WireMessage,
+    origin: &StreamPosition,
+) -> Result<ReceivedMessage, DecodeError> {
+    let mut envelope = wire::incoming(message, origin.stored_at)?;
     let mut has_own_id = false;
     let handler = settings.handler(&envelope);
     // A broker can store the message under another subject, in which the positions mean something else.
@@ -46,7 +96,7 @@ pub(super) fn decode<'a>(
     if let Some(handler) = handler {
         if envelope.event_type.is_empty()
             && handler.info.id.is_none()
-            && wire::header(&delivered.message, wire::NO_ID).is_some()
+            && wire::header(message, wire::NO_ID).is_some()
         {
             return Err(DecodeError::headers(format!(
                 "the message has no id, so a copy could have a second effect: let its publisher set a message id, or \
@@ -57,26 +107,11 @@ pub(super) fn decode<'a>(
         has_own_id = apply_id_and_key(handler, &mut envelope)?;
     }
     let inbox = Arc::clone(settings.inbox(&envelope));
-    let mut message = ReceivedMessage::new(envelope, delivered.origin.clone(), inbox);
+    let mut message = ReceivedMessage::new(envelope, origin.clone(), inbox);
     if has_own_id {
         message.key = message.key.trusting_its_id();
     }
-    message.deliveries = delivered.deliveries;
-    message.ordered_on = delivered.handle.ordered_on();
-    if let Some(replay) = delivered.replay {
-        message.replayed_after = Some(replay.reason);
-        message.key = message.key.as_original(replay.fingerprint).replayed();
-    }
-    Ok(Attempt {
-        in_flight,
-        message,
-        log: AttemptLog::default(),
-        rejoins_batch: false,
-        has_inherited_log: false,
-        is_read_again: delivered.handle.is_read_again(),
-        progress: Progress::Unchanged,
-        failed_in: Span::none(),
-    })
+    Ok(message)
 }
 
 /// Gives a message the id and the ordering key that the handler's `id` and `key` functions return. Returns whether the

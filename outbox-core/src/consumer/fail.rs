@@ -17,7 +17,7 @@ use super::{
     settlement::{LetterCause, Settlement},
 };
 use crate::{
-    broker::KeyLimit,
+    broker::{DeadReason, KeyLimit},
     periods::Periods,
     policy::Backoff,
     problem::{FailedMessage, retries::REPEATED, tolerance::SampledOutcome},
@@ -110,7 +110,19 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             cause.first_error = Some(failure.text.clone());
             return self.settle(attempt, Settlement::DeadLetter(cause)).await;
         }
-        let settlement = self.retry_or_dead_letter(attempt, failure, &log, cost);
+        let settlement = match self.retry_or_dead_letter(attempt, failure, &log, cost) {
+            Settlement::Retry(delay) | Settlement::Early(delay)
+                if attempt
+                    .in_flight
+                    .delivered
+                    .handle
+                    .expires_within(delay)
+                    .await =>
+            {
+                Settlement::DeadLetter(expiring(failure, &log))
+            }
+            settlement => settlement,
+        };
         let will_retry = !matches!(settlement, Settlement::DeadLetter(_));
         self.settle(attempt, settlement).await;
         if will_retry {
@@ -216,6 +228,23 @@ impl<S: RuntimeStore> RunningConsumer<S> {
         }
         retries.pacer.insert(attempt.log_id(), retry)
     }
+}
+
+/// Returns the cause of the dead letter of a message that its stream would delete before the retry.
+fn expiring(failure: &AttemptFailure, log: &AttemptLog) -> LetterCause {
+    let reason = match failure.class {
+        FailureClass::Failed(_) | FailureClass::TimedOut => DeadReason::OutOfAttempts,
+        FailureClass::Unsupported(reason) => reason,
+        _ => DeadReason::Unavailable,
+    };
+    LetterCause::new(
+        reason,
+        format!(
+            "{}; the stream's `max_age` would delete the message before its retry",
+            failure.text
+        ),
+        log,
+    )
 }
 
 /// Returns the number of failures by which the health report judges whether a retried message is a problem.

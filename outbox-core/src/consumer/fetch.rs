@@ -99,7 +99,8 @@ impl<S: RuntimeStore> Fetcher<S> {
         let spec = self.consumer.settings.spec();
         match self.feed {
             FeedKind::Durable => {
-                let subscription = Box::pin(self.positions.subscribe(&spec)).await?;
+                let subscription =
+                    Box::pin(self.positions.subscribe(&spec, Some(self.consumer.clone()))).await?;
                 Ok(match &self.consumer.rate_limiter {
                     Some(limiter) if spec.delivery_mode() != DeliveryMode::Plain => {
                         let processes = self.consumer.processes.clone();

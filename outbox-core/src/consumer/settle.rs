@@ -104,7 +104,7 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             self.suspend_sharing();
         }
         let finish = |in_flight: &'a InFlightDelivery| {
-            join(self.ack(in_flight), self.clear_attempt(in_flight))
+            join(self.ack_call(in_flight), self.clear_attempt(in_flight))
         };
         let failed = handled
             .into_iter()
@@ -115,6 +115,31 @@ impl<S: RuntimeStore> RunningConsumer<S> {
             Box::pin(self.note_failures(failures)).await;
         }
         skipped
+    }
+
+    /// Without an inbox, only the acknowledgement keeps a call from repeating. One that a queue in the database needs outlasts an outage.
+    async fn ack_call(&self, in_flight: &InFlightDelivery) {
+        let mut tries = 1;
+        while tries > 0
+            && !self
+                .answer(in_flight, in_flight.delivered.handle.ack())
+                .await
+        {
+            tries -= 1;
+            if !self.settings.has_inbox() && Box::pin(self.outlast_outage()).await {
+                // The pool can still have connections to the server's last run.
+                tries = 3;
+            }
+        }
+    }
+
+    /// Returns whether the database was down, and is up again.
+    async fn outlast_outage(&self) -> bool {
+        self.store.ping().await.is_err()
+            && self
+                .until_database_works(|| self.store.ping())
+                .await
+                .is_some()
     }
 
     /// Keeps the failures of a handled message for its history, because its row of the attempt log is deleted.

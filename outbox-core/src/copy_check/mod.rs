@@ -15,15 +15,13 @@ mod questions;
 mod unknown_reader;
 mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use tokio::{
-    sync::{
-        OnceCell,
-        watch::{Receiver, Sender},
-    },
-    time::timeout,
+use futures_util::future::BoxFuture;
+use tokio::sync::{
+    OnceCell,
+    watch::{Receiver, Sender},
 };
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
@@ -32,17 +30,15 @@ pub(crate) use self::watch::Standing;
 use self::{
     questions::{Awaited, Questions, undecided},
     unknown_reader::find_unknown_reader,
-    watch::Watch,
+    watch::PeerWatch,
 };
 use crate::{
     broker::{Broker, BrokerError, BrokerInfo, Publisher, PublishingBroker},
     bus::Bus,
+    position::ProcessAdmission,
     record,
     store::{ConsumerDescription, RuntimeStore},
 };
-
-/// The longest wait for the end of a doubt.
-const DOUBT_TIME: Duration = Duration::from_secs(5);
 
 /// A broker to which this process publishes only after it is admitted. Clones share the decision.
 #[doc(hidden)]
@@ -52,13 +48,13 @@ pub struct CopyCheck<S: RuntimeStore>(Arc<Inner<S>>);
 struct Inner<S: RuntimeStore> {
     bus: Bus<S>,
     questions: Questions<S>,
-    role: Role,
+    role: BrokerRole,
     verdict: OnceCell<CopyVerdict>,
     standing: Sender<Standing>,
 }
 
 /// What a process does with the broker.
-pub(crate) enum Role {
+pub(crate) enum BrokerRole {
     Publishing,
     /// It is a relay without a runtime, so nothing has compared it with the record.
     BareRelay,
@@ -79,15 +75,19 @@ enum CopyVerdict {
 impl<S: RuntimeStore> CopyCheck<S> {
     /// Creates the check for a process that only publishes.
     pub fn new(bus: &Bus<S>, broker: impl PublishingBroker) -> Self {
-        Self::with_role(bus, Arc::new(broker), Role::Publishing)
+        Self::with_role(bus, Arc::new(broker), BrokerRole::Publishing)
     }
 
     /// Creates the check for a relay without a runtime. It also refuses a broker that the record of the service lacks.
     pub fn for_relay(bus: &Bus<S>, broker: impl PublishingBroker) -> Self {
-        Self::with_role(bus, Arc::new(broker), Role::BareRelay)
+        Self::with_role(bus, Arc::new(broker), BrokerRole::BareRelay)
     }
 
-    pub(crate) fn with_role(bus: &Bus<S>, broker: Arc<dyn PublishingBroker>, role: Role) -> Self {
+    pub(crate) fn with_role(
+        bus: &Bus<S>,
+        broker: Arc<dyn PublishingBroker>,
+        role: BrokerRole,
+    ) -> Self {
         Self(Arc::new(Inner {
             bus: bus.clone(),
             questions: Questions {
@@ -132,18 +132,6 @@ impl<S: RuntimeStore> CopyCheck<S> {
         }
     }
 
-    /// Returns whether this process is admitted, and no process with another database can have settled its messages.
-    pub(crate) async fn is_sole(&self) -> bool {
-        let mut standing = self.standing();
-        let known = timeout(
-            DOUBT_TIME,
-            standing.wait_for(|standing| *standing != Standing::InDoubt),
-        )
-        .await;
-        matches!(self.0.verdict.get(), Some(CopyVerdict::Admitted { .. }))
-            && known.is_ok_and(|known| known.is_ok_and(|standing| *standing == Standing::Sole))
-    }
-
     pub(crate) fn standing(&self) -> Receiver<Standing> {
         self.0.standing.subscribe()
     }
@@ -159,7 +147,7 @@ impl<S: RuntimeStore> CopyCheck<S> {
         let store = bus.store();
         let records = store.service_records().await.map_err(undecided)?;
         let own = bus.service();
-        if matches!(role, Role::BareRelay) {
+        if matches!(role, BrokerRole::BareRelay) {
             let installation = store.installation().await.map_err(undecided)?;
             if let Err(conflict) = record::check_relay(
                 &records,
@@ -192,14 +180,14 @@ impl<S: RuntimeStore> CopyCheck<S> {
             }
         }
         if admission.is_none()
-            && let Role::Reading { broker, consumers } = role
+            && let BrokerRole::Reading { broker, consumers } = role
         {
             let found = find_unknown_reader(store, own, consumers, broker).await;
             if let Some(why) = found.map_err(undecided)? {
                 return Ok(CopyVerdict::Refused(why));
             }
         }
-        let watch = questions.broker.peers(own).map(|peers| Watch {
+        let watch = questions.broker.peers(own).map(|peers| PeerWatch {
             questions: questions.clone(),
             service: own.to_owned(),
             peers,
@@ -209,6 +197,16 @@ impl<S: RuntimeStore> CopyCheck<S> {
         Ok(CopyVerdict::Admitted {
             _watch: watch.map(|watch| AbortOnDropHandle::new(tokio::spawn(watch.run()))),
         })
+    }
+}
+
+impl<S: RuntimeStore> ProcessAdmission for CopyCheck<S> {
+    fn until_admitted(&self) -> BoxFuture<'_, Result<(), BrokerError>> {
+        Box::pin(self.admit())
+    }
+
+    fn is_displaced(&self) -> bool {
+        matches!(*self.0.standing.borrow(), Standing::Displaced(_))
     }
 }
 

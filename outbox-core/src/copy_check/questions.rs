@@ -18,6 +18,9 @@ const YES_TIME: Duration = Duration::from_secs(5);
 /// The wait for a no, and for a yes after a no. It is short, so that `start` returns the refusal.
 const NO_TIME: Duration = Duration::from_secs(1);
 
+/// The admission of a displaced process. It is later than each other one, and such an answer decides no start.
+pub(super) const DISPLACED: Uuid = Uuid::max();
+
 /// The answer for which a question stops waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Awaited {
@@ -54,6 +57,9 @@ impl<S: RuntimeStore> Questions<S> {
                 };
             let mut last = None;
             while let Ok(Some(answer)) = timeout_at(end, answers.next()).await {
+                if awaited == Awaited::Yes && answer.admission == DISPLACED {
+                    continue;
+                }
                 if !answer.has_value {
                     end = end.min(Instant::now() + NO_TIME);
                 }

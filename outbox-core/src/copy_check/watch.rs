@@ -12,7 +12,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::questions::{Awaited, Questions};
+use super::questions::{Awaited, DISPLACED, Questions};
 use crate::{
     broker::{PeerAnswer, Peers},
     error::BoxError,
@@ -39,7 +39,7 @@ pub(crate) enum Standing {
     Displaced(String),
 }
 
-pub(super) struct Watch<S> {
+pub(super) struct PeerWatch<S> {
     pub(super) questions: Questions<S>,
     pub(super) service: String,
     pub(super) peers: Arc<dyn Peers>,
@@ -47,7 +47,7 @@ pub(super) struct Watch<S> {
     pub(super) standing: watch::Sender<Standing>,
 }
 
-impl<S: RuntimeStore> Watch<S> {
+impl<S: RuntimeStore> PeerWatch<S> {
     pub(super) async fn run(self) {
         let doubt = Notify::new();
         tokio::select! {
@@ -76,13 +76,15 @@ impl<S: RuntimeStore> Watch<S> {
                 }
                 sleep(RETRY).await;
             }
-            self.standing.send_replace(Standing::Sole);
+            self.standing
+                .send_if_modified(|standing| std::mem::take(standing) != Standing::Sole);
         }
     }
 
     /// Asks in a separate task, which removes the probe even if this process stops meanwhile.
     async fn find_no(&self) -> Result<Option<PeerAnswer>, BoxError> {
-        let (questions, service) = (self.questions.clone(), self.service.clone());
+        let questions = self.questions.clone();
+        let service = self.service.clone();
         let answer = tokio::spawn(async move { questions.ask(&service, Awaited::No).await });
         Ok(answer.await??.filter(|answer| !answer.has_value))
     }
@@ -108,7 +110,10 @@ impl<S: RuntimeStore> Watch<S> {
                 let answer = PeerAnswer {
                     has_value,
                     host: this_host().to_owned(),
-                    admission: self.admission,
+                    admission: match *self.standing.borrow() {
+                        Standing::Displaced(_) => DISPLACED,
+                        _ => self.admission,
+                    },
                 };
                 self.peers.answer(value, &answer).await;
             }

@@ -190,7 +190,7 @@ impl Context {
     /// # Errors
     ///
     /// - [`Busy`](crate::error::StoreErrorKind::Busy): another process has handled the message meanwhile, or the message
-    ///   is cancelled. In an ordered consumer, the database can also have restarted or failed over. Return the error: the
+    ///   is cancelled. In an ordered consumer, the database can also have crashed or failed over. Return the error: the
     ///   handler then runs again, without using an attempt.
     /// - [`Configuration`](crate::error::StoreErrorKind::Configuration): the consumer has no inbox, the handler has
     ///   returned, or it has a transaction of another library.

@@ -50,8 +50,8 @@ pub(crate) async fn record_before_reading(
     let Some(broker) = store.direct_broker(broker).await? else {
         return Ok(());
     };
-    let losses = store.losses().await?;
-    let record = losses.iter().find(|loss| loss.consumer == spec.name);
+    let row = store.loss(&spec.name).await?;
+    let record = row.as_ref();
     let stored = record.map(|loss| &*loss.checkpoint);
     let progress = broker.progress(&spec.name, &spec.subjects).await?;
     if let Some(new) = observe(

@@ -39,8 +39,7 @@ pub(crate) async fn record_deleted(
         return Ok(false);
     }
 
-    let mut losses = store.losses().await?.into_iter();
-    let Some(stored) = losses.find(|loss| loss.consumer == consumer) else {
+    let Some(stored) = store.loss(consumer).await? else {
         return Ok(false);
     };
     let messages = counted(deleted.len() as u64, "message");

@@ -1,7 +1,6 @@
 //! This module defines the JSON that the database keeps about a consumer on JetStream.
 //!
-//! The position is a part of the baseline, which version 0.1 also writes. That version drops the position with each
-//! write, so a position never outlives the work of a build that does not advance it.
+//! Release 0.2 reads the same position. It drops the doubt and the server with each write, and has its own rules for both.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{
     broker::{ReadPosition, Resume, StreamWindow},
-    store::Loss,
+    store::{DatabaseServer, Loss},
 };
 
 /// The last observation of a consumer's streams, and the consumer's position.
@@ -33,12 +32,39 @@ pub struct Baseline {
 pub struct RecordedPosition {
     /// The number of writes. It is 0 for a position that is derived from an observation of version 0.1.
     pub revision: u64,
+    /// A random value of each write. A restore can repeat the revision and all other fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write: Option<Uuid>,
     /// The time of the write, in seconds since 1970.
     pub at: u64,
     /// The id of the consumer's last rewind.
     pub rewind: Option<Uuid>,
     /// The position in each stream.
     pub streams: Vec<ReadPosition>,
+    /// The database's server at the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<DatabaseServer>,
+    /// The way in which the last writer's build has identified messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_scheme: Option<String>,
+    /// The time of the last write that has changed `key_scheme`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_scheme_changed_at: Option<u64>,
+    /// The gravest reason for the streams' [doubted ranges](ReadPosition::doubted_until).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<Doubt>,
+}
+
+/// Why the database may lack messages that a durable has passed. The later variants are graver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Doubt {
+    /// A process has not watched the database or the durable all the time.
+    Unwatched,
+    /// The database's server has started again.
+    Restart,
+    /// The server's run has ended, or the database has lost a commit that a process has seen.
+    Loss,
 }
 
 /// A recorded loss that consists only of the last messages of streams, which relays can publish again.
@@ -83,22 +109,36 @@ impl Baseline {
 
     /// Returns the JSON with the position `streams` as the next revision.
     #[must_use]
-    pub fn with_position(mut self, streams: Vec<ReadPosition>, rewind: Option<Uuid>) -> String {
+    pub fn with_position(
+        self,
+        streams: Vec<ReadPosition>,
+        rewind: Option<Uuid>,
+        server: &DatabaseServer,
+    ) -> String {
         let old = self.position();
+        self.with_record(RecordedPosition {
+            revision: old.revision + 1,
+            write: Some(Uuid::new_v4()),
+            at: now(),
+            rewind: rewind.or(old.rewind),
+            streams,
+            server: Some(server.clone()),
+            doubt: None,
+            ..old
+        })
+    }
+
+    pub(super) fn with_record(mut self, record: RecordedPosition) -> String {
         // The search for lost messages needs a first observation, also if the process ends at once.
-        if self.windows.is_empty() {
-            self.windows = streams
+        if self.windows.is_empty() && record.doubt.is_none() {
+            self.windows = record
+                .streams
                 .iter()
                 .map(|position| position.window.clone())
                 .collect();
             self.at = now();
         }
-        self.position = Some(RecordedPosition {
-            revision: old.revision + 1,
-            at: now(),
-            rewind: rewind.or(old.rewind),
-            streams,
-        });
+        self.position = Some(record);
         self.to_json()
     }
 

@@ -1,23 +1,32 @@
-//! This module records how far each consumer has read its streams, and returns a consumer to that position when the
-//! database may have lost commits.
+//! This module records how far each consumer has read its streams, and delivers again what its database has lost.
 //!
-//! A record states that the database has the effect of each earlier message. So a process advances it only in *custody*:
-//! while the process knows that no commit was lost since the last record.
+//! A position states that the database has each earlier message: in the inbox, in the queue, or as a dead letter. Usually the
+//! position follows the durable's ack floor. In *doubt*, the record gets a range of messages, and the position passes that range
+//! only after a *comparison* with the database. A comparison that finds nothing is invisible, so a doubt can be frequent.
 //!
-//! | the broker is ahead of the record, and | the process |
+//! | file | job |
 //! |---|---|
-//! | the database's server has changed, or the record has gone back | rewinds |
-//! | the process has custody | advances the record |
-//! | another process may run the consumer | waits until that process advances the record, and then has custody |
-//! | no other process runs the consumer | rewinds |
+//! | `observation.rs` | decides when there is a doubt, and what to record. It is pure |
+//! | `comparison.rs` | decides what to read, and what to copy into the consumer's queue. It is pure |
+//! | `simulation.rs` | runs these two with several processes, and a database that loses commits |
+//! | `consumer.rs`, `scan.rs` | read and write for one consumer |
+//! | `keeper.rs` | connects the consumers of a runtime with its start, its watch and its stop |
 //!
-//! A rewind gets an id in the database first. The broker then replaces each durable without that id, so that any number of
-//! processes can do the same rewind.
+//! Only a fault of the *broker* replaces a durable. That *rewind* gets an id in the database first. The broker then replaces each
+//! durable without that id, so that any number of processes can do the same rewind.
 
 pub(crate) mod baseline;
+mod comparison;
+mod consumer;
+mod failover;
 mod keeper;
 pub mod notices;
 mod observation;
+mod scan;
+#[cfg(test)]
+mod simulation;
 
-pub(crate) use self::keeper::PositionKeeper;
-pub use self::observation::MAX_REREAD;
+pub(crate) use self::{
+    keeper::{PositionKeeper, ProcessAdmission},
+    scan::{Identified, Identify},
+};

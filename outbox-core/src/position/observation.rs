@@ -1,91 +1,181 @@
-//! This module compares a consumer's recorded position with the broker's present one.
+//! This module decides from one look at the database and the broker whether there is a doubt, and what to record. It is pure.
 
-use std::time::Duration;
-
-use super::baseline::{Baseline, RecordedPosition};
+use super::baseline::{Doubt, RecordedPosition};
 use crate::{
-    broker::{BrokerError, ConsumerSpec, ReadPosition, Resume, StreamChange, SubscribingBroker},
-    error::BoxError,
-    store::{DatabaseServer, Loss, RuntimeStore},
+    broker::{ReadPosition, Resume},
+    store::DatabaseServer,
 };
 
-/// A consumer that would read the work of a longer time again needs an operator, because its outside calls would repeat.
-pub const MAX_REREAD: Duration = Duration::from_hours(1);
-
-/// An unchanged position is written again after this time, so that its age shows how much was read since.
-const REFRESH: Duration = Duration::from_mins(10);
+/// An unchanged position is written again after this many seconds, so that the inbox can forget what lies before it.
+const REFRESH: u64 = 600;
 
 /// The state of one consumer in the database, and a later state in the broker.
+#[derive(Debug, Clone)]
 pub(super) struct Observation {
-    pub(super) row: Option<Loss>,
     pub(super) recorded: RecordedPosition,
+    /// The last server of a record that release 0.2 has written.
+    pub(super) earlier_server: Option<DatabaseServer>,
     pub(super) server: DatabaseServer,
     pub(super) present: Vec<ReadPosition>,
-    /// An earlier look at the streams. A consumer that has no backlog now has passed their ends of that time.
-    earlier: Vec<ReadPosition>,
+    /// The time in seconds since 1970.
+    pub(super) now: u64,
 }
 
-/// Returns the consumer's position in each stream that has its durable.
-pub(super) async fn positions(
-    broker: &dyn SubscribingBroker,
-    spec: &ConsumerSpec,
-) -> Result<Vec<ReadPosition>, BrokerError> {
-    let progress = broker.progress(&spec.name, &spec.subjects).await?;
-    Ok(progress
-        .map(|progress| progress.positions)
-        .unwrap_or_default())
+/// The last record that a process has found or written. Each doubt of that time is in this record.
+#[derive(Debug, Clone)]
+pub(super) struct Seen {
+    server: DatabaseServer,
+    revision: u64,
+}
+
+/// What a write does with the position in a stream that lacks the consumer's durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingDurables {
+    /// The durable can have been deleted by mistake.
+    Keep,
+    /// The consumer has just created each durable that it needs.
+    Forget,
 }
 
 impl Observation {
-    pub(super) async fn take(
-        store: &impl RuntimeStore,
-        broker: &dyn SubscribingBroker,
-        spec: &ConsumerSpec,
-    ) -> Result<Self, BoxError> {
-        let rows = store.losses().await?;
-        let server = store.database_server().await?;
-        let earlier = positions(broker, spec).await?;
-        let has_passed_others = |position: &ReadPosition| {
-            position.is_drained() && position.window.last_sequence > position.settled()
-        };
-        let present = match earlier.iter().any(has_passed_others) {
-            true => positions(broker, spec).await?,
-            false => earlier.clone(),
-        };
-        Ok(Self {
-            earlier,
-            ..Self::new(&spec.name, &rows, server, present)
-        })
-    }
-
-    pub(super) fn new(
-        consumer: &str,
-        rows: &[Loss],
-        server: DatabaseServer,
-        present: Vec<ReadPosition>,
-    ) -> Self {
-        let row = rows.iter().find(|row| row.consumer == consumer).cloned();
-        Self {
-            recorded: Baseline::of(row.as_ref()).position(),
-            row,
-            server,
-            present,
-            earlier: Vec::new(),
+    pub(super) fn seen(&self) -> Seen {
+        Seen {
+            server: self.server.clone(),
+            revision: self.recorded.revision,
         }
     }
 
-    pub(super) fn recorded_server(&self) -> Option<&DatabaseServer> {
-        self.row.as_ref()?.server.as_ref()
+    /// Returns the doubt that the record lacks, for a process that has last `seen` this.
+    pub(super) fn new_doubt(&self, seen: Option<&Seen>) -> Option<Doubt> {
+        let own_server = seen.map(|seen| &seen.server);
+        let earlier = self
+            .recorded
+            .server
+            .as_ref()
+            .or(own_server)
+            .or(self.earlier_server.as_ref());
+        // The first process that writes after a run has ended records the loss for all. The others only have not watched.
+        let seen = seen.filter(|seen| !self.server.has_ended(&seen.server));
+        let has_fallen = seen.is_some_and(|seen| seen.revision > self.recorded.revision);
+        if has_fallen || earlier.is_some_and(|earlier| self.server.has_ended(earlier)) {
+            return Some(Doubt::Loss);
+        }
+        if earlier.is_some_and(|earlier| earlier.started != self.server.started) {
+            return Some(Doubt::Restart);
+        }
+        let is_other_durable =
+            |present: &ReadPosition| match self.recorded.in_stream(&present.window.stream) {
+                Some(recorded) => {
+                    present.window.deliveries < recorded.window.deliveries
+                        || present.window.generation != recorded.window.generation
+                }
+                None => true,
+            };
+        let has_other_durable =
+            self.recorded.revision > 0 && self.present.iter().any(is_other_durable);
+        (seen.is_none() || has_other_durable).then_some(Doubt::Unwatched)
     }
 
-    fn in_stream(&self, stream: &str) -> Option<&ReadPosition> {
-        self.present
-            .iter()
-            .find(|position| position.window.stream == stream)
+    /// Returns the record to write, if there is a `new` doubt or the consumer has advanced.
+    pub(super) fn next_record(
+        &self,
+        new: Option<Doubt>,
+        missing: MissingDurables,
+    ) -> Option<RecordedPosition> {
+        let forgets = missing == MissingDurables::Forget
+            && !self.present.is_empty()
+            && self.unobserved().next().is_some();
+        // A write would make a comparison in another process begin again.
+        if new.is_none() && !forgets && self.needs_comparison() {
+            return None;
+        }
+        let next = |present: &ReadPosition| {
+            let recorded = self.recorded_for(present);
+            let delivered = present.window.delivered_sequence;
+            let until = new.map(|_| delivered).or(recorded.doubted_until);
+            match until.filter(|_| can_lack_messages(present, &recorded)) {
+                Some(until) => doubting(recorded, present, until.min(delivered)),
+                None => self.advanced(present),
+            }
+        };
+        let unobserved = self
+            .unobserved()
+            .filter(|_| !forgets)
+            .map(|recorded| ReadPosition {
+                doubted_until: new
+                    .filter(|_| !recorded.window.deletes_handled)
+                    .map(|_| u64::MAX)
+                    .or(recorded.doubted_until),
+                ..recorded.clone()
+            });
+        let mut record = self.record(
+            self.present.iter().map(next).chain(unobserved).collect(),
+            new.max(self.recorded.doubt),
+        );
+        if record.doubt.is_some() {
+            record.at = self.recorded.at;
+        }
+        self.differs_from(&record).then_some(record)
+    }
+
+    /// Returns the next revision of the record.
+    pub(super) fn record(
+        &self,
+        streams: Vec<ReadPosition>,
+        doubt: Option<Doubt>,
+    ) -> RecordedPosition {
+        RecordedPosition {
+            revision: self.recorded.revision + 1,
+            at: self.now,
+            server: Some(self.server.clone()),
+            doubt: doubt.filter(|_| {
+                streams
+                    .iter()
+                    .any(|position| position.doubted_until.is_some())
+            }),
+            streams,
+            ..self.recorded.clone()
+        }
+    }
+
+    fn differs_from(&self, next: &RecordedPosition) -> bool {
+        let old = &self.recorded;
+        let is_same = |next: &ReadPosition| {
+            old.in_stream(&next.window.stream).is_some_and(|old| {
+                (old.resume, old.doubted_until, &old.window.generation)
+                    == (next.resume, next.doubted_until, &next.window.generation)
+                    && next.window.deliveries >= old.window.deliveries
+                    && !next.is_ahead_of(old)
+            })
+        };
+        !next.streams.is_empty()
+            && (old.revision == 0
+                || next.at > old.at + REFRESH
+                || (&old.server, old.doubt, old.streams.len())
+                    != (&next.server, next.doubt, next.streams.len())
+                || !next.streams.iter().all(is_same))
+    }
+
+    /// Returns whether a comparison would learn something now.
+    pub(super) fn needs_comparison(&self) -> bool {
+        self.doubted().any(|(present, recorded)| {
+            self.recorded.doubt > Some(Doubt::Unwatched)
+                || present.settled() > recorded.settled()
+                || present.settings != recorded.settings
+        })
+    }
+
+    /// Returns the present and the recorded position of each stream with a doubted range.
+    pub(super) fn doubted(&self) -> impl Iterator<Item = (&ReadPosition, &ReadPosition)> {
+        self.present.iter().filter_map(|present| {
+            let recorded = self.recorded.in_stream(&present.window.stream)?;
+            (recorded.doubted_until.is_some() && can_lack_messages(present, recorded))
+                .then_some((present, recorded))
+        })
     }
 
     /// Returns the recorded position in the stream of `present`. Without one, that is the start of the durable.
-    fn recorded_for(&self, present: &ReadPosition) -> ReadPosition {
+    pub(super) fn recorded_for(&self, present: &ReadPosition) -> ReadPosition {
         let recorded = self.recorded.in_stream(&present.window.stream).cloned();
         recorded.unwrap_or_else(|| {
             let mut origin = ReadPosition {
@@ -98,165 +188,54 @@ impl Observation {
         })
     }
 
-    /// Returns the present and the recorded position of each stream in which the consumer can have settled more messages.
-    pub(super) fn ahead(&self) -> impl Iterator<Item = (&ReadPosition, ReadPosition)> {
-        let pairs = self
-            .present
-            .iter()
-            .map(|present| (present, self.recorded_for(present)));
-        pairs.filter(|(present, recorded)| match recorded.resume {
-            Resume::Origin | Resume::Since(_) => present.window.deliveries > 0,
-            Resume::After(_) => present.is_ahead_of(recorded),
-        })
-    }
-
-    /// Returns whether a return to the record can deliver a message that was settled since.
-    pub(super) fn can_read_again(&self) -> bool {
-        // Before its first subscription, a process does not see the streams that only another build reads.
-        let is_unseen = |recorded: &ReadPosition| {
-            let window = &recorded.window;
-            matches!(recorded.resume, Resume::After(_))
-                && !window.deletes_handled
-                && self.in_stream(&window.stream).is_none()
-        };
-        self.ahead()
-            .any(|(present, _)| !present.window.deletes_handled)
-            || self.recorded.streams.iter().any(is_unseen)
-    }
-
-    /// Returns whether the record no longer describes a durable: the durable has missed a rewind or has false
-    /// acknowledgements, or its stream has lost messages and uses their sequences again.
-    pub(super) async fn has_invalid_durable(
-        &self,
-        broker: &dyn SubscribingBroker,
-    ) -> Result<bool, BrokerError> {
-        for present in self
-            .present
-            .iter()
-            .filter(|present| !present.window.deletes_handled)
-        {
-            if present.activity.has_false_acknowledgements
-                || self
-                    .recorded
-                    .rewind
-                    .is_some_and(|rewind| present.activity.rewind != Some(rewind))
-            {
-                return Ok(true);
-            }
-            let recorded = self.recorded_for(present);
-            if matches!(recorded.resume, Resume::After(_))
-                && !present.window.ends_like(&recorded.window)
-                && matches!(
-                    broker.stream_change(&recorded.window).await?,
-                    StreamChange::Truncated | StreamChange::Recreated
-                )
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Returns whether no process reads, as far as one observation can show.
-    pub(super) fn looks_unread(&self) -> bool {
-        let mut present = self.present.iter();
-        present.all(|position| !position.activity.has_reader && position.window.ack_pending == 0)
-    }
-
-    pub(super) fn exceeds_limit(&self) -> bool {
-        self.ahead()
-            .any(|(present, recorded)| present.worked_since(&recorded) > MAX_REREAD)
-    }
-
-    /// Returns an upper bound of the messages that a rewind delivers again.
-    pub(super) fn messages_ahead(&self) -> u64 {
-        let count = |(present, recorded): (&ReadPosition, ReadPosition)| {
-            let passed = present
-                .window
-                .delivered_sequence
-                .saturating_sub(recorded.settled());
-            passed.min(present.window.deliveries)
-        };
-        self.ahead().map(count).sum()
-    }
-
-    /// Returns the positions to which a rewind returns.
-    pub(super) fn rewind_target(&self) -> Vec<ReadPosition> {
-        let present = self
-            .present
-            .iter()
-            .map(|present| self.recorded_for(present));
-        present.chain(self.unobserved().cloned()).collect()
-    }
-
     /// Returns the recorded positions in the streams that lack the consumer's durable now.
     pub(super) fn unobserved(&self) -> impl Iterator<Item = &ReadPosition> {
-        let recorded = self.recorded.streams.iter();
-        recorded.filter(|recorded| self.in_stream(&recorded.window.stream).is_none())
-    }
-
-    /// Returns the present positions as the next record has them.
-    pub(super) fn advanced(&self) -> Vec<ReadPosition> {
-        let advance = |present: &ReadPosition| {
-            let recorded = self.recorded_for(present);
-            // The broker does not move an idle durable past the messages of other subjects. A handler that is added later
-            // must not get them from a rewind.
-            let passed = if present.is_drained() {
-                recorded.window.last_sequence
-            } else {
-                0
-            };
-            let is_comparable =
-                matches!(recorded.resume, Resume::After(_)) && !present.window.deletes_handled;
-            let earlier = if is_comparable {
-                passed.max(recorded.settled())
-            } else {
-                0
-            };
-            let resume = match present.settled().max(earlier).max(self.passed(present)) {
-                0 => present.resume,
-                settled => Resume::After(settled),
-            };
-            ReadPosition {
-                resume,
-                ..present.clone()
-            }
+        let is_present = |stream: &String| {
+            self.present
+                .iter()
+                .any(|present| present.window.stream == *stream)
         };
-        self.present.iter().map(advance).collect()
-    }
-
-    /// Returns the sequence up to which the two looks show that the stream has no message for the consumer.
-    fn passed(&self, present: &ReadPosition) -> u64 {
-        let is_same = |earlier: &&ReadPosition| {
-            earlier.window.stream == present.window.stream
-                && earlier.window.created == present.window.created
-        };
-        let earlier = self
-            .earlier
+        self.recorded
+            .streams
             .iter()
-            .find(is_same)
-            .filter(|_| present.is_drained() && !present.window.deletes_handled);
-        earlier.map_or(0, |earlier| {
-            earlier
-                .window
-                .last_sequence
-                .min(present.window.last_sequence)
-        })
+            .filter(move |recorded| !is_present(&recorded.window.stream))
     }
 
-    /// Returns whether the record needs a write.
-    pub(super) fn is_outdated(&self) -> bool {
-        let has_changed = |present: &ReadPosition| {
-            let recorded = self.recorded_for(present);
-            !matches!(recorded.resume, Resume::After(_))
-                || present.is_ahead_of(&recorded)
-                || self.passed(present) > recorded.settled()
-                || present.window.generation != recorded.window.generation
+    /// Returns `present` as a record has it. The position is the ack floor. It never passes undelivered messages, because a replica
+    /// that lags behind its stream counts none.
+    pub(super) fn advanced(&self, present: &ReadPosition) -> ReadPosition {
+        let earlier = match present.window.deletes_handled {
+            true => 0,
+            false => self.recorded_for(present).settled(),
         };
-        !self.present.is_empty()
-            && (self.recorded.revision == 0
-                || self.recorded.age() > REFRESH
-                || self.recorded_server() != Some(&self.server)
-                || self.present.iter().any(has_changed))
+        let resume = match present.settled().max(earlier) {
+            0 => present.resume,
+            settled => Resume::After(settled),
+        };
+        ReadPosition {
+            resume,
+            ..present.clone()
+        }
     }
+}
+
+/// Returns `recorded` with a doubted range. It names the `present` durable, so that one change of the durable raises one doubt.
+fn doubting(mut recorded: ReadPosition, present: &ReadPosition, until: u64) -> ReadPosition {
+    recorded.doubted_until = Some(until);
+    recorded.window.deliveries = recorded.window.deliveries.min(present.window.deliveries);
+    recorded
+        .window
+        .generation
+        .clone_from(&present.window.generation);
+    recorded
+}
+
+/// Returns whether the stream has messages that the durable has passed since its `recorded` position.
+fn can_lack_messages(present: &ReadPosition, recorded: &ReadPosition) -> bool {
+    let has_passed = match recorded.resume {
+        Resume::After(settled) => present.window.delivered_sequence > settled,
+        Resume::Origin | Resume::Since(_) => present.window.deliveries > 0,
+    };
+    // The settings have the progress of a backfill.
+    !present.window.deletes_handled && (has_passed || present.settings != recorded.settings)
 }

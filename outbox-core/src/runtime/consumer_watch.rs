@@ -86,11 +86,11 @@ impl<S: RuntimeStore> ConsumerWatch<S> {
                     .await?;
             }
         }
-        // One consumer that cannot rewind must not keep the positions of the others from advancing.
+        // One consumer that fails must not keep the positions of the others from advancing.
         let mut watched = Ok(());
         for (spec, server) in self.own.iter().zip(server.iter().cycle()) {
-            watched =
-                watched.and(Box::pin(self.positions.watch(spec, &losses, server, &progress)).await);
+            watched = watched
+                .and(Box::pin(self.positions.watch(&spec.name, &losses, server, &progress)).await);
         }
         for consumer in progress
             .iter()

@@ -34,6 +34,8 @@ use crate::{
 };
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest time between two rounds of comparisons.
+const COMPARE_PAUSE: Duration = Duration::from_secs(1);
 const COUNT_SAGAS_EVERY: Duration = Duration::from_secs(60);
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 /// The number of rows that one statement deletes. Small steps keep locks short, so that the handlers' own writes to the
@@ -109,6 +111,14 @@ impl<S: RuntimeStore> Maintenance<S> {
             consumers,
             |watch| watch.tick().boxed(),
         );
+        if matches!(self.broker, Broker::Direct(_)) && !self.durable.is_empty() {
+            jobs.add(
+                "comparing the streams with the database",
+                COMPARE_PAUSE,
+                self.positions.clone(),
+                |positions| positions.compare_due().boxed(),
+            );
+        }
         jobs.add(
             "looking for what is paused",
             periods.operator_requests,
@@ -169,8 +179,10 @@ impl<S: RuntimeStore> Maintenance<S> {
         );
         for (index, check) in self.copy_checks.iter().enumerate() {
             jobs.tasks.spawn(second_database::watch(
-                self.clone(),
                 check.clone(),
+                self.health.clone(),
+                self.pauses.clone(),
+                self.positions.clone(),
                 format!("copies {index}"),
             ));
         }

@@ -1,7 +1,6 @@
 //! This module describes what a service needs in its broker, and creates the consumers before the service starts.
 
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::{AddedConsumer, Runtime, recording};
 use crate::{
@@ -111,7 +110,7 @@ impl ServiceNeeds {
             .map(|consumer| consumer.name.clone())
             .collect();
         let plan = recording::compare(store, &program, &stored, &names).await?;
-        let keeper = PositionKeeper::new(bus, broker, Uuid::nil(), &Pauses::default());
+        let keeper = PositionKeeper::new(bus, broker, &Pauses::default());
         let mut names = Vec::new();
         for consumer in durable {
             let mut spec = spec_of(consumer);
@@ -120,7 +119,7 @@ impl ServiceNeeds {
                     .retain(|subject| !planned.subjects.contains(subject));
             }
             if !spec.subjects.is_empty() {
-                Box::pin(keeper.subscribe(&spec)).await?.close().await;
+                Box::pin(keeper.subscribe(&spec, None)).await?.close().await;
                 names.push(spec.name);
             }
         }

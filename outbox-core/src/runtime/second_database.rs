@@ -1,20 +1,23 @@
-//! This task reacts when the service runs with a second database. A displaced runtime pauses, and the other one reads its
-//! streams again.
+//! This task reacts when the service can have run with a second database. A displaced runtime pauses, and the other one compares
+//! its streams with its database.
 
-use super::maintenance::Maintenance;
 use crate::{
+    Health,
     copy_check::{CopyCheck, Standing},
+    pauses::Pauses,
+    position::{PositionKeeper, baseline::Doubt},
     problem::Problem,
     store::RuntimeStore,
 };
 
 pub(super) async fn watch<S: RuntimeStore>(
-    runtime: Maintenance<S>,
     check: CopyCheck<S>,
+    health: Health,
+    pauses: Pauses,
+    positions: PositionKeeper<S>,
     task: String,
 ) {
     let mut changes = check.standing();
-    let mut is_contested = false;
     loop {
         let standing = changes.borrow_and_update().clone();
         let conflict = match &standing {
@@ -23,18 +26,23 @@ pub(super) async fn watch<S: RuntimeStore>(
             }
             Standing::Sole | Standing::InDoubt => None,
         };
-        let has_changed = std::mem::replace(&mut is_contested, conflict.is_some()) != is_contested;
-        runtime.health.set_found(&task, conflict);
-        if let Standing::Displaced(_) = standing {
-            return runtime
-                .pauses
-                .pause_all("outbox itself: the service runs with another database");
-        }
-        if has_changed {
-            runtime.positions.doubt(&runtime.durable).await;
+        let doubt = if conflict.is_some() {
+            Doubt::Loss
+        } else {
+            Doubt::Unwatched
+        };
+        health.set_found(&task, conflict);
+        match standing {
+            Standing::Displaced(_) => {
+                return pauses.pause_all("outbox itself: the service runs with another database");
+            }
+            Standing::Contested(_) | Standing::InDoubt => positions.raise(doubt),
+            Standing::Sole => {}
         }
         if changes.changed().await.is_err() {
             return;
         }
+        // The other database can have settled messages until this change.
+        positions.raise(doubt);
     }
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     broker::{ConsumerSpec, PublishingBroker},
     consumer::{BuiltConsumer, ConsumerSet, SharedConsumerStatus},
-    copy_check::{CopyCheck, Role},
+    copy_check::{BrokerRole, CopyCheck},
     error::StoreErrorKind,
     pauses::Pauses,
     policy::Backoff,
@@ -107,7 +107,7 @@ impl<S: RuntimeStore> Runtime<S> {
             self.replaced_brokers.clone(),
         );
         let mut registration = Registration::new(&self.bus, description.clone(), recording);
-        let maintenance = self.maintenance(&consumers, &description, registration.id);
+        let maintenance = self.maintenance(&consumers, &description);
         let waiting = wait_for_database(&maintenance, &mut registration, shutdown);
         match waiting.await? {
             DatabaseWait::Stopped => Ok(None),
@@ -223,10 +223,9 @@ impl<S: RuntimeStore> Runtime<S> {
         &self,
         consumers: &[(BuiltConsumer, SharedConsumerStatus)],
         description: &ProcessDescription,
-        process: uuid::Uuid,
     ) -> Maintenance<S> {
         let pauses = Pauses::default();
-        let reading = Role::Reading {
+        let reading = BrokerRole::Reading {
             broker: self.broker.clone(),
             consumers: description.consumers.clone(),
         };
@@ -240,7 +239,7 @@ impl<S: RuntimeStore> Runtime<S> {
             .zip(checks)
             .filter(|(target, _)| description.used_targets().any(|used| used == *target));
         Maintenance {
-            positions: PositionKeeper::new(&self.bus, &self.broker, process, &pauses)
+            positions: PositionKeeper::new(&self.bus, &self.broker, &pauses)
                 .after(copy_check.clone()),
             copy_checks: used.map(|(_, check)| check.clone()).collect(),
             copy_check,

@@ -30,7 +30,7 @@ const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stop waits for the store's tasks. Without them, messages wait for their ack wait or for a poll.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a stop waits until the last positions are recorded. Without them, the next start reads some messages again.
+/// How long a stop waits until the last positions are recorded. Without them, the next start compares more messages.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a stop.
@@ -181,7 +181,7 @@ impl<S: RuntimeStore> StartedParts<S> {
             let recording = self
                 .durable
                 .iter()
-                .map(|spec| Box::pin(self.positions.record_last(spec)));
+                .map(|spec| Box::pin(self.positions.record_last(&spec.name)));
             let recording = timeout(POSITION_TIMEOUT, join_all(recording));
             let _ = tokio::join!(
                 releasing,

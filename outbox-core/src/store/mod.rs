@@ -53,7 +53,7 @@ pub use self::{
     inbox::{Aborted, CallFailure, EarlyEnd, HandledAges, InboxStore, PruneCursor, PruneProgress},
     inbox_writer::InboxWriter,
     lease::Lease,
-    loss::{DatabaseServer, Loss},
+    loss::{Copies, DatabaseServer, KnownOrigins, Loss},
     message_key::{Identity, MessageKey, Recorded, in_source},
     preparation::{BeginOptions, Caller, Isolation, Preparation},
     process_status::{HandlerSample, LastReceived, ProcessStatus, RunningMessage, Sample},

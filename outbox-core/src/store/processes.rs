@@ -181,6 +181,20 @@ pub struct ConsumerDescription {
 }
 
 impl ConsumerDescription {
+    /// Returns a text that differs between two builds if one cannot find the other's messages in the inbox.
+    pub(crate) fn key_scheme(&self) -> String {
+        if self.without_inbox {
+            return "no inbox".to_owned();
+        }
+        let with_ids = self.handlers.iter().filter(|handler| handler.computes_ids);
+        let mut routes =
+            Vec::from_iter(with_ids.filter_map(|handler| {
+                handler.subject.as_deref().or(handler.event_type.as_deref())
+            }));
+        routes.sort_unstable();
+        routes.join(" ")
+    }
+
     /// Describes each limit that holds across the consumer's processes, such as `4 at once per tenant`.
     #[must_use]
     pub fn limits(&self) -> Vec<String> {

@@ -9,12 +9,12 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::{
-    Backlog, DatabaseServer, InboxStore, Installation, Loss, Move, OpenSagas, OutboxRecord,
-    Process, ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows, ServiceRecord,
-    ServiceRecords, StoredSchedule,
+    Backlog, Copies, DatabaseServer, InboxStore, Installation, KnownOrigins, Loss, Move, OpenSagas,
+    OutboxRecord, Process, ProcessDescription, ProcessStatus, QueueStore, RelayStore, SagaRows,
+    ServiceRecord, ServiceRecords, StoredSchedule,
 };
 use crate::{
-    broker::{Broker, ConsumerSpec},
+    broker::{Broker, ConsumerSpec, InheritedSubject},
     error::{BoxError, StoreError},
     problem::Problem,
 };
@@ -120,6 +120,9 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// the baseline. A row also describes a loss of messages, if one was found.
     async fn losses(&self) -> Result<Vec<Loss>, StoreError>;
 
+    /// Returns one consumer's row of `outbox_loss`.
+    async fn loss(&self, consumer: &str) -> Result<Option<Loss>, StoreError>;
+
     /// Replaces `old`, the saved observation of a consumer's broker, with `new.checkpoint`. If `new.reason` is set,
     /// also adds that loss of messages to the consumer's row. Returns `false` and changes nothing if another process
     /// has already replaced `old`, so that each loss is counted once.
@@ -128,16 +131,31 @@ pub trait RuntimeStore: RelayStore + InboxStore + QueueStore {
     /// Identifies the server that answers now.
     async fn database_server(&self) -> Result<DatabaseServer, StoreError>;
 
-    /// Replaces the baseline of `old` by that of `new`, records `new.server`, and ends a rewind that was due. Returns
-    /// `false` and changes nothing if the row has changed since `old`, or if the server is not `new.server`.
-    async fn save_position(&self, old: Option<&Loss>, new: &Loss) -> Result<bool, StoreError>;
+    /// Replaces the baseline of `old` by that of `new`, and ends a rewind that was due. The same transaction appends `copies` to the
+    /// consumer's queue. If `new` has a server, also records that, and forgets that the consumer was paused.
+    ///
+    /// Returns `false` and changes nothing if the row has changed since `old`, or if the database is no longer `on` that server.
+    async fn save_position(
+        &self,
+        old: Option<&Loss>,
+        new: &Loss,
+        on: &DatabaseServer,
+        copies: Option<Copies<'_>>,
+    ) -> Result<bool, StoreError>;
+
+    /// Returns the origins of the messages that a consumer has in its queue or as dead letters, from the sequence `first` on.
+    async fn known_origins(&self, consumer: &str, first: u64) -> Result<KnownOrigins, StoreError>;
+
+    /// Returns the subjects that have come to a consumer from another one.
+    async fn inherited_subjects(&self, consumer: &str)
+    -> Result<Vec<InheritedSubject>, StoreError>;
 
     /// Records that the consumer must return to its position, unless the row has changed since `old`.
     async fn request_rewind(&self, consumer: &str, old: Option<&Loss>) -> Result<(), StoreError>;
 
-    /// Pauses a consumer that would read too much again, unless that was done before. Returns whether an operator has
-    /// resumed the consumer since.
-    async fn confirm_rewind(&self, consumer: &str) -> Result<bool, StoreError>;
+    /// Pauses a consumer that would repeat too much work for its `lost` messages, unless that was done before. Returns whether an
+    /// operator has resumed the consumer since.
+    async fn confirm_repeat(&self, consumer: &str, lost: u64) -> Result<bool, StoreError>;
 
     /// Returns the service's [notices](RelayStore::add_notice) of the last hour.
     fn notices(&self) -> Vec<Problem>;

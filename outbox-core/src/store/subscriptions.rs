@@ -160,7 +160,9 @@ impl SubjectRecord {
         self.of(consumer).any(|entry| entry.aside_until.is_some())
     }
 
-    pub(crate) fn moved_to(&self, consumer: &str) -> Vec<InheritedSubject> {
+    /// Returns the subjects that have come to `consumer` from another consumer.
+    #[must_use]
+    pub fn moved_to(&self, consumer: &str) -> Vec<InheritedSubject> {
         let moved = self
             .of(consumer)
             .filter(|entry| !entry.is_removed && !entry.moved_at.is_empty());

@@ -8,6 +8,8 @@ pub(crate) struct AckSubject {
     pub(crate) stream: String,
     pub(crate) sequence: u64,
     pub(crate) deliveries: u64,
+    /// The number of this delivery among all of its consumer.
+    pub(crate) number: u64,
     pub(crate) stored_at: OffsetDateTime,
 }
 
@@ -22,13 +24,14 @@ impl AckSubject {
             9.. => all_tokens.get(2..)?,
             _ => return None,
         };
-        let [stream, _consumer, deliveries, sequence, _, nanos, ..] = tokens else {
+        let [stream, _consumer, deliveries, sequence, number, nanos, ..] = tokens else {
             return None;
         };
         Some(Self {
             stream: (*stream).to_owned(),
             sequence: sequence.parse().ok()?,
             deliveries: deliveries.parse().ok()?,
+            number: number.parse().ok()?,
             stored_at: OffsetDateTime::from_unix_timestamp_nanos(nanos.parse().ok()?).ok()?,
         })
     }

@@ -13,6 +13,7 @@ pub(crate) mod code {
     pub(crate) const CONSUMER_NOT_FOUND: u32 = 10014;
     pub(crate) const CONSUMER_NAME_EXISTS: u32 = 10013;
     pub(crate) const CONSUMER_EXISTS: u32 = 10148;
+    pub(crate) const MAX_CONSUMERS: u32 = 10026;
     pub(crate) const NO_MESSAGE: u32 = 10037;
     pub(crate) const NOT_ENABLED_FOR_ACCOUNT: u32 = 10039;
     pub(crate) const NOT_ENABLED: u32 = 10076;

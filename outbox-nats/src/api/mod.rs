@@ -9,6 +9,7 @@ mod consumer_info;
 mod error;
 pub(crate) mod metadata;
 mod peek;
+mod range;
 mod stored;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -24,6 +25,7 @@ pub(crate) use self::{
     ack_subject::AckSubject,
     error::{ApiError, Refusal, code},
     peek::{Part, Peek, Selector},
+    range::{RangeReader, SideConnection},
     stored::{RawStreamMessage, origin, parse_headers},
 };
 use crate::connection::{NatsRequestError, ReconnectingClient};
@@ -411,12 +413,7 @@ impl Api {
     }
 
     /// Creates a temporary consumer. `selection` has its start and its filter.
-    pub(crate) async fn peek(
-        &self,
-        stream: &str,
-        part: Part,
-        selection: Value,
-    ) -> Result<Peek, ApiError> {
+    async fn peek(&self, stream: &str, part: Part, selection: Value) -> Result<Peek, ApiError> {
         let suffix = format!("CONSUMER.CREATE.{stream}");
         let subject = self.subject(&suffix);
         let disconnected = || ApiError::Request {
@@ -436,14 +433,15 @@ impl Api {
         let info: ConsumerInfo = self.request(&suffix, &body).await?;
         Ok(Peek {
             messages,
-            left: info.num_pending + info.delivered.consumer_seq,
+            count: info.num_pending + info.delivered.consumer_seq,
+            returned: 0,
             subject,
             timeout: self.timeout,
         })
     }
 
     /// Returns whether a stream lies outside the cluster of the connected server, for example behind a leaf node's link.
-    async fn is_remote(&self, stream: &str) -> Result<bool, ApiError> {
+    pub(crate) async fn is_remote(&self, stream: &str) -> Result<bool, ApiError> {
         let Some(connection) = self.client.current() else {
             return Ok(false);
         };
@@ -473,7 +471,7 @@ impl Api {
     }
 
     /// Reads one message through a temporary consumer. A work queue, or a stream with its most consumers, refuses that
-    /// consumer, and gets `STREAM.MSG.GET` instead.
+    /// consumer, and gets `STREAM.MSG.GET` instead. So does a local stream for which the permission is missing.
     pub(crate) async fn peek_one(
         &self,
         stream: &str,
@@ -483,6 +481,9 @@ impl Api {
         match self.peek(stream, part, wanted.for_consumer()).await {
             Ok(mut peek) => Ok(peek.next().await?.filter(|found| wanted.accepts(found))),
             Err(ApiError::Refused(_)) => self.get_message(stream, &wanted.for_get()).await,
+            Err(error) if error.is_denied() && !self.is_remote(stream).await? => {
+                self.get_message(stream, &wanted.for_get()).await
+            }
             Err(error) => Err(error),
         }
     }

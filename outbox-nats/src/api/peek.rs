@@ -69,8 +69,9 @@ impl Selector<'_> {
 /// The messages of a temporary consumer.
 pub(crate) struct Peek {
     pub(super) messages: Subscriber,
-    /// The number of messages that the consumer has had at its creation, less those that were returned.
-    pub(super) left: u64,
+    /// The number of messages that the consumer has had at its creation.
+    pub(super) count: u64,
+    pub(super) returned: u64,
     pub(super) subject: String,
     pub(super) timeout: Duration,
 }
@@ -90,37 +91,47 @@ pub(super) fn settings(inbox: &str, part: Part, mut selection: Value) -> Value {
     selection
 }
 
+/// Returns the settings of a consumer that sends a page of the messages of `filter`, from `sequence` on. Nothing answers its flow
+/// control, so the server stops after about 2 MB.
+pub(super) fn for_page(filter: &str, sequence: u64) -> Value {
+    json!({
+        "deliver_policy": "by_start_sequence", "opt_start_seq": sequence, "filter_subject": filter,
+        "ack_policy": "none", "flow_control": true, "idle_heartbeat": u64::try_from(EXPIRY.as_nanos()).ok(),
+    })
+}
+
 impl Peek {
+    /// Returns `None` after the last message, at a status of the server, and if a message has got lost on its way.
     pub(crate) async fn next(&mut self) -> Result<Option<RawStreamMessage>, ApiError> {
-        if self.left == 0 {
+        if self.returned == self.count {
             return Ok(None);
         }
-        self.left -= 1;
         let received = timeout(self.timeout, self.messages.next()).await;
-        let stored = received.ok().flatten().and_then(stored);
-        stored.map(Some).ok_or_else(|| ApiError::Request {
+        let message = received.ok().flatten().ok_or_else(|| ApiError::Request {
             error: NatsRequestError::TimedOut,
             subject: self.subject.clone(),
             jetstream: true,
-        })
+        })?;
+        self.returned += 1;
+        Ok(stored(message, self.returned))
     }
 }
 
-fn stored(message: Message) -> Option<RawStreamMessage> {
+fn stored(message: Message, expected: u64) -> Option<RawStreamMessage> {
     let AckSubject {
         sequence,
         stored_at,
         ..
-    } = AckSubject::parse(message.reply.as_deref()?)?;
+    } = AckSubject::parse(message.reply.as_deref()?).filter(|ack| ack.number == expected)?;
     let mut block = Vec::new();
     if let Some(headers) = &message.headers {
         block.extend(b"NATS/1.0\r\n");
         for (name, values) in headers.iter() {
-            block.extend(
-                values
-                    .iter()
-                    .flat_map(|value| format!("{name}: {value}\r\n").into_bytes()),
-            );
+            for value in values {
+                for part in [AsRef::<str>::as_ref(name), ": ", value.as_str(), "\r\n"] {
+                    block.extend_from_slice(part.as_bytes());
+                }
+            }
         }
     }
     Some(RawStreamMessage {

@@ -190,7 +190,11 @@ fn handle_event(connection: &NatsConnection, event: &Event) {
     match event {
         Event::ServerError(ServerError::Other(text)) => match violation::subject(text) {
             Some(subject) => {
-                if connection.record_denial(subject, &Arc::from(text.as_str())) {
+                // The permission for a temporary consumer is optional. An operation that needs it reports its own error.
+                let is_optional = subject
+                    .rsplit_once('.')
+                    .is_some_and(|(request, _)| request.ends_with(".CONSUMER.CREATE"));
+                if connection.record_denial(subject, &Arc::from(text.as_str())) && !is_optional {
                     tracing::error!("NATS refused a subject: {text}");
                 }
             }

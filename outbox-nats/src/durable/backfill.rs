@@ -160,7 +160,7 @@ impl Durable {
         if BackfillState::read(&info.config).id != id {
             return Ok(info);
         }
-        BackfillState::default().write(&mut info.config);
+        BackfillState::end(&mut info.config);
         self.update(api, &info.config).await
     }
 
@@ -245,7 +245,7 @@ impl Durable {
                 .delivered
                 .iter()
                 .any(|old| matches(old, &stored.subject));
-        let is_foreign = self.matches_any_namespace(&stored.subject)
+        let is_foreign = namespace::is_matched_by_accident(&self.filters, &stored.subject)
             && stored.headers().get(namespace::HEADER).is_some();
         let has_moved = state.was_settled_elsewhere(&stored.subject, stored.sequence);
         let message = wire::from_stored(stored, &self.scope.namespace);

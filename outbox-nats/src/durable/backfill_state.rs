@@ -10,6 +10,9 @@ use uuid::Uuid;
 use crate::api::{JsonSettings, metadata};
 
 const KEY: &str = "outbox.backfill";
+/// The last backfills that have ended. The database can lose their messages, so a comparison must know them.
+const ENDED: &str = "outbox.backfilled";
+const MOST_ENDED: usize = 4;
 
 /// The state of a backfill: the added filters whose older messages the durable will not deliver, and how far these
 /// messages have been read.
@@ -51,6 +54,58 @@ impl BackfillState {
             .ok()
             .filter(|_| self.is_pending());
         metadata::set(settings, KEY, text.as_deref());
+    }
+
+    pub(super) fn read_ended(settings: &JsonSettings) -> Vec<Self> {
+        metadata::get(settings, ENDED)
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default()
+    }
+
+    /// Ends the pending backfill in `settings`.
+    pub(super) fn end(settings: &mut JsonSettings) {
+        let state = Self::read(settings);
+        Self::default().write(settings);
+        if state.until.is_some() {
+            let mut ended = Self::read_ended(settings);
+            ended.insert(0, state);
+            ended.truncate(MOST_ENDED);
+            metadata::set(
+                settings,
+                ENDED,
+                serde_json::to_string(&ended).ok().as_deref(),
+            );
+        }
+    }
+
+    fn takes(&self, subject: &str) -> bool {
+        let any_matches =
+            |filters: &[String]| filters.iter().any(|filter| matches(filter, subject));
+        any_matches(&self.filters) && !any_matches(&self.delivered)
+    }
+
+    /// Returns whether the backfill has copied a message.
+    pub(super) fn has_read(&self, subject: &str, sequence: u64) -> bool {
+        sequence <= self.after && self.takes(subject)
+    }
+
+    /// Returns whether a message can still wait for the backfill.
+    pub(super) fn will_read(&self, subject: &str, sequence: u64) -> bool {
+        self.until.is_none_or(|until| sequence <= until) && self.takes(subject)
+    }
+
+    /// Returns the sequences after and up to which the backfill has read `filter` since one of its `earlier` states.
+    pub(super) fn read_since<'a>(
+        &self,
+        filter: &str,
+        mut earlier: impl Iterator<Item = &'a Self>,
+    ) -> Option<std::ops::Range<u64>> {
+        let own = self.filters.iter().filter(|own| overlaps(own, filter));
+        let start = own.map(|own| self.start_of(own)).min()?;
+        let known = earlier
+            .find(|earlier| earlier.id == self.id)
+            .map_or(0, |earlier| earlier.after);
+        Some(start.max(known)..self.after).filter(|read| !read.is_empty())
     }
 
     pub(crate) fn is_pending(&self) -> bool {

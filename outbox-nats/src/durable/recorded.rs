@@ -12,7 +12,8 @@ use time::OffsetDateTime;
 use uuid::Uuid;
 
 use super::{
-    backfill_state::BackfillState, settings::subscribed, start::Start, transform::stored_filter,
+    added::AddedFilters, backfill_state::BackfillState, settings::subscribed, start::Start,
+    transform::stored_filter,
 };
 use crate::{
     api::{Api, JsonSettings, StreamInfo, metadata},
@@ -77,6 +78,12 @@ impl RecordedDurable {
         }
     }
 
+    pub(super) fn is_reset(&self) -> bool {
+        self.position
+            .as_ref()
+            .is_some_and(|position| matches!(position.resume, Resume::Since(_)))
+    }
+
     pub(super) const fn has_moves(&self) -> bool {
         !self.moved.is_empty()
     }
@@ -122,7 +129,11 @@ impl RecordedDurable {
             {
                 continue;
             }
-            let settled = settled(api, stream, position).await?.unwrap_or_default();
+            let mut settled = settled(api, stream, position).await?.unwrap_or_default();
+            if let Some(added) = AddedFilters::read(&old).start_of(filter) {
+                settled = settled
+                    .max(last_before(api, stream, &position.window.stream, time_of(added)).await?);
+            }
             let backfilled = BackfillState::read(&old).done_up_to(filter);
             sequences.insert(filter.clone(), backfilled.unwrap_or(settled));
         }
@@ -130,7 +141,7 @@ impl RecordedDurable {
     }
 }
 
-fn settings_of(position: &ReadPosition) -> Option<JsonSettings> {
+pub(super) fn settings_of(position: &ReadPosition) -> Option<JsonSettings> {
     // Version 0.1 has recorded only the filters, after the durable's time of creation.
     let of_old_release = || {
         let filters = Vec::from_iter(position.window.generation.split(' ').skip(1));
@@ -160,6 +171,16 @@ async fn settled(
             }
         },
     };
+    last_before(api, stream, name, since).await.map(Some)
+}
+
+/// Returns the sequence after which the messages since `since` begin.
+async fn last_before(
+    api: &Api,
+    stream: Option<&StreamInfo>,
+    name: &str,
+    since: OffsetDateTime,
+) -> Result<u64, BrokerError> {
     let last = stream.map_or(0, |stream| stream.state.last_seq);
     let first = api.first_since(name, since, last).await;
     let first = first.map_err(|error| {
@@ -167,7 +188,7 @@ async fn settled(
             "find the messages since {since} in stream `{name}`"
         ))
     })?;
-    Ok(Some(first - 1))
+    Ok(first - 1)
 }
 
 pub(crate) fn time_of(micros: i64) -> OffsetDateTime {

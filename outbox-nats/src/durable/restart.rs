@@ -221,7 +221,7 @@ impl Durable {
             self.recorded
                 .start(api, stream)
                 .await?
-                .unwrap_or_else(|| Start::of(info)),
+                .unwrap_or_else(|| Start::of(&info.config, server_time(&info.created))),
         ))
     }
 

@@ -9,12 +9,13 @@ use std::{
 
 use outbox_core::{
     broker::{BrokerError, BrokerErrorKind, History, Instance, Resume, StartAt},
-    subject::{covers, matches, overlaps, union},
+    subject::{covers, overlaps, union},
 };
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::{
+    added::AddedFilters,
     backfill_state::{BackfillState, OlderMessages},
     disjoint::disjoint,
     old_filters::for_old_server,
@@ -28,7 +29,9 @@ use super::{
     twin,
 };
 use crate::{
-    api::{Api, ApiError, ConsumerAction, ConsumerInfo, JsonSettings, StreamInfo, code},
+    api::{
+        Api, ApiError, ConsumerAction, ConsumerInfo, JsonSettings, StreamInfo, code, server_time,
+    },
     scope::{MissingOwner, NatsScope, Ownership},
     stream::spec::nanos,
     topology::{
@@ -182,17 +185,6 @@ impl Durable {
         desired.find(|filter| !actual.iter().any(|other| covers(other, filter)))
     }
 
-    /// Returns whether `subject` matches only filters that begin with a wildcard. Such a filter also matches the
-    /// subjects of other namespaces.
-    pub(crate) fn matches_any_namespace(&self, subject: &str) -> bool {
-        let mut matching = self
-            .filters
-            .iter()
-            .filter(|filter| matches(filter, subject))
-            .peekable();
-        matching.peek().is_some() && matching.all(|filter| filter.starts_with(['*', '>']))
-    }
-
     /// Reads the durable from the server, and checks its owner.
     pub(crate) async fn info(&self, api: &Api) -> Result<ConsumerInfo, BrokerError> {
         let info = api
@@ -228,6 +220,26 @@ impl Durable {
             .with_filters(&subscribed(old), new, self.older_messages(), moved)
             .write(settings);
         subscribe(settings, new, &self.on_server(new));
+    }
+
+    /// Records in `settings` which of its filters the durable with the settings `old` has lacked, and gets no older messages for.
+    fn note_added(
+        &self,
+        settings: &mut JsonSettings,
+        old: &JsonSettings,
+        stream: Option<&StreamInfo>,
+    ) {
+        let skips = |filter: &str| {
+            self.older_messages() == OlderMessages::Skip && !self.recorded.is_moved(filter)
+        };
+        let mut added = AddedFilters::read(old);
+        added.change(
+            &subscribed(old),
+            &subscribed(settings),
+            stream.map(|stream| server_time(&stream.ts)),
+            skips,
+        );
+        added.write(settings);
     }
 
     fn older_messages(&self) -> OlderMessages {
@@ -268,6 +280,7 @@ impl Durable {
         if !removed.is_empty() {
             let mut settings = info.config.clone();
             self.set_filters(&mut settings, &info.config, &needed, &BTreeMap::new());
+            self.note_added(&mut settings, &info.config, None);
             self.update(api, &settings).await?;
             tracing::info!("{self} is unsubscribed from `{}`", removed.join("`, `"));
         }
@@ -325,14 +338,13 @@ impl Durable {
                     {
                         continue;
                     }
-                    let mut settings =
+                    let settings =
                         self.for_replacement(start, Some(&complete), Some(&info.config), &moved);
                     let read_before = info
                         .delivered
                         .stream_seq
                         .max(recorded::read_before(&info.config));
-                    recorded::stamp(&mut settings, self.recorded.rewind, read_before);
-                    settings
+                    self.as_successor(settings, Some(&info.config), stream_info, read_before)
                 }
                 Err(error) if error.is(code::CONSUMER_NOT_FOUND) => {
                     self.check_creatable(topology, stream_info)?;
@@ -442,7 +454,7 @@ impl Durable {
             .moved_after(api, stream_info, complete.as_ref())
             .await?;
         let end = stream_info.map_or(0, |stream| stream.state.last_seq);
-        let mut settings =
+        let settings =
             if complete.is_none() && !moved.is_empty() && !Self::is_work_queue(stream_info) {
                 // If all filters come from one position, the durable starts there. Otherwise each filter needs a backfill.
                 let starts = BTreeSet::from_iter(
@@ -474,12 +486,27 @@ impl Durable {
             .position
             .as_ref()
             .is_some_and(|position| matches!(position.resume, Resume::After(_)));
-        recorded::stamp(
-            &mut settings,
-            self.recorded.rewind,
+        Ok(self.as_successor(
+            settings,
+            latest.as_ref(),
+            stream_info,
             if has_read { end } else { 0 },
-        );
-        Ok(settings)
+        ))
+    }
+
+    /// Adds what a new durable must know of the one with the settings `old`, which can have read up to `read_before`.
+    fn as_successor(
+        &self,
+        mut settings: JsonSettings,
+        old: Option<&JsonSettings>,
+        stream: Option<&StreamInfo>,
+        read_before: u64,
+    ) -> JsonSettings {
+        if let Some(old) = old.filter(|_| !self.recorded.is_reset()) {
+            self.note_added(&mut settings, old, stream);
+        }
+        recorded::stamp(&mut settings, self.recorded.rewind, read_before);
+        settings
     }
 
     /// Returns the settings of a durable that replaces another one. `complete` has the other durable's settings at the time
@@ -682,6 +709,7 @@ impl Durable {
         }
         record_subjects(&mut settings, &self.all_subjects);
         self.set_filters(&mut settings, &info.config, &wanted, &moved);
+        self.note_added(&mut settings, &info.config, stream_info);
         for Difference { field, desired, .. } in found {
             if field == "priority_policy" {
                 settings.remove("priority_groups");
@@ -756,6 +784,10 @@ impl Durable {
         let Self { stream, name, .. } = self;
         let hint = match error {
             ApiError::Refused(refusal) => match refusal.err_code {
+                code::MAX_CONSUMERS => {
+                    ": raise `max_consumers` of the stream with `StreamSpec::setting`, or that of the account. Without a setting, \
+                     NATS 2.15 allows 1,000 consumers per stream"
+                }
                 10_099..=10_101 => {
                     ": it is a work-queue stream, in which each message goes to one consumer only, so two consumers \
                      cannot share a subject and each must start at the beginning; use a stream with limits retention to \

@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use crate::api::{ConsumerInfo, JsonSettings};
+use crate::api::JsonSettings;
 
 /// The first message that a new durable delivers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,13 +18,13 @@ pub(crate) enum Start {
 
 impl Start {
     /// Returns the start with which an existing durable has begun.
-    pub(super) fn of(info: &ConsumerInfo) -> Self {
-        let setting = |field| info.config.get(field);
+    pub(super) fn of(settings: &JsonSettings, created: OffsetDateTime) -> Self {
+        let setting = |field| settings.get(field);
         let time = |text: &str| {
             OffsetDateTime::parse(text, &Rfc3339).map_or(Self::Sequence(1), Self::Time)
         };
         match setting("deliver_policy").and_then(Value::as_str) {
-            Some("new") => time(&info.created),
+            Some("new") => Self::Time(created),
             Some("by_start_time") => time(
                 setting("opt_start_time")
                     .and_then(Value::as_str)

@@ -35,22 +35,24 @@ async fn is_denied(api: &Api, subject: &str) -> Result<bool, BrokerError> {
     }
 }
 
-/// Returns the API's subjects with which a relay finds lost events in `stream`, and a consumer returns to its position.
-fn for_positions<'a>(
-    api: &'a Api,
-    stream: &str,
-    durable: Option<&str>,
-) -> impl Iterator<Item = String> + use<'a> {
-    let mut requests = Vec::from(
-        ["STREAM.INFO", "STREAM.MSG.GET", "CONSUMER.CREATE"]
-            .map(|request| format!("{request}.{stream}")),
-    );
+/// Returns the API's subjects with which a relay finds lost events in `stream`, and a consumer compares and returns to its position.
+async fn for_positions(api: &Api, stream: &str, durable: Option<&str>) -> Vec<String> {
+    let mut requests = vec![
+        format!("STREAM.INFO.{stream}"),
+        format!("STREAM.MSG.GET.{stream}"),
+    ];
+    if api.is_remote(stream).await.unwrap_or_default() {
+        requests.push(format!("CONSUMER.CREATE.{stream}"));
+    }
     if let Some(durable) = durable {
         requests.extend(
             ["CREATE", "DELETE"].map(|request| format!("CONSUMER.{request}.{stream}.{durable}")),
         );
     }
-    requests.into_iter().map(|request| api.subject(&request))
+    requests
+        .iter()
+        .map(|request| api.subject(request))
+        .collect()
 }
 
 /// Fails with the names of the missing permissions that a relay needs in `stream`, or the consumer with this `durable`.
@@ -59,7 +61,7 @@ pub(crate) async fn require_for_positions(
     stream: &str,
     durable: Option<&str>,
 ) -> Result<(), BrokerError> {
-    let subjects = Vec::from_iter(for_positions(api, stream, durable));
+    let subjects = for_positions(api, stream, durable).await;
     let answers = join_all(subjects.iter().map(|subject| is_denied(api, subject))).await;
     let mut missing = Vec::new();
     for (subject, answer) in subjects.iter().zip(answers) {
@@ -72,7 +74,7 @@ pub(crate) async fn require_for_positions(
     }
     let purpose = match durable {
         Some(durable) => format!(
-            "Consumer `{durable}` needs that to read messages again after a failover of its database"
+            "Consumer `{durable}` needs that to read messages again that its database or its durable has lost"
         ),
         None => format!(
             "The relay needs that to find the events that stream `{stream}` has lost in a power failure"

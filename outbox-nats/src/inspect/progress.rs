@@ -10,7 +10,7 @@ use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
-    api::{Api, ConsumerInfo, JsonSettings, ListedConsumer, Part},
+    api::{Api, ConsumerInfo, JsonSettings, ListedConsumer},
     dlq::Dlq,
     durable::{
         position::{DurablePositions, ack_floor, first_unsettled},
@@ -20,8 +20,9 @@ use crate::{
     },
     scope::NatsScope,
     stream::{
-        change::{created, micros, unix_micros},
+        change::{created, micros},
         ensure::subjects,
+        spec::max_age,
     },
 };
 
@@ -102,7 +103,6 @@ pub(crate) async fn of_durable(
     let name = stream;
     let window = match api.stream(stream).await {
         Ok(stream) => {
-            let max_age = stream.config.get("max_age").and_then(Value::as_u64);
             let per_subject = stream
                 .config
                 .get("max_msgs_per_subject")
@@ -122,7 +122,7 @@ pub(crate) async fn of_durable(
                 created: created(&stream),
                 last_stored: micros(&stream.state.last_ts),
                 generation: format!("{} {}", info.created, filters.join(" ")),
-                max_age: max_age.filter(|age| *age > 0).map(Duration::from_nanos),
+                max_age: max_age(&stream.config),
                 oldest,
                 deletes_handled: stream
                     .config
@@ -152,7 +152,7 @@ pub(crate) async fn of_durable(
     progress.oldest = oldest;
     progress.is_transformed = is_transformed;
     if let Some(window) = window {
-        let mut position = position(api, &window, info).await;
+        let mut position = position(&window, info);
         position.activity.first_kept = first_kept;
         progress.positions.push(position);
         progress.windows.push(window);
@@ -160,22 +160,7 @@ pub(crate) async fn of_durable(
     Ok(progress)
 }
 
-async fn position(api: &Api, window: &StreamWindow, info: &ConsumerInfo) -> ReadPosition {
-    let mut last_active =
-        micros(&info.delivered.last_active).max(micros(&info.ack_floor.last_active));
-    // A restart of the server has lost these times. The last delivered message was stored at about the same time.
-    if last_active == 0 && window.deliveries > 0 {
-        last_active = window.last_stored;
-        if window.delivered_sequence < window.last_sequence {
-            let last = api
-                .message_at(&window.stream, window.delivered_sequence, Part::Head)
-                .await;
-            last_active = last
-                .ok()
-                .flatten()
-                .map_or(0, |last| unix_micros(last.stored_at));
-        }
-    }
+fn position(window: &StreamWindow, info: &ConsumerInfo) -> ReadPosition {
     // Without deliveries, the sequence is the durable's start. Server 2.10 reports no such floor while messages run.
     let before_start = info
         .config
@@ -197,10 +182,9 @@ async fn position(api: &Api, window: &StreamWindow, info: &ConsumerInfo) -> Read
             Resume::After(settled)
         },
         settings: Value::Object(info.config.clone()).to_string(),
+        doubted_until: None,
         activity: DurableActivity {
             created_at: micros(&info.created),
-            last_active,
-            has_reader: info.num_waiting > 0,
             rewind: rewind_of(&info.config),
             has_false_acknowledgements: has_had_twin(&info.config),
             first_kept: None,

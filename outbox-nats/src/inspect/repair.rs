@@ -8,20 +8,22 @@ use outbox_core::{
     broker::{BrokerError, StreamWindow},
     wire::LOST_SEQUENCE,
 };
-use serde_json::json;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 use crate::{
-    api::{Api, ApiError, Part},
+    api::{Api, ApiError, Part, RangeReader, SideConnection},
     durable::recorded::time_of,
 };
 
 /// The longest search for the marks. Relays publish lost events first, so they follow the loss closely.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
-pub(crate) async fn is_repaired(api: &Api, before: &StreamWindow) -> Result<bool, BrokerError> {
-    match has_all_marks(api, before).await {
+pub(crate) async fn is_repaired(
+    api: &Api,
+    side: SideConnection,
+    before: &StreamWindow,
+) -> Result<bool, BrokerError> {
+    match has_all_marks(api, side, before).await {
         Err(error) if error.is_denied() || matches!(error, ApiError::Refused(_)) => Ok(false),
         found => found.map_err(|error| {
             error.while_doing(format_args!(
@@ -32,13 +34,17 @@ pub(crate) async fn is_repaired(api: &Api, before: &StreamWindow) -> Result<bool
     }
 }
 
-async fn has_all_marks(api: &Api, before: &StreamWindow) -> Result<bool, ApiError> {
-    let since = time_of(before.last_stored + 1)
-        .format(&Rfc3339)
-        .unwrap_or_default();
-    let selection =
-        json!({ "deliver_policy": "by_start_time", "opt_start_time": since, "ack_policy": "none" });
-    let mut later = api.peek(&before.stream, Part::Head, selection).await?;
+async fn has_all_marks(
+    api: &Api,
+    side: SideConnection,
+    before: &StreamWindow,
+) -> Result<bool, ApiError> {
+    let stream = &before.stream;
+    let last = api.stream(stream).await?.state.last_seq;
+    let first = api
+        .first_since(stream, time_of(before.last_stored + 1), last)
+        .await?;
+    let mut later = RangeReader::new(api, side, (stream, ">"), Part::Head, first..=last);
     let first_unsettled = match before.pending + before.ack_pending {
         0 => before.last_sequence + 1,
         _ => before.oldest_sequence.unwrap_or(1),
@@ -65,6 +71,11 @@ async fn has_all_marks(api: &Api, before: &StreamWindow) -> Result<bool, ApiErro
         if marks.len() as u64 >= (needed.end() + 1).saturating_sub(*needed.start()) {
             return Ok(true);
         }
+    }
+    if let Some(refusal) = later.refusal.filter(|_| began.elapsed() >= SEARCH_TIME) {
+        tracing::warn!(
+            "the search for the lost events of stream `{stream}` is too slow without a temporary consumer: {refusal}"
+        );
     }
     Ok(false)
 }

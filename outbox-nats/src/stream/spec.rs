@@ -170,3 +170,12 @@ fn limit(most: u64) -> Value {
 pub(crate) fn nanos(duration: Duration) -> Value {
     json!(u64::try_from(duration.as_nanos()).unwrap_or(i64::MAX as u64))
 }
+
+/// Returns the age at which a stream with these settings deletes a message.
+pub(crate) fn max_age(settings: &JsonSettings) -> Option<Duration> {
+    settings
+        .get("max_age")?
+        .as_u64()
+        .filter(|age| *age > 0)
+        .map(Duration::from_nanos)
+}

@@ -6,8 +6,18 @@ use async_nats::Subject;
 use bytes::Bytes;
 use outbox_core::broker::{BrokerError, BrokerErrorKind, DeliveryHandle, async_trait};
 
+use time::OffsetDateTime;
+
 use super::ack_batch::{ACK, AckTicket};
-use crate::{api::Api, connection::NatsRequestError, text::one_line};
+use crate::{
+    api::{AckSubject, Api, server_time},
+    connection::NatsRequestError,
+    stream::spec::max_age,
+    text::one_line,
+};
+
+/// The longest time before its stream deletes a message in which a retry counts as too late.
+const EXPIRY_MARGIN: Duration = Duration::from_mins(1);
 
 /// The maximum length in bytes of the reason that is sent with `+TERM`.
 const MAX_REASON: usize = 256;
@@ -17,6 +27,8 @@ pub(crate) struct JetStreamDelivery {
     api: Api,
     reply: Subject,
     pub(super) is_read_again: bool,
+    /// The stream's `max_age`, as this process has last read it.
+    pub(super) max_age: Option<Duration>,
     /// Without a ticket, the acknowledgement is sent alone.
     pub(super) ticket: Option<AckTicket>,
 }
@@ -27,6 +39,7 @@ impl JetStreamDelivery {
             api,
             reply,
             is_read_again: false,
+            max_age: None,
             ticket: None,
         }
     }
@@ -59,6 +72,31 @@ impl JetStreamDelivery {
 impl DeliveryHandle for JetStreamDelivery {
     fn is_read_again(&self) -> bool {
         self.is_read_again
+    }
+
+    async fn expires_within(&self, delay: Duration) -> bool {
+        let Some((known, message)) = self
+            .max_age
+            .and_then(|known| Some((known, AckSubject::parse(&self.reply)?)))
+        else {
+            return false;
+        };
+        // The redelivery can wait for a free handler.
+        let expires = |max_age: Duration, now: OffsetDateTime| {
+            let age = Duration::try_from(now - message.stored_at).unwrap_or_default();
+            age.saturating_add(delay)
+                .saturating_add((max_age / 10).min(EXPIRY_MARGIN))
+                >= max_age
+        };
+        if !expires(known, OffsetDateTime::now_utc()) {
+            return false;
+        }
+        // An operator can have raised the limit.
+        match self.api.stream(&message.stream).await {
+            Ok(stream) => max_age(&stream.config)
+                .is_some_and(|max_age| expires(max_age, server_time(&stream.ts))),
+            Err(_) => true,
+        }
     }
 
     /// Returns the subject for acknowledgements, with which any connection can settle the delivery.

@@ -1,5 +1,7 @@
 //! Converts received messages into deliveries for the consumer, and acknowledges those that no handler should get.
 
+use std::time::Duration;
+
 use async_nats::Message;
 use outbox_core::{broker::Delivered, subject::matches};
 
@@ -42,6 +44,7 @@ impl StreamSubscription {
                 message,
                 self.read_before,
                 self.acks.ticket(),
+                self.max_age,
             );
             if let Some(ack_subject) = message.reply.as_deref().and_then(AckSubject::parse) {
                 // Another process can replace the durable without a failure of this subscription.
@@ -56,14 +59,23 @@ impl StreamSubscription {
         self.ready.drain(..count).collect()
     }
 
-    /// Returns whether no handler should get the message. That is so in three cases:
+    /// Returns whether no handler should get the message. That is so in four cases:
     ///
+    /// - The durable has replaced an earlier one, which has passed the message before the consumer has got its subject.
     /// - The message is a marker that the server has stored in place of a deleted message.
     /// - The message belongs to another namespace.
     /// - The consumer runs on every instance, and none of its handlers wants the subject. The server can deliver such a
     ///   message, because the durable's filters can match more subjects than the handlers need. Such a consumer has one
     ///   durable per runtime, so no other process can be waiting for the message.
     fn is_skipped(&self, message: &Message) -> bool {
+        let ack = || message.reply.as_deref().and_then(AckSubject::parse);
+        if self.added.as_ref().is_some_and(|(read_before, added)| {
+            ack().is_some_and(|ack| {
+                ack.sequence <= *read_before && added.excludes(&message.subject, ack.stored_at)
+            })
+        }) {
+            return true;
+        }
         let mut filters = self.durable.filters.iter();
         if self.durable.instance.is_some()
             && !filters.any(|filter| matches(filter, &message.subject))
@@ -74,7 +86,8 @@ impl StreamSubscription {
             let is_delete_marker = headers.get(wire::MARKER).is_some();
             let has_namespace = headers.get(namespace::HEADER).is_some();
             is_delete_marker
-                || (has_namespace && self.durable.matches_any_namespace(&message.subject))
+                || (has_namespace
+                    && namespace::is_matched_by_accident(&self.durable.filters, &message.subject))
         })
     }
 }
@@ -86,6 +99,7 @@ fn to_delivery(
     message: &Message,
     read_before: u64,
     ticket: AckTicket,
+    max_age: Option<Duration>,
 ) -> Option<Delivered> {
     let reply = message.reply.clone()?;
     let Some(ack_subject) = AckSubject::parse(&reply) else {
@@ -102,6 +116,7 @@ fn to_delivery(
         .unwrap_or_default();
     let mut handle = JetStreamDelivery::new(api.clone(), reply);
     handle.ticket = Some(ticket);
+    handle.max_age = max_age;
     handle.is_read_again = ack_subject.deliveries == 1 && ack_subject.sequence <= read_before;
     Some(Delivered {
         message: wire::received(

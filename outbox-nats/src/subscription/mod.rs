@@ -64,6 +64,7 @@ use self::{
 use crate::{
     api::{Api, ConsumerInfo},
     durable::{
+        added::AddedFilters,
         backfill::{BackfillReader, PageContent},
         position::DurablePosition,
         recorded::read_before,
@@ -99,6 +100,10 @@ pub(crate) struct StreamSubscription {
     acks: Arc<AckBatch>,
     /// The sequence up to which a first delivery repeats one of an earlier durable.
     read_before: u64,
+    /// If the durable has replaced another one: how far that one can have read, and the filters that it has got late.
+    added: Option<(u64, AddedFilters)>,
+    /// The stream's `max_age` when the durable was opened.
+    max_age: Option<Duration>,
     inbox: Option<PullInbox>,
     /// The messages that were read from the inbox, and are not yet converted to deliveries.
     arrived: VecDeque<Message>,
@@ -163,6 +168,11 @@ impl StreamSubscription {
             api,
             durable,
             opened: DurableIdentity::of(info),
+            added: (read_before(&info.config) > 0)
+                .then(|| (read_before(&info.config), AddedFilters::read(&info.config))),
+            max_age: position
+                .stream_settings()
+                .and_then(|settings| crate::stream::spec::max_age(&settings)),
             position,
             read_before: read_before(&info.config),
             timing,

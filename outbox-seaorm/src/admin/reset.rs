@@ -23,7 +23,7 @@ use crate::{
     },
     dead_letter::resolve,
     inbox::prune,
-    process::position,
+    process::{loss, position},
     queue::{consumers, message::STREAM},
     service_record::subscriptions,
 };
@@ -235,7 +235,7 @@ impl Admin {
             recorded: RecordedStart {
                 positions,
                 rewind,
-                moved: Vec::new(),
+                ..RecordedStart::default()
             },
             limits: Default::default(),
             keys: Default::default(),
@@ -257,7 +257,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         for consumer in broker.consumers().await? {
             // A restored database has its own positions.
-            let row = position::row(self.store(), &consumer.name).await?;
+            let row = loss::row(self.store(), &consumer.name).await?;
             if Baseline::of(row.as_ref()).position().streams.is_empty() {
                 self.save_positions(&consumer.name, &consumer.positions, None)
                     .await?;
@@ -274,16 +274,17 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let store = self.store();
         loop {
-            let old = position::row(store, consumer).await?;
+            let old = loss::row(store, consumer).await?;
+            let server = position::server(store).await?;
             let new = Loss {
                 consumer: consumer.to_owned(),
                 checkpoint: Baseline::of(old.as_ref())
                     .without_observation()
-                    .with_position(positions.to_vec(), rewind),
-                server: Some(position::server(store).await?),
+                    .with_position(positions.to_vec(), rewind, &server),
+                server: Some(server.clone()),
                 ..Loss::default()
             };
-            if position::save(store, old.as_ref(), &new).await? {
+            if position::save(store, old.as_ref(), &new, &server, None).await? {
                 return Ok(());
             }
         }

@@ -40,7 +40,7 @@ impl Db {
         match self.dialect().server_mark().zip(expected) {
             Some((mark, ServerMark(expected))) => self.dialect().or_fail(
                 &sql!("{mark} = {expected}"),
-                "the database has restarted or failed over",
+                "the database has crashed or failed over",
             ),
             None => sql!("1 = 1"),
         }

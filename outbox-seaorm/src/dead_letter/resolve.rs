@@ -5,7 +5,7 @@
 use futures_util::future::BoxFuture;
 use outbox_core::{
     Headers,
-    broker::{DeadLetter, Replayed},
+    broker::{DeadLetter, DeadReason, Replayed},
     error::StoreError,
     store::MessageKey,
     wire::AFTER_CANCELLATION,
@@ -313,6 +313,7 @@ pub(crate) async fn erase(
 ) -> Result<bool, StoreError> {
     let condition = sql!("state IN ('dead', 'discarded')");
     let inbox = suppress(store, letter).await?;
+    let lacks_inbox_row = inbox.is_empty() || letter.reason == DeadReason::Undecodable;
     let Some(locked) =
         LockedLetter::begin(store, &letter.consumer, number, &condition, inbox).await?
     else {
@@ -325,11 +326,26 @@ pub(crate) async fn erase(
         "DELETE FROM {store.tables().dead_letter} WHERE consumer = ${locked.queue.name} AND state = 'superseded' \
          AND origin_seq = ${letter.origin.sequence} AND stored_at = {store.timestamp(letter.origin.stored_at)}"
     );
-    locked
+    let was_edited = locked
         .tx
         .execute(store.statement(delete_superseded))
-        .await?;
+        .await?
+        > 0;
+    if was_edited || lacks_inbox_row {
+        locked.tx.execute(keep_origin(store, number)).await?;
+    }
     locked.delete().await
+}
+
+/// Returns the INSERT of a row with only the origin of a letter. If the stream keeps the original, a comparison recognises it by that row.
+fn keep_origin(store: &SeaOrm, number: u64) -> Statement {
+    let table = &store.tables().dead_letter;
+    let kept = "service, consumer, stored_at, origin_stream, origin_seq, reason, attempts, deliveries, dead_at, replays";
+    let no_payload: &[u8] = &[];
+    store.statement(sql!(
+        "INSERT INTO {table} (fingerprint, state, subject, headers, error, payload, discarded_at, {kept}) \
+         SELECT ${Uuid::new_v4()}, 'deleted', '', '', '', ${no_payload}, {store.now()}, {kept} FROM {table} WHERE number = ${number}"
+    ))
 }
 
 /// Unblocks the key of a dead letter, so that the later messages of that key are delivered. The letter stays dead.

@@ -10,7 +10,7 @@ use outbox_core::{
 use super::{
     in_order::InOrder,
     input::BackfillInput,
-    lost_commits::Recovery::BySubscription,
+    lost_commits::Recovery,
     merged::Merged,
     problems::IngestProblems,
     queueless::QueuelessSubscription,
@@ -54,7 +54,7 @@ pub(super) async fn subscribe(
                 &info,
                 &problems,
                 input,
-                BySubscription,
+                recovery(spec),
             ))
         }
         // A subject was added to the consumer. The stream's older messages of that subject go through the queue.
@@ -66,7 +66,7 @@ pub(super) async fn subscribe(
                 &info,
                 &problems,
                 input,
-                BySubscription,
+                recovery(spec),
             ))
         }
         // The consumer has needed a queue before. It keeps reading that queue, because other processes can still fill it.
@@ -90,6 +90,13 @@ pub(super) async fn subscribe(
     }))
 }
 
+fn recovery(spec: &ConsumerSpec) -> Recovery {
+    spec.recorded
+        .comparer
+        .clone()
+        .map_or(Recovery::Impossible, Recovery::ByComparison)
+}
+
 /// Creates the transfer of an ordered consumer from its subscriptions, one per stream. Several streams are merged.
 fn ordered_transfer(
     store: &SeaOrm,
@@ -103,14 +110,14 @@ fn ordered_transfer(
         .map(|stream| InOrder::new(stream, spec, problems.clone()))
         .collect();
     match <[_; 1]>::try_from(inputs) {
-        Ok([input]) => Transfer::new(store, spec, broker, problems, input, BySubscription),
+        Ok([input]) => Transfer::new(store, spec, broker, problems, input, recovery(spec)),
         Err(inputs) => Transfer::new(
             store,
             spec,
             broker,
             problems,
             Merged::new(inputs),
-            BySubscription,
+            recovery(spec),
         ),
     }
 }

@@ -1,7 +1,7 @@
 //! The subscription of a consumer that reads only its broker, until the consumer gets a queue in the database.
 //!
-//! A canary with order or limits moves messages into a queue. If the canary is then removed, only the older processes are
-//! left to read that queue.
+//! A comparison copies lost messages into a queue. A canary with order or limits also moves messages there. If the canary is then
+//! removed, only the older processes are left to read that queue.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) struct QueuelessSubscription {
     store: SeaOrm,
     queue: String,
     opened_at: Instant,
-    /// The token is cancelled when a count of the backlog has found the queue.
+    /// The token is cancelled when this process has filled the queue, or a count of the backlog has found it.
     has_queue: CancellationToken,
 }
 
@@ -34,7 +34,10 @@ impl QueuelessSubscription {
             store: store.clone(),
             queue: store.service.qualify(consumer),
             opened_at: Instant::now(),
-            has_queue: CancellationToken::new(),
+            has_queue: store
+                .inner
+                .appended
+                .await_next(&store.service.qualify(consumer)),
         }
     }
 }
@@ -46,7 +49,8 @@ async fn until_queue(
 ) -> Result<Vec<Delivered>, BrokerError> {
     let pulled = has_queue.run_until_cancelled(pull).await;
     pulled.unwrap_or_else(|| {
-        let message = "another build has given the consumer a queue in the database, which this process now reads too";
+        let message =
+            "the consumer has got a queue in the database, which this process now reads too";
         Err(BrokerError::unavailable(message))
     })
 }

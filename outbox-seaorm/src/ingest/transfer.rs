@@ -5,17 +5,17 @@
 //! | state of the worker | the worker | leaves the state |
 //! |---|---|---|
 //! | standby | polls the lease | when it has acquired the lease |
-//! | leader | receives a page, commits the page, acknowledges the page | for a [`TransferEnd`] or an error |
+//! | leader | compares if that is due (`lost_commits.rs`), receives a page, commits the page, acknowledges the page | for a [`TransferEnd`] or an error |
 
 use std::{fmt, future::pending, time::Duration};
 
 use outbox_core::{
     Backoff,
-    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec, WireMessage},
+    broker::{BrokerError, BrokerErrorKind, BrokerInfo, ConsumerSpec},
     error::{StoreError, StoreErrorKind},
     foreign::{self, KeyFunctions},
     internal::Chain,
-    store::{Lease, RelayStore},
+    store::{KnownOrigins, Lease, RelayStore},
 };
 use tokio::{
     runtime::Handle,
@@ -26,13 +26,14 @@ use uuid::Uuid;
 
 use super::{
     input::{Input, Received, ReceivedPage},
-    lost_commits::{KnownOrigins, Recovery},
+    lost_commits::{self, Recovery},
     problems::IngestProblems,
 };
 use crate::{
     SeaOrm,
-    db::{error::is_untranslatable, text::ascii},
+    db::error::is_untranslatable,
     outbox::lease,
+    process::position,
     queue::{self, TransferredPage},
     store::Renewal,
     task::{detach, spawn},
@@ -43,6 +44,9 @@ const LEASE_LENGTH: Duration = Duration::from_secs(10);
 const STANDBY_POLL: Duration = Duration::from_secs(1);
 /// The time for which a stop waits for the broker and the database.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The letters whose messages a new durable delivers in vain. A letter that a move has copied still needs its message in the queue.
+const OPEN_LETTERS: &str = "state IN ('dead', 'replaying') AND COALESCE(blocking_seq, 0) >= 0";
 
 const RETRY: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -215,11 +219,23 @@ impl TransferWorker {
         lease: &Lease,
         stop: &CancellationToken,
     ) -> Result<TransferEnd, BrokerError> {
-        self.recovery.check(&self.store, &self.consumer).await?;
+        let comparer = self.recovery.comparer();
+        let mut must_compare = true;
         let max = self.input.page_size();
         let mut known = None;
         let mut stored_position = None;
         let error = loop {
+            if let Some(comparer) = comparer
+                .as_ref()
+                .filter(|comparer| std::mem::take(&mut must_compare) || comparer.is_due())
+            {
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => return Ok(TransferEnd::Interrupted),
+                    compared = lost_commits::compare(&**comparer, &self.store, &self.queue) => compared?,
+                    error = keep_renewing(&self.store, lease) => break error,
+                }
+            }
             let received = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(TransferEnd::Interrupted),
@@ -231,27 +247,14 @@ impl TransferWorker {
                 Received::Stalled => return Ok(TransferEnd::Stalled),
                 Received::Ended => return Ok(TransferEnd::Finished),
                 Received::LostCommits(count) => {
-                    return Err(self
-                        .recovery
+                    self.recovery
                         .begin(&self.store, &self.consumer, count)
-                        .await);
+                        .await?;
+                    return Ok(TransferEnd::Interrupted);
                 }
             };
-            known = match (self.input.reads_again(), known) {
-                (false, _) => None,
-                (true, Some(known)) => Some(known),
-                (true, None) => match KnownOrigins::read(&self.store, &self.queue).await {
-                    Ok(known) => Some(known),
-                    Err(error) => break error,
-                },
-            };
-            if let Some(known) = &known {
-                page.messages.retain(|(_, origin)| !known.contains(origin));
-            }
-            // A message of another system gets its id and its ordering key here, because the queue needs both.
-            for (message, origin) in &mut page.messages {
-                foreign::normalize(message, origin);
-                self.keys.apply(message, origin);
+            if let Err(error) = self.prepare(&mut page, &mut known).await {
+                break error;
             }
             let position = self
                 .input
@@ -270,7 +273,13 @@ impl TransferWorker {
             match stored {
                 Ok(None) => stored_position = position.or(stored_position),
                 Ok(Some(lost)) => {
-                    return Err(self.recovery.begin(&self.store, &self.consumer, lost).await);
+                    self.recovery
+                        .begin(&self.store, &self.consumer, lost)
+                        .await?;
+                    // The comparison needs the lease, and a standby may not know of the loss.
+                    self.input.close().await;
+                    must_compare = true;
+                    continue;
                 }
                 Err(error) => break error,
             }
@@ -280,6 +289,32 @@ impl TransferWorker {
             StoreErrorKind::Fenced => Ok(TransferEnd::Interrupted),
             _ => Err(self.transfer_error(error)),
         }
+    }
+
+    /// Drops the messages of a new durable that the consumer already has, and completes the others. `known` lasts while the
+    /// durable delivers old messages.
+    #[allow(clippy::needless_pass_by_ref_mut, reason = "an input is not `Sync`")]
+    async fn prepare(
+        &mut self,
+        page: &mut ReceivedPage,
+        known: &mut Option<KnownOrigins>,
+    ) -> Result<(), StoreError> {
+        *known = match (self.input.reads_again(), known.take()) {
+            (false, _) => None,
+            (true, Some(known)) => Some(known),
+            (true, None) => {
+                Some(position::known_origins(&self.store, &self.consumer, 0, OPEN_LETTERS).await?)
+            }
+        };
+        if let Some(known) = known {
+            page.messages.retain(|(_, origin)| !known.contains(origin));
+        }
+        // A message of another system gets its id and its ordering key here, because the queue needs both.
+        for (message, origin) in &mut page.messages {
+            foreign::normalize(message, origin);
+            self.keys.apply(message, origin);
+        }
+        Ok(())
     }
 
     /// Commits a page to the queue, and retries after an error for as long as this process holds the lease. Returns the
@@ -315,9 +350,7 @@ impl TransferWorker {
                 result => break result,
             };
             if is_untranslatable(&error) {
-                for (message, _) in &mut page.messages {
-                    to_ascii(message);
-                }
+                queue::to_ascii(&mut page.messages);
             }
             let text = Chain(&error).to_string();
             if failures == 0 {
@@ -351,16 +384,6 @@ impl TransferWorker {
         );
         BrokerError::new(BrokerErrorKind::Unavailable, message).with_source(error)
     }
-}
-
-/// Reduces a message's subject and headers to ASCII, which a database of any encoding can store. Otherwise one header
-/// with a character that the encoding lacks would stop the consumer.
-fn to_ascii(message: &mut WireMessage) {
-    let headers = message.headers.iter();
-    message.headers = headers
-        .map(|(name, value)| (ascii(name), ascii(value)))
-        .collect();
-    message.subject = ascii(&message.subject);
 }
 
 /// Renews the lease periodically while the input waits for messages. Returns only if a renewal fails.

@@ -23,10 +23,24 @@ const WRITE: &str = "record lost messages";
 
 /// Returns the rows of `outbox_loss` that belong to this service's consumers.
 pub(crate) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
+    read(store, &Fragment::default()).await
+}
+
+/// Returns the row of one consumer.
+pub(crate) async fn row(store: &SeaOrm, consumer: &str) -> Result<Option<Loss>, StoreError> {
+    Ok(read(
+        store,
+        &sql!(" WHERE consumer = ${store.service.qualify(consumer)}"),
+    )
+    .await?
+    .pop())
+}
+
+async fn read(store: &SeaOrm, filter: &Fragment) -> Result<Vec<Loss>, StoreError> {
     let lost_at = store.micros("lost_at");
     let sql = sql!(
         "SELECT consumer, checkpoint, reason, lost, {lost_at} AS lost_micros, server_identity, server_started, rewind_id, \
-         COALESCE(rewind_paused, 0) AS was_paused FROM {store.tables().loss}"
+         COALESCE(rewind_paused, 0) AS was_paused FROM {store.tables().loss}{filter}"
     );
     let all = store.fetch(READ, store.statement(sql), |row| {
         let consumer: String = row.get("consumer")?;
@@ -43,7 +57,11 @@ pub(crate) async fn losses(store: &SeaOrm) -> Result<Vec<Loss>, StoreError> {
             server: row
                 .get::<Option<String>>("server_identity")?
                 .zip(row.get("server_started")?)
-                .map(|(identity, started)| DatabaseServer { identity, started }),
+                .map(|(identity, started)| DatabaseServer {
+                    identity,
+                    started,
+                    run: String::new(),
+                }),
             rewind: row.get("rewind_id")?,
             was_paused: row.get("was_paused")?,
         }))

@@ -8,14 +8,14 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use outbox_core::{
     Broker,
-    broker::ConsumerSpec,
+    broker::{ConsumerSpec, InheritedSubject},
     error::BoxError,
     error::StoreError,
     store::OperatorState,
     store::{
-        Backlog, DatabaseServer, Installation, Loss, Move, OpenSagas, OutboxRecord, Process,
-        ProcessDescription, ProcessStatus, RuntimeStore, SagaRows, ServiceRecord, ServiceRecords,
-        StoredSchedule,
+        Backlog, Copies, DatabaseServer, Installation, KnownOrigins, Loss, Move, OpenSagas,
+        OutboxRecord, Process, ProcessDescription, ProcessStatus, RuntimeStore, SagaRows,
+        ServiceRecord, ServiceRecords, StoredSchedule,
     },
 };
 use uuid::Uuid;
@@ -117,6 +117,10 @@ impl RuntimeStore for SeaOrm {
         loss::losses(self).await
     }
 
+    async fn loss(&self, consumer: &str) -> Result<Option<Loss>, StoreError> {
+        loss::row(self, consumer).await
+    }
+
     async fn save_checkpoint(&self, old: Option<&str>, new: &Loss) -> Result<bool, StoreError> {
         loss::save_baseline(self, old, new).await
     }
@@ -129,18 +133,35 @@ impl RuntimeStore for SeaOrm {
         position::server(self).await
     }
 
-    async fn save_position(&self, old: Option<&Loss>, new: &Loss) -> Result<bool, StoreError> {
-        position::save(self, old, new).await
+    async fn save_position(
+        &self,
+        old: Option<&Loss>,
+        new: &Loss,
+        on: &DatabaseServer,
+        copies: Option<Copies<'_>>,
+    ) -> Result<bool, StoreError> {
+        position::save(self, old, new, on, copies).await
+    }
+
+    async fn known_origins(&self, consumer: &str, first: u64) -> Result<KnownOrigins, StoreError> {
+        position::known_origins(self, consumer, first, "1 = 1").await
+    }
+
+    async fn inherited_subjects(
+        &self,
+        consumer: &str,
+    ) -> Result<Vec<InheritedSubject>, StoreError> {
+        Ok(service_record::subscriptions::read_one(self, consumer)
+            .await?
+            .moved_to(consumer))
     }
 
     async fn request_rewind(&self, consumer: &str, old: Option<&Loss>) -> Result<(), StoreError> {
-        position::request_rewind(self, consumer, old)
-            .await
-            .map(drop)
+        position::request_rewind(self, consumer, old).await
     }
 
-    async fn confirm_rewind(&self, consumer: &str) -> Result<bool, StoreError> {
-        position::confirm_rewind(self, consumer).await
+    async fn confirm_repeat(&self, consumer: &str, lost: u64) -> Result<bool, StoreError> {
+        position::confirm_repeat(self, consumer, Some(lost)).await
     }
 
     fn notices(&self) -> Vec<outbox_core::Problem> {

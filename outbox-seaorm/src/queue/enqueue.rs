@@ -32,6 +32,7 @@ use crate::{
         error::refused,
         system_transaction::SystemTransaction,
         tables::Table,
+        text::ascii,
     },
     state::{
         notifier::Notification,
@@ -305,24 +306,77 @@ pub(crate) struct TransferredPage<'a> {
 pub(crate) async fn append_transferred(
     store: &SeaOrm,
     queue: &str,
-    TransferredPage {
-        messages,
-        position: in_broker,
-    }: TransferredPage<'_>,
+    page: TransferredPage<'_>,
     lease: &Lease,
     renewal: Renewal,
 ) -> Result<Option<u64>, StoreError> {
     let tx = SystemTransaction::fenced_with(store, ENQUEUE, lease, renewal).await?;
-    let Some(locked) = queue_row::lock(&tx, queue).await? else {
-        tx.rollback().await;
-        let message = format!("the queue `{queue}` was deleted, and is created again");
-        return Err(refused(StoreErrorKind::Other, ENQUEUE, message));
-    };
-    if let Some(lost) = store.inner.appended.lost(queue, locked.last_seq) {
+    let last_seq = lock_last_seq(&tx, queue).await?;
+    if let Some(lost) = store.inner.appended.lost(queue, last_seq) {
         tx.rollback().await;
         return Ok(Some(lost));
     }
-    let rows: Vec<_> = (locked.last_seq + 1..)
+    commit_appending(store, tx, queue, last_seq, page)
+        .await
+        .map(|()| None)
+}
+
+/// Appends the lost messages that a comparison has found, and commits `tx`.
+pub(crate) async fn commit_with_copies(
+    store: &SeaOrm,
+    tx: SystemTransaction<'_>,
+    queue: &str,
+    messages: &[(WireMessage, StreamPosition)],
+) -> Result<(), StoreError> {
+    let last_seq = lock_last_seq(&tx, queue).await?;
+    commit_appending(
+        store,
+        tx,
+        queue,
+        last_seq,
+        TransferredPage {
+            messages,
+            position: None,
+        },
+    )
+    .await
+}
+
+async fn lock_last_seq(tx: &SystemTransaction<'_>, queue: &str) -> Result<i64, StoreError> {
+    let locked = queue_row::lock(tx, queue).await?;
+    let deleted = || {
+        refused(
+            StoreErrorKind::Other,
+            ENQUEUE,
+            format!("the queue `{queue}` was deleted, and is created again"),
+        )
+    };
+    Ok(locked.ok_or_else(deleted)?.last_seq)
+}
+
+/// Reduces the subjects and headers of messages to ASCII, which a database of any encoding can store. Otherwise one header
+/// with a character that the encoding lacks would stop the consumer.
+pub(crate) fn to_ascii(messages: &mut [(WireMessage, StreamPosition)]) {
+    for (message, _) in messages {
+        let headers = message.headers.iter();
+        message.headers = headers
+            .map(|(name, value)| (ascii(name), ascii(value)))
+            .collect();
+        message.subject = ascii(&message.subject);
+    }
+}
+
+async fn commit_appending(
+    store: &SeaOrm,
+    tx: SystemTransaction<'_>,
+    queue: &str,
+    after: i64,
+    TransferredPage {
+        messages,
+        position: in_broker,
+    }: TransferredPage<'_>,
+) -> Result<(), StoreError> {
+    let rows: Vec<_> = (after + 1..)
         .zip(messages)
         .map(|(seq, (message, origin))| NewMessageRow {
             queue: Some(queue),
@@ -333,7 +387,7 @@ pub(crate) async fn append_transferred(
             message,
         })
         .collect();
-    let last_seq = rows.last().map_or(locked.last_seq, |row| row.seq);
+    let last_seq = rows.last().map_or(after, |row| row.seq);
     let in_broker = in_broker.map(|position| sql!(", source_position = ${position}"));
     let update = sql!(
         "UPDATE {store.tables().queue} SET last_seq = ${last_seq}{in_broker.unwrap_or_default()} WHERE name = ${queue}"
@@ -346,5 +400,5 @@ pub(crate) async fn append_transferred(
     if !messages.is_empty() {
         store.notify_queues(&[queue]);
     }
-    Ok(None)
+    Ok(())
 }

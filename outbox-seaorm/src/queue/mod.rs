@@ -58,7 +58,7 @@ use crate::SeaOrm;
 pub(crate) use self::stream::search::all;
 
 pub(crate) use self::{
-    enqueue::{TransferredPage, append_transferred},
+    enqueue::{TransferredPage, append_transferred, commit_with_copies, to_ascii},
     error::broker_error,
     insert::check_insert,
     level::{Level, level},

@@ -38,6 +38,20 @@ pub(crate) async fn read(store: &SeaOrm) -> Result<SubjectRecord, StoreError> {
     Ok(recorded)
 }
 
+/// Reads the entries of one consumer.
+pub(crate) async fn read_one(store: &SeaOrm, consumer: &str) -> Result<SubjectRecord, StoreError> {
+    let is_own = store.service.owns("service");
+    let select = sql!(
+        "SELECT name, subjects FROM {store.tables().consumer} WHERE {is_own} AND name = ${consumer}"
+    );
+    Ok(SubjectRecord(
+        store
+            .fetch(READ, store.statement(select), entries)
+            .await?
+            .concat(),
+    ))
+}
+
 impl SeaOrm {
     fn remember_subjects(&self, recorded: &SubjectRecord) {
         let service = self.service.name().unwrap_or_default().to_owned();

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use outbox::{Consumer, IntegrationEvent, admin::MessageFilter, handlers};
+use outbox::{Consumer, DeadKeyPolicy, IntegrationEvent, admin::MessageFilter, handlers};
 use outbox_tests::{Database, Operate, eventually};
 
 use crate::{
     consume::{
-        cell::{Cell, Mode, matrix},
+        cell::{Broker, Cell, Mode, matrix},
         child::{self, spawn},
         job_service::{Mail, Step, send, sql, third_has},
         world::World,
     },
-    support::shop::{DEADLINE, numbers},
+    support::shop::DEADLINE,
 };
 
 matrix!(
@@ -33,20 +33,32 @@ async fn serve_if_spawned(cell: Cell) {
 /// Its neighbours and the slow message of another consumer die with it, and are handled in the end.
 async fn only_the_message_that_crashes_is_blamed(cell: Cell) {
     serve_if_spawned(cell).await;
+    crash_until_dead(cell).await;
+}
+
+/// The dead message blocks nothing, so a copy of it in the queue is delivered.
+#[test]
+fn a_skipped_message_crashes_no_further_process() {
+    let cell = Cell {
+        broker: Broker::JetStream,
+        ..Cell::of(Mode::Ordered, Database::Postgres)
+    };
+    outbox_tests::block_on(Box::pin(async move {
+        let skipping = cell.consumer().on_dead_event(DeadKeyPolicy::Skip);
+        child::serve_if_spawned(cell, [skipping, handlers![send]].map(impatient)).await;
+        crash_until_dead(cell).await;
+    }));
+}
+
+async fn crash_until_dead(cell: Cell) {
     let world = World::open(cell).await;
     world.declare("mailer", Mail::SUBJECT).await;
     world.publish(&[Mail(Duration::from_secs(3))]).await;
     world.publish(&third_has(5, &Step::Abort)).await;
     for deaths in 0.. {
-        // A process that dies before it has acknowledged its transfer leaves copies in the queue, and each copy can crash anew.
-        let queued = "SELECT last_seq AS number FROM outbox_queue WHERE consumer = 'worker'";
-        let copies = numbers(&world.db.connection, queued)
-            .await
-            .pop()
-            .map_or(0, |queued| (queued - 5).max(0));
         assert!(
-            deaths <= 7 + 6 * copies,
-            "up to three before the isolation, three isolated, and a late copy; the queue had {copies} copies"
+            deaths <= 6,
+            "up to three before the isolation, and three isolated"
         );
         let process = spawn(&world);
         let is_done = eventually("a crash, or the end", DEADLINE, async || {

@@ -171,7 +171,6 @@ async fn a_newer_version_waits_for_a_deploy(cell: Cell) {
 
 async fn a_stop_and_a_broken_inbox_use_no_attempt(cell: Cell) {
     let world = World::open(cell).await;
-    world.ends_abruptly.store(true, SeqCst);
     let runtime = world.bus.runtime().stop_timeout(Duration::from_millis(200));
     let running = world.start_runtime(runtime.consumer(cell.consumer())).await;
     world

@@ -94,7 +94,10 @@ async fn effects_that_a_restore_loses_are_handled_again(cell: Cell) {
 }
 
 async fn a_consumer_waits_for_an_operator_before_it_reads_hours_again(cell: Cell) {
-    const TWO_HOURS: i64 = 7_200_000_000;
+    // The lost messages span less than the default of an hour.
+    outbox_tests::set_periods(|periods| {
+        periods.longest_repeat = std::time::Duration::from_micros(1)
+    });
     let world = restored(cell).await;
     let db = &world.db.connection;
     let select = Statement::from_string(
@@ -109,8 +112,8 @@ async fn a_consumer_waits_for_an_operator_before_it_reads_hours_again(cell: Cell
         .try_get_by_index(0)
         .unwrap();
     let mut checkpoint: Value = serde_json::from_str(&json).unwrap();
-    let observed_at = &mut checkpoint["position"]["streams"][0]["observed_at"];
-    *observed_at = (observed_at.as_i64().unwrap() - TWO_HOURS).into();
+    let written_at = &mut checkpoint["position"]["at"];
+    *written_at = (written_at.as_i64().unwrap() - 7200).into();
     let mut update = sea_orm::sea_query::Query::update();
     db.execute(
         update

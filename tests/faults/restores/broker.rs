@@ -1,6 +1,6 @@
 //! The files of NATS return to an earlier state, as after a power failure.
 
-use outbox_tests::Database;
+use outbox_tests::{Database, NatsConfig, NatsServer};
 
 use super::support::{
     Mode, Publisher, assert_shipped_once, await_no_error, await_notice, in_both_modes, start,
@@ -21,7 +21,14 @@ async fn save_after_one_order(shop: &Shop, web: &Publisher, mode: Mode) {
 }
 
 async fn events_that_wait_for_their_consumer_survive_a_power_failure(mode: Mode) {
-    let shop = Shop::open(Database::Postgres.fresh().await).await;
+    Box::pin(survive_a_power_failure(
+        Shop::open(Database::Postgres.fresh().await).await,
+        mode,
+    ))
+    .await;
+}
+
+async fn survive_a_power_failure(shop: Shop, mode: Mode) {
     let web = Publisher::open("web").await;
     let relay = web.start(&shop.nats).await;
     save_after_one_order(&shop, &web, mode).await;
@@ -66,3 +73,11 @@ async fn sequences_that_another_publisher_reuses_hide_no_event(mode: Mode) {
 }
 
 in_both_modes!(sequences_that_another_publisher_reuses_hide_no_event);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_is_seen_without_room_for_a_temporary_consumer() {
+    let limits = "accounts: { SHOP: { jetstream: { max_consumers: 1 }, users: [{ user: shop, password: shop }] } }\nno_auth_user: shop";
+    let nats = NatsServer::start_with(NatsConfig::default().extra(limits)).await;
+    let shop = Shop::open_with(Database::Postgres.fresh().await, nats).await;
+    Box::pin(survive_a_power_failure(shop, Mode::Plain)).await;
+}

@@ -10,8 +10,8 @@ use outbox_tests::{Database, Periods, eventually, nats_cluster, set_periods};
 use sea_orm::ConnectionTrait;
 
 use super::support::{
-    Mode, assert_shipped_once, await_no_error, await_notice, delete_durable, in_both_modes,
-    pass_two_watches, runtime, start,
+    Mode, assert_shipped_once, await_no_error, delete_durable, in_both_modes, pass_two_watches,
+    runtime, start,
 };
 use crate::support::shop::{Act, DEADLINE, Running, Script, Shop, connect};
 
@@ -86,7 +86,7 @@ async fn a_cluster_gets_three_replicas_and_continues_a_deleted_durable() {
     Box::pin(delete_between_two_processes(&shop, Mode::Plain)).await;
 }
 
-/// The killed process has recorded no position after the failures, so the next process reads these messages again.
+/// The killed process has recorded no position after the failures, so a new durable delivers these messages again.
 async fn reading_again_runs_no_dead_letter_and_no_early_retry(mode: Mode) {
     const HOUR: Duration = Duration::from_hours(1);
     let shop = Shop::open(Database::Postgres.fresh().await).await;
@@ -119,10 +119,10 @@ async fn reading_again_runs_no_dead_letter_and_no_early_retry(mode: Mode) {
     let age = "UPDATE outbox_process SET heartbeat_at = heartbeat_at - interval '2 minutes'";
     shop.db.connection.execute_unprepared(age).await.unwrap();
 
+    delete_durable(&shop).await;
     set_periods(|periods| periods.consumer_watch = watch);
     let next = runtime(&shop, &script, consumer()).await;
     let next = next.start().await.unwrap();
-    await_notice(&next).await;
     order(5).await;
     shop.await_effects([1, 4, 5]).await;
     // The stop waits for the messages in flight.

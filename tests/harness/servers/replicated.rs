@@ -71,6 +71,13 @@ impl ReplicatedPostgres {
         self.primary = standby;
     }
 
+    /// Stops the primary cleanly, and starts it again after `outage`.
+    pub async fn restart(&self, outage: Duration) {
+        self.primary.stop().await;
+        tokio::time::sleep(outage).await;
+        self.primary.restart().await;
+    }
+
     /// Builds a new standby after a failover.
     pub async fn add_standby(&mut self) {
         self.standby = Some(self.primary.standby().await);

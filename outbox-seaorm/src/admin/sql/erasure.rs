@@ -65,8 +65,11 @@ pub(crate) async fn delete_superseded(store: &SeaOrm, id: DeadLetterId) -> Resul
             sql!("DELETE FROM {tables.held} WHERE id = ${id} AND reason = 'superseded'")
         }
         DeadLetterId::Consumer(number) => {
+            // The origin stays. If the stream keeps the original, a comparison recognises it by that.
+            let no_payload: &[u8] = &[];
             sql!(
-                "DELETE FROM {tables.dead_letter} WHERE number = ${number} AND state = 'superseded'"
+                "UPDATE {tables.dead_letter} SET state = 'deleted', entry = NULL, message_id = NULL, subject = '', headers = '', error = '', \
+                 payload = ${no_payload} WHERE number = ${number} AND state = 'superseded'"
             )
         }
     };

@@ -12,17 +12,24 @@ use crate::db::tables::{Table, Tables};
 /// The health report shows a wait for a lock only after this many seconds.
 pub(super) const WAIT_SECONDS: u32 = 5;
 
+/// Whether the role may call PostgreSQL's functions for the control file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ControlFile {
+    Readable,
+    Denied,
+}
+
 /// The SQL of health checks and warnings.
 pub(crate) trait DiagnosticSql {
     /// Returns the query for the server's product and version, as the column `value`.
     fn version_query(&self) -> &'static str;
 
-    /// Returns a query for the texts `identity` and `started` of a `DatabaseServer`. A database without a server has none.
-    fn server_query(&self, _tables: &Tables) -> Option<Statement> {
+    /// Returns a query for the texts of a `DatabaseServer`. A database without a server has none.
+    fn server_query(&self, _tables: &Tables, _control_file: ControlFile) -> Option<Statement> {
         None
     }
 
-    /// Returns a cheap SQL expression for a 64-bit number that is not 0, and that a failover changes.
+    /// Returns a cheap SQL expression for a 64-bit number that is not 0, that a failover changes, and that a clean restart keeps.
     fn server_mark(&self) -> Option<&'static str> {
         None
     }

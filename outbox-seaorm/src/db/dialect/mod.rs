@@ -36,6 +36,7 @@ use sea_orm::{
 };
 
 pub(crate) use connections::NotificationMethod;
+pub(crate) use diagnostics::ControlFile;
 pub(crate) use fragment::{Fragment, SqlPiece};
 pub(crate) use interface::Dialect;
 pub(crate) use outbox::{

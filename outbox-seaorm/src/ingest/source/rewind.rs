@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use outbox_core::{
     broker::{BrokerError, Rewound, SourceBroker, SourceSpec},
-    internal::{MAX_REREAD, notices},
+    internal::notices,
+    periods::Periods,
 };
 
 use super::checks::consumer;
@@ -31,9 +32,13 @@ pub(super) async fn to_stored_position(
     spec.position = stored.await.map_err(broker_error)?.flatten();
 
     let name = consumer(store, spec);
-    let mut rewound = with_time_limit(broker, broker.rewind(spec, Some(MAX_REREAD))).await?;
+    let mut rewound = with_time_limit(
+        broker,
+        broker.rewind(spec, Some(Periods::current().longest_repeat)),
+    )
+    .await?;
     if rewound == Rewound::TooFar {
-        if !position::confirm_rewind(store, name)
+        if !position::confirm_repeat(store, name, None)
             .await
             .map_err(broker_error)?
         {
@@ -42,7 +47,7 @@ pub(super) async fn to_stored_position(
             ));
         }
         rewound = with_time_limit(broker, broker.rewind(spec, None)).await?;
-        position::end_rewind(store, name)
+        position::end_repeat(store, name)
             .await
             .map_err(broker_error)?;
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     faults::ChainFault,
     services::{KEYS, STREAM, Service},
-    world::Chain,
+    world::{Chain, REPLACED},
 };
 use crate::eventually::limited;
 
@@ -82,11 +82,24 @@ impl Chain {
         for effect in &EFFECTS {
             violations.extend(compare(effect, &orders, &self.effects(effect).await));
         }
+        violations.extend(self.needless_repairs());
         ChainFindings {
             orders: orders.len(),
             faults: self.faults.clone(),
             violations,
         }
+    }
+
+    /// Without a loss, nothing is delivered again, paused or reported. A loss in the database replaces no durable.
+    fn needless_repairs(&self) -> Vec<String> {
+        let has_had = |fault| self.faults.contains_key(&fault);
+        let mut repairs = self.repairs();
+        if has_had(ChainFault::LoseWrites) || has_had(ChainFault::DeleteDurable) {
+            repairs.clear();
+        } else if has_had(ChainFault::FailOver) {
+            repairs.retain(|line| line.contains(REPLACED));
+        }
+        repairs
     }
 
     async fn orders(&self) -> BTreeSet<i64> {

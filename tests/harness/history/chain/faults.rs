@@ -30,33 +30,60 @@ pub enum ChainFault {
     Kill,
     /// The link of the leaf node breaks or hangs, for up to ten seconds. Meanwhile, a process can start.
     CutLink,
+    /// The warehouse's database stops cleanly, for up to five seconds.
+    RestartDatabase,
+    /// NATS stops cleanly, and starts again.
+    RestartNats,
+    /// Each process of a service is replaced gracefully, one after the other or all at once.
+    Deploy,
 }
 
 impl ChainFault {
-    /// The faults that `CHAIN_FAULTS` names, or else all.
-    fn allowed() -> Vec<Self> {
-        let mut all = vec![
-            Self::LoseWrites,
-            Self::FailOver,
-            Self::DeleteDurable,
-            Self::Move,
-            Self::Kill,
-        ];
-        if let Ok(only) = std::env::var(ONLY) {
-            all.retain(|fault| only.split(',').any(|name| name == format!("{fault:?}")));
-            assert!(!all.is_empty(), "{ONLY}={only} names no fault");
-        }
+    /// The events of an ordinary week. Nothing may show that they have happened.
+    pub const ROUTINE: [Self; 4] = [
+        Self::RestartDatabase,
+        Self::RestartNats,
+        Self::Deploy,
+        Self::Move,
+    ];
+
+    /// The faults that `CHAIN_FAULTS` names, or else `usual`.
+    pub(super) fn chosen(usual: &[Self]) -> Vec<Self> {
+        let Ok(only) = std::env::var(ONLY) else {
+            return usual.to_vec();
+        };
+        let mut all = Self::all();
+        all.retain(|fault| only.split(',').any(|name| name == format!("{fault:?}")));
+        assert!(!all.is_empty(), "{ONLY}={only} names no fault");
         all
+    }
+
+    pub(super) fn all() -> Vec<Self> {
+        [
+            &[
+                Self::LoseWrites,
+                Self::FailOver,
+                Self::DeleteDurable,
+                Self::Kill,
+            ],
+            &Self::ROUTINE[..],
+        ]
+        .concat()
     }
 }
 
 impl Chain {
+    /// Restricts the history to these faults.
+    pub fn only(&mut self, faults: &[ChainFault]) {
+        self.allowed = ChainFault::chosen(faults);
+    }
+
     /// Places orders, and causes each fault once in a random order. Repeats that until `time` has passed.
     pub async fn rage(&mut self, time: Duration) {
         let began = Instant::now();
         self.deploy(ORDERS_SLOT, Build::Placing).await;
         loop {
-            let mut faults = ChainFault::allowed();
+            let mut faults = self.allowed.clone();
             // A round has a move and its rollback.
             if faults.contains(&ChainFault::Move) {
                 faults.push(ChainFault::Move);
@@ -98,9 +125,31 @@ impl Chain {
             ChainFault::DeleteDurable => self.delete_durable(earlier).await,
             ChainFault::Move => self.move_or_roll_back().await,
             ChainFault::CutLink => self.cut_link().await,
+            ChainFault::RestartDatabase => {
+                self.warehouse_server
+                    .restart(Duration::from_millis(self.random.u64(..5000)))
+                    .await
+            }
+            ChainFault::RestartNats => {
+                self.nats.stop().await;
+                self.nats.restart().await;
+            }
+            ChainFault::Deploy => self.deploy_same_build().await,
             ChainFault::Kill => {
                 let slot = self.random.usize(..self.slots.len());
                 self.end(slot, End::Kill).await;
+            }
+        }
+    }
+
+    async fn deploy_same_build(&mut self) {
+        let service = [Service::Warehouse, Service::Delivery][self.random.usize(..2)];
+        let is_rolling = self.random.bool();
+        for slot in self.slots_of(service) {
+            self.end(slot, End::Stop).await;
+            if is_rolling {
+                self.start_missing().await;
+                self.await_orders().await;
             }
         }
     }
@@ -147,7 +196,7 @@ impl Chain {
     }
 
     async fn end_service(&mut self, service: Service) {
-        let may_kill = ChainFault::allowed().contains(&ChainFault::Kill);
+        let may_kill = self.allowed.contains(&ChainFault::Kill);
         for slot in self.slots_of(service) {
             let is_killed = self.random.u8(..3) == 0 && may_kill;
             let end = if is_killed { End::Kill } else { End::Stop };
@@ -165,7 +214,7 @@ impl Chain {
             )
             .await;
         }
-        let may_fail_over = ChainFault::allowed().contains(&ChainFault::FailOver);
+        let may_fail_over = self.allowed.contains(&ChainFault::FailOver);
         let fails_over = self.random.u8(..3) == 0 && may_fail_over;
         if fails_over {
             self.count(ChainFault::FailOver);

@@ -3,6 +3,7 @@
 //! The service `orders` places keyed orders. The service `warehouse` packs them in an ordered consumer, bills them in a
 //! plain consumer, and publishes an event for each effect. The service `delivery` records these events. All have the
 //! default settings. Each committed order must have each effect once, and the parcels of a key must keep their order.
+//! Without a loss, no process may repair anything.
 //!
 //! | file | what |
 //! |---|---|

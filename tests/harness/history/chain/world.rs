@@ -57,7 +57,10 @@ pub struct Chain {
     program: PathBuf,
     pub(super) seed: u64,
     pub(super) random: fastrand::Rng,
+    pub(super) allowed: Vec<ChainFault>,
     pub(super) faults: BTreeMap<ChainFault, u32>,
+    /// The lines in which ended processes have reported a repair.
+    repairs: Vec<String>,
     /// The broken promises that were seen before the final check.
     pub(super) violations: Vec<String>,
     /// The last time at which an inbox has forgotten messages.
@@ -107,7 +110,9 @@ impl Chain {
             program,
             seed,
             random: fastrand::Rng::with_seed(seed),
+            allowed: ChainFault::chosen(&ChainFault::all()),
             faults: BTreeMap::new(),
+            repairs: Vec::new(),
             violations: Vec::new(),
             forgot_at: None,
             log: Vec::new(),
@@ -203,6 +208,17 @@ impl Chain {
             }
         }
         self.log.extend(warnings(&self.slots[slot], &process));
+        self.repairs.extend(repairs(&process));
+    }
+
+    /// The lines in which a process has said that it repeats messages, pauses a consumer, or replaces a durable.
+    pub(super) fn repairs(&self) -> Vec<String> {
+        let running = self
+            .slots
+            .iter()
+            .flat_map(|slot| &slot.process)
+            .flat_map(repairs);
+        self.repairs.iter().cloned().chain(running).collect()
     }
 
     /// Stops the process of a slot, and starts another build there. Returns whether that build runs.
@@ -221,6 +237,27 @@ impl Chain {
         }
         lines.join("\n")
     }
+}
+
+/// What a process logs when it replaces a durable.
+pub(super) const REPLACED: &str = "is created again";
+
+fn repairs(process: &Child) -> Vec<String> {
+    let is_repair = |line: &&str| {
+        [
+            REPLACED,
+            "again, because the",
+            "the consumer is paused, because",
+        ]
+        .iter()
+        .any(|text| line.contains(text))
+    };
+    process
+        .printed()
+        .lines()
+        .filter(is_repair)
+        .map(str::to_owned)
+        .collect()
 }
 
 fn warnings(slot: &Slot, process: &Child) -> Vec<String> {

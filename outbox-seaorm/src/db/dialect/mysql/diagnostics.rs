@@ -6,7 +6,7 @@ use super::MySql;
 use crate::db::{
     dialect::fragment::Fragment,
     dialect::{
-        diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
+        diagnostics::{ControlFile, DiagnosticSql, SettingCheck, WAIT_SECONDS},
         interface::Dialect,
     },
     tables::Tables,
@@ -15,10 +15,10 @@ use crate::db::{
 impl DiagnosticSql for MySql {
     /// A replica has another `server_id`, and the restore of a dump creates the tables again. The upper bits of
     /// `UUID_SHORT` are the server's start, which no other function returns without a privilege or a rounding error.
-    fn server_query(&self, tables: &Tables) -> Option<sea_orm::Statement> {
-        let sql = "SELECT CAST(CONCAT_WS(' ', @@server_id, (SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables \
+    fn server_query(&self, tables: &Tables, _: ControlFile) -> Option<sea_orm::Statement> {
+        let sql = "SELECT identity, identity AS run, started FROM (SELECT CAST(CONCAT_WS(' ', @@server_id, (SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables \
                    WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? LIMIT 1)) AS CHAR) AS identity, \
-                   CAST(UUID_SHORT() >> 24 AS CHAR) AS started";
+                   CAST(UUID_SHORT() >> 24 AS CHAR) AS started) AS server";
         let values = [
             tables.schema.clone().into(),
             tables.installation.name.clone().into(),

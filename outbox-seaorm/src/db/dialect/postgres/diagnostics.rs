@@ -10,7 +10,7 @@ use super::Postgres;
 use crate::db::{
     clock::duration_micros,
     dialect::{
-        diagnostics::{DiagnosticSql, SettingCheck, WAIT_SECONDS},
+        diagnostics::{ControlFile, DiagnosticSql, SettingCheck, WAIT_SECONDS},
         fragment::Fragment,
         statement::portable,
     },
@@ -20,21 +20,33 @@ use crate::db::{
 /// The pattern that matches the `application_name` of outbox's sessions.
 const OWN: &str = "outbox (handlers|system|monitor)";
 
+/// The time at which the server's statistics have begun, in milliseconds. A clean stop saves them. Each recovery resets them: after
+/// a crash, and in a standby. Of all statistics, those of the archiver are reset by hand least often.
+const RUN_START: &str = "CAST(date_part('epoch', COALESCE((pg_stat_get_archiver()).stats_reset, pg_postmaster_start_time())) * 1000 AS bigint)";
+
 impl DiagnosticSql for Postgres {
     /// A promotion changes the timeline, and a restore of a dump or a template changes an object id. Until the first
-    /// checkpoint after a promotion, only the record of the recovery has the new timeline.
-    fn server_query(&self, tables: &Tables) -> Option<Statement> {
+    /// checkpoint after a promotion, only the record of the recovery has the new timeline. Without the timeline, a crash looks like
+    /// a failover.
+    fn server_query(&self, tables: &Tables, control_file: ControlFile) -> Option<Statement> {
+        let timeline = match control_file {
+            ControlFile::Readable => {
+                "GREATEST((pg_control_checkpoint()).timeline_id, (pg_control_recovery()).min_recovery_end_timeline)"
+            }
+            ControlFile::Denied => RUN_START,
+        };
         let sql = format!(
-            "SELECT CONCAT(GREATEST((pg_control_checkpoint()).timeline_id, (pg_control_recovery()).min_recovery_end_timeline), ' ', \
-             (SELECT oid FROM pg_database WHERE datname = current_database()), ' ', \
-             (SELECT tableoid FROM {} LIMIT 1)) AS identity, EXTRACT(EPOCH FROM pg_postmaster_start_time())::text AS started",
+            "SELECT CONCAT({timeline}, objects) AS identity, CONCAT({RUN_START}, objects) AS run, \
+             EXTRACT(EPOCH FROM pg_postmaster_start_time())::text AS started \
+             FROM CONCAT(' ', (SELECT oid FROM pg_database WHERE datname = current_database()), ' ', \
+             (SELECT tableoid FROM {} LIMIT 1)) AS objects",
             tables.installation
         );
         Some(Statement::from_string(sea_orm::DbBackend::Postgres, sql))
     }
 
     fn server_mark(&self) -> Option<&'static str> {
-        Some("CAST(date_part('epoch', pg_postmaster_start_time()) * 1000 AS bigint)")
+        Some(RUN_START)
     }
 
     /// The server plans this much faster than a union. The error quotes the name of the missing setting.
@@ -49,7 +61,8 @@ impl DiagnosticSql for Postgres {
     fn durability_checks(&self) -> &'static [SettingCheck] {
         &[
             SettingCheck {
-                query: "SELECT current_setting('fsync') AS value",
+                // Neon stores each commit on other servers, and its users cannot change the setting.
+                query: "SELECT CASE WHEN current_setting('neon.timeline_id', true) <> '' THEN 'on' ELSE current_setting('fsync') END AS value",
                 safe_values: &["on"],
                 warning: "PostgreSQL has `fsync = off`: a crash of its host can destroy the database. Set it to `on`",
             },
@@ -213,7 +226,7 @@ const REACHED_LIMIT: &str = "\
       UNION ALL SELECT 'the database', datconnlimit, NULL, datname FROM pg_database \
       WHERE datname = current_database() AND datconnlimit >= 0 \
       UNION ALL SELECT 'the server', current_setting('max_connections')::int - \
-      current_setting('superuser_reserved_connections')::int, NULL, NULL) \
+      current_setting('superuser_reserved_connections')::int - COALESCE(current_setting('reserved_connections', true)::int, 0), NULL, NULL) \
     SELECT concat(owner, ' has reached its connection limit of ', most, '; most connections are of `', \
       mode() WITHIN GROUP (ORDER BY application_name), '`') AS reason FROM limits AS l \
     JOIN s ON s.usename = COALESCE(l.rolname, s.usename) AND s.datname = COALESCE(l.datname, s.datname) \

@@ -21,7 +21,8 @@ const IDLE: &str = "(state LIKE 'idle%' OR COALESCE(wait_event_type, '') = 'Clie
 const CONNECTION_LIMITS: &str = "WITH open AS (SELECT usename, datname FROM pg_stat_activity \
       WHERE datname IS NOT NULL AND usename IS NOT NULL) \
     SELECT * FROM (SELECT 'the server''s `max_connections`', current_setting('max_connections')::bigint \
-      - current_setting('superuser_reserved_connections')::bigint, (SELECT COUNT(*) FROM open) \
+      - current_setting('superuser_reserved_connections')::bigint - COALESCE(current_setting('reserved_connections', true)::bigint, 0), \
+      (SELECT COUNT(*) FROM open) \
     UNION ALL SELECT 'the role''s `CONNECTION LIMIT`', rolconnlimit, (SELECT COUNT(*) FROM open WHERE usename = rolname) \
       FROM pg_roles WHERE rolname = session_user AND NOT rolsuper \
     UNION ALL SELECT 'the database''s `CONNECTION LIMIT`', datconnlimit, \
